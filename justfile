@@ -41,7 +41,7 @@ registries:
 
 # COUNT operations on stick tables made up from a number, by default another each time, with HAProxy 3.2 and lb.
 tables COUNT="100000" SEED=`date +%s`:
-    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_OPERATIONS={{COUNT}} {{suites}} --exact tables::tables_hold_what_haproxys_hold
+    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_OPERATIONS={{COUNT}} {{suites}} --exact tables::random_table_operations_match_haproxy
 
 # HAProxy's own regression tests on lb (tests/regression/README.md).
 regression *ARGUMENTS:
@@ -147,8 +147,8 @@ limits LIMIT="1000":
 # look for a line that OpenSSL prints of a response, and for the number that it gives an error.
 aws-lc *ARGUMENTS:
     cargo build --release --features aws-lc --bin lb --target-dir target/aws-lc
-    cargo test --release -p lb-core --features aws-lc --lib --target-dir target/aws-lc -- --skip answers_about_certificates_are_haproxys
-    LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip clear_text_on_a_port_of_tls {{ARGUMENTS}}
+    cargo test --release -p lb-core --features aws-lc --lib --target-dir target/aws-lc -- --skip certificate_responses_match_haproxy
+    LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip cleartext_on_a_tls_port {{ARGUMENTS}}
 
 # Everything, as the gate does; installs Debian packages when they are missing.
 ci:

@@ -2,48 +2,48 @@
 
 use crate::cli::Options;
 use crate::cluster::Membership;
-use crate::load::{Failure, Loaded, Surroundings};
+use crate::load::{Failure, HostWorld, Loaded};
 use crate::message::Messages;
-use crate::report::{Form, Report};
+use crate::report::{Report, ReportFormat};
 use haproxy_cfg_parser::model::Config;
 use std::sync::Arc;
 
 /// Prints the result and the compatibility report for a configuration that loaded. Returns the exit
 /// code.
-pub(crate) fn good(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
+pub(crate) fn report_loaded(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
     let code = verdict(loaded, options, messages);
     // Like HAProxy, print nothing more for a valid configuration, unless the report was requested.
     if code == 1 || options.report.is_some() {
-        tell(&loaded.config, code, options, messages);
+        print_report(&loaded.config, code, options, messages);
     }
     code
 }
 
 /// Prints the error and the compatibility report for a configuration that failed to load. Returns
 /// the exit code.
-pub(crate) fn bad(failure: &Failure, options: &Options, messages: &Messages) -> u8 {
+pub(crate) fn report_failure(failure: &Failure, options: &Options, messages: &Messages) -> u8 {
     messages.alert(failure.text());
     if let Failure::Refused(_, config) = failure {
-        tell(config, 1, options, messages);
+        print_report(config, 1, options, messages);
     }
     1
 }
 
-fn tell(config: &Arc<Config>, code: u8, options: &Options, messages: &Messages) {
-    if options.report == Some(Form::Json) {
-        return crate::show(&Report::new(config, &Surroundings::new(options)).json(code));
+fn print_report(config: &Arc<Config>, code: u8, options: &Options, messages: &Messages) {
+    if options.report == Some(ReportFormat::Json) {
+        return crate::show(&Report::new(config, &HostWorld::new(options)).json(code));
     }
-    messages.block(|| Report::new(config, &Surroundings::new(options)).text());
+    messages.write_raw(|| Report::new(config, &HostWorld::new(options)).text());
 }
 
 fn verdict(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
     // With `--json`, stdout must contain only the JSON.
     let print = |text| {
-        if options.report != Some(Form::Json) {
+        if options.report != Some(ReportFormat::Json) {
             messages.print(text);
         }
     };
-    let missing = loaded.membership.as_ref().map(Membership::missing).unwrap_or_default();
+    let missing = loaded.membership.as_ref().map(Membership::missing_interfaces).unwrap_or_default();
     if !missing.is_empty() {
         missing.iter().for_each(|text| messages.alert(text));
         messages.alert("Fatal errors found in configuration.");

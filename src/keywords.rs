@@ -7,42 +7,47 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// A keyword class of `-dK`: its name, help text, heading and keyword list.
-struct List {
+struct KeywordClass {
     name: &'static str,
     doc: &'static str,
     title: &'static str,
     lines: fn() -> BTreeSet<String>,
 }
 
-const LISTS: &[List] = &[
-    List { name: "acl", doc: "ACL keywords", title: "ACL keywords", lines: acls },
-    List {
+const CLASSES: &[KeywordClass] = &[
+    KeywordClass { name: "acl", doc: "ACL keywords", title: "ACL keywords", lines: acls },
+    KeywordClass {
         name: "cfg",
         doc: "configuration keywords",
         title: "configuration keywords",
         lines: configuration,
     },
-    List {
+    KeywordClass {
         name: "cnv",
         doc: "sample converter keywords",
         title: "sample converter functions",
         lines: converters,
     },
-    List { name: "smp", doc: "sample fetch functions", title: "sample fetch functions", lines: fetches },
+    KeywordClass {
+        name: "smp",
+        doc: "sample fetch functions",
+        title: "sample fetch functions",
+        lines: fetches,
+    },
 ];
 
 /// Formats the keyword lists for a comma-separated list of classes. `all` selects every class;
 /// `help` lists the classes.
 pub(crate) fn list(classes: &str) -> String {
-    let asked: Vec<&str> = classes.split(',').collect();
+    let requested: Vec<&str> = classes.split(',').collect();
     let mut text = String::new();
-    if asked.contains(&"help") {
+    if requested.contains(&"help") {
         text.push_str("# List of supported keyword classes:\nall: list all keywords\n");
-        for list in LISTS {
+        for list in CLASSES {
             let _ = writeln!(text, "{}: {}", list.name, list.doc); // writing to a String cannot fail
         }
     }
-    for list in LISTS.iter().filter(|list| asked.contains(&"all") || asked.contains(&list.name)) {
+    for list in CLASSES.iter().filter(|list| requested.contains(&"all") || requested.contains(&list.name)) {
         let _ = writeln!(text, "# List of registered {}:", list.title);
         for line in (list.lines)() {
             let _ = writeln!(text, "{line}");
@@ -52,12 +57,12 @@ pub(crate) fn list(classes: &str) -> String {
 }
 
 /// Returns whether a keyword that belongs to no section is fully supported.
-fn acts_on(class: Class, name: &str) -> bool {
+fn is_supported(class: Class, name: &str) -> bool {
     supports(class, "", name) == Support::Full
 }
 
 fn acls() -> BTreeSet<String> {
-    let rows = acl::KEYWORDS.iter().filter(|(_, fetch, _)| acts_on(Class::Fetch, fetch));
+    let rows = acl::KEYWORDS.iter().filter(|(_, fetch, _)| is_supported(Class::Fetch, fetch));
     rows.map(|(name, fetch, matcher)| match matcher {
         Some(matcher) => format!("{name} = {fetch} -m {matcher}"),
         None => format!("{name} = {fetch}"),
@@ -77,22 +82,24 @@ fn configuration() -> BTreeSet<String> {
     .collect()
 }
 
-fn call(name: &str, args: &str) -> String {
+fn signature(name: &str, args: &str) -> String {
     if args.is_empty() { name.to_owned() } else { format!("{name}({args})") }
 }
 
 fn converters() -> BTreeSet<String> {
-    let rows = converter::all().filter(|row| acts_on(Class::Converter, row.name));
-    rows.map(|row| format!("{}: {} => {}", call(row.name, row.args), row.input.name(), row.output.name()))
-        .collect()
+    let rows = converter::all().filter(|row| is_supported(Class::Converter, row.name));
+    rows.map(|row| {
+        format!("{}: {} => {}", signature(row.name, row.args), row.input.name(), row.output.name())
+    })
+    .collect()
 }
 
 fn fetches() -> BTreeSet<String> {
-    let rows = fetch::all().filter(|row| acts_on(Class::Fetch, row.name));
+    let rows = fetch::all().filter(|row| is_supported(Class::Fetch, row.name));
     rows.map(|row| {
         let columns =
             (0..=Stage::Cli as u8).map(|column| if row.reach & (1 << column) != 0 { "Y " } else { ". " });
-        format!("[ {}] {}: {}", columns.collect::<String>(), call(row.name, row.args), row.output.name())
+        format!("[ {}] {}: {}", columns.collect::<String>(), signature(row.name, row.args), row.output.name())
     })
     .collect()
 }

@@ -28,7 +28,7 @@ pub(crate) struct Loaded {
     /// This node's cluster settings; only set at startup.
     pub(crate) membership: Option<Membership>,
     /// Cluster credentials read on a reload, which replace those of the running node.
-    pub(crate) renewed: Option<lb_cluster::transport::Identity>,
+    pub(crate) renewed_credentials: Option<lb_cluster::transport::Identity>,
     /// Whether the process is a cluster witness, which only votes.
     pub(crate) is_witness: bool,
 }
@@ -84,7 +84,7 @@ static ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
 /// A [`Failure`]; the exit code is then 1.
 pub(crate) fn load(options: &Options, messages: &Messages) -> Result<Loaded, Failure> {
     prepare(options)?;
-    load_in(options, messages, &Surroundings::new(options), Stage::Start)
+    load_in(options, messages, &HostWorld::new(options), Stage::Start)
 }
 
 /// Performs the one-time setup: changes the working directory and sets the predefined environment
@@ -99,7 +99,7 @@ fn prepare(options: &Options) -> Result<(), Failure> {
             ))
         })?;
     }
-    announce_surroundings(options).map_err(|error| Failure::Fatal(error.to_string()))?;
+    set_predefined_variables(options).map_err(|error| Failure::Fatal(error.to_string()))?;
     ENVIRONMENT.get_or_init(|| SystemWorld::default().env());
     Ok(())
 }
@@ -115,26 +115,28 @@ pub(crate) fn load_in(
     stage: Stage<'_>,
 ) -> Result<Loaded, Failure> {
     let sources = sources(options, world)?;
-    let (mut config, mut found) = parser::parse(&sources, world);
-    messages.hush(config.global.quiet && !options.verbose && !options.debug);
+    let (mut config, mut diagnostics) = parser::parse(&sources, world);
+    messages.set_quiet(config.global.quiet && !options.verbose && !options.debug);
 
     let identity = match stage {
-        Stage::Start => Identity::resolve(&config).map_err(|error| found.push(error)).unwrap_or_default(),
+        Stage::Start => {
+            Identity::resolve(&config).map_err(|error| diagnostics.push(error)).unwrap_or_default()
+        }
         // A reload cannot change the user or group.
         Stage::Reload { .. } => Identity::default(),
     };
-    overrule(&mut config, options);
+    apply_overrides(&mut config, options);
     let membership = match stage {
-        Stage::Start => Membership::read(&config, world, &mut found),
+        Stage::Start => Membership::read(&config, world, &mut diagnostics),
         Stage::Reload { .. } => None,
     };
-    let renewed = match stage {
+    let renewed_credentials = match stage {
         Stage::Reload { cluster: Some(cluster), .. } => {
-            cluster::credentials(cluster, &config, world, &mut found)
+            cluster::credentials(cluster, &config, world, &mut diagnostics)
         }
         _ => None,
     };
-    if tell_by_file(&config, &found, messages) {
+    if print_diagnostics(&config, &diagnostics, messages) {
         return Err(Failure::Refused(FATAL, Arc::new(config)));
     }
     if let Stage::Start = stage {
@@ -149,7 +151,7 @@ pub(crate) fn load_in(
     if is_witness {
         config.proxies.clear();
     }
-    let held = node.as_ref().map(cluster::held).unwrap_or_default();
+    let held = node.as_ref().map(cluster::held_vips).unwrap_or_default();
 
     let (threads, previous) = match stage {
         Stage::Start => {
@@ -157,7 +159,7 @@ pub(crate) fn load_in(
         }
         Stage::Reload { threads, previous, .. } => (threads, previous),
     };
-    let present = limits::present().map_err(|error| Failure::Fatal(error.to_string()))?;
+    let present = limits::current().map_err(|error| Failure::Fatal(error.to_string()))?;
     let limits = limits::plan(&config, config.global.maxconn, threads as u64, present);
     let maxconn = limits.maxconn;
     let config = Arc::new(config);
@@ -171,17 +173,17 @@ pub(crate) fn load_in(
     })?;
     warnings.iter().for_each(|warning| messages.diagnostic(warning));
     if !is_witness && let Some(node) = &node {
-        unserved(node, &plan).iter().for_each(|warning| messages.diagnostic(warning));
+        unserved_vip_warnings(node, &plan).iter().for_each(|warning| messages.diagnostic(warning));
     }
     if messages.warnings() > 0 && (options.zero_warning || config.global.zero_warning) {
         let text = "config : Some warnings were found and 'zero-warning' is set. Aborting.";
         return Err(Failure::Refused(text, config));
     }
-    Ok(Loaded { config, identity, limits, plan: Arc::new(plan), membership, renewed, is_witness })
+    Ok(Loaded { config, identity, limits, plan: Arc::new(plan), membership, renewed_credentials, is_witness })
 }
 
 /// Returns a warning for each VIP that no frontend listens on.
-fn unserved(node: &Cluster, plan: &Plan) -> Vec<Diagnostic> {
+fn unserved_vip_warnings(node: &Cluster, plan: &Plan) -> Vec<Diagnostic> {
     let serves = |ip: &IpAddr| plan.binds.iter().any(|spec| covers(&spec.address, ip));
     let idle = node.addresses.iter().filter(|address| !serves(&address.ip));
     idle.map(|address| Diagnostic {
@@ -214,7 +216,7 @@ fn covers(address: &Address, ip: &IpAddr) -> bool {
 const FATAL: &str = "config : Fatal errors found in configuration.";
 
 /// Sets the predefined `HAPROXY_*` environment variables (HAProxy manual, section 2.3).
-fn announce_surroundings(options: &Options) -> io::Result<()> {
+fn set_predefined_variables(options: &Options) -> io::Result<()> {
     let files: Vec<_> = options.files.iter().map(|file| file.to_string_lossy()).collect();
     let host =
         || nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -251,7 +253,7 @@ pub(crate) fn sources(options: &Options, world: &dyn World) -> Result<Vec<parser
 }
 
 /// Applies command-line options, which override the configuration files.
-fn overrule(config: &mut Config, options: &Options) {
+fn apply_overrides(config: &mut Config, options: &Options) {
     if options.maxconn.is_some() {
         config.global.maxconn = options.maxconn;
     }
@@ -263,7 +265,7 @@ fn overrule(config: &mut Config, options: &Options) {
             proxy.maxconn.get_or_insert(maxconn);
         }
     }
-    if options.unresolved {
+    if options.allow_unresolved {
         for server in config.proxies.iter_mut().flat_map(|proxy| &mut proxy.servers) {
             let methods = Arc::make_mut(server).init_addr.get_or_insert_with(|| resolve::METHODS.to_owned());
             methods.push_str(",none");
@@ -273,15 +275,15 @@ fn overrule(config: &mut Config, options: &Options) {
 
 /// Prints the diagnostics, naming each file with errors after its last diagnostic. Returns whether
 /// there were errors.
-fn tell_by_file(config: &Config, found: &[Diagnostic], messages: &Messages) -> bool {
+fn print_diagnostics(config: &Config, diagnostics: &[Diagnostic], messages: &Messages) -> bool {
     let mut wrong = config.wrong_files.iter().peekable();
-    for (index, finding) in found.iter().enumerate() {
-        messages.diagnostic(finding);
+    for (index, diagnostic) in diagnostics.iter().enumerate() {
+        messages.diagnostic(diagnostic);
         while let Some((name, _)) = wrong.next_if(|(_, end)| *end == index + 1) {
             messages.alert(&format!("config : {}", parser::errors_found(name)));
         }
     }
-    found.iter().any(|finding| finding.severity == Severity::Alert)
+    diagnostics.iter().any(|diagnostic| diagnostic.severity == Severity::Alert)
 }
 
 /// Returns the OS error text without Rust's `(os error N)` suffix.
@@ -292,15 +294,15 @@ pub(crate) fn reason(error: &io::Error) -> String {
 }
 
 /// Options for which `enabled()` is true on Linux, unless they are disabled on the command line.
-const STARTED_WITH: [&str; 6] = ["EPOLL", "POLL", "SPLICE", "FAST-FORWARD", "GETADDRINFO", "REUSEPORT"];
+const DEFAULT_ENABLED: [&str; 6] = ["EPOLL", "POLL", "SPLICE", "FAST-FORWARD", "GETADDRINFO", "REUSEPORT"];
 
 /// The parser's view of the real system, with this build's features and the command-line switches.
-pub(crate) struct Surroundings {
+pub(crate) struct HostWorld {
     system: SystemWorld,
     disabled: Vec<&'static str>,
 }
 
-impl Surroundings {
+impl HostWorld {
     /// Creates the environment described by the command-line options.
     pub(crate) fn new(options: &Options) -> Self {
         let features = version::features().map(str::to_owned).collect();
@@ -310,7 +312,7 @@ impl Surroundings {
     }
 }
 
-impl World for Surroundings {
+impl World for HostWorld {
     fn env(&self) -> Vec<(String, String)> {
         ENVIRONMENT.get().cloned().unwrap_or_else(|| self.system.env())
     }
@@ -324,7 +326,7 @@ impl World for Surroundings {
     }
 
     fn enabled(&self, option: &str) -> bool {
-        STARTED_WITH.contains(&option) && !self.disabled.contains(&option)
+        DEFAULT_ENABLED.contains(&option) && !self.disabled.contains(&option)
     }
 
     fn tls_library(&self) -> (String, String) {
@@ -356,7 +358,7 @@ mod tests {
     use parser::{Source, parse};
 
     #[test]
-    fn sockets_for_all_addresses_cover_virtual_ones() {
+    fn wildcard_binds_cover_vips() {
         let covers = |bind: &str, ip: &str| {
             let text = format!("frontend f\n bind {bind}\n");
             let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());

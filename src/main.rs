@@ -17,9 +17,9 @@ mod sys;
 mod trace;
 mod version;
 
-use cli::{Action, Options, Refusal};
-use cluster::push::Ending;
-use load::{Failure, Surroundings};
+use cli::{Action, CliError, Options};
+use cluster::push::PushOutcome;
+use load::{Failure, HostWorld};
 use message::Messages;
 use std::io::Write;
 use std::process::ExitCode;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 use trace::Trace;
 
 #[global_allocator]
-static ALLOCATOR: sys::memory::Memory = sys::memory::Memory;
+static ALLOCATOR: sys::memory::Allocator = sys::memory::Allocator;
 
 fn main() -> ExitCode {
     lb_core::clock::start();
@@ -38,9 +38,9 @@ fn main() -> ExitCode {
         return ExitCode::from(cluster_command(rest));
     }
     let code = match cli::parse(words) {
-        Ok(options) => act(&Arc::new(options)),
-        Err(Refusal::Usage) => show_usage(),
-        Err(Refusal::Wrong(text)) => {
+        Ok(options) => run_action(&Arc::new(options)),
+        Err(CliError::Usage) => show_usage(),
+        Err(CliError::Invalid(text)) => {
             Messages::default().alert(&text);
             1
         }
@@ -80,18 +80,18 @@ fn cluster_command(words: &[String]) -> u8 {
 /// outcome is unknown.
 fn push(words: &[String]) -> u8 {
     let (code, text) = match cluster::push::command(words) {
-        Ending::Done(text) => {
+        PushOutcome::Done(text) => {
             show(&text);
             return 0;
         }
-        Ending::Refused(text) => (1, text),
-        Ending::Unknown(text) => (2, text),
+        PushOutcome::Refused(text) => (1, text),
+        PushOutcome::Unknown(text) => (2, text),
     };
-    Messages::default().block(|| text.trim_end().to_owned() + "\n");
+    Messages::default().write_raw(|| text.trim_end().to_owned() + "\n");
     code
 }
 
-fn act(options: &Arc<Options>) -> u8 {
+fn run_action(options: &Arc<Options>) -> u8 {
     let messages = Arc::new(Messages::new(options.is_quiet(), options.diagnostic));
     match &options.action {
         Action::Version(form) => show(&version::text(*form)),
@@ -100,14 +100,14 @@ fn act(options: &Arc<Options>) -> u8 {
              them, and nothing changes.\n",
         ),
         Action::Print(page) => show(&page.text()),
-        Action::Condition(text) => return condition::evaluate(text, &Surroundings::new(options), &messages),
+        Action::Condition(text) => return condition::evaluate(text, &HostWorld::new(options), &messages),
         Action::Modernise => return modernise::print(options, &messages),
-        Action::Check | Action::Run => return load_and_go(options, &messages),
+        Action::Check | Action::Run => return load_and_run(options, &messages),
     }
     0
 }
 
-fn load_and_go(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
+fn load_and_run(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
     if options.memory_mib.is_some() {
         process::limits::start_without_reserve();
     }
@@ -118,7 +118,9 @@ fn load_and_go(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
     let loaded = match load::load(options, messages) {
         Ok(loaded) => loaded,
         Err(Failure::NoFiles) => return show_usage(),
-        Err(failure) if options.action == Action::Check => return check::bad(&failure, options, messages),
+        Err(failure) if options.action == Action::Check => {
+            return check::report_failure(&failure, options, messages);
+        }
         Err(failure) => {
             messages.alert(failure.text());
             return 1;
@@ -132,7 +134,7 @@ fn load_and_go(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
     }
     match options.action {
         Action::Check => {
-            let code = check::good(&loaded, options, messages);
+            let code = check::report_loaded(&loaded, options, messages);
             // Skip the destructors: the process is about to exit, and freeing a large plan would
             // take much of its run time.
             std::mem::forget(loaded);

@@ -15,7 +15,7 @@ use std::sync::{LazyLock, Mutex};
 pub(crate) struct Messages {
     quiet: AtomicBool,
     show_diag: bool,
-    introduced: AtomicBool,
+    banner_printed: AtomicBool,
     warnings: AtomicUsize,
     /// Messages captured during [`Messages::record`]; `None` when not recording.
     record: Mutex<Option<String>>,
@@ -30,43 +30,43 @@ impl Messages {
 
     /// Prints an `[ALERT]`, for an error that prevents the requested operation.
     pub(crate) fn alert(&self, text: &str) {
-        self.tell(Severity::Alert, text);
+        self.emit(Severity::Alert, text);
     }
 
     /// Prints and counts a `[WARNING]`.
     pub(crate) fn warning(&self, text: &str) {
-        self.tell(Severity::Warning, text);
+        self.emit(Severity::Warning, text);
     }
 
     /// Prints an informational `[NOTICE]`.
     pub(crate) fn notice(&self, text: &str) {
-        self.tell(Severity::Notice, text);
+        self.emit(Severity::Notice, text);
     }
 
     /// Prints a configuration diagnostic at its own severity.
     pub(crate) fn diagnostic(&self, diagnostic: &Diagnostic) {
-        self.tell(diagnostic.severity, &raw::shown(&diagnostic.message));
+        self.emit(diagnostic.severity, &raw::shown(&diagnostic.message));
     }
 
     /// Prints a message with the given severity.
-    pub(crate) fn tell(&self, severity: Severity, text: &str) {
+    pub(crate) fn emit(&self, severity: Severity, text: &str) {
         if severity == Severity::Diag && !self.show_diag {
             return;
         }
         if severity == Severity::Warning {
             self.warnings.fetch_add(1, Ordering::Relaxed);
         }
-        let told = line(severity, text);
+        let formatted = line(severity, text);
         if let Ok(mut record) = self.record.lock()
             && let Some(record) = &mut *record
-            && record.len() < LONGEST_RECORD
+            && record.len() < MAX_RECORD_BYTES
         {
-            record.push_str(&told);
+            record.push_str(&formatted);
         }
         if self.is_quiet() {
             return;
         }
-        if severity >= Severity::Warning && !self.introduced.swap(true, Ordering::Relaxed) {
+        if severity >= Severity::Warning && !self.banner_printed.swap(true, Ordering::Relaxed) {
             let path = std::env::current_exe().unwrap_or_default();
             let program = [
                 format!("haproxy version is {}", version::VERSION),
@@ -74,11 +74,11 @@ impl Messages {
             ];
             program.iter().for_each(|text| write_as(Severity::Notice, &line(Severity::Notice, text)));
         }
-        write_as(severity, &told);
+        write_as(severity, &formatted);
     }
 
     /// Runs `act` and returns its result with the messages it produced, even in quiet mode, up to
-    /// about `LONGEST_RECORD` bytes.
+    /// about `MAX_RECORD_BYTES` bytes.
     pub(crate) fn record<T>(&self, act: impl FnOnce() -> T) -> (T, String) {
         let set =
             |value| self.record.lock().ok().and_then(|mut record| std::mem::replace(&mut *record, value));
@@ -88,7 +88,7 @@ impl Messages {
     }
 
     /// Resets the warning count before another configuration is loaded.
-    pub(crate) fn forget_warnings(&self) {
+    pub(crate) fn reset_warnings(&self) {
         self.warnings.store(0, Ordering::Relaxed);
     }
 
@@ -100,7 +100,7 @@ impl Messages {
     }
 
     /// Writes unprefixed text to stderr. In quiet mode the text is not even built.
-    pub(crate) fn block(&self, text: impl FnOnce() -> String) {
+    pub(crate) fn write_raw(&self, text: impl FnOnce() -> String) {
         if !self.is_quiet() {
             write(&text());
         }
@@ -108,12 +108,12 @@ impl Messages {
 
     /// Marks startup as complete, after which the version notices are no longer printed.
     pub(crate) fn started(&self) {
-        self.introduced.store(true, Ordering::Relaxed);
+        self.banner_printed.store(true, Ordering::Relaxed);
     }
 
     /// Suppresses all further output if `quiet` is set (the `quiet` keyword of the `global`
     /// section).
-    pub(crate) fn hush(&self, quiet: bool) {
+    pub(crate) fn set_quiet(&self, quiet: bool) {
         self.quiet.fetch_or(quiet, Ordering::Relaxed);
     }
 
@@ -128,7 +128,7 @@ impl Messages {
 }
 
 /// Size in bytes at which [`Messages::record`] stops capturing.
-const LONGEST_RECORD: usize = 64 * 1024;
+const MAX_RECORD_BYTES: usize = 64 * 1024;
 
 fn line(severity: Severity, text: &str) -> String {
     let label = match severity {

@@ -1,7 +1,7 @@
 //! `--modernise`: rewrites configuration files to use current keywords.
 
 use crate::cli::Options;
-use crate::load::{self, Failure, Surroundings};
+use crate::load::{self, Failure, HostWorld};
 use crate::message::Messages;
 use haproxy_cfg_parser::{Severity, modernise};
 use std::io::Write;
@@ -9,7 +9,7 @@ use std::io::Write;
 /// Writes the rewritten files to stdout and diagnostics to stderr. Returns exit code 1 if a line is
 /// invalid or has no exact translation.
 pub(crate) fn print(options: &Options, messages: &Messages) -> u8 {
-    let world = Surroundings::new(options);
+    let world = HostWorld::new(options);
     let sources = match load::sources(options, &world) {
         Ok(sources) => sources,
         Err(Failure::NoFiles) => return 1,

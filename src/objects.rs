@@ -21,7 +21,7 @@ pub(crate) fn list() -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_program_itself_is_among_them() {
+    fn list_includes_the_executable() {
         let program = std::env::current_exe().unwrap_or_default();
         let program = program.to_string_lossy();
         assert!(super::list().lines().any(|line| line == program));

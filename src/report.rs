@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Output format of an explicitly requested report, which is printed even for a valid
 /// configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ReportFormat {
     /// Human-readable text (`--report`).
     Text,
     /// JSON on stdout (`--json`).
@@ -27,7 +27,7 @@ const KINDS: [(Kind, &str, &str); 3] = [
 ];
 
 /// Maximum number of lines listed per reason in the text report. JSON lists all.
-const NAMED: usize = 8;
+const MAX_LISTED_LINES: usize = 8;
 
 /// Keywords and source lines that share one reason.
 #[derive(Default)]
@@ -125,13 +125,13 @@ fn counted(lines: usize) -> String {
 fn places(item: &Item<'_>) -> String {
     let mut text = String::new();
     let mut last = "";
-    for (file, line) in item.places.iter().take(NAMED) {
+    for (file, line) in item.places.iter().take(MAX_LISTED_LINES) {
         let comma = if text.is_empty() { "" } else { ", " };
         let colon = if *file == last { String::new() } else { format!("{file}:") };
         let _ = write!(text, "{comma}{colon}{line}");
         last = file;
     }
-    if let Some(more @ 1..) = item.places.len().checked_sub(NAMED) {
+    if let Some(more @ 1..) = item.places.len().checked_sub(MAX_LISTED_LINES) {
         let _ = write!(text, " and {more} more");
     }
     text
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_with_two_things_counts_once() {
+    fn line_with_two_gaps_counts_once() {
         let gaps = vec![
             gap(Kind::Unbuilt, "Lua", "lua-load", 3),
             gap(Kind::Unbuilt, "Lua", "lua.x", 3),
@@ -182,12 +182,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_tell_is_no_block() {
+    fn report_without_gaps_is_empty() {
         assert_eq!(Report { gaps: Vec::new() }.text(), "");
     }
 
     #[test]
-    fn many_lines_are_cut() {
+    fn long_line_lists_are_truncated() {
         let report = Report { gaps: (1..=10).map(|line| gap(Kind::Differs, "HTTP", "", line)).collect() };
         assert!(report.text().ends_with("      a.cfg:1, 2, 3, 4, 5, 6, 7, 8 and 2 more\n"));
     }

@@ -58,7 +58,7 @@ pub(crate) fn add_environment(added: &[(&str, String)]) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails on an OS error or if the process has more than one thread.
-pub(crate) fn give_back_zeros() -> io::Result<()> {
+pub(crate) fn release_zero_pages() -> io::Result<()> {
     require_one_thread("give memory back")?;
     let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)?.unwrap_or(4096);
     let page = usize::try_from(page).map_err(io::Error::other)?;
@@ -70,20 +70,22 @@ pub(crate) fn give_back_zeros() -> io::Result<()> {
         let ends = line.split([' ', '-']).map(|end| usize::from_str_radix(end, 16));
         let [Some(Ok(from)), Some(Ok(to))] = [ends.clone().next(), ends.clone().nth(1)] else { continue };
         if is_private {
-            (from..to).step_by(page * LOOKED_AT).for_each(|from| give_back_zeros_of(from, to, page));
+            (from..to)
+                .step_by(page * MINCORE_BATCH_PAGES)
+                .for_each(|from| release_zero_pages_in(from, to, page));
         }
     }
     Ok(())
 }
 
 /// Number of pages queried per `mincore` call.
-const LOOKED_AT: usize = 512;
+const MINCORE_BATCH_PAGES: usize = 512;
 
-/// Releases the all-zero pages among up to `LOOKED_AT` pages starting at `from`. The process must
+/// Releases the all-zero pages among up to `MINCORE_BATCH_PAGES` pages starting at `from`. The process must
 /// be single-threaded, and `from..to` must be mapped private memory.
-fn give_back_zeros_of(from: usize, to: usize, page: usize) {
-    let mut present = [0_u8; LOOKED_AT];
-    let length = (to - from).min(page * LOOKED_AT);
+fn release_zero_pages_in(from: usize, to: usize, page: usize) {
+    let mut present = [0_u8; MINCORE_BATCH_PAGES];
+    let length = (to - from).min(page * MINCORE_BATCH_PAGES);
     let start = std::ptr::with_exposed_provenance_mut::<libc::c_void>(from);
     // SAFETY: the kernel writes one byte per page, and `length` spans at most `present.len()`
     // pages.
@@ -116,22 +118,22 @@ fn set_variable(name: &str, value: &OsStr) {
 }
 
 /// Takes ownership of a file descriptor just received through `SCM_RIGHTS`.
-pub(crate) fn own(fd: RawFd) -> OwnedFd {
+pub(crate) fn take_received_fd(fd: RawFd) -> OwnedFd {
     // SAFETY: the kernel created this descriptor for the caller's `recvmsg`, so it has no other
     // owner.
     unsafe { OwnedFd::from_raw_fd(fd) }
 }
 
-/// Receives one message of up to `longest` bytes with up to `most` file descriptors. The result
+/// Receives one message of up to `max_bytes` bytes with up to `max_fds` file descriptors. The result
 /// also reports whether descriptors were dropped, for example at the descriptor limit.
 ///
 /// # Errors
 /// Returns the error from `recvmsg`.
-pub(crate) fn receive(socket: BorrowedFd<'_>, longest: usize, most: usize) -> io::Result<Received> {
-    let room = u32::try_from(most * size_of::<RawFd>()).map_err(io::Error::other)?;
+pub(crate) fn receive(socket: BorrowedFd<'_>, max_bytes: usize, max_fds: usize) -> io::Result<Received> {
+    let room = u32::try_from(max_fds * size_of::<RawFd>()).map_err(io::Error::other)?;
     // SAFETY: `CMSG_SPACE` is pure arithmetic.
     let space = unsafe { libc::CMSG_SPACE(room) } as usize;
-    let mut bytes = vec![0_u8; longest];
+    let mut bytes = vec![0_u8; max_bytes];
     // Use `u64` elements, so that the buffer is aligned for `cmsghdr`.
     let mut control = vec![0_u64; space.div_ceil(size_of::<u64>())];
     let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
@@ -162,26 +164,26 @@ pub(crate) fn receive(socket: BorrowedFd<'_>, longest: usize, most: usize) -> io
             for at in 0..(found.cmsg_len - before) / size_of::<RawFd>() {
                 // SAFETY: `at` is less than the number of descriptors, and the read tolerates
                 // misalignment.
-                fds.push(own(unsafe { data.add(at).read_unaligned() }));
+                fds.push(take_received_fd(unsafe { data.add(at).read_unaligned() }));
             }
         }
         // SAFETY: `header` lies inside the control buffer of `message`. The result is null or
         // points into that buffer.
         header = unsafe { libc::CMSG_NXTHDR(&message, header) };
     }
-    Ok(Received { bytes, fds, cut: message.msg_flags & libc::MSG_CTRUNC != 0 })
+    Ok(Received { bytes, fds, fds_truncated: message.msg_flags & libc::MSG_CTRUNC != 0 })
 }
 
 /// A message returned by [`receive`].
 pub(crate) struct Received {
     pub(crate) bytes: Vec<u8>,
     pub(crate) fds: Vec<OwnedFd>,
-    pub(crate) cut: bool,
+    pub(crate) fds_truncated: bool,
 }
 
 /// Irreversibly lowers the calling thread's priority (nice(2)) and shortens its time slice to 0.1
 /// ms, so that it yields quickly to waking threads.
-pub(crate) fn step_back(by: i32) {
+pub(crate) fn lower_priority(by: i32) {
     // Linux 6.12 and later uses `sched_runtime` as the time slice of a non-real-time thread;
     // earlier kernels ignore it. The default slice is several milliseconds at any priority.
     let attributes = libc::sched_attr {
@@ -202,12 +204,12 @@ pub(crate) fn step_back(by: i32) {
     unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
 }
 
-fn require_one_thread(what: &str) -> io::Result<()> {
+fn require_one_thread(operation: &str) -> io::Result<()> {
     // Without `/proc`, assume one thread and rely on the callers running before the engine spawns
     // any.
     let threads = std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
     if threads > 1 {
-        return Err(io::Error::other(format!("cannot {what} while several threads run")));
+        return Err(io::Error::other(format!("cannot {operation} while several threads run")));
     }
     Ok(())
 }
@@ -249,18 +251,18 @@ mod tests {
     }
 
     #[test]
-    fn memory_keeps_what_it_holds_when_zeros_are_given_back() {
+    fn releasing_zero_pages_preserves_memory_contents() {
         let page = 4096;
         let mut memory = vec![0_u8; page * 8];
         memory[page * 3] = 7;
         let from = memory.as_ptr().expose_provenance().next_multiple_of(page);
-        give_back_zeros_of(from, from + page * 7, page);
+        release_zero_pages_in(from, from + page * 7, page);
         assert_eq!(memory.iter().map(|byte| usize::from(*byte)).sum::<usize>(), 7);
         assert_eq!(memory[page * 3], 7);
     }
 
     #[test]
-    fn nothing_forks_beside_other_threads() {
+    fn fork_fails_with_multiple_threads() {
         let (stop, wait) = std::sync::mpsc::channel::<()>();
         let other = std::thread::spawn(move || wait.recv());
         assert!(fork().is_err());

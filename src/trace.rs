@@ -48,13 +48,13 @@ impl Trace {
         let plain = tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(self.level);
         // Silence openraft's warning for each heartbeat that the heartbeat schedule skips on
         // purpose.
-        let told =
+        let filter =
             Targets::new().with_default(self.level).with_target("openraft::core::heartbeat", Level::ERROR);
         // Initialisation only fails if the same subscriber is already installed.
         let _ = if self.json {
-            plain.event_format(Json).finish().with(told).try_init()
+            plain.event_format(Json).finish().with(filter).try_init()
         } else {
-            plain.finish().with(told).try_init()
+            plain.finish().with(filter).try_init()
         };
     }
 }
@@ -146,14 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn words_say_what_is_written() {
+    fn parses_level_and_format() {
         assert_eq!(Trace::parse("info"), Some(Trace { level: Level::INFO, json: false }));
         assert_eq!(Trace::parse("warn,json"), Some(Trace { level: Level::WARN, json: true }));
         assert_eq!((Trace::parse("loud"), Trace::parse("info,xml"), Trace::parse("")), (None, None, None));
     }
 
     #[test]
-    fn events_are_objects() {
+    fn events_are_written_as_json_objects() {
         let sink = Sink::default();
         let writer = sink.clone();
         let plain = tracing_subscriber::fmt().with_max_level(Level::INFO);

@@ -12,10 +12,10 @@ use std::fs;
 use std::path::Path;
 
 /// Path of the generated compatibility list.
-const LIST: &str = "docs/compatibility.md";
+const LIST_PATH: &str = "docs/compatibility.md";
 
 /// One category of keywords, grouped by support level.
-struct Kind {
+struct Category {
     title: &'static str,
     full: BTreeSet<String>,
     ignored: BTreeSet<String>,
@@ -26,7 +26,7 @@ struct Kind {
 /// Title of a category and a predicate that selects its table entries.
 type Selection = (&'static str, fn(&Row) -> bool);
 
-const KINDS: &[Selection] = &[
+const CATEGORIES: &[Selection] = &[
     ("Sections beside `global`, `defaults` and proxies", |row| row.class == Class::Section),
     ("Keywords of `global`", |row| is_keyword(row, "global") && !is_tuning(row)),
     ("`tune.*`", |row| is_keyword(row, "global") && is_tuning(row)),
@@ -60,7 +60,7 @@ fn is_tuning(row: &Row) -> bool {
     row.name.starts_with("tune.")
 }
 
-fn kinds() -> Vec<Kind> {
+fn categories() -> Vec<Category> {
     let rows = tables::rows();
     let of = |&(title, chosen): &Selection| {
         let (mut full, mut ignored, mut refused) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
@@ -75,28 +75,28 @@ fn kinds() -> Vec<Kind> {
                 Support::Refused(reason) => refused.entry(reason).or_insert_with(BTreeSet::new).insert(name),
             };
         }
-        Kind { title, full, ignored, refused }
+        Category { title, full, ignored, refused }
     };
-    KINDS.iter().map(of).collect()
+    CATEGORIES.iter().map(of).collect()
 }
 
 /// Renders the table of keyword counts per category.
-fn summary(kinds: &[Kind]) -> String {
+fn summary(kinds: &[Category]) -> String {
     let mut text = "| | accepted | ignored with a notice | refused |\n|---|--:|--:|--:|\n".to_owned();
-    for Kind { title, full, ignored, refused } in kinds {
+    for Category { title, full, ignored, refused } in kinds {
         let refused: usize = refused.values().map(BTreeSet::len).sum();
         writeln!(text, "| {title} | {} | {} | {refused} |", full.len(), ignored.len()).unwrap();
     }
     text
 }
 
-fn listed(names: &BTreeSet<String>) -> String {
+fn format_names(names: &BTreeSet<String>) -> String {
     let names: Vec<_> = names.iter().map(|name| format!("`{name}`")).collect();
     names.join(", ")
 }
 
-/// Renders the contents of the file at [`LIST`].
-fn list(kinds: &[Kind]) -> String {
+/// Renders the contents of the file at [`LIST_PATH`].
+fn list(kinds: &[Category]) -> String {
     let mut text = "# What lb makes of HAProxy's language\n\n\
         Printed from the program's tables by `tests/compatibility.rs`; not written by hand.\n\n\
         - **Accepted**: lb acts on it. Some of these only accompany what is refused (ciphers without `ssl`), and say\n  \
@@ -105,25 +105,25 @@ fn list(kinds: &[Kind]) -> String {
         - **Refused**: HAProxy has it and lb does not; `lb -c` names the word, the file, the line and the reason.\n\n"
         .to_owned();
     text.push_str(&summary(kinds));
-    for Kind { title, full, ignored, refused } in kinds {
+    for Category { title, full, ignored, refused } in kinds {
         writeln!(text, "\n## {title}").unwrap();
         for (what, names) in [("Accepted", full), ("Ignored with a notice", ignored)] {
             if !names.is_empty() {
-                writeln!(text, "\n**{what}**: {}", listed(names)).unwrap();
+                writeln!(text, "\n**{what}**: {}", format_names(names)).unwrap();
             }
         }
         if !refused.is_empty() {
             text.push_str("\n**Refused**:\n\n");
         }
         for (reason, names) in refused {
-            writeln!(text, "- {reason}: {}", listed(names)).unwrap();
+            writeln!(text, "- {reason}: {}", format_names(names)).unwrap();
         }
     }
     text
 }
 
 /// Compares a file with `expected`, or overwrites it if `LB_UPDATE_DOCS` is set.
-fn settle(path: &str, expected: &str) {
+fn check_or_update(path: &str, expected: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     if std::env::var_os("LB_UPDATE_DOCS").is_some() {
         fs::write(&file, expected).unwrap();
@@ -136,15 +136,15 @@ fn settle(path: &str, expected: &str) {
 }
 
 #[test]
-fn the_documentation_says_what_the_tables_say() {
-    let kinds = kinds();
-    settle(LIST, &list(&kinds));
+fn compatibility_list_is_up_to_date() {
+    let kinds = categories();
+    check_or_update(LIST_PATH, &list(&kinds));
 }
 
 #[test]
-fn every_row_is_in_one_kind() {
+fn every_keyword_is_in_exactly_one_category() {
     for row in tables::rows() {
-        let kinds = KINDS.iter().filter(|(_, chosen)| chosen(&row));
+        let kinds = CATEGORIES.iter().filter(|(_, chosen)| chosen(&row));
         assert_eq!(kinds.count(), 1, "{}", row.name);
     }
 }

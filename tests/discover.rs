@@ -1,6 +1,6 @@
 //! Service discovery (`discover`) from a file and from mock Consul, Docker and Kubernetes APIs.
 
-use lb_harness::{Answering, Launch, Proxy, ask, command, eventually, loopback};
+use lb_harness::{Launch, OkServer, Proxy, command, eventually, http_request, loopback};
 use nix::sys::signal::Signal;
 use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
 use serde_json::json;
@@ -16,15 +16,15 @@ use std::thread;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running lb with one backend that uses a `discover` directive.
-struct Site {
+struct Fixture {
     proxy: Proxy,
     front: SocketAddr,
 }
 
-impl Site {
+impl Fixture {
     fn start(line: &str) -> Self {
         let front = loopback::free_port().unwrap();
         let launch = Launch::new(crate::lb()).config(&Self::config(front, line));
@@ -41,7 +41,7 @@ impl Site {
 
     /// Returns the name, address, weight and session count of each server in the backend.
     fn servers(&self) -> Vec<(String, String, String, u64)> {
-        let said = command(&self.proxy.dir().join("cli.sock"), "show stat", LIMIT).unwrap();
+        let said = command(&self.proxy.dir().join("cli.sock"), "show stat", TIMEOUT).unwrap();
         let head: Vec<_> = said.lines().next().unwrap().split(',').collect();
         let at = |name: &str| head.iter().position(|column| *column == name).unwrap();
         let rows = said.lines().map(|line| line.split(',').collect::<Vec<_>>());
@@ -67,16 +67,21 @@ impl Site {
 
     #[track_caller]
     fn expect(&self, names: &[&str]) {
-        assert!(eventually(LIMIT, || self.names() == names), "{:?}\n{}", self.servers(), self.proxy.stderr());
+        assert!(
+            eventually(TIMEOUT, || self.names() == names),
+            "{:?}\n{}",
+            self.servers(),
+            self.proxy.stderr()
+        );
     }
 
     fn status(&self) -> u16 {
-        ask(self.front, "GET /", &[], "").map_or(0, |answer| answer.status)
+        http_request(self.front, "GET /", &[], "").map_or(0, |answer| answer.status)
     }
 }
 
 #[test]
-fn servers_of_a_file_come_and_go_and_outlive_reloads() {
+fn file_discovery_tracks_changes_and_survives_reloads() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("servers");
     // Replace the file atomically, as a deployment tool would.
@@ -84,33 +89,33 @@ fn servers_of_a_file_come_and_go_and_outlive_reloads() {
         fs::write(file.with_extension("new"), text).unwrap();
         fs::rename(file.with_extension("new"), &file).unwrap();
     };
-    let (one, two) = (Answering::start().unwrap().address(), Answering::start().unwrap().address());
+    let (one, two) = (OkServer::start().unwrap().address(), OkServer::start().unwrap().address());
     write(&format!("one {one}\n"));
     let line = format!("discover file {} max 3 server check inter 100ms", file.display());
-    let mut site = Site::start(&line);
-    site.expect(&["one"]);
-    assert_eq!(site.status(), 200);
+    let mut fixture = Fixture::start(&line);
+    fixture.expect(&["one"]);
+    assert_eq!(fixture.status(), 200);
 
     write(&format!("# more\none {one}\ntwo {two} weight 7\n"));
-    site.expect(&["one", "two"]);
+    fixture.expect(&["one", "two"]);
     assert!(
-        site.servers().iter().any(|(name, _, weight, _)| name == "two" && weight == "7"),
+        fixture.servers().iter().any(|(name, _, weight, _)| name == "two" && weight == "7"),
         "{:?}",
-        site.servers()
+        fixture.servers()
     );
 
     // An invalid file changes nothing and is logged once.
     write("one\n");
-    assert!(eventually(LIMIT, || site.proxy.stderr().contains("line 1: it is not NAME IP:PORT")));
-    site.expect(&["one", "two"]);
+    assert!(eventually(TIMEOUT, || fixture.proxy.stderr().contains("line 1: it is not NAME IP:PORT")));
+    fixture.expect(&["one", "two"]);
 
     // The backend is never empty during a reload, whether or not the directive changes.
-    let (front, end) = (site.front, CancellationToken::new());
+    let (front, end) = (fixture.front, CancellationToken::new());
     let until = end.clone();
     let client = thread::spawn(move || {
         let (mut good, mut bad) = (0, Vec::new());
         while !until.is_cancelled() {
-            match ask(front, "GET /", &[], "") {
+            match http_request(front, "GET /", &[], "") {
                 Ok(answer) if answer.status == 200 => good += 1,
                 other => bad.push(format!("{other:?}")),
             }
@@ -118,33 +123,33 @@ fn servers_of_a_file_come_and_go_and_outlive_reloads() {
         (good, bad)
     });
     let end = end.drop_guard();
-    let served = |site: &Site| site.servers().iter().map(|(.., served)| served).sum::<u64>();
-    assert!(eventually(LIMIT, || served(&site) > 20));
+    let served = |fixture: &Fixture| fixture.servers().iter().map(|(.., served)| served).sum::<u64>();
+    assert!(eventually(TIMEOUT, || served(&fixture) > 20));
     for line in [line.clone(), line.replace("check", "maxconn 50 check")] {
-        let before = served(&site);
-        let reloads = |site: &Site| site.proxy.stderr().matches("Loading success").count();
-        let done = reloads(&site);
-        fs::write(site.proxy.dir().join("haproxy.cfg"), Site::config(front, &line)).unwrap();
-        site.proxy.signal(Signal::SIGUSR2).unwrap();
-        assert!(eventually(LIMIT, || reloads(&site) > done), "{}", site.proxy.stderr());
-        site.expect(&["one", "two"]);
-        assert!(eventually(LIMIT, || served(&site) > before + 20), "{:?}", site.servers());
+        let before = served(&fixture);
+        let reloads = |fixture: &Fixture| fixture.proxy.stderr().matches("Loading success").count();
+        let done = reloads(&fixture);
+        fs::write(fixture.proxy.dir().join("haproxy.cfg"), Fixture::config(front, &line)).unwrap();
+        fixture.proxy.signal(Signal::SIGUSR2).unwrap();
+        assert!(eventually(TIMEOUT, || reloads(&fixture) > done), "{}", fixture.proxy.stderr());
+        fixture.expect(&["one", "two"]);
+        assert!(eventually(TIMEOUT, || served(&fixture) > before + 20), "{:?}", fixture.servers());
     }
-    let told = |site: &Site| site.proxy.stderr().matches("line 1: it is not").count();
+    let told = |fixture: &Fixture| fixture.proxy.stderr().matches("line 1: it is not").count();
     assert!(
-        eventually(LIMIT, || told(&site) == 2),
+        eventually(TIMEOUT, || told(&fixture) == 2),
         "once for each of the two lines: {}",
-        site.proxy.stderr()
+        fixture.proxy.stderr()
     );
     write(&format!("two {one}\nthree {two}\nfour {two}\nfive {two}\n"));
-    site.expect(&["five", "four", "three"]);
+    fixture.expect(&["five", "four", "three"]);
     drop(end);
     let (good, bad) = client.join().unwrap();
     assert_eq!(bad, [""; 0], "of {good}");
-    assert!(!site.proxy.stderr().contains("has no server available"), "{}", site.proxy.stderr());
+    assert!(!fixture.proxy.stderr().contains("has no server available"), "{}", fixture.proxy.stderr());
     write("");
-    site.expect(&[]);
-    assert_eq!(site.status(), 503);
+    fixture.expect(&[]);
+    assert_eq!(fixture.status(), 503);
 }
 
 /// Mock of Consul's `/v1/health/service` endpoint, with blocking queries.
@@ -154,9 +159,9 @@ struct Consul {
     state: Mutex<(u64, String)>,
     changed: Condvar,
     /// When set, responds with 500 like a Consul cluster without a leader.
-    away: AtomicBool,
+    leaderless: AtomicBool,
     /// Request line and token of each request received.
-    asked: Mutex<Vec<(String, String)>>,
+    requests: Mutex<Vec<(String, String)>>,
 }
 
 impl Consul {
@@ -191,8 +196,8 @@ impl Consul {
         let lines = BufReader::new(stream.try_clone().ok()?).lines();
         let head: Vec<_> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
         let token = head.iter().find_map(|line| line.strip_prefix("X-Consul-Token: ")).unwrap_or_default();
-        self.asked.lock().unwrap().push((head.first()?.clone(), token.to_owned()));
-        if self.away.load(Ordering::Relaxed) {
+        self.requests.lock().unwrap().push((head.first()?.clone(), token.to_owned()));
+        if self.leaderless.load(Ordering::Relaxed) {
             stream
                 .write_all(
                     b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 17\r\n\r\nNo cluster leader",
@@ -217,37 +222,37 @@ impl Consul {
 }
 
 #[test]
-fn servers_of_consul_follow_its_health_and_stay_while_it_is_away() {
+fn consul_discovery_tracks_health_and_survives_an_outage() {
     let (at, consul) = Consul::start();
-    let (one, two) = (Answering::start().unwrap().address(), Answering::start().unwrap().address());
+    let (one, two) = (OkServer::start().unwrap().address(), OkServer::start().unwrap().address());
     consul.set(&[("n1", "web", one), ("n2", "web", two)]);
-    let site = Site::start(&format!("discover consul http://{at} web token secret"));
-    site.expect(&["n1.web", "n2.web"]);
-    assert_eq!(site.status(), 200);
+    let fixture = Fixture::start(&format!("discover consul http://{at} web token secret"));
+    fixture.expect(&["n1.web", "n2.web"]);
+    assert_eq!(fixture.status(), 200);
     consul.set(&[("n2", "web", two)]);
-    site.expect(&["n2.web"]);
-    let asked = consul.asked.lock().unwrap().clone();
+    fixture.expect(&["n2.web"]);
+    let asked = consul.requests.lock().unwrap().clone();
     assert_eq!(asked[0], ("GET /v1/health/service/web?passing HTTP/1.1".into(), "secret".into()));
     assert!(asked[1].0.contains("/web?passing&index=5&wait=20s "), "{asked:?}");
 
     // Wait until the next blocking query is pending.
-    assert!(eventually(LIMIT, || consul.asked.lock().unwrap().len() >= 3));
-    consul.away.store(true, Ordering::Relaxed);
+    assert!(eventually(TIMEOUT, || consul.requests.lock().unwrap().len() >= 3));
+    consul.leaderless.store(true, Ordering::Relaxed);
     consul.set(&[("n1", "web", one)]);
-    site.expect(&["n1.web"]);
-    let told = || site.proxy.stderr().matches("status 500. The servers stay as they are.").count();
-    let tries = consul.asked.lock().unwrap().len();
-    assert!(eventually(LIMIT, || consul.asked.lock().unwrap().len() >= tries + 2));
-    assert_eq!((told(), site.status()), (1, 200), "{}", site.proxy.stderr());
+    fixture.expect(&["n1.web"]);
+    let told = || fixture.proxy.stderr().matches("status 500. The servers stay as they are.").count();
+    let tries = consul.requests.lock().unwrap().len();
+    assert!(eventually(TIMEOUT, || consul.requests.lock().unwrap().len() >= tries + 2));
+    assert_eq!((told(), fixture.status()), (1, 200), "{}", fixture.proxy.stderr());
     consul.set(&[("n1", "web", one), ("n3", "web", two)]);
-    consul.away.store(false, Ordering::Relaxed);
-    site.expect(&["n1.web", "n3.web"]);
-    assert!(eventually(LIMIT, || site.proxy.stderr().contains("the directory answers again")));
+    consul.leaderless.store(false, Ordering::Relaxed);
+    fixture.expect(&["n1.web", "n3.web"]);
+    assert!(eventually(TIMEOUT, || fixture.proxy.stderr().contains("the directory answers again")));
     assert_eq!(told(), 1);
 }
 
 /// Reads one request head without consuming any bytes after it.
-fn head(stream: &mut impl Read) -> Option<String> {
+fn read_head(stream: &mut impl Read) -> Option<String> {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
         stream.read_exact(&mut byte).ok()?;
@@ -257,7 +262,7 @@ fn head(stream: &mut impl Read) -> Option<String> {
 }
 
 #[test]
-fn servers_of_docker_are_its_containers() {
+fn docker_discovery_tracks_containers() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("docker.sock");
     let listener = UnixListener::bind(&socket).unwrap();
@@ -266,13 +271,13 @@ fn servers_of_docker_are_its_containers() {
     let notes = Arc::clone(&asked);
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let Some(head) = head(&mut stream) else { continue };
+            let Some(head) = read_head(&mut stream) else { continue };
             notes.lock().unwrap().push(head.lines().next().unwrap().to_owned());
             let (status, body) = answers.lock().unwrap().clone();
             let _ = write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         }
     });
-    let at = Answering::start().unwrap().address();
+    let at = OkServer::start().unwrap().address();
     let container = |name: &str| {
         json!({"Id": "f00", "Names": [format!("/{name}")], "State": "running", "Labels": {"app": "web"},
             "NetworkSettings": {"Networks": {"bridge": {"IPAddress": at.ip().to_string()}}}})
@@ -282,18 +287,21 @@ fn servers_of_docker_are_its_containers() {
         *there.lock().unwrap() = (200, serde_json::Value::from(all).to_string());
     };
     set(&["web-1"]);
-    let site = Site::start(&format!("discover docker {} app=web port {}", socket.display(), at.port()));
-    site.expect(&["web-1"]);
-    assert_eq!(site.status(), 200);
+    let fixture = Fixture::start(&format!("discover docker {} app=web port {}", socket.display(), at.port()));
+    fixture.expect(&["web-1"]);
+    assert_eq!(fixture.status(), 200);
     let wanted = "GET /containers/json?filters=%7B%22label%22%3A%5B%22app%3Dweb%22%5D%2C%22status%22%3A%5B%22running%22%5D%7D HTTP/1.1";
     assert_eq!(asked.lock().unwrap()[0], wanted);
     set(&["web-2", "web-3"]);
-    site.expect(&["web-2", "web-3"]);
+    fixture.expect(&["web-2", "web-3"]);
     *there.lock().unwrap() = (500, String::new());
-    assert!(eventually(LIMIT, || site.proxy.stderr().contains("status 500. The servers stay as they are.")));
-    site.expect(&["web-2", "web-3"]);
+    assert!(eventually(TIMEOUT, || fixture
+        .proxy
+        .stderr()
+        .contains("status 500. The servers stay as they are.")));
+    fixture.expect(&["web-2", "web-3"]);
     set(&["web-3"]);
-    site.expect(&["web-3"]);
+    fixture.expect(&["web-3"]);
 }
 
 /// Mock of the Kubernetes EndpointSlice API, supporting list and watch requests.
@@ -304,7 +312,7 @@ struct Kubernetes {
     changed: Condvar,
     /// Response to a list request.
     list: Mutex<serde_json::Value>,
-    asked: Mutex<Vec<String>>,
+    requests: Mutex<Vec<String>>,
 }
 
 impl Kubernetes {
@@ -338,14 +346,14 @@ impl Kubernetes {
             "items": [Self::slice(version, pods)]});
     }
 
-    fn tell(&self, version: u64, kind: &'static str, object: serde_json::Value) {
+    fn push_event(&self, version: u64, kind: &'static str, object: serde_json::Value) {
         self.events.lock().unwrap().push((version, kind, object));
         self.changed.notify_all();
     }
 
     fn answer(&self, mut stream: impl Read + Write) -> Option<()> {
-        let head = head(&mut stream)?;
-        self.asked.lock().unwrap().push(head.clone());
+        let head = read_head(&mut stream)?;
+        self.requests.lock().unwrap().push(head.clone());
         let Some((_, rest)) = head.split_once("&resourceVersion=") else {
             let body = self.list.lock().unwrap().to_string();
             return write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).ok();
@@ -372,7 +380,7 @@ impl Kubernetes {
 }
 
 #[test]
-fn servers_of_kubernetes_are_its_ready_endpoints() {
+fn kubernetes_discovery_tracks_ready_endpoints() {
     let folder = tempfile::tempdir().unwrap();
     let host = loopback::own_address().to_string();
     let made = Command::new(crate::lb()).args(["cluster", "keygen"]).arg(folder.path()).arg(&host).output();
@@ -380,22 +388,22 @@ fn servers_of_kubernetes_are_its_ready_endpoints() {
     let token = folder.path().join("token");
     fs::write(&token, "abc\n").unwrap();
     let (at, api) = Kubernetes::start(&folder.path().join(format!("{host}.pem")));
-    let one = Answering::start().unwrap().address();
+    let one = OkServer::start().unwrap().address();
     api.list(10, &[("web-a", one)]);
-    let site = Site::start(&format!(
+    let fixture = Fixture::start(&format!(
         "discover kubernetes https://{at} default/web port http token-file {} ca-file {}",
         token.display(),
         folder.path().join("ca.pem").display()
     ));
-    site.expect(&["web-a"]);
-    assert_eq!(site.status(), 200);
-    api.tell(11, "MODIFIED", Kubernetes::slice(11, &[("web-a", one), ("web-b", one)]));
-    site.expect(&["web-a", "web-b"]);
-    api.tell(12, "BOOKMARK", json!({"kind": "EndpointSlice", "metadata": {"resourceVersion": "12"}}));
-    api.tell(13, "MODIFIED", Kubernetes::slice(13, &[("web-b", one)]));
-    site.expect(&["web-b"]);
+    fixture.expect(&["web-a"]);
+    assert_eq!(fixture.status(), 200);
+    api.push_event(11, "MODIFIED", Kubernetes::slice(11, &[("web-a", one), ("web-b", one)]));
+    fixture.expect(&["web-a", "web-b"]);
+    api.push_event(12, "BOOKMARK", json!({"kind": "EndpointSlice", "metadata": {"resourceVersion": "12"}}));
+    api.push_event(13, "MODIFIED", Kubernetes::slice(13, &[("web-b", one)]));
+    fixture.expect(&["web-b"]);
     // lb needed only one list request and one watch.
-    let asked = api.asked.lock().unwrap().clone();
+    let asked = api.requests.lock().unwrap().clone();
     let path = "GET /apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3Dweb";
     assert!(
         asked.len() == 2
@@ -408,23 +416,23 @@ fn servers_of_kubernetes_are_its_ready_endpoints() {
 
     // An expired resource version (410) triggers a new list request and is not logged as an error.
     api.list(30, &[("web-c", one)]);
-    api.tell(14, "ERROR", json!({"kind": "Status", "code": 410, "reason": "Expired"}));
-    site.expect(&["web-c"]);
-    assert!(!site.proxy.stderr().contains("The servers stay"), "{}", site.proxy.stderr());
-    api.tell(31, "DELETED", Kubernetes::slice(31, &[("web-c", one)]));
-    site.expect(&[]);
+    api.push_event(14, "ERROR", json!({"kind": "Status", "code": 410, "reason": "Expired"}));
+    fixture.expect(&["web-c"]);
+    assert!(!fixture.proxy.stderr().contains("The servers stay"), "{}", fixture.proxy.stderr());
+    api.push_event(31, "DELETED", Kubernetes::slice(31, &[("web-c", one)]));
+    fixture.expect(&[]);
 }
 
 #[test]
-fn what_could_never_be_added_is_refused_at_load() {
+fn invalid_discover_directives_are_rejected_at_load() {
     for (line, why) in [
         ("discover file f server nonsense", "unknown keyword 'nonsense'"),
         ("discover file f server track be/x", "'track' is not for servers that come and go"),
         ("balance source\n discover file f", "Backend must use a dynamic load balancing"),
     ] {
         let front = loopback::free_port().unwrap();
-        let launch = Launch::new(crate::lb()).config(&Site::config(front, line));
-        let (status, said) = launch.refused().unwrap();
+        let launch = Launch::new(crate::lb()).config(&Fixture::config(front, line));
+        let (status, said) = launch.run_to_exit().unwrap();
         assert!(!status.success() && said.contains(why), "{line}: {said}");
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-fn every_example_is_good_without_a_warning() {
+fn examples_pass_the_config_check_without_warnings() {
     let programs: Vec<_> = debian::HAPROXY.require().into_iter().chain([crate::lb().into()]).collect();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
@@ -23,7 +23,7 @@ fn every_example_is_good_without_a_warning() {
 
 /// Every asset listed in `[package.metadata.deb]` exists.
 #[test]
-fn all_that_the_package_holds_exists() {
+fn package_assets_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let manifest = std::fs::read_to_string(root.join("Cargo.toml")).unwrap();
     let (_, metadata) = manifest.split_once("[package.metadata.deb]").unwrap();
@@ -40,7 +40,7 @@ fn all_that_the_package_holds_exists() {
 }
 
 /// Strings in lb's systemd unit and their replacements in the unit that substitutes for HAProxy's.
-const NAMES: [(&str, &str); 4] = [
+const UNIT_SUBSTITUTIONS: [(&str, &str); 4] = [
     ("/usr/sbin/lb", "/usr/sbin/haproxy"),
     ("/run/lb", "/run/haproxy"),
     ("/etc/default/lb", "/etc/default/haproxy"),
@@ -48,17 +48,17 @@ const NAMES: [(&str, &str); 4] = [
 ];
 
 #[test]
-fn haproxys_unit_is_lbs_under_its_name() {
+fn haproxy_unit_matches_lb_unit_except_for_names() {
     let packaging = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging");
     let unit = std::fs::read_to_string(packaging.join("lb.service")).unwrap();
-    let expected = NAMES.iter().fold(unit, |unit, (lb, haproxy)| unit.replace(lb, haproxy));
+    let expected = UNIT_SUBSTITUTIONS.iter().fold(unit, |unit, (lb, haproxy)| unit.replace(lb, haproxy));
     assert_eq!(std::fs::read_to_string(packaging.join("as-haproxy/haproxy.service")).unwrap(), expected);
 }
 
 /// lb accepts the unit's `ExecReload` command line. With an invalid configuration it fails, with a
 /// message, before the reload signal is sent.
 #[test]
-fn the_unit_checks_a_file_before_it_reloads() {
+fn systemd_unit_validates_the_config_before_reloading() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let unit = std::fs::read_to_string(root.join("packaging/lb.service")).unwrap();
     let folder = tempfile::tempdir().unwrap();

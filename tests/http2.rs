@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
 /// Frame types (RFC 9113 section 6).
 const DATA: u8 = 0;
@@ -23,7 +23,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Reads frames until one has a type in `kinds`. Returns its type, stream ID and payload.
-fn next(stream: &mut TcpStream, kinds: &[u8]) -> std::io::Result<(u8, u32, Vec<u8>)> {
+fn next_frame(stream: &mut TcpStream, kinds: &[u8]) -> std::io::Result<(u8, u32, Vec<u8>)> {
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head)?;
@@ -37,19 +37,19 @@ fn next(stream: &mut TcpStream, kinds: &[u8]) -> std::io::Result<(u8, u32, Vec<u
 }
 
 /// Reads lb's connection preface and sends an empty SETTINGS frame.
-fn greet(stream: &mut TcpStream) -> std::io::Result<()> {
+fn handshake(stream: &mut TcpStream) -> std::io::Result<()> {
     stream.read_exact(&mut [0; 24])?;
     stream.write_all(&frame(SETTINGS, 0, 0, &[]))
 }
 
 /// Accepts two connections with one request each, and responds only once both requests have
 /// arrived.
-fn wait_for_another(listener: &TcpListener) -> std::io::Result<()> {
+fn serve_two_connections(listener: &TcpListener) -> std::io::Result<()> {
     let mut waiting = Vec::new();
     for _ in 0..2 {
         let (mut stream, _) = listener.accept()?;
-        greet(&mut stream)?;
-        let (_, id, _) = next(&mut stream, &[HEADERS])?;
+        handshake(&mut stream)?;
+        let (_, id, _) = next_frame(&mut stream, &[HEADERS])?;
         waiting.push((stream, id));
     }
     for (stream, id) in &mut waiting {
@@ -62,21 +62,21 @@ fn wait_for_another(listener: &TcpListener) -> std::io::Result<()> {
 /// of the third.
 fn refuse_twice(listener: &TcpListener) -> std::io::Result<()> {
     let (mut first, _) = listener.accept()?;
-    greet(&mut first)?;
-    let (_, id, _) = next(&mut first, &[HEADERS])?;
+    handshake(&mut first)?;
+    let (_, id, _) = next_frame(&mut first, &[HEADERS])?;
     first.write_all(&frame(RST_STREAM, 0, id, &[0, 0, 0, 7]))?;
-    next(&mut first, &[HEADERS])?;
+    next_frame(&mut first, &[HEADERS])?;
     first.write_all(&frame(GOAWAY, 0, 0, &[0, 0, 0, id as u8, 0, 0, 0, 0]))?;
     let (mut second, _) = listener.accept()?;
-    greet(&mut second)?;
-    let (_, id, _) = next(&mut second, &[HEADERS])?;
-    let (_, _, body) = next(&mut second, &[DATA])?;
+    handshake(&mut second)?;
+    let (_, id, _) = next_frame(&mut second, &[HEADERS])?;
+    let (_, _, body) = next_frame(&mut second, &[DATA])?;
     second.write_all(&[frame(HEADERS, 4, id, &[0x88]), frame(DATA, 1, id, &body)].concat())?;
     // Wait for lb to close the connection.
     second.read_to_end(&mut Vec::new()).map(drop)
 }
 
-fn ask(front: SocketAddr) -> Result<String, Box<dyn Error>> {
+fn post(front: SocketAddr) -> Result<String, Box<dyn Error>> {
     let mut client = TcpStream::connect(front)?;
     client.set_read_timeout(Some(Duration::from_secs(20)))?;
     client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 3\r\n\r\nabc")?;
@@ -87,7 +87,7 @@ fn ask(front: SocketAddr) -> Result<String, Box<dyn Error>> {
 
 /// Sends `requests` concurrent requests through lb to a server run by `serve`, and returns the
 /// responses.
-fn through(
+fn run_through_proxy(
     global: &str,
     requests: usize,
     serve: fn(&TcpListener) -> std::io::Result<()>,
@@ -100,8 +100,9 @@ fn through(
          listen l\n bind {front}\n http-reuse always\n retry-on none\n server s {at} proto h2\n"
     );
     let proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
-    let clients: Vec<_> =
-        (0..requests).map(|_| thread::spawn(move || ask(front).map_err(|error| error.to_string()))).collect();
+    let clients: Vec<_> = (0..requests)
+        .map(|_| thread::spawn(move || post(front).map_err(|error| error.to_string())))
+        .collect();
     let answers = clients.into_iter().map(|client| client.join().map_err(|_| "a client has panicked")?);
     let answers = answers.collect::<Result<_, String>>()?;
     drop(proxy);
@@ -110,15 +111,15 @@ fn through(
 }
 
 #[test]
-fn what_a_server_has_refused_is_sent_again_whatever_retry_on_says() -> Done {
-    let answers = through("", 1, refuse_twice)?;
+fn refused_stream_is_retried_regardless_of_retry_on() -> TestResult {
+    let answers = run_through_proxy("", 1, refuse_twice)?;
     assert!(answers[0].starts_with("HTTP/1.1 200 OK") && answers[0].contains("abc"), "{answers:?}");
     Ok(())
 }
 
 #[test]
-fn a_connection_carries_as_many_requests_at_once_as_the_file_says() -> Done {
-    let answers = through(" tune.h2.be.max-concurrent-streams 1\n", 2, wait_for_another)?;
+fn max_concurrent_streams_limits_server_connections() -> TestResult {
+    let answers = run_through_proxy(" tune.h2.be.max-concurrent-streams 1\n", 2, serve_two_connections)?;
     assert!(answers.iter().all(|answer| answer.starts_with("HTTP/1.1 200 OK")), "{answers:?}");
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Checks module layering: no module refers to a higher layer, so a crate can be read bottom-up.
 
-use lb_harness::layers::breaches;
+use lb_harness::layers::violations;
 use std::path::Path;
 
 /// Crate directories, each with its layers from highest to lowest. Modules in one layer may refer
@@ -24,7 +24,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     (
         "lb-core/wire",
-        &["connect proxy_protocol", "http net", "roll", "process thread", "clock rdp sys tls_hello"],
+        &["connect proxy_protocol", "http net", "sessions", "process thread", "clock rdp sys tls_hello"],
     ),
     (
         "lb-core",
@@ -33,21 +33,22 @@ const CRATES: &[(&str, &[&str])] = &[
             "listen stats::page stats::prometheus",
             "admin extension",
             "compile",
-            "stats pulse",
+            "stats activity",
             // Runtime tasks.
             "http::client http::exchange http::multiplex http::private http::relay tcp arrival \
-             check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run renewal",
+             check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run ocsp_update",
             // The configuration language, whose modules are mutually recursive.
             "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http tls acme http_client",
-            "permit privileged sys task",
+            "lease privileged sys task",
         ],
     ),
 ];
 
 #[test]
-fn no_module_names_a_higher_one() {
-    let found =
-        |(folder, floors): &(&str, &[&str])| breaches(&Path::new(folder).join("src/lib.rs"), floors).unwrap();
+fn no_module_depends_on_a_higher_layer() {
+    let found = |(folder, floors): &(&str, &[&str])| {
+        violations(&Path::new(folder).join("src/lib.rs"), floors).unwrap()
+    };
     let found: Vec<String> = CRATES.iter().flat_map(found).collect();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }

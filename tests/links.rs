@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Directories that contain Markdown pages.
-const FOLDERS: &[&str] = &[
+const DIRECTORIES: &[&str] = &[
     "",
     "docs",
     "examples",
@@ -39,9 +39,9 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn links_lead_somewhere() {
+fn documentation_links_resolve() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let entries = FOLDERS.iter().flat_map(|folder| fs::read_dir(root.join(folder)).unwrap());
+    let entries = DIRECTORIES.iter().flat_map(|folder| fs::read_dir(root.join(folder)).unwrap());
     let pages: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     let mut wrong = Vec::new();
     for page in pages.iter().filter(|path| path.extension().is_some_and(|end| end == "md")) {

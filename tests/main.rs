@@ -11,6 +11,7 @@ mod examples;
 mod features;
 mod health;
 mod http2;
+mod http_edge_cases;
 mod layers;
 mod links;
 mod manual;
@@ -28,9 +29,8 @@ mod support;
 mod tables;
 mod tls;
 mod traces;
+mod transport;
 mod vip;
-mod visitors;
-mod ways;
 mod wire;
 mod workspace;
 

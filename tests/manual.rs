@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// Name and directory of each generated file.
-const KEPT: &[(&str, &str)] = &[
+const GENERATED_FILES: &[(&str, &str)] = &[
     ("lb.1", "packaging/manual"),
     ("haproxy.cfg.5", "packaging/manual"),
     ("lb.bash", "packaging/completions"),
@@ -23,8 +23,8 @@ fn printed(name: &str) -> String {
 }
 
 #[test]
-fn packages_hold_what_the_program_prints() {
-    for (name, folder) in KEPT {
+fn man_pages_and_completions_are_up_to_date() {
+    for (name, folder) in GENERATED_FILES {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join(name);
         let expected = printed(name);
         if std::env::var_os("LB_UPDATE_DOCS").is_some() {
@@ -40,7 +40,7 @@ fn packages_hold_what_the_program_prints() {
 }
 
 #[test]
-fn shells_read_their_completions() {
+fn completions_have_valid_shell_syntax() {
     for (shell, name) in [("bash", "lb.bash"), ("zsh", "_lb"), ("fish", "lb.fish")] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/completions").join(name);
         let Some(shell) = (Tool { program: shell, package: shell }).require() else { continue };

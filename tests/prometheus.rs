@@ -10,12 +10,12 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends a GET request, reads until the connection closes and returns the response body.
 fn get(to: SocketAddr, path: &str) -> String {
     let mut stream = TcpStream::connect(to).unwrap();
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     // Use HTTP/1.0 so that chunk headers do not appear between the metric lines.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: a\r\n\r\n").as_bytes()).unwrap();
     let mut answer = Vec::new();
@@ -31,14 +31,14 @@ fn unchunked(body: &str) -> String {
 }
 
 /// A proxy with four servers: healthy, returning 500, in maintenance and unreachable.
-struct Stand {
+struct Fixture {
     _good: Server,
     _bad: Server,
     front: SocketAddr,
     _proxy: Proxy,
 }
 
-impl Stand {
+impl Fixture {
     fn start(program: &Path) -> Self {
         let good = Server::start(Script::answer(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")).unwrap();
         let bad =
@@ -63,7 +63,7 @@ impl Stand {
     }
 
     /// Sends a mix of successful, denied and failing requests.
-    fn traffic(&self) {
+    fn send_traffic(&self) {
         for _ in 0..20 {
             for path in ["/", "/a/longer/path", "/denied", "/own", "/bad", "/no-answer"] {
                 get(self.front, path);
@@ -84,11 +84,11 @@ impl Stand {
 }
 
 #[test]
-fn numbers_move_under_traffic() {
-    let stand = Stand::start(Path::new(crate::lb()));
-    let before = stand.scrape();
-    stand.traffic();
-    let after = stand.scrape();
+fn counters_increase_under_traffic() {
+    let fixture = Fixture::start(Path::new(crate::lb()));
+    let before = fixture.scrape();
+    fixture.send_traffic();
+    let after = fixture.scrape();
     for name in [
         "haproxy_process_requests_total",
         "haproxy_process_connections_total",
@@ -116,9 +116,9 @@ fn numbers_move_under_traffic() {
 #[test]
 fn promtool_finds_no_error() {
     let Some(promtool) = debian::PROMTOOL.require() else { return };
-    let stand = Stand::start(Path::new(crate::lb()));
-    stand.traffic();
-    let text = get(stand.front, "/metrics");
+    let fixture = Fixture::start(Path::new(crate::lb()));
+    fixture.send_traffic();
+    let text = get(fixture.front, "/metrics");
     let mut check = Command::new(promtool)
         .args(["check", "metrics"])
         .stdin(Stdio::piped())
@@ -131,21 +131,21 @@ fn promtool_finds_no_error() {
     let said = String::from_utf8_lossy(&done.stderr) + String::from_utf8_lossy(&done.stdout);
     // promtool also complains about some of HAProxy's metric names, which are kept for existing
     // dashboards.
-    let errors: Vec<&str> = said.lines().filter(|line| !is_style(line)).collect();
+    let errors: Vec<&str> = said.lines().filter(|line| !is_haproxy_name_lint(line)).collect();
     assert!(errors.is_empty(), "{errors:?}");
     assert!(!said.contains("error while linting"), "{said}");
 }
 
 /// Returns whether a promtool message concerns one of HAProxy's metric names. Those are fixed; lb's
 /// own must pass the linter.
-fn is_style(line: &str) -> bool {
+fn is_haproxy_name_lint(line: &str) -> bool {
     line.starts_with("haproxy_")
 }
 
 /// Child process that is killed on drop.
-struct Killed(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Killed {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -153,15 +153,15 @@ impl Drop for Killed {
 }
 
 #[test]
-fn a_real_prometheus_scrapes_it() {
+fn real_prometheus_scrapes_the_exporter() {
     let Some(program) = debian::PROMETHEUS.require() else { return };
-    let stand = Stand::start(Path::new(crate::lb()));
-    stand.traffic();
+    let fixture = Fixture::start(Path::new(crate::lb()));
+    fixture.send_traffic();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("prometheus.yml");
     let text = format!(
         "global:\n  scrape_interval: 1s\n  scrape_timeout: 1s\nscrape_configs:\n- job_name: lb\n  static_configs:\n  - targets: ['{}']\n",
-        stand.front
+        fixture.front
     );
     fs::write(&file, text).unwrap();
     let web = loopback::free_port().unwrap();
@@ -174,12 +174,12 @@ fn a_real_prometheus_scrapes_it() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let _child = Killed(child);
+    let _child = KillOnDrop(child);
     let has = |query: &str, value: &str| {
         TcpStream::connect(web).is_ok()
             && get(web, &format!("/api/v1/query?query={query}")).contains(&format!("\"{value}\"]"))
     };
-    assert!(eventually(LIMIT, || has("up", "1")), "it is not scraped");
-    assert!(eventually(LIMIT, || has("haproxy_frontend_requests_denied_total", "20")));
-    assert!(eventually(LIMIT, || has("lb_backend_total_time_seconds_count%7Bproxy%3D%22bad%22%7D", "20")));
+    assert!(eventually(TIMEOUT, || has("up", "1")), "it is not scraped");
+    assert!(eventually(TIMEOUT, || has("haproxy_frontend_requests_denied_total", "20")));
+    assert!(eventually(TIMEOUT, || has("lb_backend_total_time_seconds_count%7Bproxy%3D%22bad%22%7D", "20")));
 }

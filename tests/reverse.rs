@@ -1,16 +1,16 @@
 //! Reverse HTTP (`rhttp@`) between two lb instances, and with HAProxy on either side.
 
-use lb_harness::{Answer, Launch, Proxy, ask, debian, eventually, loopback};
+use lb_harness::{HttpResponse, Launch, Proxy, debian, eventually, http_request, loopback};
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
-const PATIENCE: Duration = Duration::from_secs(20);
-const HEAD: &str = "global
+const TIMEOUT: Duration = Duration::from_secs(20);
+const CONFIG_PREFIX: &str = "global
     expose-experimental-directives
     nbthread 2
 defaults
@@ -23,7 +23,7 @@ defaults
 /// Starts the proxy that serves clients on `front` and accepts reverse connections on `private`.
 fn edge(program: &Path, front: SocketAddr, private: SocketAddr) -> io::Result<Proxy> {
     let config = format!(
-        "{HEAD}frontend public
+        "{CONFIG_PREFIX}frontend public
     bind {front}
     default_backend inside
 frontend private
@@ -39,7 +39,7 @@ backend inside
 /// Starts the server that connects out to the edge proxy and has no listening port.
 fn device(program: &Path, private: SocketAddr) -> io::Result<Proxy> {
     let config = format!(
-        "{HEAD}frontend device
+        "{CONFIG_PREFIX}frontend device
     bind rhttp@outside/edge nbconn 3
     http-request return status 200 content-type text/plain lf-string \"%[src_port] %[method] %[req.hdr(x-name)]\"
 backend outside
@@ -49,14 +49,14 @@ backend outside
     Launch::new(program).config(&config).start()
 }
 
-fn get(front: SocketAddr, name: &str) -> Option<Answer> {
-    ask(front, "GET /", &[&format!("X-Name: {name}")], "").ok()
+fn get(front: SocketAddr, name: &str) -> Option<HttpResponse> {
+    http_request(front, "GET /", &[&format!("X-Name: {name}")], "").ok()
 }
 
-fn hold(edge_is: &Path, device_is: &Path) -> Done {
+fn check_reverse_http(edge_is: &Path, device_is: &Path) -> TestResult {
     let (front, private) = (loopback::free_port()?, loopback::free_port()?);
     let answers =
-        |status| eventually(PATIENCE, || get(front, "here").is_some_and(|answer| answer.status == status));
+        |status| eventually(TIMEOUT, || get(front, "here").is_some_and(|answer| answer.status == status));
     let first = edge(edge_is, front, private)?;
     assert!(answers(503), "nobody has connected yet");
     let _device = device(device_is, private)?;
@@ -77,13 +77,13 @@ fn lb() -> PathBuf {
 }
 
 #[test]
-fn lb_reaches_lb() -> Done {
-    hold(&lb(), &lb())
+fn works_between_lb_instances() -> TestResult {
+    check_reverse_http(&lb(), &lb())
 }
 
 #[test]
-fn lb_and_haproxy_reach_each_other() -> Done {
+fn interoperates_with_haproxy() -> TestResult {
     let Some(haproxy) = debian::HAPROXY.require() else { return Ok(()) };
-    hold(&haproxy, &lb())?;
-    hold(&lb(), &haproxy)
+    check_reverse_http(&haproxy, &lb())?;
+    check_reverse_http(&lb(), &haproxy)
 }

@@ -1,7 +1,7 @@
 //! `filter opentelemetry`: request spans reach a collector over OTLP, and an unreachable collector
 //! does not affect requests.
 
-use lb_harness::{Launch, Proxy, Script, Server, ask, eventually, loopback};
+use lb_harness::{Launch, Proxy, Script, Server, eventually, http_request, loopback};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::fs;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 /// Scopes that create a request span and a server span, continuing the client's trace if it sent
@@ -42,25 +42,25 @@ const SCOPES: &str = r#"
 "#;
 
 /// A running lb with a traced frontend, and the filter's configuration files.
-struct Site {
+struct Fixture {
     proxy: Proxy,
     front: SocketAddr,
     server: Server,
     files: tempfile::TempDir,
 }
 
-impl Site {
+impl Fixture {
     fn start(collector: SocketAddr, delay: u32, scopes: &str) -> Self {
         let (files, front) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
-        write(files.path(), collector, delay, scopes);
+        write_otel_files(files.path(), collector, delay, scopes);
         let server = Server::start(Script::answer(OK)).unwrap();
         let config = config(files.path(), front, server.addr());
         let launch = Launch::new(crate::lb()).config(&config);
         Self { proxy: launch.listening_on(front).start().unwrap(), front, server, files }
     }
 
-    fn ask(&self, path: &str, headers: &[&str]) -> u16 {
-        ask(self.front, &format!("GET {path}"), headers, "").unwrap().status
+    fn get_status(&self, path: &str, headers: &[&str]) -> u16 {
+        http_request(self.front, &format!("GET {path}"), headers, "").unwrap().status
     }
 }
 
@@ -75,7 +75,7 @@ fn config(files: &Path, front: SocketAddr, server: SocketAddr) -> String {
     )
 }
 
-fn write(folder: &Path, collector: SocketAddr, delay: u32, scopes: &str) {
+fn write_otel_files(folder: &Path, collector: SocketAddr, delay: u32, scopes: &str) {
     let names = scopes.lines().filter_map(|line| line.trim().strip_prefix("otel-scope "));
     let names = names.collect::<Vec<_>>().join(" ");
     let file = format!(
@@ -106,7 +106,8 @@ fn exports(collector: &Server) -> Vec<(String, Value)> {
         let (head, body) = text.split_once("\r\n\r\n")?;
         Some((head.to_owned(), serde_json::from_str(body).ok()?))
     };
-    let texts = collector.heard().into_iter().map(|heard| String::from_utf8_lossy(&heard.bytes).into_owned());
+    let texts =
+        collector.received().into_iter().map(|heard| String::from_utf8_lossy(&heard.bytes).into_owned());
     texts.filter_map(whole).collect()
 }
 
@@ -119,8 +120,8 @@ fn spans(collector: &Server) -> Vec<Value> {
 
 /// Waits until the collector has `count` spans in total, then returns those called `name`.
 #[track_caller]
-fn named(collector: &Server, count: usize, name: &str) -> Vec<Value> {
-    assert!(eventually(LIMIT, || spans(collector).len() >= count), "{:#?}", spans(collector));
+fn wait_for_spans(collector: &Server, count: usize, name: &str) -> Vec<Value> {
+    assert!(eventually(TIMEOUT, || spans(collector).len() >= count), "{:#?}", spans(collector));
     let spans = spans(collector);
     assert_eq!(spans.len(), count, "{spans:#?}");
     spans.into_iter().filter(|span| span["name"] == name).collect()
@@ -132,34 +133,34 @@ fn attribute<'a>(span: &'a Value, key: &str) -> &'a Value {
 }
 
 #[test]
-fn requests_are_traced_in_the_clients_trace_or_in_their_own() {
+fn request_continues_the_client_trace_or_starts_one() {
     let collector = Server::start(Script::answer(OK)).unwrap();
-    let site = Site::start(collector.addr(), 50, SCOPES);
+    let fixture = Fixture::start(collector.addr(), 50, SCOPES);
     let (trace, client) = ("4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7");
-    assert_eq!(site.ask("/a", &[&format!("traceparent: 00-{trace}-{client}-01")]), 200);
-    let requests = named(&collector, 2, "request");
+    assert_eq!(fixture.get_status("/a", &[&format!("traceparent: 00-{trace}-{client}-01")]), 200);
+    let requests = wait_for_spans(&collector, 2, "request");
     let request = &requests[0];
     assert_eq!((&request["traceId"], &request["parentSpanId"]), (&trace.into(), &client.into()));
     assert_eq!(attribute(request, "http.method")["stringValue"], "GET");
     assert_eq!(attribute(request, "url.path")["stringValue"], "/a");
     assert_eq!(attribute(request, "http.status_code")["intValue"], "200");
-    let server = &named(&collector, 2, "server")[0];
+    let server = &wait_for_spans(&collector, 2, "server")[0];
     assert_eq!((&server["traceId"], &server["parentSpanId"]), (&request["traceId"], &request["spanId"]));
     let time = |span: &Value, edge: &str| span[edge].as_str().unwrap().parse::<u64>().unwrap();
     assert!(time(request, "startTimeUnixNano") <= time(server, "startTimeUnixNano"));
     assert!(time(server, "endTimeUnixNano") <= time(request, "endTimeUnixNano"));
     let said = format!("traceparent: 00-{trace}-{}-01\r\n", server["spanId"].as_str().unwrap());
-    let heard = String::from_utf8_lossy(&site.server.heard()[0].bytes).into_owned();
+    let heard = String::from_utf8_lossy(&fixture.server.received()[0].bytes).into_owned();
     assert!(heard.contains(&said) && heard.matches("traceparent").count() == 1, "{heard}");
     let (head, body) = &exports(&collector)[0];
     assert!(head.starts_with("POST /v1/traces HTTP/1.1") && head.contains("X-Tenant: shop"), "{head}");
     assert_eq!(body["resourceSpans"][0]["resource"]["attributes"][0]["value"]["stringValue"], "edge");
 
     // An unsampled client trace is not recorded. A request without a trace starts a new one.
-    assert_eq!(site.ask("/b", &[&format!("traceparent: 00-{trace}-{client}-00")]), 200);
-    assert_eq!(site.ask("/c", &[]), 200);
-    assert_eq!(site.ask("/no", &[]), 403);
-    let requests = named(&collector, 5, "request");
+    assert_eq!(fixture.get_status("/b", &[&format!("traceparent: 00-{trace}-{client}-00")]), 200);
+    assert_eq!(fixture.get_status("/c", &[]), 200);
+    assert_eq!(fixture.get_status("/no", &[]), 403);
+    let requests = wait_for_spans(&collector, 5, "request");
     let of =
         |key: &str, value: &str| requests.iter().find(|span| attribute(span, key)["stringValue"] == value);
     let own = of("url.path", "/c").unwrap();
@@ -173,49 +174,57 @@ fn requests_are_traced_in_the_clients_trace_or_in_their_own() {
 }
 
 #[test]
-fn a_dead_collector_fails_no_request_and_is_told_once() {
+fn dead_collector_fails_no_request_and_is_logged_once() {
     let at = loopback::free_port().unwrap();
-    let site = Site::start(at, 20, SCOPES);
+    let fixture = Fixture::start(at, 20, SCOPES);
     for _ in 0..50 {
-        assert_eq!(site.ask("/", &[]), 200);
+        assert_eq!(fixture.get_status("/", &[]), 200);
     }
-    let told = |site: &Site| site.proxy.stderr().matches("spans do not reach").count();
-    assert!(eventually(LIMIT, || told(&site) == 1), "{}", site.proxy.stderr());
+    let told = |fixture: &Fixture| fixture.proxy.stderr().matches("spans do not reach").count();
+    assert!(eventually(TIMEOUT, || told(&fixture) == 1), "{}", fixture.proxy.stderr());
     let collector = Server::start_on(at, Script::answer(OK)).unwrap();
-    assert_eq!(named(&collector, 100, "request").len(), 50);
-    assert!(eventually(LIMIT, || site.proxy.stderr().contains("spans reach")), "{}", site.proxy.stderr());
-    assert_eq!(told(&site), 1);
+    assert_eq!(wait_for_spans(&collector, 100, "request").len(), 50);
+    assert!(
+        eventually(TIMEOUT, || fixture.proxy.stderr().contains("spans reach")),
+        "{}",
+        fixture.proxy.stderr()
+    );
+    assert_eq!(told(&fixture), 1);
 }
 
 #[test]
-fn a_reload_reads_the_files_again_and_a_stop_sends_what_waits() {
+fn reload_rereads_otel_files_and_stop_flushes_spans() {
     let collector = Server::start(Script::answer(OK)).unwrap();
     // With a one-hour batch delay, spans are only sent by an explicit flush.
-    let mut site = Site::start(collector.addr(), 3_600_000, SCOPES);
-    assert_eq!(site.ask("/", &[]), 200);
-    write(
-        site.files.path(),
+    let mut fixture = Fixture::start(collector.addr(), 3_600_000, SCOPES);
+    assert_eq!(fixture.get_status("/", &[]), 200);
+    write_otel_files(
+        fixture.files.path(),
         collector.addr(),
         3_600_000,
         "otel-scope a\n span later root\n otel-event on-stream-start\n",
     );
-    site.proxy.signal(Signal::SIGUSR2).unwrap();
-    assert!(eventually(LIMIT, || site.proxy.stderr().contains("Loading success")), "{}", site.proxy.stderr());
-    assert_eq!(site.ask("/", &[]), 200);
+    fixture.proxy.signal(Signal::SIGUSR2).unwrap();
+    assert!(
+        eventually(TIMEOUT, || fixture.proxy.stderr().contains("Loading success")),
+        "{}",
+        fixture.proxy.stderr()
+    );
+    assert_eq!(fixture.get_status("/", &[]), 200);
     assert!(spans(&collector).is_empty());
-    site.proxy.signal(Signal::SIGUSR1).unwrap();
-    assert!(site.proxy.wait(LIMIT).is_some());
-    assert_eq!(named(&collector, 3, "later").len(), 1);
+    fixture.proxy.signal(Signal::SIGUSR1).unwrap();
+    assert!(fixture.proxy.wait(TIMEOUT).is_some());
+    assert_eq!(wait_for_spans(&collector, 3, "later").len(), 1);
 
-    let mut site = Site::start(collector.addr(), 3_600_000, SCOPES);
-    assert_eq!(site.ask("/", &[]), 200);
+    let mut fixture = Fixture::start(collector.addr(), 3_600_000, SCOPES);
+    assert_eq!(fixture.get_status("/", &[]), 200);
     // A request finishes shortly after its response is sent, and SIGTERM does not wait for requests
     // in progress.
-    let sessions = || lb_harness::command(&site.files.path().join("cli"), "show sess", LIMIT).unwrap();
-    assert!(eventually(LIMIT, || !sessions().contains("fe=web")));
-    site.proxy.signal(Signal::SIGTERM).unwrap();
-    assert!(site.proxy.wait(LIMIT).is_some());
-    named(&collector, 5, "request");
+    let sessions = || lb_harness::command(&fixture.files.path().join("cli"), "show sess", TIMEOUT).unwrap();
+    assert!(eventually(TIMEOUT, || !sessions().contains("fe=web")));
+    fixture.proxy.signal(Signal::SIGTERM).unwrap();
+    assert!(fixture.proxy.wait(TIMEOUT).is_some());
+    wait_for_spans(&collector, 5, "request");
 }
 
 #[test]
@@ -234,7 +243,7 @@ fn tcp_sessions_and_backends_are_traced_too() {
                 attribute \"server\" srv_name
             otel-event on-server-session-start
     ";
-    write(files.path(), collector.addr(), 20, scopes);
+    write_otel_files(files.path(), collector.addr(), 20, scopes);
     let filter = format!("filter opentelemetry id edge config {}/otel.cfg", files.path().display());
     let config = format!(
         "defaults\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n\
@@ -245,9 +254,9 @@ fn tcp_sessions_and_backends_are_traced_too() {
     );
     let launch = Launch::new(crate::lb()).config(&config);
     let _proxy = launch.listening_on(front).listening_on(inner).start().unwrap();
-    assert_eq!(ask(front, "GET /", &[], "").unwrap().status, 200);
+    assert_eq!(http_request(front, "GET /", &[], "").unwrap().status, 200);
     let texts = |name: &str, key: &str| {
-        let spans = named(&collector, 4, name);
+        let spans = wait_for_spans(&collector, 4, name);
         let mut texts: Vec<_> =
             spans.iter().map(|span| attribute(span, key)["stringValue"].to_string()).collect();
         texts.sort_unstable();
@@ -258,7 +267,7 @@ fn tcp_sessions_and_backends_are_traced_too() {
 }
 
 #[test]
-fn wrong_files_are_refused_with_their_lines() {
+fn invalid_otel_files_are_rejected_with_line_numbers() {
     let folder = tempfile::tempdir().unwrap();
     let at = loopback::free_port().unwrap();
     let check = || {
@@ -269,13 +278,18 @@ fn wrong_files_are_refused_with_their_lines() {
     };
     let (code, text) = check();
     assert!(code == Some(1) && text.contains("error opening file"), "{text}");
-    write(folder.path(), at, 1, SCOPES);
+    write_otel_files(folder.path(), at, 1, SCOPES);
     let (code, text) = check();
     assert_eq!(code, Some(0), "{text}");
-    write(folder.path(), at, 1, "otel-scope a\n span a root\n attribute x nosuch\n otel-event on-nothing\n");
+    write_otel_files(
+        folder.path(),
+        at,
+        1,
+        "otel-scope a\n span a root\n attribute x nosuch\n otel-event on-nothing\n",
+    );
     let (code, text) = check();
     assert!(code == Some(1) && text.contains("otel.cfg:7]") && text.contains("otel.cfg:8]"), "{text}");
-    write(folder.path(), at, 1, SCOPES);
+    write_otel_files(folder.path(), at, 1, SCOPES);
     let setup = fs::read_to_string(folder.path().join("otel.yml")).unwrap();
     fs::write(folder.path().join("otel.yml"), setup.replace("otlp_http", "otlp_grpc")).unwrap();
     let (code, text) = check();

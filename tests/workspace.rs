@@ -26,7 +26,7 @@ fn resolve(edges: &str) -> BTreeSet<String> {
 
 /// A feature that only a dev-dependency enables makes `./tests/run` recompile that crate and all that depend on it.
 #[test]
-fn the_demo_and_the_tests_share_one_feature_set() {
+fn binary_and_tests_share_one_feature_set() {
     let (demo, tests) = (resolve("normal,build"), resolve("normal,build,dev"));
     let rebuilt: Vec<_> = demo.difference(&tests).collect();
     assert!(

@@ -9,11 +9,13 @@ use std::io;
 use std::path::Path;
 
 /// Stub environment with a few variables and no real file system.
-struct Nothing;
+struct StubWorld;
 
-impl World for Nothing {
+impl World for StubWorld {
     fn env(&self) -> Vec<(String, String)> {
-        [("A", "one"), ("B", "two words"), ("P", "8080")].map(|(name, value)| (name.into(), value.into())).into()
+        [("A", "one"), ("B", "two words"), ("P", "8080")]
+            .map(|(name, value)| (name.into(), value.into()))
+            .into()
     }
 
     fn feature(&self, name: &str) -> bool {
@@ -40,8 +42,8 @@ impl World for Nothing {
 fuzz_target!(|bytes: &[u8]| {
     assert_eq!(Document::new(bytes).write(), bytes);
     let sources = [Source::new("fuzz.cfg", bytes)];
-    let (mut config, findings) = parse(&sources, &Nothing);
-    let (mut printed, _) = parse(&print(&sources, &Nothing), &Nothing);
+    let (mut config, findings) = parse(&sources, &StubWorld);
+    let (mut printed, _) = parse(&print(&sources, &StubWorld), &StubWorld);
     // Diagnostic counts are not part of the configuration's meaning, so exclude them from the
     // comparison.
     config.wrong_files.clear();
@@ -51,6 +53,6 @@ fuzz_target!(|bytes: &[u8]| {
         let _ = render(finding, 1);
     }
     assert_eq!(render_carets(&findings, &sources).len(), findings.len());
-    let (once, _) = modernise(&sources, &Nothing);
-    assert_eq!(once, modernise(&once, &Nothing).0);
+    let (once, _) = modernise(&sources, &StubWorld);
+    assert_eq!(once, modernise(&once, &StubWorld).0);
 });

@@ -14,14 +14,14 @@ const LIMITS: Limits =
 
 /// Upper bound on pending output, in bytes: the backpressure threshold plus the output that one
 /// more read can generate.
-const MOST: usize = 8 * 65_536;
+const MAX_PENDING_BYTES: usize = 8 * 65_536;
 
 /// Consumes the pending output and asserts that it consists of complete frames that any client
 /// accepts.
-fn told(shared: &Shared) {
+fn check_output(shared: &Shared) {
     let mut connection = shared.lock();
     let mut rest = connection.pending();
-    assert!(rest.len() <= MOST);
+    assert!(rest.len() <= MAX_PENDING_BYTES);
     while let Some((head, payload)) = rest.split_at_checked(9) {
         let length = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
         assert!(length <= 16_384 && head[3] <= 9);
@@ -33,7 +33,7 @@ fn told(shared: &Shared) {
 }
 
 /// Responds to a request with a body, without a body or not at all, depending on `number`.
-fn answer(stream: &Stream, number: usize) {
+fn respond(stream: &Stream, number: usize) {
     let mut cx = Context::from_waker(Waker::noop());
     let mut space = [0; 1000];
     let _ = stream.poll_read(&mut cx, &mut space);
@@ -76,15 +76,15 @@ fuzz_target!(|bytes: &[u8]| {
             waiting.drain(..received.taken);
             let Some((slot, _)) = received.opened else { break };
             let stream = shared.stream(slot);
-            answer(&stream, opened);
+            respond(&stream, opened);
             opened += 1;
             streams.push(stream);
             if streams.len() == 4 {
                 streams.remove(0);
             }
-            told(&shared);
+            check_output(&shared);
         }
-        told(&shared);
+        check_output(&shared);
         if shared.lock().is_idle() {
             shared.lock().rest();
         }

@@ -17,7 +17,7 @@ pub enum Severity {
 
 /// Prefix of diagnostics reported while the files are parsed. Diagnostics from the later
 /// whole-configuration checks have no prefix.
-pub(crate) const READING: &str = "config : ";
+pub(crate) const PARSING_PREFIX: &str = "config : ";
 
 /// An error, warning or notice about a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,22 +8,22 @@
 use std::borrow::Cow;
 
 /// Escape code point for byte 0x80. Byte 0xFF maps to U+10FFFF, the highest code point.
-const FIRST: u32 = 0x10_FF80;
+const ESCAPE_BASE: u32 = 0x10_FF80;
 
-fn kept(byte: u8) -> char {
-    char::from_u32(FIRST - 0x80 + u32::from(byte)).unwrap_or(char::REPLACEMENT_CHARACTER)
+fn escape_byte(byte: u8) -> char {
+    char::from_u32(ESCAPE_BASE - 0x80 + u32::from(byte)).unwrap_or(char::REPLACEMENT_CHARACTER)
 }
 
 /// Returns the raw byte that `c` encodes, or `None` if `c` is an ordinary character.
 pub fn byte(c: char) -> Option<u8> {
-    let offset = u32::from(c).checked_sub(FIRST)?;
+    let offset = u32::from(c).checked_sub(ESCAPE_BASE)?;
     u8::try_from(offset + 0x80).ok()
 }
 
 /// Encodes arbitrary bytes as a string; [`bytes`] is the inverse.
 pub fn text(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes)
-        && !has_kept(text)
+        && !has_escapes(text)
     {
         return Cow::Borrowed(text);
     }
@@ -32,17 +32,17 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
         for c in chunk.valid().chars() {
             match byte(c) {
                 None => text.push(c),
-                Some(_) => text.extend(c.encode_utf8(&mut [0; 4]).bytes().map(kept)),
+                Some(_) => text.extend(c.encode_utf8(&mut [0; 4]).bytes().map(escape_byte)),
             }
         }
-        text.extend(chunk.invalid().iter().map(|byte| kept(*byte)));
+        text.extend(chunk.invalid().iter().map(|byte| escape_byte(*byte)));
     }
     Cow::Owned(text)
 }
 
 /// Decodes a string from the parser into the original bytes of the configuration.
 pub fn bytes(text: &str) -> Cow<'_, [u8]> {
-    if !has_kept(text) {
+    if !has_escapes(text) {
         return Cow::Borrowed(text.as_bytes());
     }
     let mut bytes = Vec::with_capacity(text.len());
@@ -70,7 +70,7 @@ pub fn shown(text: &str) -> Cow<'_, str> {
 
 /// Returns true if `text` contains an escaped byte. As a fast path, first checks for 0xF4, the
 /// leading byte of every escape code point.
-fn has_kept(text: &str) -> bool {
+fn has_escapes(text: &str) -> bool {
     text.as_bytes().contains(&0xF4) && text.chars().any(|c| byte(c).is_some())
 }
 
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_comes_back() {
+    fn every_byte_round_trips() {
         let all: Vec<u8> = (0..=255).collect();
         assert_eq!(*bytes(&text(&all)), all[..]);
         assert_eq!(text(b"a\xE0b").chars().count(), 3);

@@ -1,6 +1,6 @@
 //! Renders diagnostics in HAProxy's format or as source excerpts with carets.
 
-use crate::diagnostic::READING;
+use crate::diagnostic::PARSING_PREFIX;
 use crate::source::Place;
 use crate::{Diagnostic, Severity, Source, raw};
 use std::collections::HashMap;
@@ -56,7 +56,7 @@ fn with_carets<'a>(diagnostic: &Diagnostic, line: impl Fn(&Place) -> Option<&'a 
     // Keep only the first line: further lines may hold the lexer's excerpt of the source line,
     // which is also printed below.
     let first = diagnostic.message.lines().next().unwrap_or_default();
-    let mut text = format!("{kind}: {}", raw::shown(plain(first, diagnostic)));
+    let mut text = format!("{kind}: {}", raw::shown(strip_location(first, diagnostic)));
     if let Some(place) = &diagnostic.place {
         let line = line(place).map(<[u8]>::trim_ascii_end);
         let number = place.line.to_string();
@@ -89,8 +89,8 @@ fn with_carets<'a>(diagnostic: &Diagnostic, line: impl Fn(&Place) -> Option<&'a 
 }
 
 /// Strips the `config : ` and `parsing [file:line]` prefixes from a message.
-fn plain<'a>(message: &'a str, diagnostic: &Diagnostic) -> &'a str {
-    let message = message.strip_prefix(READING).unwrap_or(message);
+fn strip_location<'a>(message: &'a str, diagnostic: &Diagnostic) -> &'a str {
+    let message = message.strip_prefix(PARSING_PREFIX).unwrap_or(message);
     let Some(place) = &diagnostic.place else { return message };
     let mut rest = message;
     for _ in 0..2 {
@@ -124,7 +124,7 @@ mod tests {
     use crate::model::Place;
 
     #[test]
-    fn both_forms() {
+    fn renders_haproxy_and_caret_formats() {
         let source = Source::new("a.cfg", "global\n    maxcon 10\n");
         let diagnostic = Diagnostic {
             severity: Severity::Alert,

@@ -6,7 +6,7 @@ const CLASSES: usize = 32;
 const OTHER: usize = 28;
 
 /// Character class of each byte.
-const KINDS: [u8; 256] = {
+const BYTE_CLASSES: [u8; 256] = {
     let mut kinds = [OTHER as u8; 256];
     let mut letter = 0;
     while letter < 26 {
@@ -23,12 +23,12 @@ const KINDS: [u8; 256] = {
 };
 
 fn class(byte: u8) -> usize {
-    usize::from(KINDS[usize::from(byte)])
+    usize::from(BYTE_CLASSES[usize::from(byte)])
 }
 
 /// Returns the fingerprint of a word as indices into a `CLASSES` by `CLASSES` matrix: each distinct
 /// character class once (row 0), then every pair of adjacent classes.
-fn parts(word: &str) -> impl Iterator<Item = usize> + '_ {
+fn fingerprint(word: &str) -> impl Iterator<Item = usize> + '_ {
     let ends = word.bytes().map(class).chain([OTHER]);
     let pairs = ends.scan(OTHER, |from, to| Some(std::mem::replace(from, to) * CLASSES + to));
     let mut seen = 0_u32;
@@ -45,7 +45,7 @@ pub(crate) struct Words(Vec<(&'static str, Box<[u16]>)>);
 
 impl Words {
     pub(crate) fn new(words: impl IntoIterator<Item = &'static str>) -> Self {
-        let cut = |word| (word, parts(word).map(|part| part as u16).collect());
+        let cut = |word| (word, fingerprint(word).map(|part| part as u16).collect());
         Self(words.into_iter().map(cut).collect())
     }
 
@@ -64,7 +64,7 @@ impl Words {
         // compute its distance, then added back.
         let mut left = [0_i32; CLASSES * CLASSES];
         let mut count = 0_usize;
-        for part in parts(word) {
+        for part in fingerprint(word) {
             left[part] += 1;
             count += 1;
         }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_and_far() {
+    fn suggests_only_similar_words() {
         let names = ["maxconn", "maxpipes", "nbthread", "daemon", "node", "unix-bind", "tfo"];
         for (word, expected) in [
             ("maxcon", Some("maxconn")),

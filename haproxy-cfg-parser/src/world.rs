@@ -7,7 +7,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
 
 /// Limit on the size of any file that a configuration names, in bytes.
-const MAX_READ: u64 = 1 << 30;
+const MAX_FILE_SIZE: u64 = 1 << 30;
 
 /// Access to the environment variables, files, DNS and build features that a configuration depends
 /// on.
@@ -99,12 +99,12 @@ impl World for SystemWorld {
         let file = std::fs::File::open(path)?;
         let size = file.metadata()?.len();
         let mut content = Vec::new();
-        if size <= MAX_READ {
+        if size <= MAX_FILE_SIZE {
             content.reserve(usize::try_from(size).unwrap_or(0));
             // A device or a pipe reports no size and may never end.
-            io::Read::read_to_end(&mut io::Read::take(file, MAX_READ + 1), &mut content)?;
+            io::Read::read_to_end(&mut io::Read::take(file, MAX_FILE_SIZE + 1), &mut content)?;
         }
-        if size.max(content.len() as u64) > MAX_READ {
+        if size.max(content.len() as u64) > MAX_FILE_SIZE {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         Ok(content)

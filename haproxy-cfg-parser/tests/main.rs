@@ -2,6 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cases;
-mod laws;
 mod messages;
 mod model;
+mod properties;

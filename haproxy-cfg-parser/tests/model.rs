@@ -19,7 +19,7 @@ fn proxy<'a>(config: &'a Config, name: &str) -> &'a Proxy {
 }
 
 #[test]
-fn sections_start_from_the_latest_defaults() {
+fn sections_inherit_from_the_latest_defaults() {
     let config = read(
         "defaults\n mode http\n timeout client 5s\n option httplog\n maxconn 10\n retries 2\n log global\n \
          default-server inter 7s\n\
@@ -40,7 +40,7 @@ fn sections_start_from_the_latest_defaults() {
 }
 
 #[test]
-fn named_defaults_bring_rules_that_see_their_own_acls() {
+fn inherited_rules_use_the_acls_of_their_defaults() {
     let config = read(
         "defaults d\n mode http\n acl x path /defaults\n http-request deny if x\n\
          defaults other\n mode tcp\n\
@@ -109,7 +109,7 @@ fn conditions_are_alternatives_of_terms() {
 }
 
 #[test]
-fn log_formats_are_cut_into_parts() {
+fn log_formats_are_split_into_parts() {
     let config = read(
         "frontend f\n mode http\n bind :80\n log-format \"%{+Q}o %ci  100%% %{-Q}[var(txn.p),lower] x\"\n",
     );
@@ -146,7 +146,7 @@ fn actions_carry_typed_arguments() {
 }
 
 #[test]
-fn uses_name_every_keyword() {
+fn every_keyword_use_is_recorded() {
     let config = read(
         "global\n maxconn 10\nfrontend f\n mode http\n bind :80 name x\n option httplog\n acl unused path,lower -m beg /x\n \
          http-request set-header A %[src]\n timeout client 1s\nbackend b\n balance roundrobin\n server s 127.0.0.1:1 check\n",
@@ -173,7 +173,7 @@ fn uses_name_every_keyword() {
 }
 
 #[test]
-fn the_environment_is_threaded_through_the_lines() {
+fn setenv_affects_subsequent_lines() {
     let config = read(
         "global\n setenv HOST 127.0.0.1\n presetenv HOST other\n setenv GONE x\n unsetenv GONE\n\
          listen l\n mode http\n bind \"${HOST}:80\"\n.if defined(GONE)\n nonsense\n.endif\n server s \"${GONE-10.0.0.1}:81\"\n",
@@ -186,7 +186,7 @@ fn the_environment_is_threaded_through_the_lines() {
 }
 
 #[test]
-fn a_last_line_without_its_end_is_an_error() {
+fn missing_final_newline_is_an_error() {
     let (_, diagnostics) = parse(&[Source::new("a.cfg", "global\n maxconn 1")], &SystemWorld::default());
     assert!(diagnostics.iter().any(|diagnostic| diagnostic.message.contains("Missing LF on last line")));
     let (config, diagnostics) =
@@ -195,7 +195,7 @@ fn a_last_line_without_its_end_is_an_error() {
 }
 
 #[test]
-fn sections_beside_the_proxies_are_typed() {
+fn auxiliary_sections_are_parsed() {
     let config = read(
         "global\n    localpeer me\n\
          peers p\n    default-server ssl verify none\n    bind :1024 ssl crt a.pem\n    server me\n    server b 127.0.0.2:1024 shard 2\n    \

@@ -5,21 +5,21 @@ mod driver;
 mod expiry;
 mod members;
 
-use crate::authority::Sharing;
+use crate::command_replication::CommandReplicator;
 use crate::notify::Sender;
-use crate::raft::{self, Error, Node, Part, Prepared, Status};
+use crate::raft::{self, Error, Node, Prepared, PreparedGroup, Status};
 use crate::runtime;
-use crate::seen::{About, Group, Observer};
-use crate::state::{Member, NodeId, Tenure};
+use crate::state::{LeaseTerm, Member, NodeId};
+use crate::status::{About, Group, Observer};
 use crate::transport::Counted;
 use crate::urgency;
-use crate::vip::Hands;
-pub(crate) use driver::Beginning;
+use crate::vip::VipBackend;
 use driver::Driver;
+pub(crate) use driver::DriverConfig;
 use lb_core::admin::Authority;
 use lb_core::check::ProbePolicy;
 use lb_core::process::Severity;
-use members::Known;
+use members::MainNode;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub struct View {
     /// Raft status of this node.
     pub status: Status,
     /// Current VIP holder according to the replicated state.
-    pub holder: Option<Tenure>,
+    pub holder: Option<LeaseTerm>,
     /// Expiry of this node's VIP lease, or `None` if it is not the holder.
     pub until: Option<Instant>,
     /// Whether this node has recent contact with a leader or, as the leader, with a quorum.
@@ -48,26 +48,26 @@ pub struct View {
 
 /// Command sent to the cluster thread.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum DriverCommand {
     /// Hands the VIPs and the leadership to another node. This node remains eligible.
     StepDown,
     /// Hands over the VIPs permanently. This node remains a voter.
     Retire,
     /// Adds a node to the cluster.
-    Admit(Member, Answer),
+    Admit(Member, MembershipReply),
     /// Removes a node from the cluster.
-    Remove(NodeId, Answer),
+    Remove(NodeId, MembershipReply),
     /// Stops the node.
     Stop,
 }
 
 /// Channel that receives the result of a membership change.
-pub(crate) type Answer = oneshot::Sender<Result<(), String>>;
+pub(crate) type MembershipReply = oneshot::Sender<Result<(), String>>;
 
 /// Handle to a running Raft node and its VIP state machine. Dropping it stops both.
 pub struct Cluster {
     observer: Observer,
-    sharing: Arc<Sharing>,
+    sharing: Arc<CommandReplicator>,
     /// Per VIP group: whether connections to its VIPs could survive a planned handover.
     spares: Vec<Arc<AtomicBool>>,
     thread: Option<JoinHandle<()>>,
@@ -84,7 +84,7 @@ impl Cluster {
     pub fn start(
         prepared: Prepared,
         addresses: Vec<(IpAddr, &'static str)>,
-        hands: Box<dyn Hands>,
+        hands: Box<dyn VipBackend>,
         notify: Option<Sender>,
     ) -> io::Result<Self> {
         Self::start_spread(prepared, addresses, vec![(hands, notify)])
@@ -98,13 +98,13 @@ impl Cluster {
     pub fn start_spread(
         mut prepared: Prepared,
         addresses: Vec<(IpAddr, &'static str)>,
-        hands: Vec<(Box<dyn Hands>, Option<Sender>)>,
+        hands: Vec<(Box<dyn VipBackend>, Option<Sender>)>,
     ) -> io::Result<Self> {
         let mut hands = hands.into_iter();
         let (first, notify) = hands.next().ok_or(io::ErrorKind::InvalidInput)?;
-        let (orders, ordered) = mpsc::channel(8);
-        let (shown, view) = watch::channel(None);
-        let (parts, doors) = prepared.take_parts();
+        let (orders, commands_rx) = mpsc::channel(8);
+        let (view_tx, view) = watch::channel(None);
+        let (parts, doors) = prepared.take_groups();
         let settings = prepared.settings();
         let about = About {
             cluster: settings.cluster.clone(),
@@ -117,29 +117,31 @@ impl Cluster {
         };
         let (events, counts) = (settings.events.clone(), Arc::clone(&settings.counts));
         let (sharing, questions) =
-            Sharing::new(prepared.node(), prepared.replica(), Arc::clone(&counts), events.clone());
-        let sharing = sharing.with(settings.shares.clone());
+            CommandReplicator::new(prepared.node(), prepared.replica(), Arc::clone(&counts), events.clone());
+        let sharing = sharing.with_replication(settings.shares.clone());
         let files = settings.shares.files().cloned().unwrap_or_default();
-        files.follow(prepared.replica(), settings.me.name.clone());
+        files.attach_replica(prepared.replica(), settings.me.name.clone());
         let (replica, health) = (prepared.replica(), settings.health.clone());
         let runtime = runtime::build()?;
-        let mut beginning = Beginning::new(settings, first, notify, shown).with(questions);
+        let mut driver_config = DriverConfig::new(settings, first, notify, view_tx).with_requests(questions);
         if !parts.is_empty() {
-            beginning = beginning.of(first_group(&about.addresses, &parts));
+            driver_config = driver_config.with_group_name(first_group_name(&about.addresses, &parts));
         }
-        let mut spares = vec![beginning.spares()];
-        let known = Known::default();
-        let (mut groups, mut lives) = (Vec::new(), Vec::new());
+        let mut spares = vec![driver_config.can_keep_connections()];
+        let known = MainNode::default();
+        let (mut groups, mut node_tasks) = (Vec::new(), Vec::new());
         for (part, (hands, notify)) in parts.into_iter().zip(hands) {
-            let (orders, ordered) = mpsc::channel(8);
-            let (shown, view) = watch::channel(None);
-            let beginning = Beginning::new(part.settings(), hands, notify, shown);
-            let beginning = beginning.of(part.group.name()).within(events.clone(), Arc::clone(&known));
-            spares.push(beginning.spares());
+            let (orders, commands_rx) = mpsc::channel(8);
+            let (view_tx, view) = watch::channel(None);
+            let driver_config = DriverConfig::new(part.settings(), hands, notify, view_tx);
+            let driver_config = driver_config
+                .with_group_name(part.group.name())
+                .with_parent(events.clone(), Arc::clone(&known));
+            spares.push(driver_config.can_keep_connections());
             groups.push(Group { addresses: part.group.addresses.clone(), view, orders });
             let doors = doors.clone();
             let starting = async { part.start(doors).await.map(Arc::new) };
-            lives.push(live(starting, beginning, ordered));
+            node_tasks.push(run_node(starting, driver_config, commands_rx));
         }
         let starting = async move {
             let node = Arc::new(Node::start(prepared).await?);
@@ -151,12 +153,12 @@ impl Cluster {
         let observer =
             Observer { about: Arc::new(about), view, orders, groups, events, counts, replica, health, files };
         let work = move || {
-            urgency::claim();
+            urgency::raise_priority();
             // Spawned as tasks because waking the `block_on` future costs an extra poll of the I/O
             // driver.
             runtime.block_on(async {
-                let mut all: JoinSet<_> = lives.into_iter().collect();
-                all.spawn(live(starting, beginning, ordered));
+                let mut all: JoinSet<_> = node_tasks.into_iter().collect();
+                all.spawn(run_node(starting, driver_config, commands_rx));
                 while all.join_next().await.is_some() {}
             });
         };
@@ -189,13 +191,13 @@ impl Cluster {
     /// Releases the VIPs, if held, and transfers leadership. Keeps both if no eligible node is
     /// reachable.
     pub fn step_down(&self) {
-        self.observer.all_orders().for_each(|orders| _ = orders.try_send(Order::StepDown));
+        self.observer.command_senders().for_each(|orders| _ = orders.try_send(DriverCommand::StepDown));
     }
 
     /// Releases the VIPs permanently, once their connections have ended or the drain has timed out.
     /// The node gives up leadership but remains a voter.
     pub fn retire(&self) {
-        self.observer.all_orders().for_each(|orders| _ = orders.try_send(Order::Retire));
+        self.observer.command_senders().for_each(|orders| _ = orders.try_send(DriverCommand::Retire));
     }
 
     /// Returns whether local connections to the VIPs, which [`Self::stop`] would close, could
@@ -206,14 +208,14 @@ impl Cluster {
 
     /// Hands over the VIPs and stops the node.
     pub fn stop(mut self) {
-        self.end();
+        self.shutdown();
     }
 
-    fn end(&mut self) {
+    fn shutdown(&mut self) {
         if let Some(thread) = self.thread.take() {
             // Observers hold senders too, so dropping ours would not close the channel. The thread
             // polls it constantly, so this send does not block for long.
-            self.observer.all_orders().for_each(|orders| _ = orders.blocking_send(Order::Stop));
+            self.observer.command_senders().for_each(|orders| _ = orders.blocking_send(DriverCommand::Stop));
             let _ = thread.join();
         }
     }
@@ -221,41 +223,41 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.end();
+        self.shutdown();
     }
 }
 
 /// Returns the display name of the VIPs that belong to no additional group. The cluster leader
 /// holds these.
-fn first_group(addresses: &[(IpAddr, &'static str)], parts: &[Part]) -> String {
+fn first_group_name(addresses: &[(IpAddr, &'static str)], parts: &[PreparedGroup]) -> String {
     let is_others = |ip: &IpAddr| parts.iter().any(|part| part.group.addresses.contains(ip));
     let own = addresses.iter().map(|(ip, _)| *ip).filter(|ip| !is_others(ip)).collect();
     raft::Group { addresses: own, preferred: Vec::new() }.name()
 }
 
 /// Starts a Raft node and runs its driver until the node stops.
-pub(crate) async fn live(
+pub(crate) async fn run_node(
     starting: impl Future<Output = Result<Arc<Node>, Error>>,
-    mut beginning: Beginning,
-    mut ordered: mpsc::Receiver<Order>,
+    mut driver_config: DriverConfig,
+    mut commands_rx: mpsc::Receiver<DriverCommand>,
 ) {
-    beginning.clean_up();
-    let events = beginning.events();
+    driver_config.clean_up();
+    let events = driver_config.events();
     let started = tokio::select! {
         biased;
-        () = stopped(&mut ordered) => return,
+        () = wait_for_stop(&mut commands_rx) => return,
         started = starting => started,
     };
     match started {
-        Ok(node) => Driver::new(node, beginning).run(ordered).await,
+        Ok(node) => Driver::new(node, driver_config).run(commands_rx).await,
         Err(error) => events.tell(Severity::Alert, format!("this node takes no part: {error}.")),
     }
 }
 
 /// Waits for a stop command, discarding other commands, which have no meaning before the node has
 /// started.
-async fn stopped(ordered: &mut mpsc::Receiver<Order>) {
-    while !matches!(ordered.recv().await, Some(Order::Stop) | None) {}
+async fn wait_for_stop(commands_rx: &mut mpsc::Receiver<DriverCommand>) {
+    while !matches!(commands_rx.recv().await, Some(DriverCommand::Stop) | None) {}
 }
 
 #[cfg(test)]

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_falls_into_one_bucket() {
+    fn each_duration_falls_into_one_bucket() {
         let histogram = Histogram::default();
         for millis in [1, 30, 50, 9000] {
             histogram.observe(Duration::from_millis(millis));

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 /// Maximum number of events in the history.
-const KEPT: usize = 256;
+const MAX_EVENTS: usize = 256;
 
 /// Entry in the cluster event history.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Event {
 /// Shared handle to the history of recent cluster events.
 #[derive(Clone, Debug, Default)]
 pub struct Events {
-    kept: Arc<Mutex<VecDeque<Event>>>,
+    history: Arc<Mutex<VecDeque<Event>>>,
     /// Whether events are only logged at debug level and not recorded.
     quiet: bool,
 }
@@ -41,14 +41,14 @@ impl Events {
             return tracing::debug!("cluster: {text}");
         }
         #[cfg(test)]
-        let told = crate::sim::tell(&text);
+        let told = crate::sim::capture_log(&text);
         #[cfg(not(test))]
         let told = false;
         if !told {
-            process::tell(severity, &format!("cluster: {text}"));
+            process::report(severity, &format!("cluster: {text}"));
         }
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.len() == KEPT {
+        let mut kept = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        if kept.len() == MAX_EVENTS {
             kept.pop_front();
         }
         kept.push_back(Event { at: time_of_day(), severity, text });
@@ -56,7 +56,7 @@ impl Events {
 
     /// Returns the retained events, oldest first.
     pub fn list(&self) -> Vec<Event> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.history.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }
 
@@ -65,13 +65,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_are_kept() {
+    fn history_keeps_most_recent_events() {
         let events = Events::default();
-        for number in 0..KEPT + 2 {
+        for number in 0..MAX_EVENTS + 2 {
             events.tell(Severity::Notice, number.to_string());
         }
         let kept = events.list();
-        assert_eq!(kept.len(), KEPT);
+        assert_eq!(kept.len(), MAX_EVENTS);
         assert_eq!(kept.first().map(|event| event.text.as_str()), Some("2"));
     }
 }

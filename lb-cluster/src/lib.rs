@@ -13,38 +13,41 @@
 //! - [`store`]: durable storage of one node. Stores opaque bytes and is independent of Raft.
 //! - [`transport`]: authenticated connections between nodes. Also carries opaque bytes.
 //! - [`raft`]: the lifecycle of a Raft node. The only module that uses the Raft library.
-//! - [`authority`]: replication of runtime API commands.
+//! - [`command_replication`]: replication of runtime API commands.
 //! - [`notify`]: the command that runs when the VIPs move.
-//! - [`seen`]: status for operators: commands, metrics and a section of the statistics page.
+//! - [`status`]: status for operators: commands, metrics and a section of the statistics page.
 //! - [`health`]: shared health checks. No I/O except in the engine and network adapters.
-//! - [`shares`]: stick table replication.
+//! - [`table_replication`]: stick table replication.
 //! - [`files`]: distribution of one configuration file to all nodes.
-//! - `mirror`: replication of certificates changed at run time, outside the Raft log.
+//! - `secret_replication`: replication of certificates changed at run time, outside the Raft log.
 //! - `runtime`: clock, timers and tasks. The test-only simulation (`sim`) substitutes its own.
 //! - [`vip`]: the VIP state machine and the backends that execute its actions.
 
-pub mod authority;
 mod cluster;
+pub mod command_replication;
+mod compat;
 pub mod counts;
 mod events;
 pub mod files;
 pub mod health;
-mod mirror;
 pub mod notify;
 pub mod raft;
 mod runtime;
-pub mod seen;
-pub mod shares;
+mod secret_replication;
 #[cfg(test)]
 mod sim;
 pub mod state;
+pub mod status;
 pub mod store;
 mod sys;
+pub mod table_replication;
 pub mod track;
 pub mod transport;
 pub mod urgency;
 pub mod vip;
 
+#[doc(hidden)]
+pub use crate::compat::root::*;
 pub use cluster::{Cluster, View};
 pub use events::{Event, Events};
 pub use lb_core::admin::{Applied, Authority, Change, Local};

@@ -3,7 +3,7 @@
 //! On a thread that runs a simulation (`sim`), the simulated versions are used instead, so all
 //! timing and spawning in a node must go through this module.
 
-mod leisure;
+mod coarse_timer;
 
 use std::future::Future;
 use std::io;
@@ -57,7 +57,7 @@ pub(crate) fn wall_millis() -> u64 {
 }
 
 /// Returns a time-based identifier that distinguishes this run of the node from its other runs.
-pub(crate) fn life() -> u64 {
+pub(crate) fn incarnation_id() -> u64 {
     let since = time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -74,26 +74,26 @@ pub(crate) async fn sleep(time: Duration) {
 pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output, Elapsed> {
     #[cfg(test)]
     if let Some(sleep) = sim::sleep(limit) {
-        return sim::before(sleep, future).await.ok_or(Elapsed);
+        return sim::with_timeout(sleep, future).await.ok_or(Elapsed);
     }
     tokio::time::timeout(limit, future).await.map_err(|_| Elapsed)
 }
 
 /// Slot width of the second level of tokio's timer wheel. A timer that expires inside a slot causes
 /// an extra wake-up at the start of that slot.
-const SLOT: Duration = Duration::from_millis(64);
+const TIMER_WHEEL_SLOT: Duration = Duration::from_millis(64);
 /// Offset by which deadlines precede a slot boundary, because tokio rounds up to the next
 /// millisecond.
-const EARLY: Duration = Duration::from_micros(500);
+const SLOT_MARGIN: Duration = Duration::from_micros(500);
 /// Minimum time a coarse timer waits for another event to wake the thread: slightly more than two
 /// default heartbeat intervals.
-const LEISURE: Duration = Duration::from_millis(104);
+const COARSE_TIMER_SLACK: Duration = Duration::from_millis(104);
 
 /// Sleeps for at least `time`, then until the thread's next wake-up, but at most about 170 ms
 /// longer.
-pub(crate) async fn rest(time: Duration) {
+pub(crate) async fn sleep_coarse(time: Duration) {
     let from = now() + time;
-    leisure::between(from, latest(from)).await;
+    coarse_timer::sleep_between(from, latest(from)).await;
 }
 
 /// Timer that ticks immediately and then one period after each consumed tick. Long periods use
@@ -114,49 +114,49 @@ pub(crate) fn interval(period: Duration) -> Interval {
 
 impl Interval {
     /// Changes the period, restarting the timer if the period differs.
-    pub(crate) fn pace(&mut self, period: Duration) {
+    pub(crate) fn set_period(&mut self, period: Duration) {
         if period != self.period {
             self.period = period;
-            self.set();
+            self.schedule_next();
         }
     }
 
-    /// Schedules a coarse tick after `next`, like [`rest`]. Clears the period, so the caller must
+    /// Schedules a coarse tick after `next`, like [`sleep_coarse`]. Clears the period, so the caller must
     /// schedule the following tick.
-    pub(crate) fn after(&mut self, next: Instant) {
+    pub(crate) fn reset_coarse(&mut self, next: Instant) {
         (self.next, self.latest, self.period) = (next, latest(next), Duration::ZERO);
     }
 
     /// Schedules an exact tick at `next`. Clears the period, so the caller must schedule the
     /// following tick.
-    pub(crate) fn at(&mut self, next: Instant) {
+    pub(crate) fn reset_exact(&mut self, next: Instant) {
         (self.next, self.latest, self.period) = (next, next, Duration::ZERO);
     }
 
     /// Waits for the next tick. Cancel safe: dropping the future does not consume the tick.
     pub(crate) async fn tick(&mut self) {
         if self.next < self.latest {
-            leisure::between(self.next, self.latest).await;
+            coarse_timer::sleep_between(self.next, self.latest).await;
         } else {
             let left = self.next.saturating_duration_since(now());
             if !left.is_zero() {
                 sleep(left).await;
             }
         }
-        self.set();
+        self.schedule_next();
     }
 
-    fn set(&mut self) {
+    fn schedule_next(&mut self) {
         self.next = now() + self.period;
-        self.latest = if self.period < SLOT { self.next } else { latest(self.next) };
+        self.latest = if self.period < TIMER_WHEEL_SLOT { self.next } else { latest(self.next) };
     }
 }
 
 /// Returns the deadline of a coarse timer that is due at `from`, aligned to a timer wheel slot.
 fn latest(from: Instant) -> Instant {
-    let latest = from + LEISURE;
-    let past = (clock(latest) + EARLY).as_nanos() % SLOT.as_nanos();
-    latest + SLOT - Duration::from_nanos(u64::try_from(past).unwrap_or_default())
+    let latest = from + COARSE_TIMER_SLACK;
+    let past = (since_origin(latest) + SLOT_MARGIN).as_nanos() % TIMER_WHEEL_SLOT.as_nanos();
+    latest + TIMER_WHEEL_SLOT - Duration::from_nanos(u64::try_from(past).unwrap_or_default())
 }
 
 /// Creation time of the first cluster runtime in this process, used as the origin of timer wheel
@@ -166,11 +166,11 @@ static ORIGIN: OnceLock<Instant> = OnceLock::new();
 /// Builds the single-threaded runtime of the cluster thread.
 pub(crate) fn build() -> io::Result<Runtime> {
     ORIGIN.get_or_init(Instant::now);
-    Builder::new_current_thread().enable_all().on_thread_unpark(leisure::end_due).build()
+    Builder::new_current_thread().enable_all().on_thread_unpark(coarse_timer::fire_due).build()
 }
 
 /// Converts `instant` to an offset from an origin shared by all threads of the process.
-fn clock(instant: Instant) -> Duration {
+fn since_origin(instant: Instant) -> Duration {
     #[cfg(test)]
     if let Some(shown) = sim::monotonic() {
         return shown + instant.saturating_duration_since(now());
@@ -179,7 +179,9 @@ fn clock(instant: Instant) -> Duration {
 }
 
 /// Runs `work` on the blocking pool so that it does not stall the cluster thread.
-pub(crate) async fn aside<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_blocking<T: Default + Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     #[cfg(test)]
     if sim::now().is_some() {
         return work();

@@ -5,9 +5,9 @@ use nix::sys::socket::{LinkAddr, SockaddrLike};
 use std::io;
 
 /// Ethernet broadcast address, padded to the size of `sll_addr`.
-const EVERYBODY: [u8; 8] = [0xff; 8];
+const BROADCAST_MAC: [u8; 8] = [0xff; 8];
 /// Length of an Ethernet address, in bytes.
-const LENGTH: u8 = 6;
+const MAC_LENGTH: u8 = 6;
 
 /// Builds the broadcast `sockaddr_ll` for `protocol` on interface `index`, for binding or sending
 /// on a packet socket. No wrapper crate provides a constructor.
@@ -18,8 +18,8 @@ pub(crate) fn link_address(index: u32, protocol: u16) -> Option<LinkAddr> {
         sll_ifindex: i32::try_from(index).ok()?,
         sll_hatype: 0,
         sll_pkttype: 0,
-        sll_halen: LENGTH,
-        sll_addr: EVERYBODY,
+        sll_halen: MAC_LENGTH,
+        sll_addr: BROADCAST_MAC,
     };
     let length = libc::socklen_t::try_from(size_of::<libc::sockaddr_ll>()).ok()?;
     // SAFETY: the pointer and length describe a fully initialised `sockaddr_ll`, which is copied.
@@ -31,27 +31,27 @@ pub(crate) fn link_address(index: u32, protocol: u16) -> Option<LinkAddr> {
 ///
 /// # Errors
 /// Fails if the process may not use real-time scheduling.
-pub(crate) fn real_time(priority: i32) -> io::Result<()> {
+pub(crate) fn set_realtime(priority: i32) -> io::Result<()> {
     let priority = libc::sched_param { sched_priority: priority };
     let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
     // SAFETY: PID 0 means the calling thread; the parameter is initialised and only read.
-    done(unsafe { libc::sched_setscheduler(0, policy, &raw const priority) })
+    check_errno(unsafe { libc::sched_setscheduler(0, policy, &raw const priority) })
 }
 
 /// Sets the calling thread's nice value to -20. Child threads and processes do not inherit it.
 ///
 /// # Errors
 /// Fails if the kernel denies the scheduling policy or the nice value.
-pub(crate) fn nicest() -> io::Result<()> {
+pub(crate) fn set_min_nice() -> io::Result<()> {
     let priority = libc::sched_param { sched_priority: 0 };
     let policy = libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK;
     // SAFETY: PID 0 means the calling thread; the parameter is initialised and only read.
-    done(unsafe { libc::sched_setscheduler(0, policy, &raw const priority) })?;
+    check_errno(unsafe { libc::sched_setscheduler(0, policy, &raw const priority) })?;
     // SAFETY: the call takes only integers. On Linux, ID 0 means the calling thread.
-    done(unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, -20) })
+    check_errno(unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, -20) })
 }
 
-fn done(result: libc::c_int) -> io::Result<()> {
+fn check_errno(result: libc::c_int) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
@@ -60,7 +60,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     #[test]
-    fn an_address_says_what_it_was_made_of() {
+    fn link_address_preserves_its_fields() {
         let address = super::link_address(3, 0x0806).unwrap();
         assert_eq!((address.ifindex(), address.protocol(), address.halen()), (3, 0x0806_u16.to_be(), 6));
     }

@@ -10,12 +10,13 @@ use nix::sys::resource::{Resource, setrlimit};
 /// Lowest real-time priority.
 pub(crate) const PRIORITY: i32 = 1;
 /// Nice value -20 on the scale of [`Resource::RLIMIT_NICE`].
-const NICEST: u64 = 40;
+const MAX_NICE_RLIMIT: u64 = 40;
 
-/// Raises the resource limits so that threads can call [`claim`] after the process has dropped its
+/// Raises the resource limits so that threads can call [`raise_priority`] after the process has dropped its
 /// privileges. Has no effect in an unprivileged process.
 pub fn allow() {
-    let limits = [(Resource::RLIMIT_RTPRIO, PRIORITY.unsigned_abs().into()), (Resource::RLIMIT_NICE, NICEST)];
+    let limits =
+        [(Resource::RLIMIT_RTPRIO, PRIORITY.unsigned_abs().into()), (Resource::RLIMIT_NICE, MAX_NICE_RLIMIT)];
     for (resource, limit) in limits {
         if let Err(error) = setrlimit(resource, limit, limit) {
             tracing::debug!("cluster: {resource:?} stays as it is: {error}");
@@ -25,9 +26,9 @@ pub fn allow() {
 
 /// Raises the calling thread's priority as far as permitted. Child threads and processes do not
 /// inherit it.
-pub(crate) fn claim() {
-    if sys::real_time(PRIORITY).is_err()
-        && let Err(error) = sys::nicest()
+pub(crate) fn raise_priority() {
+    if sys::set_realtime(PRIORITY).is_err()
+        && let Err(error) = sys::set_min_nice()
     {
         tracing::debug!("cluster: a thread is not preferred: {error}");
     }
@@ -54,9 +55,9 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_claims_it_and_what_it_starts_does_not_have_it() {
+    fn realtime_policy_is_not_inherited() {
         let claimed = std::thread::spawn(|| {
-            super::claim();
+            super::raise_priority();
             (policy(), std::thread::spawn(policy).join().unwrap())
         });
         let (own, other) = claimed.join().unwrap();
@@ -66,9 +67,9 @@ mod tests {
     }
 
     #[test]
-    fn niceness_is_not_passed_on() {
+    fn nice_value_is_not_inherited() {
         let claimed = std::thread::spawn(|| {
-            let may = crate::sys::nicest().is_ok();
+            let may = crate::sys::set_min_nice().is_ok();
             (may, nice(), std::thread::spawn(nice).join().unwrap())
         });
         let (may, own, other) = claimed.join().unwrap();

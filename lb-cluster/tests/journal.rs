@@ -4,7 +4,7 @@
 
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
 use lb_cluster::state::{Entry, Journal, NodeId, Outcome, Proposal, RequestId, is_gone};
-use lb_core::admin::{By, Change, PatternEdit, ServerState, TAKEN};
+use lb_core::admin::{Change, PatternEdit, Requester, ServerState, VERSION_CONFLICT};
 use lb_core::compile::{Options, Plan, compile};
 use proptest::prelude::*;
 use std::fmt::Write;
@@ -26,7 +26,7 @@ fn plan(map: &Path) -> Plan {
 }
 
 /// Renders all engine state that runtime commands can change, for comparison.
-fn seen(plan: &Plan) -> String {
+fn engine_state(plan: &Plan) -> String {
     let mut out = String::new();
     for server in plan.backends.load()[0].servers.load().iter() {
         let checked = server.check.as_ref().map(|check| check.enabled.load(Relaxed));
@@ -96,10 +96,10 @@ fn of_server() -> impl Strategy<Value = Change> {
 }
 
 fn change(map: String) -> impl Strategy<Value = Change> {
-    use lb_core::listen::Entrance;
+    use lb_core::listen::FrontendState;
     let frontend = any::<bool>().prop_map(|open| Change::Frontend {
         frontend: "f".to_owned(),
-        entrance: if open { Entrance::Open } else { Entrance::Paused },
+        entrance: if open { FrontendState::Open } else { FrontendState::Paused },
     });
     let publish = any::<bool>().prop_map(|published| Change::Publish { backend: "b".to_owned(), published });
     prop_oneof![
@@ -110,7 +110,7 @@ fn change(map: String) -> impl Strategy<Value = Change> {
     ]
 }
 
-fn make(plan: &Plan, entries: Vec<(u64, Entry)>) {
+fn replay(plan: &Plan, entries: Vec<(u64, Entry)>) {
     entries.iter().for_each(|(_, entry)| drop(entry.change.settle(plan)));
 }
 
@@ -129,7 +129,7 @@ fn config() -> ProptestConfig {
 
 /// Asserts that three engines converge: one applies every change, one replays the final journal,
 /// and one resumes after the first `seen_by_all` changes.
-fn lead(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
+fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
     let home = tempfile::tempdir().unwrap();
     let map = home.path().join("a.map");
     std::fs::write(&map, "a 1\na 2\nb 1\n").unwrap();
@@ -144,7 +144,7 @@ fn lead(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
             other => other,
         };
         if index == seen_by_all as u64 + 1 {
-            make(&lagging, journal.after(0));
+            replay(&lagging, journal.after(0));
             reached = seen_by_all as u64;
         }
         // The proposing node validates each change first.
@@ -152,11 +152,12 @@ fn lead(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
             continue;
         }
         let id = RequestId { node: NodeId(1), life: 1, number: index };
-        let proposal = Proposal { id, floor: 0, change, base: 0, by: By::default(), at: 0 };
+        let proposal = Proposal { id, floor: 0, change, base: 0, by: Requester::default(), at: 0 };
         match journal.record(index, &proposal) {
             Outcome::Done => drop(proposal.change.settle(&whole)),
             Outcome::Refused(why) => {
-                let known = why == TAKEN || why.starts_with("Version") || why.starts_with("Already");
+                let known =
+                    why == VERSION_CONFLICT || why.starts_with("Version") || why.starts_with("Already");
                 prop_assert!(known, "{}", why);
             }
         }
@@ -165,28 +166,28 @@ fn lead(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
     let stored = postcard::to_allocvec(&journal).unwrap();
     prop_assert_eq!(&postcard::from_bytes::<Journal>(&stored).unwrap(), &journal);
     let fresh = plan(&map);
-    make(&fresh, journal.after(0).into_iter().filter(|(_, entry)| !is_gone(entry)).collect());
-    prop_assert_eq!(seen(&whole), seen(&fresh));
-    make(&lagging, journal.after(reached));
-    prop_assert_eq!(seen(&whole), seen(&lagging));
+    replay(&fresh, journal.after(0).into_iter().filter(|(_, entry)| !is_gone(entry)).collect());
+    prop_assert_eq!(engine_state(&whole), engine_state(&fresh));
+    replay(&lagging, journal.after(reached));
+    prop_assert_eq!(engine_state(&whole), engine_state(&lagging));
     Ok(())
 }
 
 proptest! {
     #![proptest_config(config())]
     #[test]
-    fn what_is_kept_leads_to_where_all_leads(
+    fn compacted_journal_matches_full_history(
         before in prop::collection::vec(change("/MAP".to_owned()), 0..20),
         after in prop::collection::vec(change("/MAP".to_owned()), 0..20),
     ) {
         let seen = before.len();
-        lead(before.into_iter().chain(after).collect(), seen)?;
+        assert_converges(before.into_iter().chain(after).collect(), seen)?;
     }
 }
 
 /// Regression cases found by the property test.
 #[test]
-fn a_health_that_a_maintenance_ended_is_ended_for_who_did_not_see_the_maintenance() {
+fn lagging_node_clears_health_override_after_maintenance() {
     use ServerState::{Disabled, Drain, Enabled, Maint, Ready};
     let state =
         |server: &str, state| Change::State { backend: "b".to_owned(), server: server.to_owned(), state };
@@ -194,9 +195,12 @@ fn a_health_that_a_maintenance_ended_is_ended_for_who_did_not_see_the_maintenanc
         |server: &str, health| Change::Health { backend: "b".to_owned(), server: server.to_owned(), health };
     let words = vec!["127.0.0.1:7".to_owned()];
     let add = Change::AddServer { backend: "b".to_owned(), server: "n".to_owned(), words };
-    lead(vec![health("s", 0), state("s", Maint), state("s", Ready)], 1).unwrap();
-    lead(vec![health("s", 0), state("s", Disabled), state("s", Enabled)], 1).unwrap();
-    lead(vec![health("s", 0), state("s", Maint), state("s", Drain), state("s", Ready)], 1).unwrap();
-    lead(vec![add, state("n", Ready), health("n", 0), state("n", Maint), state("n", Ready)], 3).unwrap();
-    lead(vec![state("t", Ready), health("t", 0), state("t", Maint), state("t", Ready)], 2).unwrap();
+    assert_converges(vec![health("s", 0), state("s", Maint), state("s", Ready)], 1).unwrap();
+    assert_converges(vec![health("s", 0), state("s", Disabled), state("s", Enabled)], 1).unwrap();
+    assert_converges(vec![health("s", 0), state("s", Maint), state("s", Drain), state("s", Ready)], 1)
+        .unwrap();
+    assert_converges(vec![add, state("n", Ready), health("n", 0), state("n", Maint), state("n", Ready)], 3)
+        .unwrap();
+    assert_converges(vec![state("t", Ready), health("t", 0), state("t", Maint), state("t", Ready)], 2)
+        .unwrap();
 }

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 fn main() {
-    let (prefix, bindings) = crypto();
-    let include = PathBuf::from(told(&prefix, "INCLUDE"));
+    let (prefix, bindings) = find_libcrypto();
+    let include = PathBuf::from(build_metadata(&prefix, "INCLUDE"));
     // The bindings file is in the upstream crate's `src` directory.
     let sources = bindings.ancestors().nth(2).map(|home| home.join("aws-lc/ssl")).unwrap_or_default();
     let mut files: Vec<PathBuf> = fs::read_dir(&sources)
@@ -31,13 +31,13 @@ fn main() {
         .flags(["-fno-exceptions", "-fno-rtti", "-fvisibility=hidden", "-Wno-unused-parameter"])
         .compile("aws_lc_tls");
     println!("cargo:include={}", include.display());
-    println!("cargo:conf={}", told(&prefix, "CONF"));
+    println!("cargo:conf={}", build_metadata(&prefix, "CONF"));
     println!("cargo:rerun-if-changed=build.rs");
 }
 
 /// Returns libcrypto's symbol prefix, which is also its Cargo `links` name, and the path of its
 /// bindings.
-fn crypto() -> (String, PathBuf) {
+fn find_libcrypto() -> (String, PathBuf) {
     let found = env::vars_os().find_map(|(name, value)| {
         let prefix = name.to_str()?.strip_prefix("DEP_AWS_LC_")?.strip_suffix("_BINDINGS")?;
         Some((format!("aws_lc_{}", prefix.to_lowercase()), value.into()))
@@ -46,7 +46,7 @@ fn crypto() -> (String, PathBuf) {
 }
 
 /// Returns the metadata value that libcrypto's build script exported under `key`.
-fn told(prefix: &str, key: &str) -> String {
+fn build_metadata(prefix: &str, key: &str) -> String {
     let name = format!("DEP_{}_{key}", prefix.to_uppercase());
     env::var(&name).unwrap_or_else(|error| panic!("{name}: {error}"))
 }

@@ -11,18 +11,18 @@ pub(crate) use meter::Meter;
 pub use peeked::Peeked;
 
 use crate::cache::Caching;
-use crate::connect::{Attachment, Unopened};
+use crate::connect::{Attachment, ConnectFailure};
 use crate::http::{Request, Response, h2};
 use crate::net::{Fault, Marking};
 use crate::otel::Traces;
 use crate::proxy::{Backend, Frontend, Listener, ProxyCounters, latency};
 use crate::proxy_protocol::Header;
-use crate::roll::{Identity, Row};
 use crate::rule::Room;
 use crate::sample::{Sample, VarKey, Vars};
-use crate::server::{Priority, Server, Severed};
+use crate::server::{KillStatus, Priority, Server};
+use crate::sessions::{Identity, SessionSummary};
 use crate::table::{Key, Table, Tracked};
-use crate::tls::Facts;
+use crate::tls::SessionInfo;
 use haproxy_cfg_parser::model::Place as RulePlace;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -62,7 +62,7 @@ pub struct Session {
     /// Received PROXY protocol header.
     pub proxied: Option<Box<Header>>,
     /// TLS session information. `None` for a cleartext connection.
-    pub tls: Option<Arc<Facts>>,
+    pub tls: Option<Arc<SessionInfo>>,
     /// Error from the PROXY header or the TLS handshake.
     pub fault: Option<&'static Fault>,
     /// Last rule that terminated a connection or session ruleset.
@@ -128,14 +128,14 @@ impl Times {
     }
 
     /// Computes the duration of each stage for an exchange that ends at `now`.
-    pub(crate) fn spent(&self, now: Instant) -> Spent {
+    pub(crate) fn stage_times(&self, now: Instant) -> StageTimes {
         let stage = |from: Option<Instant>, to: Option<Instant>| match (from, to) {
             // Fast path: most stages take no measurable time.
             (Some(from), Some(to)) if from == to => Stage::default(),
             (Some(from), Some(to)) => Stage::new(to.saturating_duration_since(from)),
             _ => Stage { is_reached: false, ..Stage::default() },
         };
-        Spent([
+        StageTimes([
             stage(self.request, self.dequeued),
             stage(self.dequeued, self.connected),
             stage(self.connected, self.response),
@@ -146,7 +146,7 @@ impl Times {
 
 /// Queue, connect, response and total time of an exchange.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spent([Stage; 4]);
+pub(crate) struct StageTimes([Stage; 4]);
 
 /// Duration of one stage, precomputed in the forms that the counters need.
 #[derive(Clone, Copy, Debug)]
@@ -173,7 +173,7 @@ impl Stage {
     }
 }
 
-impl Spent {
+impl StageTimes {
     /// Returns the queue, connect, response and total stages, in that order.
     pub(crate) fn stages(&self) -> &[Stage; 4] {
         &self.0
@@ -315,11 +315,11 @@ pub struct ServerConnection {
     pub rtt_variance: Option<u32>,
     /// TLS session information. Only collected if the configuration uses it (`ssl_bc`,
     /// `ssl_s_der`).
-    pub tls: Option<Arc<Facts>>,
+    pub tls: Option<Arc<SessionInfo>>,
     /// HTTP/2 connection state, for stream and glitch counts. `None` for other protocols.
     pub shared: Option<h2::Shared>,
     /// Reason why the last connection attempt failed.
-    pub unopened: Option<Arc<Unopened>>,
+    pub unopened: Option<Arc<ConnectFailure>>,
 }
 
 /// A request and its response in flight.
@@ -402,7 +402,7 @@ pub struct Exchange {
     /// `mode http`.
     pub peeked: Option<Box<Peeked>>,
     /// Records whether a server state change killed the server connection.
-    pub severed: Option<Arc<Severed>>,
+    pub severed: Option<Arc<KillStatus>>,
     /// Packet marking that rules requested for the client connection and that is not applied yet.
     pub marking: Marking,
     /// Packet marking that rules requested for the server connection.
@@ -477,7 +477,7 @@ impl Exchange {
     }
 
     /// Counts a cache lookup, and a hit if `found`, in the frontend and backend.
-    pub(crate) fn count_lookup(&self, found: bool) {
+    pub(crate) fn count_cache_lookup(&self, found: bool) {
         let count = |counters: &ProxyCounters| {
             counters.cache_lookups.inc();
             if found {
@@ -492,16 +492,16 @@ impl Exchange {
 
     /// Builds the session table entry for this exchange, before a backend is chosen.
     #[inline]
-    pub fn row(&self, generation: u64) -> Row {
+    pub fn row(&self, generation: u64) -> SessionSummary {
         let (session, times) = (&self.session, &self.times);
-        Row {
+        SessionSummary {
             src: session.src,
             dst: session.dst,
             listener: session.listener.id,
             request: session.requests,
             generation,
             frontend: Identity::of(&self.frontend),
-            ..Row::new(times.first_byte, times.began_at)
+            ..SessionSummary::new(times.first_byte, times.began_at)
         }
     }
 
@@ -532,7 +532,7 @@ impl Exchange {
     }
 
     /// Records that a page with status `page` was sent for the status `error`.
-    pub(crate) fn stands_in(&self, page: u16, error: u16) {
+    pub(crate) fn record_error_page(&self, page: u16, error: u16) {
         let both = if page == error { 0 } else { u32::from(error) << 16 | u32::from(page) };
         self.stand_in.store(both, Relaxed);
     }

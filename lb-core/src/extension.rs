@@ -5,6 +5,8 @@
 //! page render it.
 
 use crate::admin::{self, Level};
+#[doc(hidden)]
+pub use crate::compat::extension::*;
 use std::fmt;
 use std::pin::Pin;
 
@@ -28,7 +30,7 @@ impl fmt::Debug for Extension {
 impl Extension {
     /// Returns the command whose name is the longest prefix of `words`.
     pub fn command(&self, words: &[String]) -> Option<&Command> {
-        let named = |command: &&Command| admin::is_named(command.words, words);
+        let named = |command: &&Command| admin::matches_command(command.words, words);
         self.commands.iter().filter(named).max_by_key(|command| command.words.len())
     }
 }
@@ -38,10 +40,10 @@ impl Extension {
 pub const LONGEST_PAYLOAD: usize = 4 << 20;
 
 /// The output of a command, or its error message.
-pub type Said = Result<String, String>;
+pub type CommandResult = Result<String, String>;
 /// A command handler. It receives the arguments after the command name, followed by the payload, if
 /// any, as one extra argument.
-pub type Run = Box<dyn Fn(Vec<String>) -> Pin<Box<dyn Future<Output = Said> + Send>> + Send + Sync>;
+pub type Run = Box<dyn Fn(Vec<String>) -> Pin<Box<dyn Future<Output = CommandResult> + Send>> + Send + Sync>;
 
 /// A runtime API command added by the embedding program.
 pub struct Command {
@@ -105,12 +107,12 @@ pub struct Panel {
     /// The column headers of the table.
     pub head: Vec<&'static str>,
     /// The table rows, each with its status and cells.
-    pub rows: Vec<(Look, Vec<String>)>,
+    pub rows: Vec<(RowStatus, Vec<String>)>,
 }
 
 /// The status of a panel row, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum RowStatus {
     /// The item is healthy.
     Good,
     /// The item is down.

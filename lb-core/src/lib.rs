@@ -5,11 +5,13 @@
 
 pub mod acl;
 mod acme;
+mod activity;
 pub mod admin;
 mod arrival;
 pub mod balance;
 pub mod cache;
 pub mod check;
+mod compat;
 pub mod compile;
 pub mod connect;
 mod discover;
@@ -19,18 +21,17 @@ pub mod extension;
 pub mod forwarded;
 pub mod http;
 mod http_client;
+mod lease;
 pub mod listen;
 pub mod log;
 mod mail;
+mod ocsp_update;
 pub mod otel;
 pub mod peers;
-mod permit;
 mod plan;
 #[doc(hidden)]
 pub mod privileged;
 pub mod proxy;
-mod pulse;
-mod renewal;
 pub mod resolve;
 pub mod rule;
 pub mod sample;
@@ -45,4 +46,4 @@ pub mod tcp;
 mod testing;
 pub mod tls;
 
-pub use lb_wire::{clock, net, process, proxy_protocol, rdp, roll, thread, tls_hello};
+pub use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, thread, tls_hello};

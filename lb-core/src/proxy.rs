@@ -23,21 +23,21 @@ pub use stick::Stick;
 
 use crate::acl::{Condition, Selector};
 use crate::balance::Balance;
-use crate::check::{Announcer, Watch};
+use crate::check::{Announcer, CheckSpec};
 use crate::discover::Discovery;
 use crate::exchange::{Exchange, ServerConnection};
 use crate::forwarded::Forwarded;
 use crate::http::{Cases, HeaderKey};
+use crate::lease::Gate;
 use crate::log::{Format, Logger};
 use crate::net::{Io, Probes};
 use crate::otel::Filter;
-use crate::permit::Gate;
 use crate::rdp;
 use crate::rule::{Replies, Ruleset};
-use crate::server::{Farm, Lineup, Server, ServerAddress};
+use crate::server::{Server, ServerAddress, ServerList, ServerPool};
 use crate::sys;
 use crate::thread::Limit;
-use crate::tls::Facts;
+use crate::tls::SessionInfo;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model::{self, UnusualNames};
 use std::net::{IpAddr, SocketAddr};
@@ -187,17 +187,17 @@ pub struct Backend {
     /// `stick` rules in order.
     pub stick: Vec<Stick>,
     /// Servers in configuration order, followed by those added through the runtime API.
-    pub servers: Arc<Lineup>,
+    pub servers: Arc<ServerList>,
     /// Service discovery sources that supply additional servers.
     pub discoveries: Vec<Arc<Discovery>>,
     /// Health checks of the backend's servers.
-    pub watches: ArcSwap<Vec<Arc<Watch>>>,
+    pub watches: ArcSwap<Vec<Arc<CheckSpec>>>,
     /// Fingerprint of the section's health check settings.
     pub checks: u64,
     /// Reports state changes of the backend's servers.
     pub announcer: Arc<Announcer>,
     /// Server pool state shared by all servers: load and queues.
-    pub farm: Arc<Farm>,
+    pub farm: Arc<ServerPool>,
     /// Load balancing algorithm, with its state and the backend's queue.
     pub balance: Balance,
     /// Maximum number of retries after a failed attempt (`retries`).
@@ -371,7 +371,7 @@ impl Logging {
     /// Returns the local and remote address of a server connection, each only if the configuration
     /// uses it.
     #[inline]
-    pub(crate) fn ends_of(&self, io: &Io) -> (Option<SocketAddr>, Option<SocketAddr>) {
+    pub(crate) fn server_addresses(&self, io: &Io) -> (Option<SocketAddr>, Option<SocketAddr>) {
         let near = if self.asks_near { io.near() } else { None };
         let far = if self.asks_far { io.far() } else { None };
         (near, far)
@@ -380,7 +380,7 @@ impl Logging {
     /// Records the RTT and TLS session of a server connection, each only if the configuration uses
     /// it.
     #[inline]
-    pub(crate) fn measure(&self, io: &Io, connection: &mut ServerConnection) {
+    pub(crate) fn record_server_info(&self, io: &Io, connection: &mut ServerConnection) {
         if self.asks_server_kernel
             && let Ok(info) = sys::tcp_info(&io.fd())
         {
@@ -389,7 +389,7 @@ impl Logging {
         if self.asks_server_tls
             && let Io::Tls(tls) = io
         {
-            connection.tls = Some(Arc::new(Facts::of(tls.ssl(), None)));
+            connection.tls = Some(Arc::new(SessionInfo::of(tls.ssl(), None)));
         }
     }
 }

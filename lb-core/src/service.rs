@@ -55,13 +55,13 @@ impl std::fmt::Debug for Choice {
 
 /// Function that resolves a selected service on the calling thread. Returns `None` outside traffic
 /// threads.
-pub(crate) type Finder = fn(&Choice) -> Option<Arc<dyn Service>>;
+pub(crate) type ServiceResolver = fn(&Choice) -> Option<Arc<dyn Service>>;
 
-static FINDER: OnceLock<Finder> = OnceLock::new();
+static RESOLVER: OnceLock<ServiceResolver> = OnceLock::new();
 
 /// Installs the service resolver. Only the first call has an effect.
-pub(crate) fn set_finder(finder: Finder) {
-    let _ = FINDER.set(finder);
+pub(crate) fn set_resolver(finder: ServiceResolver) {
+    let _ = RESOLVER.set(finder);
 }
 
 /// Resolves `choice` to a service. Built-in services are only available on traffic threads.
@@ -69,7 +69,7 @@ pub(crate) fn find(choice: &Choice) -> Option<Arc<dyn Service>> {
     if let Choice::Own(service) = choice {
         return Some(Arc::clone(service));
     }
-    FINDER.get().and_then(|finder| finder(choice))
+    RESOLVER.get().and_then(|finder| finder(choice))
 }
 
 /// The response of a service.

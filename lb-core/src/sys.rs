@@ -24,30 +24,30 @@ use std::cell::Cell;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
-/// CPU time a thread must use before the handler installed by [`yield_at`] yields, in nanoseconds.
-pub(crate) const TURN: i64 = 100_000;
+/// CPU time a thread must use before the handler installed by [`yield_on_signal`] yields, in nanoseconds.
+pub(crate) const MIN_TIME_SLICE: i64 = 100_000;
 
-/// Installs a handler for `signal` that yields the CPU if the thread has run for [`TURN`] since it
+/// Installs a handler for `signal` that yields the CPU if the thread has run for [`MIN_TIME_SLICE`] since it
 /// last yielded. The minimum keeps a signal that arrived while the thread was descheduled from
 /// costing it the next time slice too.
-pub(crate) fn yield_at(signal: Signal) -> nix::Result<()> {
-    thread_local!(static RUN: Cell<i64> = const { Cell::new(0) });
-    extern "C" fn leave(_: libc::c_int) {
-        if run_time() - RUN.get() >= TURN {
+pub(crate) fn yield_on_signal(signal: Signal) -> nix::Result<()> {
+    thread_local!(static CPU_TIME_AT_YIELD: Cell<i64> = const { Cell::new(0) });
+    extern "C" fn on_signal(_: libc::c_int) {
+        if thread_cpu_time() - CPU_TIME_AT_YIELD.get() >= MIN_TIME_SLICE {
             // SAFETY: `sched_yield` takes no arguments and never fails on Linux, so `errno` is
             // preserved.
             unsafe { libc::sched_yield() };
-            RUN.set(run_time());
+            CPU_TIME_AT_YIELD.set(thread_cpu_time());
         }
     }
-    let action = SigAction::new(SigHandler::Handler(leave), SaFlags::SA_RESTART, SigSet::empty());
+    let action = SigAction::new(SigHandler::Handler(on_signal), SaFlags::SA_RESTART, SigSet::empty());
     // SAFETY: the handler makes only async-signal-safe system calls and accesses a thread-local
     // integer that is valid for the thread's whole lifetime.
     unsafe { sigaction(signal, &action) }.map(drop)
 }
 
 /// Returns the CPU time used by this thread, in nanoseconds.
-fn run_time() -> i64 {
+fn thread_cpu_time() -> i64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes to `time`, which outlives the call. The clock id is supported, so
     // the call cannot fail.
@@ -86,7 +86,7 @@ pub(crate) fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {
 }
 
 /// Takes ownership of a file descriptor just received through `SCM_RIGHTS`.
-pub(crate) fn own(fd: RawFd) -> OwnedFd {
+pub(crate) fn own_received_fd(fd: RawFd) -> OwnedFd {
     // SAFETY: the kernel created this descriptor for the caller, which received the message, so it
     // has no other owner.
     unsafe { OwnedFd::from_raw_fd(fd) }
@@ -128,7 +128,7 @@ pub(crate) fn der_with_trust(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStac
 }
 
 /// Adds a certificate revocation list (CRL) to a store.
-pub(crate) fn add_revoked(store: &mut X509StoreBuilderRef, list: &X509CrlRef) -> Result<(), ErrorStack> {
+pub(crate) fn add_crl(store: &mut X509StoreBuilderRef, list: &X509CrlRef) -> Result<(), ErrorStack> {
     // SAFETY: both pointers are valid, and the store takes its own reference to the CRL.
     let done = unsafe { library::X509_STORE_add_crl(store.as_ptr(), list.as_ptr()) };
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
@@ -185,7 +185,7 @@ pub(crate) fn ocsp_text(response: &::openssl::ocsp::OcspResponseRef) -> Option<S
 }
 
 /// Returns a CRL's zero-based version and the NID of its signature algorithm.
-pub(crate) fn revoked_form(list: &X509CrlRef) -> (i64, i32) {
+pub(crate) fn crl_version_and_signature_nid(list: &X509CrlRef) -> (i64, i32) {
     // SAFETY: the CRL is borrowed, and both calls only read an integer from it.
     unsafe {
         (library::X509_CRL_get_version(list.as_ptr()), library::X509_CRL_get_signature_nid(list.as_ptr()))
@@ -255,7 +255,7 @@ pub(crate) fn certificate_version(certificate: &X509Ref) -> i32 {
 }
 
 /// Returns the root CA of the peer's verified certificate chain.
-pub(crate) fn root(session: &SslRef) -> Option<X509> {
+pub(crate) fn verified_root(session: &SslRef) -> Option<X509> {
     // SAFETY: the session is borrowed and owns the chain.
     let chain = unsafe { openssl_sys::SSL_get0_verified_chain(session.as_ptr()) };
     // SAFETY: the chain is non-null and owned by the borrowed session.

@@ -9,7 +9,7 @@ use lb_core::engine::{Engine, Hooks, Phase};
 use lb_core::extension::Extension;
 use lb_core::http::h1::{Connection, Parsed, parse_request};
 use lb_core::http::{HeaderId, Method, Request};
-use lb_core::listen::{Entrance, Offered, Permit, bind};
+use lb_core::listen::{FrontendState, ListenLease, Offered, bind};
 use lb_core::process::Facts;
 use lb_core::server::ServerAddress;
 use lb_core::stats::Process;
@@ -19,7 +19,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-fn about() -> Process {
+fn process_info() -> Process {
     Process {
         product: "HAProxy".into(),
         version: "0".into(),
@@ -46,13 +46,13 @@ fn plan(text: &str) -> Plan {
 }
 
 /// Returns an unused loopback address.
-fn free() -> SocketAddr {
+fn free_address() -> SocketAddr {
     lb_harness::loopback::free_port().unwrap()
 }
 
 #[test]
-fn a_program_runs_a_configuration() {
-    let address = free();
+fn embedded_engine_serves_a_configuration() {
+    let address = free_address();
     let plan = Arc::new(plan(&format!(
         "frontend f\n mode http\n timeout client 5s\n bind {address}\n http-request return status 200 content-type text/plain string hello\n"
     )));
@@ -68,7 +68,7 @@ fn a_program_runs_a_configuration() {
     let hooks = Hooks {
         thread_start: Box::new(|_| ()),
         authority: Arc::new(admin::Local),
-        process: Arc::new(about()),
+        process: Arc::new(process_info()),
         probes: Arc::new(check::Unconditional),
         admin_timeout: Duration::from_secs(10),
         extension: Extension::default(),
@@ -86,16 +86,16 @@ fn a_program_runs_a_configuration() {
 }
 
 #[test]
-fn what_a_program_looks_at_is_where_it_was() {
+fn public_api_paths_are_stable() {
     let plan = plan(
         "listen l\n mode tcp\n timeout client 5s\n timeout server 5s\n timeout connect 5s\n bind 127.0.0.1:80\n server s 127.0.0.2:81\n",
     );
     let binds: &[BindSpec] = &plan.binds;
     assert_eq!(binds.len(), 1);
-    assert_eq!(plan.frontends[0].gate.get(), Entrance::Open);
+    assert_eq!(plan.frontends[0].gate.get(), FrontendState::Open);
     let server = plan.backends.find("l").and_then(|backend| backend.servers.find("s")).unwrap();
     assert_eq!(server.address(), ServerAddress::Inet(([127, 0, 0, 2], 81).into()));
-    assert!(!Permit::default().is_granted());
+    assert!(!ListenLease::default().is_granted());
     assert_eq!(Phase::default(), Phase::Running);
     assert_eq!(fingerprint(&"a"), fingerprint(&"a"));
     let mut request = Request::default();

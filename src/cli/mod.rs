@@ -8,11 +8,11 @@ mod table;
 mod tests;
 
 use crate::manual::Page;
-use crate::report::Form;
+use crate::report::ReportFormat;
 use crate::trace::Trace;
 use std::path::PathBuf;
 
-pub(crate) use table::{Act, FLAGS, Flag, usage};
+pub(crate) use table::{FLAGS, Flag, FlagAction, usage};
 
 /// Parsed command-line options.
 #[derive(Debug, Default, PartialEq)]
@@ -37,7 +37,7 @@ pub(crate) struct Options {
     /// `--trace`: write lb's internal events to stderr.
     pub(crate) trace: Option<Trace>,
     /// `--report`, `--json`: print the compatibility report even for a valid configuration.
-    pub(crate) report: Option<Form>,
+    pub(crate) report: Option<ReportFormat>,
     /// `-dW`: treat warnings as errors.
     pub(crate) zero_warning: bool,
     /// `-dD`: show diagnostics of the lowest severity too.
@@ -50,7 +50,7 @@ pub(crate) struct Options {
     /// section 2.4).
     pub(crate) disabled: Vec<&'static str>,
     /// `-dr`: start even if server names do not resolve; those servers wait for an address.
-    pub(crate) unresolved: bool,
+    pub(crate) allow_unresolved: bool,
     /// `-n`: global `maxconn`, overriding the configuration.
     pub(crate) maxconn: Option<u64>,
     /// `-N`: default `maxconn` for frontends that set none.
@@ -66,7 +66,7 @@ pub(crate) struct Options {
     /// `-S`: bind address of the master CLI.
     pub(crate) master_socket: Option<String>,
     /// `-x`: stats socket of the old process from which to take over the listening sockets.
-    pub(crate) donor: Option<PathBuf>,
+    pub(crate) old_socket: Option<PathBuf>,
     /// `-sf` and `-st`: old processes to stop once this one is ready.
     pub(crate) predecessors: Option<Predecessors>,
 }
@@ -110,17 +110,17 @@ pub(crate) enum VersionForm {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Predecessors {
     /// Whether to stop them gracefully (`-sf`) rather than immediately (`-st`).
-    pub(crate) finish: bool,
+    pub(crate) graceful: bool,
     pub(crate) pids: Vec<i32>,
 }
 
 /// Reason why a command line was rejected.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Refusal {
+pub(crate) enum CliError {
     /// Unrecognised or incomplete arguments; the caller prints the usage.
     Usage,
     /// An invalid value or an unsupported flag, with the error message.
-    Wrong(String),
+    Invalid(String),
 }
 
 impl Options {
@@ -133,29 +133,29 @@ impl Options {
 /// Parses the arguments that follow the program name.
 ///
 /// # Errors
-/// A [`Refusal`]; the exit code is then 1.
-pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, Refusal> {
+/// A [`CliError`]; the exit code is then 1.
+pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, CliError> {
     let mut options = Options::default();
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
-        let Some(flag) = word.strip_prefix('-') else { return Err(Refusal::Usage) };
+        let Some(flag) = word.strip_prefix('-') else { return Err(CliError::Usage) };
         if flag == "-" {
             options.files.extend(words.by_ref().map(PathBuf::from));
             break;
         }
-        let (row, rest) = table::find(flag).ok_or(Refusal::Usage)?;
-        match row.act {
-            table::Act::Switch(set) => set(&mut options, rest),
-            table::Act::Value(set) => set(&mut options, words.next().ok_or(Refusal::Usage)?)?,
-            table::Act::Pids { finish } => {
-                let pids = options.predecessors.get_or_insert(Predecessors { finish, pids: Vec::new() });
-                pids.finish = finish;
+        let (row, rest) = table::find(flag).ok_or(CliError::Usage)?;
+        match row.action {
+            table::FlagAction::Switch(set) => set(&mut options, rest),
+            table::FlagAction::Value(set) => set(&mut options, words.next().ok_or(CliError::Usage)?)?,
+            table::FlagAction::Pids { finish: graceful } => {
+                let pids = options.predecessors.get_or_insert(Predecessors { graceful, pids: Vec::new() });
+                pids.graceful = graceful;
                 while let Some(list) = words.next_if(|word| !word.starts_with('-')) {
                     pids.pids.extend(table::pids(flag, &list)?);
                 }
             }
-            table::Act::Unsupported => {
-                return Err(Refusal::Wrong(format!("option '-{}' is not supported yet.", row.name)));
+            table::FlagAction::Unsupported => {
+                return Err(CliError::Invalid(format!("option '-{}' is not supported yet.", row.name)));
             }
         }
         if matches!(options.action, Action::Version(_) | Action::MemoryHelp | Action::Print(_)) {
@@ -163,7 +163,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, 
         }
     }
     if options.files.is_empty() && !matches!(options.action, Action::Condition(_)) {
-        return Err(Refusal::Usage);
+        return Err(CliError::Usage);
     }
     Ok(options)
 }

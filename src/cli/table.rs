@@ -1,8 +1,8 @@
 //! Table of the command-line flags.
 
-use super::{Action, Options, Refusal, VersionForm};
+use super::{Action, CliError, Options, VersionForm};
 use crate::manual::{self, Page};
-use crate::report::Form;
+use crate::report::ReportFormat;
 use crate::trace::Trace;
 use std::path::PathBuf;
 
@@ -11,9 +11,9 @@ pub(crate) struct Flag {
     /// Flag name without the leading dash.
     pub(crate) name: &'static str,
     /// Whether the name is matched as a prefix, so that more characters may follow.
-    open: bool,
+    matches_prefix: bool,
     /// How the flag and its arguments are applied.
-    pub(crate) act: Act,
+    pub(crate) action: FlagAction,
     /// Argument placeholder shown in the usage text.
     pub(crate) argument: &'static str,
     /// Help line for the usage text and the man page; `None` hides the flag from both.
@@ -21,11 +21,11 @@ pub(crate) struct Flag {
 }
 
 /// How a flag consumes arguments and changes the options.
-pub(crate) enum Act {
+pub(crate) enum FlagAction {
     /// Takes no argument. The function receives the characters after the flag's name.
     Switch(fn(&mut Options, &str)),
     /// Consumes the next argument, even if it starts with a dash.
-    Value(fn(&mut Options, String) -> Result<(), Refusal>),
+    Value(fn(&mut Options, String) -> Result<(), CliError>),
     /// Consumes the following arguments as PIDs, up to the next flag.
     Pids {
         /// `true` for `-sf` (graceful stop), `false` for `-st`.
@@ -36,20 +36,20 @@ pub(crate) enum Act {
 }
 
 const fn switch(name: &'static str, doc: Option<&'static str>, set: fn(&mut Options, &str)) -> Flag {
-    Flag { name, open: true, act: Act::Switch(set), argument: "", doc }
+    Flag { name, matches_prefix: true, action: FlagAction::Switch(set), argument: "", doc }
 }
 
 const fn value(
     name: &'static str,
     argument: &'static str,
     doc: &'static str,
-    set: fn(&mut Options, String) -> Result<(), Refusal>,
+    set: fn(&mut Options, String) -> Result<(), CliError>,
 ) -> Flag {
-    Flag { name, open: true, act: Act::Value(set), argument, doc: Some(doc) }
+    Flag { name, matches_prefix: true, action: FlagAction::Value(set), argument, doc: Some(doc) }
 }
 
 /// Accepts and ignores a flag that only affects HAProxy's internals.
-fn harmless(_: &mut Options, _: &str) {}
+fn ignore(_: &mut Options, _: &str) {}
 
 /// All flags. The first match wins, so a name must precede any name that is its prefix.
 pub(crate) const FLAGS: &[Flag] = &[
@@ -59,8 +59,8 @@ pub(crate) const FLAGS: &[Flag] = &[
     }),
     Flag {
         name: "cc",
-        open: false,
-        act: Act::Value(|o, v| {
+        matches_prefix: false,
+        action: FlagAction::Value(|o, v| {
             o.action = Action::Condition(v);
             Ok(())
         }),
@@ -83,7 +83,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "tell lb's own events of this level (error, warn, info, debug) on stderr, as text or as JSON",
         |o, v| {
             let wrong = || {
-                Refusal::Wrong(format!(
+                CliError::Invalid(format!(
                     "'--trace' expects error, warn, info or debug, and ',json' or nothing, not '{v}'."
                 ))
             };
@@ -96,20 +96,20 @@ pub(crate) const FLAGS: &[Flag] = &[
     }),
     Flag {
         name: "-report",
-        open: false,
-        act: Act::Switch(|o, _| (o.action, o.report) = (Action::Check, Some(Form::Text))),
+        matches_prefix: false,
+        action: FlagAction::Switch(|o, _| (o.action, o.report) = (Action::Check, Some(ReportFormat::Text))),
         argument: "",
         doc: Some("check as -c does, and tell what lb does otherwise than HAProxy even if the file is good"),
     },
     Flag {
         name: "-json",
-        open: false,
-        act: Act::Switch(|o, _| (o.action, o.report) = (Action::Check, Some(Form::Json))),
+        matches_prefix: false,
+        action: FlagAction::Switch(|o, _| (o.action, o.report) = (Action::Check, Some(ReportFormat::Json))),
         argument: "",
         doc: Some("the same report for programs, as a JSON object on standard output"),
     },
     value("-print", "<page>", "print lb.1, haproxy.cfg.5, lb.bash, _lb (zsh) or lb.fish", |o, v| {
-        let wrong = || Refusal::Wrong(format!("'--print' expects one of {}, not '{v}'.", manual::names()));
+        let wrong = || CliError::Invalid(format!("'--print' expects one of {}, not '{v}'.", manual::names()));
         o.action = Action::Print(Page::find(&v).ok_or_else(wrong)?);
         Ok(())
     }),
@@ -130,17 +130,17 @@ pub(crate) const FLAGS: &[Flag] = &[
             o.action = Action::MemoryHelp;
         }
     }),
-    switch("de", Some("accepted, no effect: the poller is always epoll"), harmless),
-    switch("dp", None, harmless),
+    switch("de", Some("accepted, no effect: the poller is always epoll"), ignore),
+    switch("dp", None, ignore),
     switch("dS", Some("accepted, no effect: nothing is spliced"), |o, _| o.disabled.push("SPLICE")),
     switch("dG", None, |o, _| o.disabled.push("GETADDRINFO")),
-    switch("dI", Some("accepted, no effect: processes may be started"), harmless),
+    switch("dI", Some("accepted, no effect: processes may be started"), ignore),
     switch("dF", None, |o, _| o.disabled.push("FAST-FORWARD")),
-    switch("dZ", None, harmless),
+    switch("dZ", None, ignore),
     Flag {
         name: "dr",
-        open: false,
-        act: Act::Switch(|o, _| o.unresolved = true),
+        matches_prefix: false,
+        action: FlagAction::Switch(|o, _| o.allow_unresolved = true),
         argument: "",
         doc: Some("start with servers whose names have no address yet; they wait in maintenance"),
     },
@@ -149,36 +149,36 @@ pub(crate) const FLAGS: &[Flag] = &[
     switch("dD", Some("show what is merely suspicious too"), |o, _| o.diagnostic = true),
     Flag {
         name: "dK",
-        open: true,
-        act: Act::Switch(|o, rest| o.keywords = Some(rest.to_owned())),
+        matches_prefix: true,
+        action: FlagAction::Switch(|o, rest| o.keywords = Some(rest.to_owned())),
         argument: "<class>,...",
         doc: Some("list the known keywords (-dKhelp lists the classes)"),
     },
     switch("dt", Some("trace to stderr"), |o, _| o.debug = true),
-    Flag { name: "dR", open: true, act: Act::Unsupported, argument: "", doc: None },
-    Flag { name: "dV", open: true, act: Act::Unsupported, argument: "", doc: None },
-    Flag { name: "dC", open: true, act: Act::Unsupported, argument: "", doc: None },
+    Flag { name: "dR", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
+    Flag { name: "dV", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
+    Flag { name: "dC", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
     switch("d", Some("stay in the foreground and tell more"), |o, _| o.debug = true),
     switch("D", Some("go to the background"), |o, _| o.daemon = true),
     switch("Ws", Some("as -W, and tell systemd"), |o, _| (o.worker, o.notify) = (true, true)),
     switch("W", Some("a monitor and a worker process"), |o, _| o.worker = true),
     Flag {
         name: "sf",
-        open: false,
-        act: Act::Pids { finish: true },
+        matches_prefix: false,
+        action: FlagAction::Pids { finish: true },
         argument: "<pid>...",
         doc: Some("when ready, let these processes finish"),
     },
     Flag {
         name: "st",
-        open: false,
-        act: Act::Pids { finish: false },
+        matches_prefix: false,
+        action: FlagAction::Pids { finish: false },
         argument: "<pid>...",
         doc: Some("when ready, end these processes"),
     },
     value("x", "<socket>", "take the listening sockets of the process with this stats socket", |o, v| {
         // As in HAProxy, scripts pass `/dev/null` to mean no socket.
-        o.donor = (v != "/dev/null").then(|| PathBuf::from(v));
+        o.old_socket = (v != "/dev/null").then(|| PathBuf::from(v));
         Ok(())
     }),
     value("S", "<bind>[,<option>...]", "open the master socket here (needs -W)", |o, v| {
@@ -209,23 +209,25 @@ pub(crate) const FLAGS: &[Flag] = &[
         o.memory_mib = number(&v);
         Ok(())
     }),
-    Flag { name: "4", open: true, act: Act::Unsupported, argument: "", doc: None },
+    Flag { name: "4", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
 ];
 
 /// Returns the table entry that matches `flag`, and the characters after its name.
 pub(super) fn find(flag: &str) -> Option<(&'static Flag, &str)> {
     FLAGS.iter().find_map(|row| {
         let rest = flag.strip_prefix(row.name)?;
-        (row.open || rest.is_empty()).then_some((row, rest))
+        (row.matches_prefix || rest.is_empty()).then_some((row, rest))
     })
 }
 
 /// Parses an argument that contains whitespace-separated PIDs, as in `-sf "$(pidof haproxy)"`.
-pub(super) fn pids(flag: &str, list: &str) -> Result<Vec<i32>, Refusal> {
+pub(super) fn pids(flag: &str, list: &str) -> Result<Vec<i32>, CliError> {
     list.split_whitespace()
         .map(|word| match word.parse::<i32>() {
             Ok(pid) if pid > 0 => Ok(pid),
-            _ => Err(Refusal::Wrong(format!("-{flag} option: some bytes unconsumed in PID list {{{word}}}"))),
+            _ => Err(CliError::Invalid(format!(
+                "-{flag} option: some bytes unconsumed in PID list {{{word}}}"
+            ))),
         })
         .collect()
 }

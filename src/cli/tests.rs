@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 use super::*;
 
-fn read(line: &str) -> Result<Options, Refusal> {
+fn read(line: &str) -> Result<Options, CliError> {
     parse(line.split_whitespace().map(str::to_owned))
 }
 
@@ -21,7 +21,7 @@ fn a_value_is_the_next_word_even_with_a_dash() {
 }
 
 #[test]
-fn longer_flags_win_over_their_beginnings() {
+fn longer_flags_take_precedence_over_their_prefixes() {
     assert_eq!(read("-vv").unwrap().action, Action::Version(VersionForm::Build));
     assert_eq!(read("-vqs").unwrap().action, Action::Version(VersionForm::Short));
     assert_eq!(read("-vfoo -zz").unwrap().action, Action::Version(VersionForm::Plain));
@@ -35,36 +35,36 @@ fn longer_flags_win_over_their_beginnings() {
 #[test]
 fn pid_lists_end_at_the_next_flag() {
     let options = read("-sf 12 34 -f a").unwrap();
-    assert_eq!(options.predecessors, Some(Predecessors { finish: true, pids: vec![12, 34] }));
-    assert_eq!(read("-st -f a").unwrap().predecessors, Some(Predecessors { finish: false, pids: vec![] }));
+    assert_eq!(options.predecessors, Some(Predecessors { graceful: true, pids: vec![12, 34] }));
+    assert_eq!(read("-st -f a").unwrap().predecessors, Some(Predecessors { graceful: false, pids: vec![] }));
     assert_eq!(
         read("-sf abc -f a").unwrap_err(),
-        Refusal::Wrong("-sf option: some bytes unconsumed in PID list {abc}".into())
+        CliError::Invalid("-sf option: some bytes unconsumed in PID list {abc}".into())
     );
 }
 
 #[test]
-fn what_is_not_understood_shows_the_usage() {
+fn unrecognised_arguments_show_the_usage() {
     for line in ["", "-c", "-f", "-zz", "-f a stray", "stray -f a", "-sf", "-cc"] {
-        assert_eq!(read(line).unwrap_err(), Refusal::Usage, "{line}");
+        assert_eq!(read(line).unwrap_err(), CliError::Usage, "{line}");
     }
 }
 
 #[test]
-fn sockets_are_taken_from_a_process_or_from_none() {
-    assert_eq!(read("-f a -x /run/a.sock").unwrap().donor, Some("/run/a.sock".into()));
-    assert_eq!(read("-f a -x /dev/null").unwrap().donor, None);
+fn x_takes_a_socket_path_or_dev_null() {
+    assert_eq!(read("-f a -x /run/a.sock").unwrap().old_socket, Some("/run/a.sock".into()));
+    assert_eq!(read("-f a -x /dev/null").unwrap().old_socket, None);
 }
 
 #[test]
-fn what_is_not_acted_on_is_refused() {
+fn unsupported_flags_are_rejected() {
     for flag in ["-4", "-dV", "-dR", "-dC"] {
-        assert!(matches!(read(&format!("{flag} -f a")).unwrap_err(), Refusal::Wrong(_)), "{flag}");
+        assert!(matches!(read(&format!("{flag} -f a")).unwrap_err(), CliError::Invalid(_)), "{flag}");
     }
 }
 
 #[test]
-fn every_flag_of_haproxy_has_a_row() {
+fn every_haproxy_flag_is_in_the_table() {
     let known = "f c cc v vv vq vqs vqb V q d db D W Ws S p n N m L C sf st x dM de dp dS dr dL dI dW dD dK dt dG dR dV 4";
     for name in known.split(' ') {
         assert_eq!(table::find(name).map(|(row, rest)| (row.name, rest)), Some((name, "")), "{name}");

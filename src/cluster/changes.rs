@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn keywords_are_named_and_places_do_not_count() {
+    fn reports_changed_keywords_and_ignores_line_numbers() {
         let before = cluster("cluster a\n node x 127.0.0.1:1\n data-dir /d\n");
         let moved = cluster("\n\ncluster a\n\n node x 127.0.0.1:1\n data-dir /d\n");
         assert!(changed(before.as_ref(), moved.as_ref()).is_empty());

@@ -56,16 +56,16 @@ fn section(text: &str) -> Result<String, String> {
             (2, false, true) => Some("lb2"),
             _ => None,
         };
-        let mut head = Head { spread: groups.len() > 1, first: None, preferred };
+        let mut head = GroupHead { spread: groups.len() > 1, first: None, preferred };
         group.iter().for_each(|instance| addresses(instance, &mut head, &mut out, &mut notes));
     }
     tracked(&file, &instances, &mut out, &mut notes);
     out.push_str("    data-dir /var/lib/lb\n    crt /etc/lb/node.pem ca-file /etc/lb/ca.pem\n");
     notes.push("certificates: make them with `lb cluster keygen`".to_owned());
-    instances.iter().for_each(|instance| left_out(instance, &mut notes));
+    instances.iter().for_each(|instance| note_unconverted(instance, &mut notes));
     let is_done =
         |entry: &&Entry| matches!(entry.name(), "vrrp_instance" | "vrrp_script" | "vrrp_sync_group");
-    file.iter().filter(|entry| !is_done(entry)).for_each(|entry| notes.push(other(entry)));
+    file.iter().filter(|entry| !is_done(entry)).for_each(|entry| notes.push(top_level_note(entry)));
     notes.dedup();
     for note in notes {
         let _ = writeln!(out, "    # {note}");
@@ -101,7 +101,7 @@ fn is_master(instance: &Entry) -> bool {
 }
 
 /// Tracks the first VIP of a group, which the group's other VIPs reference through `with`.
-struct Head {
+struct GroupHead {
     /// Whether there are several groups that move independently.
     spread: bool,
     first: Option<String>,
@@ -133,7 +133,7 @@ fn nodes(instance: &Entry, out: &mut String, notes: &mut Vec<String>) -> usize {
     known.len().max(2)
 }
 
-fn addresses(instance: &Entry, head: &mut Head, out: &mut String, notes: &mut Vec<String>) {
+fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &mut Vec<String>) {
     let interface = instance.all("interface").map(Entry::value).next().unwrap_or("eth0");
     let lists = instance.all("virtual_ipaddress").chain(instance.all("virtual_ipaddress_excluded"));
     for line in lists.flat_map(|list| &list.block) {
@@ -146,7 +146,7 @@ fn addresses(instance: &Entry, head: &mut Head, out: &mut String, notes: &mut Ve
             let at = line.words.iter().position(|known| known == word)?;
             line.words.get(at + 1).map(String::as_str)
         };
-        let company = match (&head.first, head.preferred) {
+        let suffix = match (&head.first, head.preferred) {
             _ if !head.spread => String::new(),
             (Some(first), _) => format!(" with {first}"),
             (None, Some(name)) => format!(" prefer {name}"),
@@ -154,7 +154,7 @@ fn addresses(instance: &Entry, head: &mut Head, out: &mut String, notes: &mut Ve
         };
         head.first.get_or_insert_with(|| ip.to_owned());
         let interface = after("dev").unwrap_or(interface);
-        let _ = writeln!(out, "    virtual-ip {address} interface {interface}{company}");
+        let _ = writeln!(out, "    virtual-ip {address} interface {interface}{suffix}");
         if let Some(label) = after("label") {
             notes.push(format!("'label {label}': addresses have no labels"));
         }
@@ -195,7 +195,7 @@ fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut V
 }
 
 /// Adds a note for each directive of `instance` that is not converted.
-fn left_out(instance: &Entry, notes: &mut Vec<String>) {
+fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
     for entry in &instance.block {
         let why = match entry.name() {
             "authentication" => "nodes prove themselves by certificates",
@@ -229,7 +229,7 @@ fn left_out(instance: &Entry, notes: &mut Vec<String>) {
 }
 
 /// Returns the note for a top-level directive that is not converted.
-fn other(entry: &Entry) -> String {
+fn top_level_note(entry: &Entry) -> String {
     let why = match entry.name() {
         "vrrp_track_process" => "have a 'track-script' look for the process",
         "virtual_server" | "virtual_server_group" => "make it a frontend and a backend",
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn instances_that_do_not_move_together_are_spread() {
+    fn independent_instances_become_spread_vips() {
         let instance = |name: &str, state: &str, addresses: &str| {
             format!(
                 "vrrp_instance {name} {{\n state {state}\n unicast_src_ip 10.0.0.1\n unicast_peer {{\n 10.0.0.2\n }}\n \
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn two_nodes_get_a_witness_and_unknown_ones_a_place() {
+    fn unknown_nodes_get_placeholders_and_a_witness() {
         let text = section("vrrp_instance a {\n virtual_ipaddress {\n 2001:db8::9/64\n}\n}\n").unwrap();
         assert!(text.contains("node lb2 ADDRESS-OF-LB2:7000\n") && text.contains(" witness\n"), "{text}");
         assert!(text.contains("virtual-ip 2001:db8::9/64 interface eth0\n"), "{text}");

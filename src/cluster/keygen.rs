@@ -38,17 +38,17 @@ fn write(directory: &Path, nodes: &[String]) -> Result<String, String> {
     }
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}.", directory.display());
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| failed(&error))?;
-    let (authority, mut written) = authority(directory)?;
+    let (authority, mut written) = load_or_create_ca(directory)?;
     for node in nodes {
         let pem = authority.node(node).map_err(|error| format!("{node}: {error}."))?;
-        written.push_str(&put(directory, &format!("{node}.pem"), &pem)?);
+        written.push_str(&write_private_file(directory, &format!("{node}.pem"), &pem)?);
     }
     Ok(written)
 }
 
 /// Loads the CA from `directory`, creating one if it has none. Also returns the paths of any files
 /// written.
-fn authority(directory: &Path) -> Result<(Authority, String), String> {
+fn load_or_create_ca(directory: &Path) -> Result<(Authority, String), String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}.", directory.display());
     let kept = [fs::read(directory.join("ca.pem")), fs::read(directory.join("ca.key"))];
     match kept {
@@ -60,7 +60,8 @@ fn authority(directory: &Path) -> Result<(Authority, String), String> {
             let authority = Authority::new().map_err(|error| failed(&error))?;
             let certificate = authority.certificate().map_err(|error| failed(&error))?;
             let key = authority.key().map_err(|error| failed(&error))?;
-            let written = put(directory, "ca.key", &key)? + &put(directory, "ca.pem", &certificate)?;
+            let written = write_private_file(directory, "ca.key", &key)?
+                + &write_private_file(directory, "ca.pem", &certificate)?;
             Ok((authority, written))
         }
         [Err(error), _] => Err(format!("{}: {error}.", directory.join("ca.pem").display())),
@@ -78,7 +79,7 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Creates a new file with mode 0600 and returns its path as a line of output.
-fn put(directory: &Path, name: &str, bytes: &[u8]) -> Result<String, String> {
+fn write_private_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<String, String> {
     let path = directory.join(name);
     let mut file = OpenOptions::new()
         .write(true)
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_signed_by_one_authority_also_later() {
+    fn later_nodes_are_signed_by_the_existing_ca() {
         let home = tempfile::tempdir().unwrap();
         let directory = home.path().join("keys");
         let run = |names: &str| command(&words(&format!("keygen {} {names}", directory.display())));
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_words_are_told() {
+    fn invalid_arguments_are_rejected() {
         for wrong in ["keygen", "keygen dir", "keygen dir a/b", "keygen dir ca", "start"] {
             command(&words(wrong)).unwrap_err();
         }

@@ -8,4 +8,4 @@ pub(crate) mod push;
 mod section;
 
 pub(crate) use changes::changed;
-pub(crate) use section::{Membership, credentials, guarded, has_itself, held, is_witness};
+pub(crate) use section::{Membership, credentials, held_vips, is_witness, lists_local_node, vip_guards};

@@ -2,7 +2,7 @@
 //! cluster.
 
 use crate::cli::Options;
-use crate::load::{Surroundings, reason};
+use crate::load::{HostWorld, reason};
 use haproxy_cfg_parser::model::{Address, Host, Level};
 use haproxy_cfg_parser::{Source, parse};
 use lb_cluster::files::{DONE, MAX_TEXT};
@@ -20,7 +20,7 @@ pub(crate) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>]
     Exit code: 0 all nodes that answer run it; 1 nothing has changed, or it was taken back; 2 that is not known.\n";
 
 /// Outcome of a configuration push, with the text to print.
-pub(crate) enum Ending {
+pub(crate) enum PushOutcome {
     /// All reachable nodes run the new configuration.
     Done(String),
     /// The push was rejected or rolled back; all nodes run their previous configuration.
@@ -31,15 +31,15 @@ pub(crate) enum Ending {
 
 /// Arguments of `lb cluster push`.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Words {
+struct PushArgs {
     socket: Option<String>,
     /// Options to append to the `cluster config push` runtime command.
     options: String,
     file: String,
 }
 
-impl Words {
-    fn read(words: &[String]) -> Result<Self, String> {
+impl PushArgs {
+    fn parse(words: &[String]) -> Result<Self, String> {
         let mut read = Self::default();
         let mut words = words.iter().map(String::as_str);
         while let Some(word) = words.next() {
@@ -66,8 +66,8 @@ impl Words {
 }
 
 /// Runs `lb cluster push` with the given arguments.
-pub(crate) fn command(words: &[String]) -> Ending {
-    let begun = Words::read(words).and_then(|words| {
+pub(crate) fn command(words: &[String]) -> PushOutcome {
+    let begun = PushArgs::parse(words).and_then(|words| {
         let text = text(&words.file)?;
         let socket = match words.socket {
             Some(socket) => socket,
@@ -78,25 +78,25 @@ pub(crate) fn command(words: &[String]) -> Ending {
     });
     let (mut stream, request, socket) = match begun {
         Ok(begun) => begun,
-        Err(why) => return Ending::Refused(why),
+        Err(why) => return PushOutcome::Refused(why),
     };
     let mut answer = Vec::new();
     // Read the response even if the write fails: a node may reject the push before it has received
     // the whole file.
-    let said = stream.write_all(request.as_bytes());
+    let write_result = stream.write_all(request.as_bytes());
     // A write error on stderr cannot be reported anywhere.
     let _ = writeln!(
         io::stderr(),
         "{socket}: the nodes check the file, load it, and watch their servers for a while."
     );
-    let heard = stream.read_to_end(&mut answer);
+    let read_result = stream.read_to_end(&mut answer);
     let answer = String::from_utf8_lossy(&answer).trim().to_owned() + "\n";
-    match said.and(heard) {
-        _ if answer.starts_with(DONE) => Ending::Done(answer),
-        _ if answer.len() > 1 => Ending::Refused(answer),
+    match write_result.and(read_result) {
+        _ if answer.starts_with(DONE) => PushOutcome::Done(answer),
+        _ if answer.len() > 1 => PushOutcome::Refused(answer),
         failed => {
             let why = failed.err().map_or_else(|| "the node has gone".to_owned(), |error| reason(&error));
-            Ending::Unknown(format!(
+            PushOutcome::Unknown(format!(
                 "{socket}: {why}. What was decided goes on without it: 'show cluster config' tells on any node, and it is safe \
                  to push again."
             ))
@@ -120,7 +120,7 @@ fn text(file: &str) -> Result<String, String> {
 /// Returns the address of the configuration's first `stats socket` with
 /// `level admin cluster-write`.
 fn socket(file: &str, text: &str) -> Result<String, String> {
-    let world = Surroundings::new(&Options::default());
+    let world = HostWorld::new(&Options::default());
     let (config, _) = parse(&[Source::new(file, text)], &world);
     let sockets = config.global.stats_sockets.iter().map(|socket| &socket.bind);
     let mut fitting =
@@ -163,12 +163,12 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn words(text: &str) -> Result<Words, String> {
-        Words::read(&text.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    fn words(text: &str) -> Result<PushArgs, String> {
+        PushArgs::parse(&text.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
-    fn options_become_words_of_the_command() {
+    fn options_are_passed_to_the_runtime_command() {
         let read = words("--min-up 30 --force --socket /s a.cfg --watch 5").unwrap();
         assert_eq!(read.socket.as_deref(), Some("/s"));
         assert_eq!(
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_names_the_socket() {
+    fn socket_defaults_to_the_one_in_the_configuration() {
         let text = |line: &str| format!("global\n stats socket /a level admin\n {line}\n");
         let found = |line: &str| socket("f", &text(line));
         assert_eq!(found("stats socket /b level admin cluster-write").unwrap(), "/b");

@@ -10,13 +10,13 @@ use lb_cluster::counts::Counts;
 use lb_cluster::health::Health;
 use lb_cluster::notify::Command;
 use lb_cluster::raft::{Error, Group, Prepared, Settings};
-use lb_cluster::shares::Shares;
 use lb_cluster::state::Member;
+use lb_cluster::table_replication::TableReplicator;
 use lb_cluster::track::Script;
 use lb_cluster::transport::{Credentials, Identity};
 use lb_cluster::vip::Lease;
-use lb_cluster::vip::kernel::{GuardKind, Linux, Placed};
-use lb_core::compile::Held;
+use lb_cluster::vip::kernel::{GuardKind, InterfaceAddress, Linux};
+use lb_core::compile::Vip;
 use lb_core::process::hostname;
 use std::io;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Number of days before its expiry at which the node certificate triggers a warning.
-const EXPIRES_SOON: i32 = 30;
+const EXPIRY_WARNING_DAYS: i32 = 30;
 
 /// This node's cluster settings, resolved from the configuration.
 pub(crate) struct Membership {
@@ -33,11 +33,11 @@ pub(crate) struct Membership {
     /// VIP groups, each with its own holder.
     groups: Vec<Group>,
     /// For each group, the VIPs that are added to a network interface.
-    placed: Vec<Vec<Placed>>,
+    placed: Vec<Vec<InterfaceAddress>>,
     guard: GuardKind,
     /// Whether connections can survive a planned handover, which requires all VIPs to be on
     /// interfaces with the kernel guard.
-    spares: bool,
+    preserves_connections: bool,
     notify: Option<Command>,
     scripts: Vec<Script>,
     /// Interfaces from `track-interface`, monitored in addition to those of the VIPs.
@@ -46,14 +46,14 @@ pub(crate) struct Membership {
 }
 
 /// Returns the VIPs, on which this node listens only while it holds them.
-pub(crate) fn held(cluster: &Cluster) -> Vec<Held> {
+pub(crate) fn held_vips(cluster: &Cluster) -> Vec<Vip> {
     let held =
-        |address: &VirtualAddress| Held { ip: address.ip, guarded: address.holding != Holding::BindOnly };
+        |address: &VirtualAddress| Vip { ip: address.ip, guarded: address.holding != Holding::BindOnly };
     cluster.addresses.iter().map(held).collect()
 }
 
 /// Returns each VIP with the name of its guard mechanism.
-pub(crate) fn guarded(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
+pub(crate) fn vip_guards(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
     let kind = guard_kind(cluster).name();
     let guard = |address: &VirtualAddress| match address.holding {
         Holding::BindOnly => (address.ip, "bind-only"),
@@ -63,11 +63,11 @@ pub(crate) fn guarded(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
 }
 
 /// Returns the VIPs of `group` that are added to an interface, that is, not `bind-only`.
-fn placed(group: &AddressGroup<'_>) -> Vec<Placed> {
+fn placed(group: &AddressGroup<'_>) -> Vec<InterfaceAddress> {
     let placed = |address: &VirtualAddress| match &address.holding {
         Holding::BindOnly => None,
         Holding::Interface(interface) => {
-            Some(Placed { ip: address.ip, prefix: address.prefix, interface: interface.clone() })
+            Some(InterfaceAddress { ip: address.ip, prefix: address.prefix, interface: interface.clone() })
         }
     };
     group.addresses.iter().copied().filter_map(placed).collect()
@@ -82,23 +82,23 @@ fn guard_kind(cluster: &Cluster) -> GuardKind {
 
 /// Returns whether this process is a witness, which votes but carries no traffic.
 pub(crate) fn is_witness(cluster: &Cluster, config: &Config) -> bool {
-    own(cluster, &name(config)).is_some_and(|node| node.witness)
+    find_node(cluster, &name(config)).is_some_and(|node| node.witness)
 }
 
 fn name(config: &Config) -> String {
     config.global.localpeer.clone().unwrap_or_else(hostname)
 }
 
-fn own<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a Node> {
+fn find_node<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a Node> {
     cluster.nodes.iter().find(|node| node.name == name)
 }
 
 /// Returns whether the `cluster` section lists this process as a node.
-pub(crate) fn has_itself(config: &Config) -> bool {
-    config.cluster.as_ref().is_some_and(|cluster| own(cluster, &name(config)).is_some())
+pub(crate) fn lists_local_node(config: &Config) -> bool {
+    config.cluster.as_ref().is_some_and(|cluster| find_node(cluster, &name(config)).is_some())
 }
 
-fn finding(severity: Severity, cluster: &Cluster, place: &Place, text: &str) -> Diagnostic {
+fn diagnostic(severity: Severity, cluster: &Cluster, place: &Place, text: &str) -> Diagnostic {
     let message = format!("config : parsing [{place}] : cluster '{}' {text}", cluster.name);
     Diagnostic { severity, place: Some(place.clone()), span: None, message, help: None }
 }
@@ -110,14 +110,14 @@ impl Membership {
         let cluster = config.cluster.as_ref()?;
         let place = &cluster.place;
         let name = name(config);
-        let Some(me) = own(cluster, &name) else {
+        let Some(me) = find_node(cluster, &name) else {
             let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
             let text = format!(
                 "has no node '{name}', as this process is called; start it with `-L NAME` as one of {}, or add a \
                  'node' line.",
                 nodes.join(", ")
             );
-            found.push(finding(Severity::Alert, cluster, place, &text));
+            found.push(diagnostic(Severity::Alert, cluster, place, &text));
             return None;
         };
         let identity = credentials(cluster, config, world, found)?;
@@ -131,7 +131,11 @@ impl Membership {
         let settings = Settings {
             health: Health::new(shares, events.clone(), Arc::clone(&counts)),
             // A witness carries no traffic, so it replicates no stick tables.
-            shares: if me.witness { Shares::default() } else { Shares::new(others, events.clone()) },
+            shares: if me.witness {
+                TableReplicator::default()
+            } else {
+                TableReplicator::new(others, events.clone())
+            },
             cluster: cluster.name.clone(),
             me: member(me),
             listen: cluster.bind.unwrap_or(me.address),
@@ -147,7 +151,7 @@ impl Membership {
         };
         // A witness never holds VIPs, so it gets no interface addresses, `notify` command or
         // scripts below.
-        let spares = guard == GuardKind::Kernel && on_interfaces == cluster.addresses.len();
+        let preserves_connections = guard == GuardKind::Kernel && on_interfaces == cluster.addresses.len();
         let placed = if me.witness { vec![Vec::new(); groups.len()] } else { placed };
         let notify = cluster.notify.as_ref().filter(|_| !me.witness).map(|notify| Command {
             program: notify.command.clone(),
@@ -175,7 +179,7 @@ impl Membership {
             groups,
             placed,
             guard,
-            spares,
+            preserves_connections,
             notify,
             scripts,
             interfaces,
@@ -184,7 +188,7 @@ impl Membership {
     }
 
     /// Returns an error message for each VIP interface or tracked interface that does not exist.
-    pub(crate) fn missing(&self) -> Vec<String> {
+    pub(crate) fn missing_interfaces(&self) -> Vec<String> {
         let is_there = |name: &str| nix::net::if_::if_nametoindex(name).is_ok();
         let placed = || self.placed.iter().flatten();
         let missing = placed().filter(|placed| !is_there(&placed.interface));
@@ -193,7 +197,7 @@ impl Membership {
             let (cluster, place) = (&self.settings.cluster, &self.place);
             format!("cluster '{cluster}' at [{place}]: there is no interface '{name}' to track.")
         });
-        let text = |placed: &Placed| {
+        let text = |placed: &InterfaceAddress| {
             format!(
                 "cluster '{}' at [{}]: there is no interface '{}' for {}.",
                 self.settings.cluster, self.place, placed.interface, placed.ip
@@ -243,8 +247,8 @@ impl Membership {
     }
 
     /// Returns the VIPs of a group whose connections can survive a planned handover.
-    pub(crate) fn spared(&self, group: usize) -> Vec<Placed> {
-        self.placed.get(group).filter(|_| self.spares).cloned().unwrap_or_default()
+    pub(crate) fn drainable_vips(&self, group: usize) -> Vec<InterfaceAddress> {
+        self.placed.get(group).filter(|_| self.preserves_connections).cloned().unwrap_or_default()
     }
 
     /// Returns the credentials with which this node authenticates to its peers.
@@ -309,11 +313,11 @@ pub(crate) fn credentials(
 ) -> Option<Identity> {
     match identity(cluster, &name(config), world) {
         Ok((identity, warning)) => {
-            found.extend(warning.map(|text| finding(Severity::Warning, cluster, &cluster.place, &text)));
+            found.extend(warning.map(|text| diagnostic(Severity::Warning, cluster, &cluster.place, &text)));
             Some(identity)
         }
         Err(text) => {
-            found.push(finding(Severity::Alert, cluster, &cluster.place, &text));
+            found.push(diagnostic(Severity::Alert, cluster, &cluster.place, &text));
             None
         }
     }
@@ -358,7 +362,7 @@ fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identit
              nodes would not believe it."
         ));
     }
-    let days = identity.days_left().filter(|days| *days <= EXPIRES_SOON);
+    let days = identity.days_left().filter(|days| *days <= EXPIRY_WARNING_DAYS);
     let warning = days.map(|days| match days {
         ..0 => format!("has an expired certificate, '{crt}': no other node talks to this one."),
         _ => format!("has a certificate, '{crt}', that ends in {days} days."),
@@ -376,7 +380,7 @@ mod tests {
 
     /// Reads a cluster section with the extra `lines` as node `lb1`. Returns whether that
     /// succeeded, and the diagnostics.
-    fn said(dir: &Path, lines: &str) -> (bool, String) {
+    fn read_membership(dir: &Path, lines: &str) -> (bool, String) {
         let text = format!(
             "global\n localpeer lb1\ncluster edge\n node lb1 127.0.0.1:7000\n node lb2 127.0.0.2:7000\n \
              node lb3 127.0.0.3:7000 witness\n data-dir {}\n{lines}\n",
@@ -390,38 +394,45 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_named_or_lie_in_the_data_dir() {
+    fn credentials_come_from_crt_or_the_data_dir() {
         let home = tempfile::tempdir().unwrap();
-        let (read, told) = said(home.path(), "");
-        assert!(!read && told.contains("lb1.pem': No such file") && told.contains("keygen"), "{told}");
+        let (read, messages) = read_membership(home.path(), "");
+        assert!(
+            !read && messages.contains("lb1.pem': No such file") && messages.contains("keygen"),
+            "{messages}"
+        );
         let authority = Authority::new().unwrap();
         std::fs::write(home.path().join("ca.pem"), authority.certificate().unwrap()).unwrap();
         std::fs::write(home.path().join("lb1.pem"), authority.node("lb1").unwrap()).unwrap();
-        assert_eq!(said(home.path(), ""), (true, String::new()));
+        assert_eq!(read_membership(home.path(), ""), (true, String::new()));
         let foreign = home.path().join("foreign.pem");
         std::fs::write(&foreign, Authority::new().unwrap().node("lb1").unwrap()).unwrap();
         let lines = format!(" crt {} ca-file {}/ca.pem", foreign.display(), home.path().display());
-        let (read, told) = said(home.path(), &lines);
-        assert!(!read && told.contains("no authority of the ca-file has signed it"), "{told}");
+        let (read, messages) = read_membership(home.path(), &lines);
+        assert!(!read && messages.contains("no authority of the ca-file has signed it"), "{messages}");
         let other = home.path().join("lb2.pem");
         std::fs::write(&other, authority.node("lb2").unwrap()).unwrap();
         let lines = format!(" crt {} ca-file {}/ca.pem", other.display(), home.path().display());
-        let (read, told) = said(home.path(), &lines);
-        assert!(!read && told.contains("is not of 'lb1'"), "{told}");
+        let (read, messages) = read_membership(home.path(), &lines);
+        assert!(!read && messages.contains("is not of 'lb1'"), "{messages}");
         std::fs::write(home.path().join("key"), "short").unwrap();
-        let (read, told) = said(home.path(), &format!(" secret-file {}/key", home.path().display()));
-        assert!(!read && told.contains("shorter than"), "{told}");
+        let (read, messages) =
+            read_membership(home.path(), &format!(" secret-file {}/key", home.path().display()));
+        assert!(!read && messages.contains("shorter than"), "{messages}");
     }
 
     #[test]
-    fn who_is_not_listed_is_told() {
+    fn unlisted_node_is_reported() {
         let home = tempfile::tempdir().unwrap();
-        let (read, told) = said(home.path(), "global\n localpeer lb9");
-        assert!(!read && told.contains("has no node 'lb9'") && told.contains("lb1, lb2, lb3"), "{told}");
+        let (read, messages) = read_membership(home.path(), "global\n localpeer lb9");
+        assert!(
+            !read && messages.contains("has no node 'lb9'") && messages.contains("lb1, lb2, lb3"),
+            "{messages}"
+        );
     }
 
     #[test]
-    fn an_interface_that_is_not_there_is_told() {
+    fn missing_interface_is_reported() {
         let home = tempfile::tempdir().unwrap();
         std::fs::write(home.path().join("key"), "0123456789abcdef").unwrap();
         let lines = |interface| {
@@ -436,11 +447,14 @@ mod tests {
             let (config, _) = parse(&[Source::new("a.cfg", text)], &world);
             Membership::read(&config, &world, &mut Vec::new()).unwrap()
         };
-        assert!(read(&lines("lo")).missing().is_empty());
-        let missing = read(&lines("nowhere0")).missing();
+        assert!(read(&lines("lo")).missing_interfaces().is_empty());
+        let missing = read(&lines("nowhere0")).missing_interfaces();
         assert_eq!(missing, ["cluster 'edge' at [a.cfg:3]: there is no interface 'nowhere0' for 10.0.0.9."]);
-        let Err(told) = read(&lines("nowhere0")).kernel(0) else { panic!("it is there") };
-        assert!(told.contains("cluster 'edge' at [a.cfg:3]: there is no interface 'nowhere0'"), "{told}");
+        let Err(messages) = read(&lines("nowhere0")).kernel(0) else { panic!("it is there") };
+        assert!(
+            messages.contains("cluster 'edge' at [a.cfg:3]: there is no interface 'nowhere0'"),
+            "{messages}"
+        );
         assert!(
             read(&lines("nowhere0").replace("interface nowhere0", "bind-only")).kernel(0).unwrap().is_none()
         );

@@ -23,9 +23,9 @@ backend pages
     server web2 192.0.2.12:8080 check";
 
 /// A section heading and the predicate that selects its keywords.
-type Part = (&'static str, fn(&Row) -> bool);
+type Section = (&'static str, fn(&Row) -> bool);
 
-const PARTS: &[Part] = &[
+const SECTIONS: &[Section] = &[
     ("Other sections", |row| row.class == Class::Section),
     ("Keywords of global", |row| is_keyword(row, "global")),
     ("Keywords of defaults, frontend, backend and listen", |row| is_keyword(row, "proxy")),
@@ -58,7 +58,7 @@ pub(super) fn page() -> String {
     page.heading("Example");
     page.code(EXAMPLE);
     let rows = tables::rows();
-    for (title, chosen) in PARTS {
+    for (title, chosen) in SECTIONS {
         page.heading(title);
         let full = |row: &&Row| supports(row.class, row.section, row.name) == Support::Full;
         for (word, rest, doc) in entries(rows.iter().filter(|row| chosen(row)).filter(full)) {
@@ -74,7 +74,7 @@ pub(super) fn page() -> String {
                 ignored.insert(row.name.to_owned());
             }
             Support::Refused(reason) => {
-                refused.entry(reason).or_default().insert(named(row));
+                refused.entry(reason).or_default().insert(qualified_name(row));
             }
         }
     }
@@ -84,7 +84,7 @@ pub(super) fn page() -> String {
     page.heading("Refused");
     page.text("HAProxy knows these and lb does not act on them: a file that has one does not start.");
     for (reason, words) in &refused {
-        page.part(reason);
+        page.subheading(reason);
         page.text(&listed(words));
     }
     page.heading("See also");
@@ -98,7 +98,7 @@ fn listed(words: &BTreeSet<String>) -> String {
 
 /// Returns the keyword's name, prefixed with its section unless that is `global` or a proxy
 /// section.
-fn named(row: &Row) -> String {
+fn qualified_name(row: &Row) -> String {
     match row.section {
         "" | "global" | "proxy" => row.name.to_owned(),
         section => format!("{section}: {}", row.name),
@@ -117,12 +117,12 @@ fn entries<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<Entry> {
                 actions.entry((action, row.doc)).or_default().push(rules);
             }
             Class::Fetch | Class::Converter if !row.example.is_empty() => {
-                entries.insert((named(row), format!("({})", row.example), row.doc));
+                entries.insert((qualified_name(row), format!("({})", row.example), row.doc));
             }
             _ => {
                 // Strip the keyword from the start of its example, leaving the arguments.
                 let rest = row.example.strip_prefix(row.name).unwrap_or_default().trim_start();
-                entries.insert((named(row), rest.to_owned(), row.doc));
+                entries.insert((qualified_name(row), rest.to_owned(), row.doc));
             }
         }
     }

@@ -4,7 +4,7 @@ use super::roff::Roff;
 use crate::cli::FLAGS;
 
 /// Exit codes and their meanings.
-const CODES: &[(&str, &str)] = &[
+const EXIT_CODES: &[(&str, &str)] = &[
     ("0", "It ended as it was asked to, or what -c read is good."),
     ("1", "It could not start, or what -c read is wrong."),
     ("2", "What -c read is good and listens on nothing; the condition of -cc is no condition."),
@@ -42,7 +42,7 @@ pub(super) fn page() -> String {
             page.item(&format!("-{}", flag.name), flag.argument, doc);
         }
     }
-    for (title, rows) in [("Exit status", CODES), ("Signals", SIGNALS), ("Files", FILES)] {
+    for (title, rows) in [("Exit status", EXIT_CODES), ("Signals", SIGNALS), ("Files", FILES)] {
         page.heading(title);
         rows.iter().for_each(|(word, text)| page.item(word, "", text));
     }

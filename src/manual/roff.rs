@@ -7,7 +7,7 @@ pub(super) struct Roff(String);
 
 impl Roff {
     /// Starts a page with its name, manual section and one-line summary.
-    pub(super) fn new(name: &str, section: u8, what: &str) -> Self {
+    pub(super) fn new(name: &str, section: u8, summary: &str) -> Self {
         let version = env!("CARGO_PKG_VERSION");
         let mut page = Self(format!(
             ".\\\" Printed by `lb --print {name}.{section}`; not written by hand.\n\
@@ -15,7 +15,7 @@ impl Roff {
             name.to_uppercase()
         ));
         page.heading("Name");
-        page.text(&format!("{name} - {what}"));
+        page.text(&format!("{name} - {summary}"));
         page
     }
 
@@ -23,7 +23,7 @@ impl Roff {
         let _ = writeln!(self.0, ".SH {}", quoted(&title.to_uppercase())); // writing to a String cannot fail, here and below
     }
 
-    pub(super) fn part(&mut self, title: &str) {
+    pub(super) fn subheading(&mut self, title: &str) {
         let _ = writeln!(self.0, ".SS {}", quoted(title));
     }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_taken_for_a_command() {
+    fn special_characters_are_escaped() {
         assert_eq!(escaped(".if x"), "\\&.if x");
         assert_eq!(escaped("'a-b' \\n"), "\\(aqa\\-b\\(aq \\en");
     }

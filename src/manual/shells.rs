@@ -1,30 +1,32 @@
 //! Generates command-line completions for bash, zsh and fish.
 
-use crate::cli::{Act, FLAGS, Flag};
+use crate::cli::{FLAGS, Flag, FlagAction};
 use std::fmt::Write;
 
 /// Kind of argument to complete after a flag.
 #[derive(Clone, Copy, PartialEq)]
-enum Next {
+enum ArgumentKind {
     /// No argument; another flag follows.
     Flag,
     File,
-    Folder,
+    Directory,
     Process,
     /// A free-form value that cannot be completed.
     Word,
 }
 
-impl Next {
+impl ArgumentKind {
     fn of(flag: &Flag) -> Self {
-        match flag.act {
-            Act::Switch(_) | Act::Unsupported => Self::Flag,
-            Act::Pids { .. } => Self::Process,
-            Act::Value(_) if flag.argument == "<dir>" => Self::Folder,
-            Act::Value(_) if ["<file", "<socket"].iter().any(|start| flag.argument.starts_with(start)) => {
+        match flag.action {
+            FlagAction::Switch(_) | FlagAction::Unsupported => Self::Flag,
+            FlagAction::Pids { .. } => Self::Process,
+            FlagAction::Value(_) if flag.argument == "<dir>" => Self::Directory,
+            FlagAction::Value(_)
+                if ["<file", "<socket"].iter().any(|start| flag.argument.starts_with(start)) =>
+            {
                 Self::File
             }
-            Act::Value(_) => Self::Word,
+            FlagAction::Value(_) => Self::Word,
         }
     }
 }
@@ -45,14 +47,14 @@ pub(super) fn bash() -> String {
          COMPREPLY=()\n    case $before in\n",
     );
     let kinds = [
-        (Next::File, "compopt -o filenames; mapfile -t COMPREPLY < <(compgen -f -- \"$word\")"),
-        (Next::Folder, "compopt -o filenames; mapfile -t COMPREPLY < <(compgen -d -- \"$word\")"),
-        (Next::Process, "mapfile -t COMPREPLY < <(compgen -W \"$(pidof lb haproxy)\" -- \"$word\")"),
-        (Next::Word, ":"),
+        (ArgumentKind::File, "compopt -o filenames; mapfile -t COMPREPLY < <(compgen -f -- \"$word\")"),
+        (ArgumentKind::Directory, "compopt -o filenames; mapfile -t COMPREPLY < <(compgen -d -- \"$word\")"),
+        (ArgumentKind::Process, "mapfile -t COMPREPLY < <(compgen -W \"$(pidof lb haproxy)\" -- \"$word\")"),
+        (ArgumentKind::Word, ":"),
     ];
     for (kind, action) in kinds {
         let names: Vec<String> = flags()
-            .filter(|(flag, _)| Next::of(flag) == kind)
+            .filter(|(flag, _)| ArgumentKind::of(flag) == kind)
             .map(|(flag, _)| format!("-{}", flag.name))
             .collect();
         let _ = writeln!(text, "        {}) {action} ;;", names.join(" | ")); // writing to a String cannot fail, here and below
@@ -70,12 +72,12 @@ pub(super) fn zsh() -> String {
     // zsh requires `#compdef` on the first line.
     let mut text = format!("#compdef lb\n{}_arguments \\\n", head("#", "_lb"));
     for (flag, doc) in flags() {
-        let next = match Next::of(flag) {
-            Next::Flag => "",
-            Next::File => ":file:_files",
-            Next::Folder => ":folder:_files -/",
-            Next::Process => ":process:_pids",
-            Next::Word => ":value: ",
+        let next = match ArgumentKind::of(flag) {
+            ArgumentKind::Flag => "",
+            ArgumentKind::File => ":file:_files",
+            ArgumentKind::Directory => ":folder:_files -/",
+            ArgumentKind::Process => ":process:_pids",
+            ArgumentKind::Word => ":value: ",
         };
         let doc = doc.replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]").replace('\'', "'\\''");
         let _ = writeln!(text, "    '*-{}[{doc}]{next}' \\", flag.name);
@@ -93,12 +95,12 @@ pub(super) fn fish() -> String {
             // Use old-style `-o` even for single letters, because flags cannot be combined.
             None => ("-o", flag.name),
         };
-        let next = match Next::of(flag) {
-            Next::Flag => "",
-            Next::File => " -r -F",
-            Next::Folder => " -x -a '(__fish_complete_directories)'",
-            Next::Process => " -x -a '(__fish_complete_pids)'",
-            Next::Word => " -x",
+        let next = match ArgumentKind::of(flag) {
+            ArgumentKind::Flag => "",
+            ArgumentKind::File => " -r -F",
+            ArgumentKind::Directory => " -x -a '(__fish_complete_directories)'",
+            ArgumentKind::Process => " -x -a '(__fish_complete_pids)'",
+            ArgumentKind::Word => " -x",
         };
         let doc = doc.replace('\\', "\\\\").replace('\'', "\\'");
         let _ = writeln!(text, "complete -c lb {kind} {name}{next} -d '{doc}'");

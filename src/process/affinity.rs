@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_counts() {
+    fn later_lines_override_earlier_ones() {
         let maps = [map(false, 1, 4, &[0]), map(false, 2, 2, &[7])];
         assert_eq!(cpus(&maps, 2), Some(&[7][..]));
         assert_eq!(cpus(&maps, 1), Some(&[0][..]));

@@ -1,7 +1,7 @@
 //! Records the files and DNS results that the monitor reads for a configuration, so that the
 //! unprivileged worker can load it without access to them.
 
-use crate::load::Surroundings;
+use crate::load::HostWorld;
 use haproxy_cfg_parser::World;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::cell::RefCell;
@@ -24,11 +24,11 @@ pub(crate) struct Bundle {
 enum Entry {
     File(Vec<u8>),
     /// Directory listing, with each name terminated by a NUL byte.
-    Folder(Vec<u8>),
+    Directory(Vec<u8>),
 }
 
 /// Maximum size of an encoded bundle, in bytes.
-const LIMIT: u64 = 1 << 30;
+const MAX_BUNDLE_BYTES: u64 = 1 << 30;
 
 impl Bundle {
     /// Encodes the bundle into a memfd.
@@ -44,7 +44,7 @@ impl Bundle {
         let mut file = File::from(fd);
         file.rewind()?;
         let mut bytes = Vec::new();
-        file.take(LIMIT).read_to_end(&mut bytes)?;
+        file.take(MAX_BUNDLE_BYTES).read_to_end(&mut bytes)?;
         Self::decode(&bytes).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
@@ -62,7 +62,7 @@ impl Bundle {
         for (path, entry) in &self.entries {
             match entry {
                 Entry::File(content) => put(b'f', path.as_os_str().as_bytes(), content),
-                Entry::Folder(names) => put(b'd', path.as_os_str().as_bytes(), names),
+                Entry::Directory(names) => put(b'd', path.as_os_str().as_bytes(), names),
             }
         }
         for (name, addresses) in &self.names {
@@ -89,7 +89,7 @@ impl Bundle {
             let path = || std::ffi::OsStr::from_bytes(key).into();
             match kind {
                 b'f' => drop(bundle.entries.insert(path(), Entry::File(content))),
-                b'd' => drop(bundle.entries.insert(path(), Entry::Folder(content))),
+                b'd' => drop(bundle.entries.insert(path(), Entry::Directory(content))),
                 b'n' => {
                     let addresses = str::from_utf8(&content).ok()?.split_ascii_whitespace();
                     let addresses: Result<_, _> = addresses.map(str::parse).collect();
@@ -129,12 +129,12 @@ macro_rules! real_answers {
 
 /// A `World` that accesses the real system and records the results in a bundle.
 pub(crate) struct Recorder {
-    real: Surroundings,
+    real: HostWorld,
     bundle: RefCell<Bundle>,
 }
 
 impl Recorder {
-    pub(crate) fn new(real: Surroundings) -> Self {
+    pub(crate) fn new(real: HostWorld) -> Self {
         Self { real, bundle: RefCell::default() }
     }
 
@@ -142,7 +142,7 @@ impl Recorder {
         self.bundle.into_inner()
     }
 
-    fn keep(&self, path: &Path, entry: Entry) {
+    fn record(&self, path: &Path, entry: Entry) {
         self.bundle.borrow_mut().entries.insert(path.to_owned(), entry);
     }
 }
@@ -158,14 +158,14 @@ impl World for Recorder {
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let content = self.real.read(path)?;
-        self.keep(path, Entry::File(content.clone()));
+        self.record(path, Entry::File(content.clone()));
         Ok(content)
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let names = self.real.list_dir(path)?;
         let text = names.iter().flat_map(|name| name.bytes().chain([0])).collect();
-        self.keep(path, Entry::Folder(text));
+        self.record(path, Entry::Directory(text));
         Ok(names)
     }
 
@@ -173,26 +173,26 @@ impl World for Recorder {
         let is_dir = self.real.is_dir(path);
         if is_dir && !self.bundle.borrow().entries.contains_key(path) {
             // Record an empty listing to mark the path as a directory.
-            self.keep(path, Entry::Folder(Vec::new()));
+            self.record(path, Entry::Directory(Vec::new()));
         }
         is_dir
     }
 }
 
 /// A `World` that accesses the real system but substitutes the contents of one file.
-pub(crate) struct Draft {
-    real: Surroundings,
+pub(crate) struct Overlay {
+    real: HostWorld,
     path: PathBuf,
     text: Vec<u8>,
 }
 
-impl Draft {
-    pub(crate) fn new(real: Surroundings, path: PathBuf, text: Vec<u8>) -> Self {
+impl Overlay {
+    pub(crate) fn new(real: HostWorld, path: PathBuf, text: Vec<u8>) -> Self {
         Self { real, path, text }
     }
 }
 
-impl World for Draft {
+impl World for Overlay {
     real_answers!();
 
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
@@ -216,11 +216,11 @@ impl World for Draft {
 pub(crate) struct Replay {
     bundle: Bundle,
     /// Source of the environment variables and build features, which are not recorded.
-    real: Surroundings,
+    real: HostWorld,
 }
 
 impl Replay {
-    pub(crate) fn new(bundle: Bundle, real: Surroundings) -> Self {
+    pub(crate) fn new(bundle: Bundle, real: HostWorld) -> Self {
         Self { bundle, real }
     }
 }
@@ -240,7 +240,7 @@ impl World for Replay {
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        let Some(Entry::Folder(names)) = self.bundle.entries.get(path) else {
+        let Some(Entry::Directory(names)) = self.bundle.entries.get(path) else {
             return Err(io::ErrorKind::NotFound.into());
         };
         let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
@@ -248,7 +248,7 @@ impl World for Replay {
     }
 
     fn is_dir(&self, path: &Path) -> bool {
-        matches!(self.bundle.entries.get(path), Some(Entry::Folder(_)))
+        matches!(self.bundle.entries.get(path), Some(Entry::Directory(_)))
     }
 }
 
@@ -258,11 +258,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reload_asks_for_the_same_tls_library_as_a_start() {
-        let real = || Surroundings::new(&Default::default());
+    fn reload_reports_the_same_tls_library_as_startup() {
+        let real = || HostWorld::new(&Default::default());
         let worlds: [&dyn World; 3] = [
             &Recorder::new(real()),
-            &Draft::new(real(), PathBuf::new(), Vec::new()),
+            &Overlay::new(real(), PathBuf::new(), Vec::new()),
             &Replay::new(Bundle::default(), real()),
         ];
         for world in worlds {
@@ -271,11 +271,11 @@ mod tests {
     }
 
     #[test]
-    fn bundles_survive_the_file() {
+    fn bundles_round_trip_through_a_memfd() {
         let bundle = || Bundle {
             entries: BTreeMap::from([
                 ("/a".into(), Entry::File(b"x\0y".to_vec())),
-                ("/d".into(), Entry::Folder(b"one\0two\0".to_vec())),
+                ("/d".into(), Entry::Directory(b"one\0two\0".to_vec())),
                 ("/empty".into(), Entry::File(Vec::new())),
             ]),
             names: BTreeMap::from([("host".into(), vec![[127, 0, 0, 1].into(), [0; 16].into()])]),

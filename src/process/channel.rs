@@ -15,7 +15,7 @@ pub(crate) struct Channel(OwnedFd);
 
 /// A message between the monitor and the worker.
 #[derive(Debug)]
-pub(crate) enum Word {
+pub(crate) enum ChannelMessage {
     /// The worker has started accepting connections.
     Ready,
     /// Reload request: the bundle of files that were read, the newly bound sockets, and whether to
@@ -25,9 +25,9 @@ pub(crate) enum Word {
     Reloaded,
     /// The worker has rejected the reload, with the reason.
     Refused(String),
-    /// A message's file descriptors were dropped on receipt. `asked` is set if the sender is
+    /// A message's file descriptors were dropped on receipt. `expects_reply` is set if the sender is
     /// waiting for a response.
-    Lost { asked: bool },
+    DescriptorsLost { expects_reply: bool },
     /// Hands a runtime API session over to the worker.
     Session(Session),
 }
@@ -39,7 +39,7 @@ pub(crate) struct Session {
     /// Access level of the session.
     pub(crate) level: Level,
     /// Input already read from the client.
-    pub(crate) said: Vec<u8>,
+    pub(crate) buffered: Vec<u8>,
 }
 
 const READY: &[u8] = b"ready";
@@ -54,11 +54,11 @@ const HARD: &[u8] = b"hard";
 const SESSION: &[u8] = b"session ";
 
 /// Maximum descriptors per packet; the kernel's limit is 253.
-const FDS: usize = 200;
+const MAX_FDS_PER_PACKET: usize = 200;
 /// Maximum length of a reload error message, in bytes.
-const LONGEST: usize = 16 * 1024;
+const MAX_REASON_BYTES: usize = 16 * 1024;
 /// Maximum packet size, in bytes. Bounds error messages and a session's buffered input.
-const PACKET: usize = LONGEST + 64;
+const MAX_PACKET_BYTES: usize = MAX_REASON_BYTES + 64;
 
 impl Channel {
     /// Creates a connected pair of channels.
@@ -83,12 +83,12 @@ impl Channel {
     ///
     /// # Errors
     /// As for [`Self::send_ready`].
-    pub(crate) fn answer(&self, outcome: &Result<(), String>) -> io::Result<()> {
+    pub(crate) fn send_reload_result(&self, outcome: &Result<(), String>) -> io::Result<()> {
         match outcome {
             Ok(()) => self.send(RELOADED),
             Err(why) => {
                 let text = why.as_bytes();
-                self.send(&[REFUSED, text.get(..LONGEST).unwrap_or(text)].concat())
+                self.send(&[REFUSED, text.get(..MAX_REASON_BYTES).unwrap_or(text)].concat())
             }
         }
     }
@@ -103,8 +103,8 @@ impl Channel {
             Level::Operator => b'o',
             Level::Admin => b'a',
         };
-        let packet = [SESSION, &[level], &session.said].concat();
-        if packet.len() > PACKET {
+        let packet = [SESSION, &[level], &session.buffered].concat();
+        if packet.len() > MAX_PACKET_BYTES {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let fds = [session.socket.as_raw_fd()];
@@ -125,8 +125,8 @@ impl Channel {
     pub(crate) fn send_reload(&self, bundle: OwnedFd, sockets: Vec<OwnedFd>, hard: bool) -> io::Result<()> {
         let all: Vec<OwnedFd> = std::iter::once(bundle).chain(sockets).collect();
         let raw: Vec<_> = all.iter().map(AsRawFd::as_raw_fd).collect();
-        let last = raw.len().div_ceil(FDS);
-        for (number, fds) in raw.chunks(FDS).enumerate() {
+        let last = raw.len().div_ceil(MAX_FDS_PER_PACKET);
+        for (number, fds) in raw.chunks(MAX_FDS_PER_PACKET).enumerate() {
             let word = match (number + 1 == last, hard) {
                 (false, _) => PART,
                 (true, false) => GO,
@@ -143,24 +143,28 @@ impl Channel {
     ///
     /// # Errors
     /// Fails on an I/O error or a malformed packet.
-    pub(crate) fn receive(&self) -> io::Result<Option<Word>> {
+    pub(crate) fn receive(&self) -> io::Result<Option<ChannelMessage>> {
         let (mut fds, mut cut) = (Vec::new(), false);
         loop {
             let packet = self.packet(&mut fds, &mut cut)?;
             return match &*packet {
                 b"" => Ok(None),
                 PART => continue,
-                READY => Ok(Some(Word::Ready)),
-                RELOADED => Ok(Some(Word::Reloaded)),
-                GO | HARD if cut => Ok(Some(Word::Lost { asked: true })),
-                other if cut && other.starts_with(SESSION) => Ok(Some(Word::Lost { asked: false })),
+                READY => Ok(Some(ChannelMessage::Ready)),
+                RELOADED => Ok(Some(ChannelMessage::Reloaded)),
+                GO | HARD if cut => Ok(Some(ChannelMessage::DescriptorsLost { expects_reply: true })),
+                other if cut && other.starts_with(SESSION) => {
+                    Ok(Some(ChannelMessage::DescriptorsLost { expects_reply: false }))
+                }
                 word @ (GO | HARD) if !fds.is_empty() => {
                     let bundle = fds.remove(0);
-                    Ok(Some(Word::Reload(bundle, fds, word == HARD)))
+                    Ok(Some(ChannelMessage::Reload(bundle, fds, word == HARD)))
                 }
                 other => match (other.strip_prefix(REFUSED), session(other, &mut fds)) {
-                    (Some(why), _) => Ok(Some(Word::Refused(String::from_utf8_lossy(why).into_owned()))),
-                    (None, Some(session)) => Ok(Some(Word::Session(session))),
+                    (Some(why), _) => {
+                        Ok(Some(ChannelMessage::Refused(String::from_utf8_lossy(why).into_owned())))
+                    }
+                    (None, Some(session)) => Ok(Some(ChannelMessage::Session(session))),
                     (None, None) => Err(io::ErrorKind::InvalidData.into()),
                 },
             };
@@ -170,12 +174,12 @@ impl Channel {
     /// Receives one packet and appends its descriptors to `fds`. Sets `cut` if any were dropped.
     fn packet(&self, fds: &mut Vec<OwnedFd>, cut: &mut bool) -> io::Result<Vec<u8>> {
         loop {
-            match sys::receive(self.0.as_fd(), PACKET, FDS) {
+            match sys::receive(self.0.as_fd(), MAX_PACKET_BYTES, MAX_FDS_PER_PACKET) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
                 Ok(received) => {
                     fds.extend(received.fds);
-                    *cut |= received.cut;
+                    *cut |= received.fds_truncated;
                     return Ok(received.bytes);
                 }
             }
@@ -184,14 +188,14 @@ impl Channel {
 }
 
 fn session(packet: &[u8], fds: &mut Vec<OwnedFd>) -> Option<Session> {
-    let (level, said) = packet.strip_prefix(SESSION)?.split_first()?;
+    let (level, buffered) = packet.strip_prefix(SESSION)?.split_first()?;
     let level = match level {
         b'u' => Level::User,
         b'o' => Level::Operator,
         b'a' => Level::Admin,
         _ => return None,
     };
-    Some(Session { socket: fds.pop()?, level, said: said.to_vec() })
+    Some(Session { socket: fds.pop()?, level, buffered: buffered.to_vec() })
 }
 
 impl AsFd for Channel {
@@ -206,29 +210,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_arrive_and_the_end_shows() {
+    fn messages_arrive_and_close_is_detected() {
         let (one, other) = Channel::pair().unwrap();
         one.send_ready().unwrap();
-        one.answer(&Err("why".into())).unwrap();
+        one.send_reload_result(&Err("why".into())).unwrap();
         drop(one);
-        assert!(matches!(other.receive().unwrap(), Some(Word::Ready)));
-        assert!(matches!(other.receive().unwrap(), Some(Word::Refused(why)) if why == "why"));
+        assert!(matches!(other.receive().unwrap(), Some(ChannelMessage::Ready)));
+        assert!(matches!(other.receive().unwrap(), Some(ChannelMessage::Refused(why)) if why == "why"));
         assert!(other.receive().unwrap().is_none());
         assert!(other.send_ready().is_err());
     }
 
     #[test]
-    fn sessions_arrive_with_what_was_said() {
+    fn sessions_arrive_with_their_buffered_input() {
         let (one, other) = Channel::pair().unwrap();
         let (near, far) = std::os::unix::net::UnixStream::pair().unwrap();
-        let said = b"show info\nshow".to_vec();
-        one.send_session(Session { socket: far.into(), level: Level::Operator, said: said.clone() }).unwrap();
-        let Some(Word::Session(session)) = other.receive().unwrap() else { panic!("no session") };
-        assert_eq!((session.level, session.said), (Level::Operator, said));
+        let buffered = b"show info\nshow".to_vec();
+        one.send_session(Session { socket: far.into(), level: Level::Operator, buffered: buffered.clone() })
+            .unwrap();
+        let Some(ChannelMessage::Session(session)) = other.receive().unwrap() else { panic!("no session") };
+        assert_eq!((session.level, session.buffered), (Level::Operator, buffered));
         drop(session.socket);
         assert_eq!(std::io::Read::read(&mut &near, &mut [0; 8]).unwrap(), 0);
         let (_near, far) = std::os::unix::net::UnixStream::pair().unwrap();
-        let long = Session { socket: far.into(), level: Level::Operator, said: vec![b'x'; PACKET] };
+        let long =
+            Session { socket: far.into(), level: Level::Operator, buffered: vec![b'x'; MAX_PACKET_BYTES] };
         assert!(one.send_session(long).is_err(), "what would arrive cut short is not sent");
     }
 
@@ -242,7 +248,9 @@ mod tests {
         let mut fds = fds.into_iter();
         let bundle = fds.next().unwrap();
         one.send_reload(bundle, fds.collect(), true).unwrap();
-        let Some(Word::Reload(bundle, sockets, true)) = other.receive().unwrap() else { panic!("no reload") };
+        let Some(ChannelMessage::Reload(bundle, sockets, true)) = other.receive().unwrap() else {
+            panic!("no reload")
+        };
         let found: Vec<_> = std::iter::once(&bundle).chain(&sockets).map(inode).collect();
         assert_eq!(found, expected);
     }

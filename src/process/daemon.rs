@@ -1,7 +1,7 @@
 //! Daemon mode (`-D`, `daemon`): forks into the background while the parent waits for the proxy to
 //! become ready.
 
-use super::channel::{Channel, Word};
+use super::channel::{Channel, ChannelMessage};
 use crate::sys;
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, dup2_stdout, setsid};
@@ -11,7 +11,7 @@ use std::io;
 /// Which side of the daemonising fork this process is on.
 pub(crate) enum Side {
     /// The original process, with the code that it should exit with.
-    Starter(u8),
+    Parent(u8),
     /// The daemon, which continues startup.
     Daemon(Starter),
 }
@@ -34,8 +34,8 @@ pub(crate) fn detach() -> io::Result<Side> {
         }
         ForkResult::Parent { child } => {
             drop(theirs);
-            Ok(Side::Starter(match ours.receive() {
-                Ok(Some(Word::Ready)) => 0,
+            Ok(Side::Parent(match ours.receive() {
+                Ok(Some(ChannelMessage::Ready)) => 0,
                 _ => match waitpid(child, None) {
                     Ok(WaitStatus::Exited(_, code)) => u8::try_from(code).unwrap_or(1).max(1),
                     _ => 1,
@@ -56,7 +56,7 @@ impl Starter {
 
     /// Detaches the worker from the terminal that it shares with the daemon, without notifying the
     /// parent.
-    pub(crate) fn leave(&mut self) {
+    pub(crate) fn detach_worker(&mut self) {
         if self.0.take().is_some() {
             close_standard_streams();
         }

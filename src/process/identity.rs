@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn root_and_nothing_are_no_change() {
+    fn root_or_unset_ids_change_nothing() {
         let mut config = Config::default();
         assert!(Identity::resolve(&config).is_ok_and(|identity| identity.is_unchanged()));
         (config.global.uid, config.global.group) = (Some(0), Some("root".into()));

@@ -11,13 +11,13 @@ use std::process::Command;
 const DEFAULT_HARD_LIMIT: u64 = 1_048_576;
 
 /// Lower bound of the automatically computed `maxconn`.
-const LEAST_MAXCONN: u64 = 100;
+const MIN_AUTO_MAXCONN: u64 = 100;
 
 /// Descriptors reserved for standard streams, logs, the resolver and files being read.
-const FIXED: u64 = 16;
+const BASE_FDS: u64 = 16;
 
 /// Descriptors reserved per traffic thread, for its poller, waker and similar.
-const PER_THREAD: u64 = 4;
+const FDS_PER_THREAD: u64 = 4;
 
 /// Connection and file descriptor limits of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub(crate) struct Limits {
 
 /// Error for an insufficient file descriptor limit.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum TooLow {
+pub(crate) enum FdLimitError {
     /// The system or `fd-hard-limit` does not allow the requested limit.
     CannotRaise {
         /// The requested descriptor limit.
@@ -53,7 +53,7 @@ pub(crate) enum TooLow {
     },
 }
 
-impl fmt::Display for TooLow {
+impl fmt::Display for FdLimitError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CannotRaise { wanted, limit } => {
@@ -74,7 +74,7 @@ pub(crate) fn reserved(config: &Config, threads: u64) -> u64 {
     let stats: u64 =
         config.global.stats_sockets.iter().map(|socket| socket.bind.addresses.len() as u64).sum();
     let checks = config.proxies.iter().flat_map(|proxy| &proxy.servers).filter(|server| server.check.enabled);
-    FIXED + PER_THREAD * threads + addresses * threads + stats + checks.count() as u64
+    BASE_FDS + FDS_PER_THREAD * threads + addresses * threads + stats + checks.count() as u64
 }
 
 fn listening(proxy: &Proxy) -> u64 {
@@ -94,13 +94,13 @@ pub(crate) fn plan(config: &Config, maxconn: Option<u64>, threads: u64, present:
     let reserved = reserved(config, threads);
     let ceiling = config.global.fd_hard_limit.unwrap_or(DEFAULT_HARD_LIMIT);
     let available = present.0.max(present.1).min(ceiling);
-    let maxconn = maxconn.unwrap_or_else(|| (available.saturating_sub(reserved) / 2).max(LEAST_MAXCONN));
+    let maxconn = maxconn.unwrap_or_else(|| (available.saturating_sub(reserved) / 2).max(MIN_AUTO_MAXCONN));
     let descriptors = maxconn.saturating_mul(2).saturating_add(reserved);
     Limits { maxconn, descriptors, wanted: config.global.ulimit_n.unwrap_or(descriptors), ceiling }
 }
 
 /// Returns the current soft and hard descriptor limits.
-pub(crate) fn present() -> nix::Result<(u64, u64)> {
+pub(crate) fn current() -> nix::Result<(u64, u64)> {
     getrlimit(Resource::RLIMIT_NOFILE)
 }
 
@@ -109,7 +109,7 @@ impl Limits {
     ///
     /// # Errors
     /// Fails if the requested limit is not allowed, after raising the limit as far as possible.
-    pub(crate) fn raise(&self, (soft, hard): (u64, u64)) -> Result<(), TooLow> {
+    pub(crate) fn raise(&self, (soft, hard): (u64, u64)) -> Result<(), FdLimitError> {
         if soft >= self.wanted {
             return Ok(());
         }
@@ -118,18 +118,18 @@ impl Limits {
         }
         let limit = hard.min(self.ceiling);
         let _ = set_descriptors(limit.max(soft), hard); // best effort; the shortfall is reported below
-        Err(TooLow::CannotRaise { wanted: self.wanted, limit })
+        Err(FdLimitError::CannotRaise { wanted: self.wanted, limit })
     }
 
     /// Checks that the soft descriptor limit is enough for `maxconn`.
     ///
     /// # Errors
     /// Fails if the limit is too low.
-    pub(crate) fn suffice(&self, soft: u64) -> Result<(), TooLow> {
+    pub(crate) fn check_sufficient(&self, soft: u64) -> Result<(), FdLimitError> {
         if soft >= self.descriptors {
             return Ok(());
         }
-        Err(TooLow::TooFew { limit: soft, maxconn: self.maxconn, descriptors: self.descriptors })
+        Err(FdLimitError::TooFew { limit: soft, maxconn: self.maxconn, descriptors: self.descriptors })
     }
 }
 
@@ -139,20 +139,20 @@ fn set_descriptors(soft: rlim_t, hard: rlim_t) -> nix::Result<()> {
 
 /// Environment variable that sets how many KiB mimalloc reserves on first use. It is only read at
 /// startup.
-const RESERVE: &str = "MIMALLOC_ARENA_RESERVE";
+const ARENA_RESERVE_VAR: &str = "MIMALLOC_ARENA_RESERVE";
 
 /// Re-executes the program with mimalloc's arena reservation disabled, because the default gigabyte
 /// of address space would use up the `-m` limit. Returns only if the variable is already set or
 /// `exec` fails.
 pub(crate) fn start_without_reserve() {
-    if std::env::var_os(RESERVE).is_some() {
+    if std::env::var_os(ARENA_RESERVE_VAR).is_some() {
         return;
     }
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
     // If `exec` fails, the resulting failure to limit memory is reported later.
-    let _ = command.arg0(name).args(words).env(RESERVE, "0").exec();
+    let _ = command.arg0(name).args(words).env(ARENA_RESERVE_VAR, "0").exec();
 }
 
 /// Limits the process's data segment to `mib` MiB (`-m`).
@@ -175,38 +175,38 @@ mod tests {
     }
 
     #[test]
-    fn without_maxconn_as_many_as_fit() {
+    fn default_maxconn_fills_the_descriptor_limit() {
         let limits = plan(&config(|_| {}), None, 2, (1024, 20_000));
         assert_eq!(limits.descriptors, 20_000);
-        assert_eq!(limits.maxconn, (20_000 - FIXED - 2 * PER_THREAD) / 2);
+        assert_eq!(limits.maxconn, (20_000 - BASE_FDS - 2 * FDS_PER_THREAD) / 2);
         assert_eq!(
             plan(&config(|c| c.global.fd_hard_limit = Some(1000)), None, 2, (1024, 20_000)).descriptors,
             1000
         );
-        assert_eq!(plan(&config(|_| {}), None, 2, (10, 10)).maxconn, LEAST_MAXCONN);
+        assert_eq!(plan(&config(|_| {}), None, 2, (10, 10)).maxconn, MIN_AUTO_MAXCONN);
     }
 
     #[test]
     fn maxconn_decides_how_many_descriptors() {
         let limits = plan(&config(|_| {}), Some(5000), 1, (1024, 1024));
-        assert_eq!(limits.descriptors, 10_000 + FIXED + PER_THREAD);
+        assert_eq!(limits.descriptors, 10_000 + BASE_FDS + FDS_PER_THREAD);
         assert_eq!(limits.wanted, limits.descriptors);
         assert_eq!(plan(&config(|c| c.global.ulimit_n = Some(99)), Some(5000), 1, (1024, 1024)).wanted, 99);
     }
 
     #[test]
-    fn the_hard_limit_of_the_file_is_kept() {
+    fn fd_hard_limit_caps_the_raised_limit() {
         let limits = plan(&config(|c| c.global.fd_hard_limit = Some(1000)), Some(5000), 1, (500, 1_000_000));
         assert_eq!(
             limits.raise((500, 1_000_000)),
-            Err(TooLow::CannotRaise { wanted: limits.descriptors, limit: 1000 })
+            Err(FdLimitError::CannotRaise { wanted: limits.descriptors, limit: 1000 })
         );
     }
 
     #[test]
-    fn a_low_ulimit_is_told() {
+    fn low_ulimit_is_reported() {
         let limits = Limits { maxconn: 5000, descriptors: 10_028, wanted: 500, ceiling: 1_000_000 };
-        let error = limits.suffice(1024).map_err(|error| error.to_string());
+        let error = limits.check_sufficient(1024).map_err(|error| error.to_string());
         assert_eq!(
             error,
             Err("FD limit (1024) too low for maxconn=5000/maxsock=10028. \

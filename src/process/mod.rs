@@ -8,11 +8,11 @@
 //! every fork happens before any thread is spawned.
 
 pub(crate) mod affinity;
-mod attendants;
 mod bundle;
 mod channel;
-mod clerk;
+mod config_writer;
 mod daemon;
+mod helpers;
 mod identity;
 pub(crate) mod limits;
 mod master_cli;
@@ -20,10 +20,10 @@ mod monitor;
 mod notify;
 mod pidfile;
 mod predecessors;
+mod reclaimer;
 mod reload;
 mod report;
 mod signals;
-mod sweeper;
 mod worker;
 
 use crate::cli::Options;
@@ -31,17 +31,17 @@ use crate::cluster::{self, Membership};
 use crate::load::{self, Loaded};
 use crate::message::Messages;
 use crate::{sys, version};
-use attendants::{Attendants, Ends};
 use channel::Channel;
-use clerk::Clerk;
+use config_writer::ConfigWriter;
 use daemon::{Side, Starter};
 use haproxy_cfg_parser::model::{Address, Config, Host, Level};
+use helpers::{HelperHandles, PrivilegedHelpers};
 pub(crate) use identity::Identity;
 use lb_cluster::Cluster;
 use lb_cluster::files;
 use lb_cluster::raft::Prepared;
 use lb_cluster::urgency;
-use lb_cluster::vip::{Grip, Hands};
+use lb_cluster::vip::{DefaultVipBackend, VipBackend};
 use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Hooks};
 use lb_core::listen::{self, Offered, Sockets};
@@ -50,7 +50,7 @@ use lb_core::process::{self, Facts};
 use lb_core::{admin, check, clock, log, stats};
 use limits::Limits;
 use master_cli::MasterSocket;
-use monitor::{Face, Monitor};
+use monitor::{Monitor, MonitorMode};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::unistd::{ForkResult, Pid, getppid};
@@ -65,14 +65,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 /// Default for `stats timeout`.
-const STATS_TIMEOUT: Duration = Duration::from_secs(10);
+const DEFAULT_STATS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Process layout: foreground or daemon, with or without a monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Layout {
     background: bool,
     /// Mode of the monitor process; `None` for a single process.
-    monitor: Option<Face>,
+    monitor: Option<MonitorMode>,
 }
 
 impl Layout {
@@ -83,9 +83,9 @@ impl Layout {
         let background = (options.daemon || config.global.daemon) && !foreground;
         let monitor = match &config.global.master_worker {
             // `no-exit-on-failure` is ignored, because it only matters with several workers.
-            Some(_) => Some(Face::Master),
-            None if options.worker => Some(Face::Master),
-            None if !identity.is_unchanged() => Some(Face::Plain),
+            Some(_) => Some(MonitorMode::Master),
+            None if options.worker => Some(MonitorMode::Master),
+            None if !identity.is_unchanged() => Some(MonitorMode::Plain),
             None => None,
         };
         Self { background, monitor }
@@ -94,14 +94,14 @@ impl Layout {
     /// Returns whether to write the PID file. HAProxy does so only in daemon and master-worker
     /// mode.
     fn has_pidfile(self) -> bool {
-        self.background || matches!(self.monitor, Some(Face::Master))
+        self.background || matches!(self.monitor, Some(MonitorMode::Master))
     }
 }
 
 /// Runs the proxy and returns the exit code.
 pub(crate) fn run(options: &Arc<Options>, loaded: Loaded, messages: &Arc<Messages>) -> u8 {
-    let Some(offered) = predecessors::sockets(options.donor.as_deref(), messages) else { return 1 };
-    match prepare(options, loaded, offered, messages).and_then(|start| start.go(options, messages)) {
+    let Some(offered) = predecessors::sockets(options.old_socket.as_deref(), messages) else { return 1 };
+    match prepare(options, loaded, offered, messages).and_then(|start| start.launch(options, messages)) {
         Ok(code) => code,
         Err(text) => {
             messages.alert(&in_main(&text));
@@ -111,7 +111,7 @@ pub(crate) fn run(options: &Arc<Options>, loaded: Loaded, messages: &Arc<Message
 }
 
 /// Resources prepared before any process is forked or thread is spawned.
-struct Start {
+struct Startup {
     config: Arc<Config>,
     identity: Identity,
     layout: Layout,
@@ -120,10 +120,10 @@ struct Start {
     pidfile: Option<PidFile>,
     master: Option<MasterSocket>,
     membership: Option<Membership>,
-    attendants: Attendants,
+    helpers: PrivilegedHelpers,
     /// Both ends of the config writer's channel: the cluster node's handle and the privileged
     /// writer.
-    clerk: Option<(files::clerk::Clerk, Clerk)>,
+    config_writer: Option<(files::writer::ConfigWriter, ConfigWriter)>,
 }
 
 /// Performs the fallible startup steps, using HAProxy's messages. Details are printed as they
@@ -133,11 +133,11 @@ fn prepare(
     loaded: Loaded,
     offered: Offered,
     messages: &Messages,
-) -> Result<Start, String> {
+) -> Result<Startup, String> {
     if !loaded.listens() {
         return Err("No enabled listener found (check for 'bind' directives) ! Exiting.".into());
     }
-    let Loaded { config, identity, plan, limits, membership, renewed: _, is_witness } = loaded;
+    let Loaded { config, identity, plan, limits, membership, renewed_credentials: _, is_witness } = loaded;
     if let Some(mib) = options.memory_mib {
         limits::limit_memory(mib)
             .map_err(|error| format!("Cannot limit the memory to {mib} megs: {error}."))?;
@@ -157,17 +157,17 @@ fn prepare(
         let _ = prctl::set_thp_disable(true);
         // Huge pages allocated earlier remain and hold about 6 MB of zeros. Failing to release them
         // only costs memory.
-        let _ = sys::give_back_zeros();
+        let _ = sys::release_zero_pages();
     }
-    let attendants = membership.as_ref().map(Attendants::new).transpose()?.unwrap_or_default();
-    let clerk = match &membership {
-        Some(_) if !is_witness => Clerk::hire(options, &config),
+    let helpers = membership.as_ref().map(PrivilegedHelpers::new).transpose()?.unwrap_or_default();
+    let config_writer = match &membership {
+        Some(_) if !is_witness => ConfigWriter::create(options, &config),
         _ => Ok(None),
     };
-    let clerk = clerk.map_err(|error| cannot("make a socket pair", &error))?;
+    let config_writer = config_writer.map_err(|error| cannot("make a socket pair", &error))?;
     let layout = Layout::of(options, &config, &identity);
     let master = match (&options.master_socket, layout.monitor) {
-        (Some(words), Some(Face::Master)) => Some(MasterSocket::open(words).map_err(|error| {
+        (Some(words), Some(MonitorMode::Master)) => Some(MasterSocket::open(words).map_err(|error| {
             messages.alert("config : Cannot create the listener of the master CLI");
             messages.alert(&format!("config : {error}"));
             "Can't create the master's CLI.".to_owned()
@@ -187,19 +187,30 @@ fn prepare(
         }
         None => None,
     };
-    Ok(Start { config, identity, layout, plan, sockets, pidfile, master, membership, attendants, clerk })
+    Ok(Startup {
+        config,
+        identity,
+        layout,
+        plan,
+        sockets,
+        pidfile,
+        master,
+        membership,
+        helpers,
+        config_writer,
+    })
 }
 
 /// Raises the file descriptor limit. With `strict`, an insufficient limit is fatal.
 fn raise_limits(limits: &Limits, strict: bool, messages: &Messages) -> Result<(), String> {
-    let present = || limits::present().map_err(|error| format!("Cannot read the FD limit: {error}."));
+    let present = || limits::current().map_err(|error| format!("Cannot read the FD limit: {error}."));
     if let Err(error) = limits.raise(present()?) {
         if strict {
             return Err(error.to_string());
         }
         messages.warning(&in_main(&error.to_string()));
     }
-    if let Err(error) = limits.suffice(present()?.0) {
+    if let Err(error) = limits.check_sufficient(present()?.0) {
         if strict {
             return Err(error.to_string());
         }
@@ -208,20 +219,20 @@ fn raise_limits(limits: &Limits, strict: bool, messages: &Messages) -> Result<()
     Ok(())
 }
 
-impl Start {
+impl Startup {
     /// Forks the required processes and runs them. Returns the exit code of the calling process.
-    fn go(self, options: &Arc<Options>, messages: &Arc<Messages>) -> Result<u8, String> {
+    fn launch(self, options: &Arc<Options>, messages: &Arc<Messages>) -> Result<u8, String> {
         log::date::zone(); // load the time zone before the worker can chroot
-        signals::hold();
+        signals::block_all();
         let mut starter = Starter::default();
         if self.layout.background {
             match daemon::detach().map_err(|error| cannot("fork", &error))? {
-                Side::Starter(code) => return Ok(code),
+                Side::Parent(code) => return Ok(code),
                 Side::Daemon(waiting) => starter = waiting,
             }
         }
         match self.layout.monitor {
-            Some(face) => self.split(face, starter, options, messages),
+            Some(mode) => self.fork_worker(mode, starter, options, messages),
             None => self.serve(starter, options, messages),
         }
     }
@@ -234,27 +245,27 @@ impl Start {
         messages: &Arc<Messages>,
     ) -> Result<u8, String> {
         let reloader = self.reloader(options, messages);
-        let (ours, clerk) = self.clerk.take().unzip();
+        let (ours, clerk) = self.config_writer.take().unzip();
         let node = self.prepare_node(ours)?;
-        self.forgo_privileges(messages)?;
+        self.drop_privileges(messages)?;
         let mut pidfile = self.pidfile.take();
-        let ends = std::mem::take(&mut self.attendants).here()?;
+        let ends = std::mem::take(&mut self.helpers).start_in_process()?;
         let cluster = self.start_node(node, ends, messages)?;
         let engine = self.start_engine(cluster.as_ref(), messages)?;
         let ready = || {
             if let Some(Err(error)) = pidfile.as_mut().map(PidFile::write) {
                 messages.alert(&in_main(&cannot("write the pidfile", &error)));
             }
-            predecessors::dismiss(options.predecessors.as_ref());
+            predecessors::stop(options.predecessors.as_ref());
             starter.ready();
         };
         worker::serve(engine, cluster, reloader, None, clerk, ready).map_err(|error| cannot("serve", &error))
     }
 
     /// Forks into a monitor and a worker process.
-    fn split(
+    fn fork_worker(
         mut self,
-        face: Face,
+        mode: MonitorMode,
         mut starter: Starter,
         options: &Arc<Options>,
         messages: &Arc<Messages>,
@@ -269,10 +280,10 @@ impl Start {
                 privileged::connect(to_broker);
                 (self.pidfile, self.master) = (None, None);
                 // The worker keeps only its channels to the privileged helpers.
-                let ends = std::mem::take(&mut self.attendants).ends();
-                let (ours, _) = self.clerk.take().unzip();
+                let ends = std::mem::take(&mut self.helpers).into_handles();
+                let (ours, _) = self.config_writer.take().unzip();
                 let node = self.prepare_node(ours)?;
-                self.forgo_privileges(messages)?;
+                self.drop_privileges(messages)?;
                 // Set the parent-death signal after changing user, which clears it. The monitor may
                 // have died in between.
                 let tied = prctl::set_pdeathsig(Signal::SIGKILL);
@@ -281,7 +292,7 @@ impl Start {
                 }
                 let cluster = self.start_node(node, ends, messages)?;
                 let engine = self.start_engine(cluster.as_ref(), messages)?;
-                worker::serve(engine, cluster, reloader, Some(theirs), None, || starter.leave())
+                worker::serve(engine, cluster, reloader, Some(theirs), None, || starter.detach_worker())
                     .map_err(|error| cannot("serve", &error))
             }
             ForkResult::Parent { child } => {
@@ -290,20 +301,20 @@ impl Start {
                     .extend(&lb_core::compile::grants(&self.plan))
                     .map_err(|error| cannot("start a thread", &error))?;
                 reloader.broker = Some(broker);
-                let Self { mut pidfile, master, sockets, plan, attendants, clerk, .. } = self;
+                let Self { mut pidfile, master, sockets, plan, helpers, config_writer, .. } = self;
                 // Close the node's end of the config writer channel in the monitor.
-                let clerk = clerk.map(|(_, clerk)| clerk);
+                let config_writer = config_writer.map(|(_, config_writer)| config_writer);
                 let addresses = listen::addresses(&plan);
                 drop((sockets, plan)); // otherwise the monitor would keep listeners open after the worker closes them
-                if face != Face::Plain {
+                if mode != MonitorMode::Plain {
                     messages.notice(&format!("Initializing new worker ({child})"));
                 }
                 let notify = Notify { enabled: options.notify };
-                tell_by(messages);
-                let attendants = attendants.threads()?;
+                install_message_sink(messages);
+                let helpers = helpers.start_threads()?;
                 let monitor = Monitor {
                     messages,
-                    face,
+                    mode,
                     notify,
                     worker: child,
                     channel: ours,
@@ -311,11 +322,11 @@ impl Start {
                     starter,
                     reloader,
                     addresses,
-                    attendants,
-                    clerk,
+                    helpers,
+                    config_writer,
                 };
                 let ready = || {
-                    predecessors::dismiss(options.predecessors.as_ref());
+                    predecessors::stop(options.predecessors.as_ref());
                     let written = pidfile.as_mut().map_or(Ok(()), PidFile::write);
                     written.map_err(|error| cannot("write the pidfile", &error))
                 };
@@ -338,7 +349,10 @@ impl Start {
     }
 
     /// Prepares the cluster node while the process still has its privileges.
-    fn prepare_node(&mut self, clerk: Option<files::clerk::Clerk>) -> Result<Option<Prepared>, String> {
+    fn prepare_node(
+        &mut self,
+        clerk: Option<files::writer::ConfigWriter>,
+    ) -> Result<Option<Prepared>, String> {
         if self.membership.is_some() {
             urgency::allow();
         }
@@ -350,13 +364,13 @@ impl Start {
         Ok(node)
     }
 
-    fn forgo_privileges(&self, messages: &Messages) -> Result<(), String> {
+    fn drop_privileges(&self, messages: &Messages) -> Result<(), String> {
         let may_gain = self.config.uses.first(|word| word.name == "insecure-setuid-wanted").is_some();
         self.identity.assume(may_gain, |text| messages.warning(&in_main(text)))
     }
 
     /// Builds the process information that the runtime API reports.
-    fn about(&self, messages: &Messages) -> stats::Process {
+    fn process_info(&self, messages: &Messages) -> stats::Process {
         let global = &self.config.global;
         let sockets = global.stats_sockets.iter().flat_map(|socket| {
             let level = match socket.bind.options.level.unwrap_or_default() {
@@ -366,7 +380,7 @@ impl Start {
             };
             socket.bind.addresses.iter().map(move |(address, text)| (with_family(address, text), level))
         });
-        let files = limits::present().map_or(0, |(soft, _)| soft);
+        let files = limits::current().map_or(0, |(soft, _)| soft);
         stats::Process {
             product: "HAProxy".to_owned(),
             version: version::VERSION.to_owned(),
@@ -388,15 +402,15 @@ impl Start {
     fn start_node(
         &self,
         node: Option<Prepared>,
-        ends: Ends,
+        ends: HelperHandles,
         messages: &Arc<Messages>,
     ) -> Result<Option<Cluster>, String> {
-        tell_by(messages);
-        let addresses = self.config.cluster.as_ref().map(cluster::guarded).unwrap_or_default();
+        install_message_sink(messages);
+        let addresses = self.config.cluster.as_ref().map(cluster::vip_guards).unwrap_or_default();
         let watch = ends.watch.map(|watch| Arc::new(Mutex::new(watch)));
         let grips = self.plan.permits.all().zip(ends.groups).map(|(permit, (keeper, notify))| {
-            let grip = Grip::new(permit.clone(), keeper).watching_with(watch.clone());
-            (Box::new(grip) as Box<dyn Hands>, notify)
+            let grip = DefaultVipBackend::new(permit.clone(), keeper).watching_with(watch.clone());
+            (Box::new(grip) as Box<dyn VipBackend>, notify)
         });
         let start = |node| Cluster::start_spread(node, addresses, grips.collect());
         node.map(start).transpose().map_err(|error| cannot("start the cluster's thread", &error))
@@ -417,9 +431,9 @@ impl Start {
             }),
             authority: cluster
                 .map_or_else(|| Arc::new(admin::Local) as Arc<dyn admin::Authority>, Cluster::authority),
-            process: Arc::new(self.about(messages)),
+            process: Arc::new(self.process_info(messages)),
             probes: cluster.map_or_else(|| Arc::new(check::Unconditional) as _, Cluster::probes),
-            admin_timeout: self.config.global.stats_timeout.unwrap_or(STATS_TIMEOUT),
+            admin_timeout: self.config.global.stats_timeout.unwrap_or(DEFAULT_STATS_TIMEOUT),
             extension: cluster.map(|cluster| cluster.observer().extension()).unwrap_or_default(),
         };
         process::set_facts(Facts {
@@ -436,9 +450,9 @@ impl Start {
 }
 
 /// Routes operator messages from the library crates to `messages`.
-fn tell_by(messages: &Arc<Messages>) {
+fn install_message_sink(messages: &Arc<Messages>) {
     let operator = Arc::clone(messages);
-    process::set_tell(move |severity, text| operator.tell(severity, text));
+    process::set_reporter(move |severity, text| operator.emit(severity, text));
 }
 
 /// Adds HAProxy's `[<argv0>.main()]` prefix to a startup error.
@@ -447,8 +461,8 @@ fn in_main(text: &str) -> String {
     format!("[{}.main()] {text}", name.to_string_lossy())
 }
 
-fn cannot(what: &str, error: &io::Error) -> String {
-    format!("Cannot {what}: {}.", load::reason(error))
+fn cannot(operation: &str, error: &io::Error) -> String {
+    format!("Cannot {operation}: {}.", load::reason(error))
 }
 
 /// Formats an address with its family prefix, as `show cli sockets` does.
@@ -475,12 +489,12 @@ mod tests {
     }
 
     #[test]
-    fn one_process_unless_asked_for_more() {
+    fn single_process_is_the_default() {
         assert_eq!(layout(|_, _| {}), Layout { background: false, monitor: None });
-        assert_eq!(layout(|o, _| o.worker = true).monitor, Some(Face::Master));
-        assert_eq!(layout(|_, c| c.global.chroot = Some("/".into())).monitor, Some(Face::Plain));
+        assert_eq!(layout(|o, _| o.worker = true).monitor, Some(MonitorMode::Master));
+        assert_eq!(layout(|_, c| c.global.chroot = Some("/".into())).monitor, Some(MonitorMode::Plain));
         let keyword = Some(MasterWorker::default());
-        assert_eq!(layout(|_, c| c.global.master_worker = keyword).monitor, Some(Face::Master));
+        assert_eq!(layout(|_, c| c.global.master_worker = keyword).monitor, Some(MonitorMode::Master));
     }
 
     #[test]
@@ -494,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pid_file_is_for_masters_and_daemons() {
+    fn pid_file_is_written_only_by_masters_and_daemons() {
         assert!(!layout(|_, _| {}).has_pidfile());
         assert!(!layout(|_, c| c.global.chroot = Some("/".into())).has_pidfile());
         assert!(layout(|o, _| o.worker = true).has_pidfile());

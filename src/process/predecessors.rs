@@ -12,13 +12,13 @@ use std::thread::sleep;
 use std::time::Duration;
 
 /// Number of bind attempts while the old processes still hold the addresses.
-const ATTEMPTS: usize = 200;
-const PAUSE: Duration = Duration::from_millis(10);
+const BIND_ATTEMPTS: usize = 200;
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Fetches the listening sockets of the process given by `-x`. On failure, prints an alert and
 /// returns `None`.
-pub(crate) fn sockets(donor: Option<&Path>, messages: &Messages) -> Option<Offered> {
-    let Some(path) = donor else { return Some(Offered::default()) };
+pub(crate) fn sockets(old_socket: Option<&Path>, messages: &Messages) -> Option<Offered> {
+    let Some(path) = old_socket else { return Some(Offered::default()) };
     let taken = listen::take_over(path).map_err(|error| {
         let path = path.display();
         messages.warning(&match error.kind() {
@@ -41,24 +41,24 @@ pub(crate) fn take_over<T, E>(
     mut bind: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
     let Some(old) = old.filter(|old| !old.pids.is_empty()) else { return bind() };
-    for _ in 1..ATTEMPTS {
+    for _ in 1..BIND_ATTEMPTS {
         if let Ok(bound) = bind() {
             return Ok(bound);
         }
-        tell(old, Signal::SIGTTOU);
-        sleep(PAUSE);
+        signal_all(old, Signal::SIGTTOU);
+        sleep(BIND_RETRY_INTERVAL);
     }
-    bind().inspect_err(|_| tell(old, Signal::SIGTTIN))
+    bind().inspect_err(|_| signal_all(old, Signal::SIGTTIN))
 }
 
 /// Signals the old processes to stop, once this process is ready.
-pub(crate) fn dismiss(old: Option<&cli::Predecessors>) {
+pub(crate) fn stop(old: Option<&cli::Predecessors>) {
     if let Some(old) = old {
-        tell(old, if old.finish { Signal::SIGUSR1 } else { Signal::SIGTERM });
+        signal_all(old, if old.graceful { Signal::SIGUSR1 } else { Signal::SIGTERM });
     }
 }
 
-fn tell(old: &cli::Predecessors, signal: Signal) {
+fn signal_all(old: &cli::Predecessors, signal: Signal) {
     for &pid in &old.pids {
         let _ = kill(Pid::from_raw(pid), signal); // gone already: nothing to do
     }

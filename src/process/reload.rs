@@ -4,12 +4,12 @@
 //! binds the sockets. If that is the monitor, it sends the files ([`Bundle`]) and sockets to the
 //! worker, which compiles the new plan on top of the running one.
 
-use super::bundle::{Bundle, Draft, Recorder, Replay};
-use super::channel::{Channel, Word};
+use super::bundle::{Bundle, Overlay, Recorder, Replay};
+use super::channel::{Channel, ChannelMessage};
 use super::signals::wait;
 use crate::cli::Options;
 use crate::cluster;
-use crate::load::{self, Failure, Loaded, Stage, Surroundings};
+use crate::load::{self, Failure, HostWorld, Loaded, Stage};
 use crate::message::Messages;
 use crate::sys;
 use haproxy_cfg_parser::World;
@@ -39,7 +39,7 @@ pub(crate) struct Reloader {
 }
 
 /// Time that the monitor waits for the worker's reload result.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WORKER_RELOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Niceness of reload work (nice(2)), which gets about a tenth of a CPU that it shares with
 /// traffic.
@@ -47,43 +47,43 @@ pub(super) const NICENESS: i32 = 10;
 
 /// Stack size of the reload thread, equal to the default of the main thread that loads the
 /// configuration at startup.
-const STACK: usize = 8 << 20;
+const RELOAD_STACK_SIZE: usize = 8 << 20;
 
 /// Error message for a configuration without listeners.
-const IDLE: &str = "No enabled listener found (check for 'bind' directives) !";
+const NO_LISTENER_MESSAGE: &str = "No enabled listener found (check for 'bind' directives) !";
 
 /// Reason why a reload was rejected; empty if it has already been printed.
-type Refused = String;
+type ReloadError = String;
 
 impl Reloader {
     /// Reads and compiles the configuration. With `report`, prints the diagnostics and warns about
     /// changes that need a restart.
-    fn load(&self, world: &dyn World, previous: Option<&Plan>, report: bool) -> Result<Loaded, Refused> {
-        self.messages.forget_warnings();
+    fn load(&self, world: &dyn World, previous: Option<&Plan>, report: bool) -> Result<Loaded, ReloadError> {
+        self.messages.reset_warnings();
         let stage = Stage::Reload { threads: self.threads, previous, cluster: self.cluster.as_ref() };
         let silent = Messages::new(true, false);
         let messages = if report { &*self.messages } else { &silent };
         let load = || load::load_in(&self.options, messages, world, stage);
-        let (loaded, told) = if report { (load(), String::new()) } else { silent.record(load) };
-        let loaded = loaded.map_err(|failure| told + &last_word(&failure))?;
+        let (loaded, logs) = if report { (load(), String::new()) } else { silent.record(load) };
+        let loaded = loaded.map_err(|failure| logs + &failure_message(&failure))?;
         if !loaded.listens() {
-            return Err(IDLE.to_owned());
+            return Err(NO_LISTENER_MESSAGE.to_owned());
         }
         if report {
-            self.tell_fixed(&loaded, messages);
+            self.warn_restart_only(&loaded, messages);
         }
         Ok(loaded)
     }
 
     /// Warns about changed keywords that take effect only after a restart.
-    fn tell_fixed(&self, loaded: &Loaded, messages: &Messages) {
+    fn warn_restart_only(&self, loaded: &Loaded, messages: &Messages) {
         for name in cluster::changed(self.cluster.as_ref(), loaded.config.cluster.as_ref()) {
             let text = format!(
                 "config : '{name}' of the cluster has changed, which takes effect at the next start only."
             );
             messages.warning(&text);
         }
-        for name in fixed(&self.config.global, &loaded.config.global) {
+        for name in restart_only_changes(&self.config.global, &loaded.config.global) {
             let text = format!("config : '{name}' has changed, which takes effect at the next start only.");
             messages.warning(&text);
         }
@@ -96,71 +96,72 @@ impl Reloader {
     /// Returns the diagnostics if the configuration cannot run.
     pub(crate) fn check(&self, text: Vec<u8>, previous: Option<&Plan>) -> Result<String, String> {
         let path = self.options.files.first().cloned().unwrap_or_default();
-        let world = Draft::new(Surroundings::new(&self.options), path, text);
+        let world = Overlay::new(HostWorld::new(&self.options), path, text);
         let stage = Stage::Reload { threads: self.threads, previous, cluster: self.cluster.as_ref() };
         let messages = Messages::new(true, false);
         let check = || {
-            let loaded =
-                load::load_in(&self.options, &messages, &world, stage).map_err(|why| last_word(&why))?;
+            let loaded = load::load_in(&self.options, &messages, &world, stage)
+                .map_err(|why| failure_message(&why))?;
             if !loaded.listens() {
-                return Err(IDLE.to_owned());
+                return Err(NO_LISTENER_MESSAGE.to_owned());
             }
-            if self.cluster.is_some() && !cluster::has_itself(&loaded.config) {
+            if self.cluster.is_some() && !cluster::lists_local_node(&loaded.config) {
                 return Err("config : at its next start this node would be in no cluster: its 'node' line is missing."
                     .to_owned());
             }
-            self.tell_fixed(&loaded, &messages);
+            self.warn_restart_only(&loaded, &messages);
             Ok(())
         };
-        let (checked, said) = messages.record(|| aside(check).map_err(|why| messages.alert(&why)));
-        checked.map_or_else(|()| Err(said.clone()), |()| Ok(said.clone()))
+        let (checked, logs) =
+            messages.record(|| run_at_low_priority(check).map_err(|why| messages.alert(&why)));
+        checked.map_or_else(|()| Err(logs.clone()), |()| Ok(logs.clone()))
     }
 
     /// Reloads in single-process mode: reads the files, binds new sockets and switches the engine
     /// to the new plan.
-    pub(crate) fn by_itself(&mut self, engine: &Engine) -> Result<(), Refused> {
+    pub(crate) fn reload_in_process(&mut self, engine: &Engine) -> Result<(), ReloadError> {
         let running = engine.plan();
-        let loaded = aside(|| self.load(&Surroundings::new(&self.options), Some(&running), true))?;
+        let loaded = run_at_low_priority(|| self.load(&HostWorld::new(&self.options), Some(&running), true))?;
         let sockets = self.bind(&listen::addresses(&running), &loaded.plan)?;
         engine.reload(Arc::clone(&loaded.plan), sockets, false).map_err(|error| error.to_string())?;
-        self.take(loaded);
+        self.commit(loaded);
         Ok(())
     }
 
     /// Performs the monitor's side of a reload: reads the files, binds the addresses not in `known`
     /// and has the worker switch over.
-    pub(crate) fn through(
+    pub(crate) fn reload_in_monitor(
         &mut self,
         channel: &Channel,
         known: &mut Vec<String>,
         hard: bool,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ReloadError> {
         let failed = |error: std::io::Error| format!("The worker cannot be told: {error}.");
-        let (loaded, bundle) = aside(|| {
-            let recorder = Recorder::new(Surroundings::new(&self.options));
+        let (loaded, bundle) = run_at_low_priority(|| {
+            let recorder = Recorder::new(HostWorld::new(&self.options));
             let loaded = self.load(&recorder, None, true)?;
-            Ok::<_, Refused>((loaded, recorder.finish().into_file().map_err(failed)?))
+            Ok::<_, ReloadError>((loaded, recorder.finish().into_file().map_err(failed)?))
         })?;
         let sockets = self.bind(known, &loaded.plan)?;
         let grants = lb_core::compile::grants(&loaded.plan);
         self.broker.as_mut().map_or(Ok(()), |broker| broker.extend(&grants)).map_err(failed)?;
         channel.send_reload(bundle, sockets.into_fds(), hard).map_err(failed)?;
-        let deadline = Instant::now().checked_add(PATIENCE);
+        let deadline = Instant::now().checked_add(WORKER_RELOAD_TIMEOUT);
         if wait(&[Some(channel.as_fd())], deadline).map_err(failed)? != [true] {
             return Err("The worker gives no answer; it may take the configuration yet.".to_owned());
         }
         match channel.receive() {
-            Ok(Some(Word::Reloaded)) => {
+            Ok(Some(ChannelMessage::Reloaded)) => {
                 *known = listen::addresses(&loaded.plan);
                 if let Some(broker) = &self.broker {
                     broker.restrict(grants);
                 }
                 let before = std::mem::replace(&mut self.config, Arc::clone(&loaded.config));
                 // Dropping a large plan is slow too, so do it at low priority.
-                aside(move || drop((before, loaded)));
+                run_at_low_priority(move || drop((before, loaded)));
                 Ok(())
             }
-            Ok(Some(Word::Refused(why))) => Err(why),
+            Ok(Some(ChannelMessage::Refused(why))) => Err(why),
             Ok(_) => Err("The worker gave no answer.".to_owned()),
             Err(error) => Err(failed(error)),
         }
@@ -168,36 +169,36 @@ impl Reloader {
 
     /// Performs the worker's side of a reload: compiles the monitor's bundle on top of the running
     /// plan and switches to it.
-    pub(crate) fn by_monitor(
+    pub(crate) fn reload_in_worker(
         &mut self,
         engine: &Engine,
         file: OwnedFd,
         fds: Vec<OwnedFd>,
         hard: bool,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ReloadError> {
         let running = engine.plan();
-        let loaded = aside(|| {
+        let loaded = run_at_low_priority(|| {
             let bundle = Bundle::from_file(file).map_err(|error| error.to_string())?;
-            let replay = Replay::new(bundle, Surroundings::new(&self.options));
+            let replay = Replay::new(bundle, HostWorld::new(&self.options));
             // The monitor has already printed the diagnostics.
             self.load(&replay, Some(&running), false)
         })?;
         let sockets = Sockets::received(&listen::addresses(&running), &loaded.plan, fds)
             .and_then(|sockets| engine.reload(Arc::clone(&loaded.plan), sockets, hard));
         sockets.map_err(|error| error.to_string())?;
-        self.take(loaded);
+        self.commit(loaded);
         Ok(())
     }
 
     /// Records `loaded` as the running configuration and renews the cluster credentials.
-    fn take(&mut self, loaded: Loaded) {
-        if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed) {
+    fn commit(&mut self, loaded: Loaded) {
+        if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed_credentials) {
             identity.renew(renewed);
         }
         self.config = loaded.config;
     }
 
-    fn bind(&self, known: &[String], plan: &Plan) -> Result<Sockets, Refused> {
+    fn bind(&self, known: &[String], plan: &Plan) -> Result<Sockets, ReloadError> {
         listen::bind_new(known, plan).map_err(|errors| {
             errors.iter().for_each(|error| self.messages.alert(&error.to_string()));
             "Some protocols failed to start their listeners!".to_owned()
@@ -206,7 +207,7 @@ impl Reloader {
 }
 
 /// Returns the final error message for a configuration that failed to load.
-fn last_word(failure: &Failure) -> String {
+fn failure_message(failure: &Failure) -> String {
     match failure {
         Failure::NoFiles => "config : the configuration files are empty.".to_owned(),
         failure => failure.text().to_owned(),
@@ -215,13 +216,13 @@ fn last_word(failure: &Failure) -> String {
 
 /// Runs slow work on a low-priority thread and waits for the result. Falls back to the calling
 /// thread if none can be spawned.
-fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+fn run_at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let work = Mutex::new(Some(work));
     let take = || work.lock().unwrap_or_else(PoisonError::into_inner).take();
     let done = std::thread::scope(|scope| {
-        let builder = std::thread::Builder::new().name("lb-reload".into()).stack_size(STACK);
+        let builder = std::thread::Builder::new().name("lb-reload".into()).stack_size(RELOAD_STACK_SIZE);
         let thread = builder.spawn_scoped(scope, || {
-            sys::step_back(NICENESS);
+            sys::lower_priority(NICENESS);
             let _yielding = Yielding::begin();
             take().map(|work| work())
         });
@@ -237,7 +238,7 @@ fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 }
 
 /// Returns the `global` keywords that have changed but take effect only after a restart.
-fn fixed(before: &Global, now: &Global) -> Vec<&'static str> {
+fn restart_only_changes(before: &Global, now: &Global) -> Vec<&'static str> {
     let differs =
         |name: &'static str, read: fn(&Global) -> String| (read(before) != read(now)).then_some(name);
     [
@@ -267,19 +268,19 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     #[test]
-    fn what_is_done_aside_gives_its_result() {
+    fn low_priority_work_returns_its_result() {
         let text = String::from("a");
-        assert_eq!(aside(|| text.len()), 1);
-        let name = aside(|| std::thread::current().name().map(str::to_owned));
+        assert_eq!(run_at_low_priority(|| text.len()), 1);
+        let name = run_at_low_priority(|| std::thread::current().name().map(str::to_owned));
         assert_eq!(name.as_deref(), Some("lb-reload"));
     }
 
     #[test]
-    fn what_is_done_aside_gets_on_where_others_always_want_its_processor() {
+    fn low_priority_work_progresses_under_cpu_contention() {
         // Calibrate how many work units take 10 ms of CPU time.
         let (begun, mut pieces) = (run_time(), 0);
         while run_time() < begun + Duration::from_millis(10) {
-            piece();
+            work_unit();
             pieces += 1;
         }
         let stop = AtomicBool::new(false);
@@ -291,10 +292,10 @@ mod tests {
                     }
                 });
             }
-            let turns = aside(|| {
-                let before = turns();
-                (0..pieces).for_each(|_| piece());
-                turns() - before
+            let turns = run_at_low_priority(|| {
+                let before = context_switches();
+                (0..pieces).for_each(|_| work_unit());
+                context_switches() - before
             });
             stop.store(true, Relaxed);
             turns
@@ -304,7 +305,7 @@ mod tests {
     }
 
     /// Performs a few microseconds of work.
-    fn piece() {
+    fn work_unit() {
         std::hint::black_box((0..10_000_u64).fold(1, |sum, number| std::hint::black_box(sum ^ number)));
     }
 
@@ -314,16 +315,16 @@ mod tests {
     }
 
     /// Returns the number of involuntary context switches of this thread.
-    fn turns() -> i64 {
+    fn context_switches() -> i64 {
         getrusage(UsageWho::RUSAGE_THREAD).unwrap().involuntary_context_switches()
     }
 
     #[test]
-    fn fixed_keywords_are_named() {
+    fn restart_only_changes_are_listed() {
         let before = Global::default();
         let now =
             Global { nbthread: Some(3), chroot: Some("/".into()), maxconn: Some(7), ..Global::default() };
-        assert_eq!(fixed(&before, &now), ["nbthread", "chroot"]);
-        assert!(fixed(&before, &before).is_empty());
+        assert_eq!(restart_only_changes(&before, &now), ["nbthread", "chroot"]);
+        assert!(restart_only_changes(&before, &before).is_empty());
     }
 }

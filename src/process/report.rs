@@ -91,10 +91,10 @@ pub(super) fn resumed(plan: &Plan) -> Vec<String> {
     of_listening(plan, "Resumed")
 }
 
-fn of_listening(plan: &Plan, what: &str) -> Vec<String> {
+fn of_listening(plan: &Plan, verb: &str) -> Vec<String> {
     let sections = sections(plan);
     let listening = sections.values().filter(|section| section.listens());
-    listening.map(|section| format!("{what} {} {}.", section.kind(), section.name())).collect()
+    listening.map(|section| format!("{verb} {} {}.", section.kind(), section.name())).collect()
 }
 
 /// Returns the dump of server states that SIGHUP prints.

@@ -9,9 +9,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
-/// Blocks all signals until [`Signals::take`], leaving them pending. Processes and threads created
+/// Blocks all signals until [`Signals::install`], leaving them pending. Processes and threads created
 /// in the meantime inherit the mask.
-pub(crate) fn hold() {
+pub(crate) fn block_all() {
     let _ = SigSet::all().thread_block(); // fails only for an invalid signal set
 }
 
@@ -23,7 +23,7 @@ impl Signals {
     ///
     /// # Errors
     /// Fails if the socket pair or a handler cannot be set up.
-    pub(crate) fn take(signals: &[Signal]) -> io::Result<Self> {
+    pub(crate) fn install(signals: &[Signal]) -> io::Result<Self> {
         let (read, write) = UnixStream::pair()?;
         let numbers = signals.iter().map(|&signal| signal as i32);
         let delivery = SignalDelivery::with_pipe(read, write, SignalOnly, numbers)?;
@@ -32,7 +32,7 @@ impl Signals {
     }
 
     /// Returns the signals received since the last call.
-    pub(crate) fn arrived(&mut self) -> Vec<Signal> {
+    pub(crate) fn pending(&mut self) -> Vec<Signal> {
         self.0.pending().filter_map(|number| Signal::try_from(number).ok()).collect()
     }
 }
@@ -96,7 +96,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn waiting_tells_who_is_ready() {
+    fn wait_reports_which_sources_are_ready() {
         let (a, mut to_a) = UnixStream::pair().unwrap();
         let (b, _to_b) = UnixStream::pair().unwrap();
         let soon = Some(Instant::now() + Duration::from_millis(1));

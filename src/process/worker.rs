@@ -1,12 +1,12 @@
 //! The process that carries traffic: runs the engine and handles signals until it has drained.
 
-use super::channel::{Channel, Session, Word};
-use super::clerk::{Clerk, Office};
-use super::master_cli::Reloaded;
+use super::channel::{Channel, ChannelMessage, Session};
+use super::config_writer::{ConfigHost, ConfigWriter};
+use super::master_cli::ReloadOutcome;
+use super::reclaimer::PlanReclaimer;
 use super::reload::Reloader;
 use super::report;
 use super::signals::{Signals, die_by, wait};
-use super::sweeper::Sweeper;
 use crate::message::Messages;
 use lb_cluster::Cluster;
 use lb_core::engine::Engine;
@@ -32,9 +32,9 @@ const SIGNALS: &[Signal] = &[
 ];
 
 /// Time that connections to VIPs may continue after SIGTERM, if `hard-stop-after` is not set.
-const DEPARTURE: Duration = Duration::from_secs(30);
+const VIP_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for closing the remaining connections after a hard stop.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const HARD_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves until the engine stops and returns the exit code. After a terminating signal, the process
 /// dies by that signal instead.
@@ -51,13 +51,13 @@ pub(crate) fn serve(
     mut cluster: Option<Cluster>,
     mut reloader: Reloader,
     monitor: Option<Channel>,
-    mut clerk: Option<Clerk>,
+    mut clerk: Option<ConfigWriter>,
     ready: impl FnOnce(),
 ) -> io::Result<u8> {
     let messages = Arc::clone(&reloader.messages);
     let messages = &*messages;
     let ended = watch(Arc::clone(&engine))?;
-    let mut signals = Signals::take(SIGNALS)?;
+    let mut signals = Signals::install(SIGNALS)?;
     messages.started();
     tracing::info!(threads = engine.plan().threads, "started");
     ready();
@@ -66,30 +66,30 @@ pub(crate) fn serve(
     }
     let mut stopping = Stopping::No;
     let mut ends_by = None;
-    let tell = |lines: Vec<String>| lines.iter().for_each(|line| messages.warning(line));
-    let mut sweeper = Sweeper::new(Arc::clone(&engine));
+    let warn_all = |lines: Vec<String>| lines.iter().for_each(|line| messages.warning(line));
+    let mut reclaimer = PlanReclaimer::new(Arc::clone(&engine));
     loop {
         let monitor_fd = monitor.as_ref().map(|channel| channel.as_fd());
         let clerk_fd = clerk.as_ref().map(|clerk| clerk.as_fd());
         let sources = [Some(signals.as_fd()), Some(ended.as_fd()), monitor_fd, clerk_fd];
         let readable = wait(&sources, stopping.deadline())?;
-        let (finished, spoken) = (readable.get(1) == Some(&true), readable.get(2) == Some(&true));
-        if let Some(monitor) = monitor.as_ref().filter(|_| spoken) {
+        let (finished, monitor_readable) = (readable.get(1) == Some(&true), readable.get(2) == Some(&true));
+        if let Some(monitor) = monitor.as_ref().filter(|_| monitor_readable) {
             match monitor.receive() {
-                Ok(Some(Word::Reload(bundle, sockets, hard))) => {
-                    let outcome = reloader.by_monitor(&engine, bundle, sockets, hard);
-                    told(&outcome);
-                    monitor.answer(&outcome)?;
-                    sweeper.reloaded();
+                Ok(Some(ChannelMessage::Reload(bundle, sockets, hard))) => {
+                    let outcome = reloader.reload_in_worker(&engine, bundle, sockets, hard);
+                    trace_reload(&outcome);
+                    monitor.send_reload_result(&outcome)?;
+                    reclaimer.reloaded();
                 }
-                Ok(Some(Word::Session(Session { socket, level, said }))) => {
-                    engine.serve_session(socket, level, said);
+                Ok(Some(ChannelMessage::Session(Session { socket, level, buffered }))) => {
+                    engine.serve_session(socket, level, buffered);
                 }
-                Ok(Some(Word::Lost { asked })) => {
+                Ok(Some(ChannelMessage::DescriptorsLost { expects_reply })) => {
                     let text = "The worker has no descriptors left for what the monitor sent.".to_owned();
                     tracing::error!("{text}");
-                    if asked {
-                        monitor.answer(&Err(text))?;
+                    if expects_reply {
+                        monitor.send_reload_result(&Err(text))?;
                     }
                 }
                 // The monitor has exited or sent an unexpected message.
@@ -97,21 +97,22 @@ pub(crate) fn serve(
             }
         }
         if readable.get(3) == Some(&true) {
-            let mut desk = Desk { reloader: &mut reloader, engine: &engine, sweeper: &mut sweeper };
-            clerk.take_if(|clerk| !clerk.serve(&mut desk));
+            let mut host =
+                InProcessHost { reloader: &mut reloader, engine: &engine, reclaimer: &mut reclaimer };
+            clerk.take_if(|clerk| !clerk.serve(&mut host));
         }
-        for signal in signals.arrived() {
+        for signal in signals.pending() {
             match signal {
                 // Hand the VIPs over and let their connections drain. A second signal terminates
                 // immediately.
                 Signal::SIGTERM
                     if cluster.as_ref().is_some_and(Cluster::spares)
                         && engine.plan().permits.running() > 0
-                        && stopping.begin(&engine, Some(DEPARTURE)) =>
+                        && stopping.begin(&engine, Some(VIP_DRAIN_TIMEOUT)) =>
                 {
                     ends_by = Some(signal);
                     cluster.iter().for_each(Cluster::retire);
-                    tell(report::stopped(&engine.plan()));
+                    warn_all(report::stopped(&engine.plan()));
                 }
                 Signal::SIGINT | Signal::SIGTERM => {
                     // Dropping the node hands its VIPs over to another node.
@@ -122,21 +123,22 @@ pub(crate) fn serve(
                 Signal::SIGUSR1 if stopping.begin(&engine, None) => {
                     tracing::info!("draining");
                     cluster.iter().for_each(Cluster::retire);
-                    tell(report::stopped(&engine.plan()));
+                    warn_all(report::stopped(&engine.plan()));
                 }
                 Signal::SIGUSR2 if monitor.is_none() => {
-                    let mut desk = Desk { reloader: &mut reloader, engine: &engine, sweeper: &mut sweeper };
-                    if desk.reload().success {
-                        clerk.iter_mut().for_each(Clerk::loaded);
+                    let mut host =
+                        InProcessHost { reloader: &mut reloader, engine: &engine, reclaimer: &mut reclaimer };
+                    if host.reload().success {
+                        clerk.iter_mut().for_each(ConfigWriter::loaded);
                     }
                 }
-                Signal::SIGHUP => tell(report::servers(&engine.plan())),
+                Signal::SIGHUP => warn_all(report::servers(&engine.plan())),
                 Signal::SIGTTOU => {
-                    tell(report::paused(&engine.plan()));
+                    warn_all(report::paused(&engine.plan()));
                     engine.pause();
                 }
                 Signal::SIGTTIN => {
-                    tell(report::resumed(&engine.plan()));
+                    warn_all(report::resumed(&engine.plan()));
                     engine.resume();
                 }
                 _ => {}
@@ -157,24 +159,24 @@ pub(crate) fn serve(
 }
 
 /// Performs configuration checks and reloads in single-process mode.
-struct Desk<'a> {
+struct InProcessHost<'a> {
     reloader: &'a mut Reloader,
     engine: &'a Engine,
-    sweeper: &'a mut Sweeper,
+    reclaimer: &'a mut PlanReclaimer,
 }
 
-impl Office for Desk<'_> {
+impl ConfigHost for InProcessHost<'_> {
     fn check(&mut self, text: Vec<u8>) -> Result<String, String> {
         self.reloader.check(text, Some(&self.engine.plan()))
     }
 
-    fn reload(&mut self) -> Reloaded {
+    fn reload(&mut self) -> ReloadOutcome {
         let messages = Arc::clone(&self.reloader.messages);
         messages.notice("Reloading.");
         let (success, logs) = messages.record(|| {
-            let outcome = self.reloader.by_itself(self.engine);
-            told(&outcome);
-            self.sweeper.reloaded();
+            let outcome = self.reloader.reload_in_process(self.engine);
+            trace_reload(&outcome);
+            self.reclaimer.reloaded();
             match &outcome {
                 Ok(()) => messages.notice("Loading success."),
                 Err(why) => {
@@ -184,12 +186,12 @@ impl Office for Desk<'_> {
             }
             outcome.is_ok()
         });
-        Reloaded { success, logs }
+        ReloadOutcome { success, logs }
     }
 }
 
 /// Emits a `tracing` event for the outcome of a reload.
-fn told(outcome: &Result<(), String>) {
+fn trace_reload(outcome: &Result<(), String>) {
     match outcome {
         Ok(()) => tracing::info!("reloaded"),
         Err(why) => tracing::error!(why, "the configuration is not reloaded"),
@@ -250,7 +252,7 @@ impl Stopping {
                 for line in report::hard_stopped(&engine.plan()) {
                     messages.warning(&line);
                 }
-                *self = Self::Hard(Instant::now() + LAST_WORDS);
+                *self = Self::Hard(Instant::now() + HARD_STOP_TIMEOUT);
                 engine.stop();
                 false
             }

@@ -6,23 +6,23 @@ use std::alloc::{GlobalAlloc, Layout};
 
 /// mimalloc wrapper that uses the aligned entry points only when the default alignment is
 /// insufficient. They take a slower path for larger allocations and use more memory.
-pub(crate) struct Memory;
+pub(crate) struct Allocator;
 
 /// Alignment that mimalloc guarantees. Smaller allocations are only aligned to their own size.
-const USUAL: usize = 16;
+const DEFAULT_ALIGN: usize = 16;
 
 /// Returns whether mimalloc's default alignment satisfies `layout`.
 #[inline]
-fn is_usual(layout: Layout) -> bool {
-    layout.align() <= USUAL && layout.align() <= layout.size()
+fn fits_default_align(layout: Layout) -> bool {
+    layout.align() <= DEFAULT_ALIGN && layout.align() <= layout.size()
 }
 
 // SAFETY: all memory comes from mimalloc, whose aligned and unaligned functions may be mixed. It
 // aligns each allocation to 16 bytes, or to its size rounded up to 8 if that is less.
-unsafe impl GlobalAlloc for Memory {
+unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match is_usual(layout) {
+        match fits_default_align(layout) {
             // SAFETY: `mi_malloc` accepts any size.
             true => unsafe { mi_malloc(layout.size()) }.cast(),
             // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
@@ -32,7 +32,7 @@ unsafe impl GlobalAlloc for Memory {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        match is_usual(layout) {
+        match fits_default_align(layout) {
             // SAFETY: `mi_zalloc` accepts any size.
             true => unsafe { mi_zalloc(layout.size()) }.cast(),
             // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
@@ -48,7 +48,7 @@ unsafe impl GlobalAlloc for Memory {
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        match is_usual(layout) && layout.align() <= size {
+        match fits_default_align(layout) && layout.align() <= size {
             // SAFETY: `memory` was allocated by mimalloc through this allocator, and `mi_realloc`
             // accepts any size.
             true => unsafe { mi_realloc(memory.cast(), size) }.cast(),
@@ -63,24 +63,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_memory_is_aligned_as_it_was_asked_for() {
+    fn allocations_have_the_requested_alignment() {
         for align in [1, 2, 4, 8, 16, 32, 64, 4096] {
             for size in (0..200).map(|n| 1 + n * n) {
                 let layout = Layout::from_size_align(size, align).unwrap_or(Layout::new::<u8>());
                 let larger = 2 * size + 1;
                 // SAFETY: each allocation is reallocated and freed with its current layout.
                 unsafe {
-                    let piece = Memory.alloc(layout);
+                    let piece = Allocator.alloc(layout);
                     assert!(piece.addr().is_multiple_of(align), "{size} {align}");
                     piece.write(7);
-                    let piece = Memory.realloc(piece, layout, larger);
+                    let piece = Allocator.realloc(piece, layout, larger);
                     assert!(piece.addr().is_multiple_of(align), "{size} {align}");
                     assert_eq!(piece.read(), 7);
-                    Memory.dealloc(piece, Layout::from_size_align_unchecked(larger, align));
-                    let zeroed = Memory.alloc_zeroed(layout);
+                    Allocator.dealloc(piece, Layout::from_size_align_unchecked(larger, align));
+                    let zeroed = Allocator.alloc_zeroed(layout);
                     assert!(zeroed.addr().is_multiple_of(align), "{size} {align}");
                     assert!(std::slice::from_raw_parts(zeroed, size).iter().all(|byte| *byte == 0));
-                    Memory.dealloc(zeroed, layout);
+                    Allocator.dealloc(zeroed, layout);
                 }
             }
         }

@@ -5,7 +5,7 @@ use lb_harness::escape;
 use std::net::SocketAddr;
 
 /// Maximum number of log lines recorded per case.
-const LINES: usize = 24;
+const MAX_LOG_LINES: usize = 24;
 
 /// A backend configuration, the scripted behaviour of its server, and the expected results.
 #[derive(Debug, Default)]
@@ -17,12 +17,12 @@ pub(crate) struct Case {
     /// Server script for each successive connection. The last one is used for all further
     /// connections.
     pub(crate) connections: Vec<Vec<Step>>,
-    pub(crate) expected: Seen,
+    pub(crate) expected: Observed,
 }
 
 /// Observed behaviour of the proxy in one case.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct Observed {
     /// Bytes sent on the first connection, or `None` if they are not compared.
     pub(crate) sent: Option<String>,
     /// Log lines about the case's backend, in order.
@@ -62,11 +62,11 @@ pub(crate) fn read(text: &str) -> Result<Vec<Case>, String> {
 }
 
 /// Returns the case file `text` with its expected results replaced by `seen`.
-pub(crate) fn write(text: &str, seen: &[Seen]) -> String {
+pub(crate) fn write(text: &str, seen: &[Observed]) -> String {
     let mut out: Vec<String> = Vec::new();
     let mut seen = seen.iter();
-    let mut current: Option<&Seen> = None;
-    let flush = |current: Option<&Seen>, out: &mut Vec<String>| {
+    let mut current: Option<&Observed> = None;
+    let flush = |current: Option<&Observed>, out: &mut Vec<String>| {
         let blank = out.last().is_some_and(String::is_empty);
         if blank {
             out.pop();
@@ -112,21 +112,21 @@ impl Case {
     }
 
     /// Returns the normalised results to compare with the recording.
-    pub(crate) fn seen(&self, peer: &Peer, lines: Vec<String>, recording: bool) -> Seen {
+    pub(crate) fn observed(&self, peer: &Peer, lines: Vec<String>, recording: bool) -> Observed {
         let plain = |text: String| {
             text.replace(&peer.addr().port().to_string(), "PORT").replace(&peer.addr().ip().to_string(), "IP")
         };
-        let first = peer.first().map(|bytes| plain(escape::encode(&timeless(bytes))));
+        let first = peer.first_request().map(|bytes| plain(escape::encode(&normalise_request(bytes))));
         // A repeating check logs indefinitely, so compare only a prefix of the log.
-        let most = if recording { LINES } else { self.expected.lines.len().max(1) };
+        let most = if recording { MAX_LOG_LINES } else { self.expected.lines.len().max(1) };
         let lines = lines.into_iter().map(plain).take(most).collect();
         let told = if recording { self.connections.len() == 1 } else { self.expected.sent.is_some() };
-        Seen { sent: first.filter(|_| told), lines }
+        Observed { sent: first.filter(|_| told), lines }
     }
 }
 
 /// Groups log messages by backend and removes the parts that vary between runs.
-pub(crate) fn sorted(messages: &[String], backends: usize) -> Vec<Vec<String>> {
+pub(crate) fn group_by_backend(messages: &[String], backends: usize) -> Vec<Vec<String>> {
     let mut lines = vec![Vec::new(); backends];
     for message in messages {
         let Some((_, text)) = message.split_once("]: ") else { continue };
@@ -137,14 +137,14 @@ pub(crate) fn sorted(messages: &[String], backends: usize) -> Vec<Vec<String>> {
         });
         let Some(index) = own else { continue };
         let text = text.replace(&format!("b{index}/"), "be/").replace(&format!("b{index} "), "be ");
-        lines[index].push(untimed(&text));
+        lines[index].push(normalise_log_line(&text));
     }
     lines
 }
 
 /// Masks the bytes that vary between runs: the TLS ClientHello timestamp and the PROXY header's
 /// source port.
-fn timeless(mut bytes: Vec<u8>) -> Vec<u8> {
+fn normalise_request(mut bytes: Vec<u8>) -> Vec<u8> {
     if bytes.starts_with(b"\x16\x03\x00\x00\x79") {
         bytes.iter_mut().skip(11).take(4).for_each(|byte| *byte = 0);
     }
@@ -160,13 +160,13 @@ fn timeless(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// Masks the check duration, and removes the stale errno text that HAProxy may append to a SOCKS4
 /// denial.
-fn untimed(text: &str) -> String {
+fn normalise_log_line(text: &str) -> String {
     const MARK: &str = "check duration: ";
     const DENIED: &str = "SOCKS4 Proxy deny the request";
     if let Some((before, after)) = text.split_once(&format!("{DENIED} ("))
         && let Some((_, after)) = after.split_once(')')
     {
-        return untimed(&format!("{before}{DENIED}{after}"));
+        return normalise_log_line(&format!("{before}{DENIED}{after}"));
     }
     match text.split_once(MARK) {
         Some((before, after)) => {

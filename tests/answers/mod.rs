@@ -5,7 +5,7 @@
 mod case;
 mod peer;
 
-use case::{Case, Seen};
+use case::{Case, Observed};
 use lb_harness::{Launch, Syslog, debian, eventually, loopback};
 use peer::Peer;
 use std::error::Error;
@@ -17,9 +17,9 @@ use std::{env, fs};
 
 /// Timeout for all check results of one binary. Generous, because the machine may be compiling at
 /// the same time.
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 /// Extra time to wait in order to catch unexpected log lines.
-const SILENCE: Duration = Duration::from_millis(500);
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
 const GLOBAL: &str = "global
     node here
@@ -37,36 +37,36 @@ defaults
     timeout check 2s
 ";
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
 #[test]
-fn tcp() -> Done {
-    judge("tcp.txt")
+fn tcp() -> TestResult {
+    check_cases("tcp.txt")
 }
 
 #[test]
-fn http() -> Done {
-    judge("http.txt")
+fn http() -> TestResult {
+    check_cases("http.txt")
 }
 
 #[test]
-fn protocols() -> Done {
-    judge("protocols.txt")
+fn protocols() -> TestResult {
+    check_cases("protocols.txt")
 }
 
 #[test]
-fn socks4() -> Done {
-    judge("socks4.txt")
+fn socks4() -> TestResult {
+    check_cases("socks4.txt")
 }
 
 #[test]
-fn agents() -> Done {
-    judge("agents.txt")
+fn agents() -> TestResult {
+    check_cases("agents.txt")
 }
 
 #[test]
-fn sequences() -> Done {
-    judge("sequences.txt")
+fn sequences() -> TestResult {
+    check_cases("sequences.txt")
 }
 
 /// Names of the cases that lb does not pass yet, one per line. `#` starts a comment.
@@ -74,11 +74,11 @@ const PENDING: &str = include_str!("pending.txt");
 
 /// Maximum attempts per case on HAProxy, because a delay on a busy machine does not invalidate the
 /// recording.
-const TRIES: usize = 3;
+const HAPROXY_ATTEMPTS: usize = 3;
 
 /// Runs the cases in `file` on HAProxy, if available, and on lb. Both must match the recorded
 /// results.
-fn judge(file: &str) -> Done {
+fn check_cases(file: &str) -> TestResult {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/answers").join(file);
     let text = fs::read_to_string(&path)?;
     let cases = case::read(&text)?;
@@ -88,10 +88,10 @@ fn judge(file: &str) -> Done {
         return Ok(fs::write(&path, case::write(&text, &seen))?);
     }
     let mut wrong = String::new();
-    let haproxy = debian::HAPROXY.require().map(|program| (program, TRIES));
+    let haproxy = debian::HAPROXY.require().map(|program| (program, HAPROXY_ATTEMPTS));
     let lb = PathBuf::from(crate::lb());
     for (program, tries) in haproxy.into_iter().chain([(lb.clone(), 1)]) {
-        for (case, seen) in unexpected(&program, cases.iter().collect(), tries)? {
+        for (case, seen) in mismatches(&program, cases.iter().collect(), tries)? {
             if program == lb && PENDING.lines().any(|name| name == case.name) {
                 continue;
             }
@@ -108,11 +108,11 @@ fn judge(file: &str) -> Done {
 }
 
 /// Returns the cases that differ from the recording in all `tries` attempts.
-fn unexpected<'a>(
+fn mismatches<'a>(
     program: &Path,
     mut cases: Vec<&'a Case>,
     tries: usize,
-) -> Result<Vec<(&'a Case, Seen)>, Box<dyn Error>> {
+) -> Result<Vec<(&'a Case, Observed)>, Box<dyn Error>> {
     let mut wrong = Vec::new();
     for _ in 0..tries {
         let seen = run(program, &cases)?;
@@ -126,7 +126,7 @@ fn unexpected<'a>(
 }
 
 /// Runs all cases on one binary and returns the check requests and log lines of each.
-fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Seen>, Box<dyn Error>> {
+fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Observed>, Box<dyn Error>> {
     let syslog = Syslog::start()?;
     let front = loopback::free_port()?;
     let mut config = format!("{GLOBAL}frontend none\n    bind {front}\n").replacen(
@@ -143,7 +143,7 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Seen>, Box<dyn Error>> {
     let proxy = Launch::new(program).config(&config).listening_on(front).start()?;
     // Pauses only wait for lb to become idle: HAProxy busy-polls for the rest of a SOCKS4 reply.
     let _ = pid.set((program == Path::new(crate::lb())).then(|| proxy.pid()));
-    let lines = || case::sorted(&syslog.lines(), cases.len());
+    let lines = || case::group_by_backend(&syslog.lines(), cases.len());
     let recording = env::var_os("LB_RECORD").is_some();
     if recording {
         std::thread::sleep(Duration::from_secs(15));
@@ -151,11 +151,11 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Seen>, Box<dyn Error>> {
         let enough = |lines: &[Vec<String>]| {
             cases.iter().zip(lines).all(|(case, lines)| lines.len() >= case.expected.lines.len())
         };
-        let _ = eventually(PATIENCE, || enough(&lines()));
-        std::thread::sleep(SILENCE);
+        let _ = eventually(TIMEOUT, || enough(&lines()));
+        std::thread::sleep(QUIET_PERIOD);
     }
     let lines = lines();
     drop(proxy);
-    let seen = |((case, peer), lines): ((&&Case, &Peer), Vec<String>)| case.seen(peer, lines, recording);
+    let seen = |((case, peer), lines): ((&&Case, &Peer), Vec<String>)| case.observed(peer, lines, recording);
     Ok(cases.iter().zip(&peers).zip(lines).map(seen).collect())
 }

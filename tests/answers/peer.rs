@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Length of a pause, enough for the proxy to read the data before and after it separately.
 const PAUSE: Duration = Duration::from_millis(60);
 /// Read timeout, after which an idle connection is closed.
-const PATIENCE: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One step of the server's script.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Peer {
     first: Arc<Mutex<Option<Vec<u8>>>>,
     /// Bound socket that does not listen, so that the port stays reserved and connections are
     /// refused.
-    _kept: Option<Socket>,
+    _reserved: Option<Socket>,
 }
 
 impl Peer {
@@ -46,7 +46,7 @@ impl Peer {
         let addr = socket.local_addr()?.as_socket().ok_or_else(|| io::Error::other("no address"))?;
         let first = Arc::new(Mutex::new(None));
         if matches!(case.connections.first().and_then(|steps| steps.first()), Some(Step::Refuse)) {
-            return Ok(Self { addr, first, _kept: Some(socket) });
+            return Ok(Self { addr, first, _reserved: Some(socket) });
         }
         socket.listen(64)?;
         let (listener, connections, seen) =
@@ -59,7 +59,7 @@ impl Peer {
                 thread::spawn(move || serve(stream, &steps, seen, &proxy));
             }
         });
-        Ok(Self { addr, first, _kept: None })
+        Ok(Self { addr, first, _reserved: None })
     }
 
     pub(crate) fn addr(&self) -> SocketAddr {
@@ -67,7 +67,7 @@ impl Peer {
     }
 
     /// Returns the bytes received on the first connection, or `None` if there was no connection.
-    pub(crate) fn first(&self) -> Option<Vec<u8>> {
+    pub(crate) fn first_request(&self) -> Option<Vec<u8>> {
         self.first.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -86,7 +86,7 @@ fn serve(
         }
     };
     keep(&read);
-    let _ = stream.set_read_timeout(Some(PATIENCE));
+    let _ = stream.set_read_timeout(Some(READ_TIMEOUT));
     let more = |stream: &mut TcpStream, read: &mut Vec<u8>| {
         let mut buffer = [0; 4096];
         match stream.read(&mut buffer) {

@@ -1,9 +1,9 @@
 //! Shared health checks on three nodes: prober assignment, the cost of a server failure, and
 //! servers that only one node cannot reach.
 
-use crate::cluster::site::{LIMIT, Site};
-use crate::cluster::web::Web;
-use lb_harness::{ask, eventually};
+use crate::cluster::backend::BackendServer;
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::{eventually, http_request};
 use nix::sys::signal::Signal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -11,41 +11,41 @@ use std::thread::{self, JoinHandle, sleep};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-const INTER: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Concurrent clients per node.
 const CLIENTS: usize = 2;
 
 /// Three nodes in front of a pool of servers.
-struct Farm {
+struct Fixture {
     site: Site,
-    webs: Vec<Web>,
+    servers: Vec<BackendServer>,
 }
 
-impl Farm {
+impl Fixture {
     fn start(count: usize, more: &str) -> Self {
         let mut site = Site::new();
-        let webs: Vec<_> = (0..count).map(|_| Web::start()).collect();
+        let webs: Vec<_> = (0..count).map(|_| BackendServer::start()).collect();
         let servers: String = webs
             .iter()
             .enumerate()
             .map(|(index, web)| format!(" server s{index} {} check\n", web.at))
             .collect();
-        site.say(&format!(
+        site.append_config(&format!(
             "{more}frontend work\n bind %WORK%\n default_backend farm\n\
              backend farm\n balance roundrobin\n option httpchk\n option redispatch\n retries 3\n \
              retry-on all-retryable-errors\n source %SOURCE%\n \
              default-server inter {}ms fall 2 rise 2\n{servers}",
-            INTER.as_millis()
+            CHECK_INTERVAL.as_millis()
         ));
         (0..3).for_each(|index| site.start_node(index));
-        Self { site, webs }
+        Self { site, servers: webs }
     }
 
     /// Starts nodes with shared health checks and waits until they agree on each server's prober.
     fn shared(count: usize) -> Self {
-        let farm = Self::start(count, "");
+        let fixture = Self::start(count, "");
         for index in 0..3 {
-            farm.shows(index, |said| {
+            fixture.wait_for_status(index, |said| {
                 said.starts_with("sharing: on\n") && said.matches(" up up lb").count() == count
             });
         }
@@ -53,36 +53,40 @@ impl Farm {
             let probers = |index| (0..count).map(move |server| (index, server));
             (0..3)
                 .flat_map(probers)
-                .all(|(index, server)| farm.prober(index, server) == farm.prober(0, server))
+                .all(|(index, server)| fixture.prober(index, server) == fixture.prober(0, server))
         };
-        assert!(eventually(LIMIT, agree));
-        farm
+        assert!(eventually(TIMEOUT, agree));
+        fixture
     }
 
-    fn said(&self, index: usize) -> String {
+    fn health_status(&self, index: usize) -> String {
         self.site.command(index, "show cluster health")
     }
 
-    fn shows(&self, index: usize, what: impl Fn(&str) -> bool) {
-        assert!(eventually(LIMIT, || what(&self.said(index))), "node {index}:\n{}", self.said(index));
+    fn wait_for_status(&self, index: usize, what: impl Fn(&str) -> bool) {
+        assert!(
+            eventually(TIMEOUT, || what(&self.health_status(index))),
+            "node {index}:\n{}",
+            self.health_status(index)
+        );
     }
 
     /// Returns a server's fields in `show cluster health`: name, cluster verdict, local state and
     /// prober.
-    fn words(&self, index: usize, server: usize) -> Vec<String> {
-        let (said, name) = (self.said(index), format!("farm/s{server} "));
+    fn server_fields(&self, index: usize, server: usize) -> Vec<String> {
+        let (said, name) = (self.health_status(index), format!("farm/s{server} "));
         let line = said.lines().find(|line| line.starts_with(&name)).unwrap_or_default();
         line.split(' ').map(str::to_owned).collect()
     }
 
     fn prober(&self, index: usize, server: usize) -> Option<usize> {
-        let words = self.words(index, server);
+        let words = self.server_fields(index, server);
         (0..3).find(|index| words.get(3) == Some(&Site::name(*index)))
     }
 
     /// Returns whether node `index` reports this cluster verdict and local state for `server`.
-    fn is(&self, index: usize, server: usize, verdict: &str, here: &str) -> bool {
-        let words = self.words(index, server);
+    fn has_state(&self, index: usize, server: usize, verdict: &str, here: &str) -> bool {
+        let words = self.server_fields(index, server);
         words.get(1).is_some_and(|word| word == verdict) && words.get(2).is_some_and(|word| word == here)
     }
 }
@@ -90,23 +94,24 @@ impl Farm {
 /// Background clients that count total and failed requests.
 struct Load {
     stop: DropGuard,
-    asked: Arc<AtomicUsize>,
+    requests: Arc<AtomicUsize>,
     failed: Arc<AtomicUsize>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Load {
     fn start(site: &Site, nodes: &[usize]) -> Self {
-        let (stop, asked, failed) = (CancellationToken::new(), Arc::default(), Arc::default());
-        let mut load = Self { stop: stop.clone().drop_guard(), asked, failed, clients: Vec::new() };
+        let (stop, requests, failed) = (CancellationToken::new(), Arc::default(), Arc::default());
+        let mut load = Self { stop: stop.clone().drop_guard(), requests, failed, clients: Vec::new() };
         for node in nodes {
             for _ in 0..CLIENTS {
                 let at = site.work(*node);
-                let (stop, asked, failed) = (stop.clone(), Arc::clone(&load.asked), Arc::clone(&load.failed));
+                let (stop, requests, failed) =
+                    (stop.clone(), Arc::clone(&load.requests), Arc::clone(&load.failed));
                 load.clients.push(thread::spawn(move || {
                     while !stop.is_cancelled() {
-                        asked.fetch_add(1, SeqCst);
-                        if !ask(at, "GET /", &[], "").is_ok_and(|answer| answer.status == 200) {
+                        requests.fetch_add(1, SeqCst);
+                        if !http_request(at, "GET /", &[], "").is_ok_and(|answer| answer.status == 200) {
                             failed.fetch_add(1, SeqCst);
                         }
                         sleep(Duration::from_millis(2));
@@ -121,20 +126,20 @@ impl Load {
     fn stop(self) -> (usize, usize) {
         drop(self.stop);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
-        (self.asked.load(SeqCst), self.failed.load(SeqCst))
+        (self.requests.load(SeqCst), self.failed.load(SeqCst))
     }
 }
 
 #[test]
-fn each_server_is_checked_by_one_node_and_by_another_when_that_is_killed() {
-    let mut farm = Farm::shared(6);
-    farm.webs.iter().for_each(|web| drop(web.checks()));
-    sleep(INTER * 20);
+fn each_server_has_one_prober_which_fails_over() {
+    let mut fixture = Fixture::shared(6);
+    fixture.servers.iter().for_each(|web| drop(web.checks()));
+    sleep(CHECK_INTERVAL * 20);
     let mut total = 0;
-    for (server, web) in farm.webs.iter().enumerate() {
+    for (server, web) in fixture.servers.iter().enumerate() {
         let checks = web.checks();
-        let prober = farm.prober(0, server).unwrap();
-        let by_prober = checks.get(&farm.site.source(prober)).copied().unwrap_or_default();
+        let prober = fixture.prober(0, server).unwrap();
+        let by_prober = checks.get(&fixture.site.source(prober)).copied().unwrap_or_default();
         // On a busy machine a node can stall long enough for another to take over its checks.
         assert!(by_prober > 0, "{checks:?}");
         total += checks.values().sum::<usize>();
@@ -142,47 +147,60 @@ fn each_server_is_checked_by_one_node_and_by_another_when_that_is_killed() {
     // One HAProxy would send 20 or 21 checks per server, and three would send three times as many.
     assert!(total < 6 * 21 * 2, "{total}");
     // Pick a node that does not probe every server, so that it has saved some checks.
-    let other = (0..3).find(|index| farm.prober(0, 0) != Some(*index)).unwrap();
-    let metrics = ask(farm.site.own(other), "GET /metrics?scope=global", &[], "").unwrap().text();
+    let other = (0..3).find(|index| fixture.prober(0, 0) != Some(*index)).unwrap();
+    let metrics = http_request(fixture.site.own(other), "GET /metrics?scope=global", &[], "").unwrap().text();
     assert!(metrics.contains("\nlb_cluster_health_shared 1\n"), "{metrics}");
     assert!(!metrics.contains("\nlb_cluster_probes_saved_total 0\n"), "{metrics}");
-    let page = ask(farm.site.own(0), "GET /stats", &[], "").unwrap().text();
+    let page = http_request(fixture.site.own(0), "GET /stats", &[], "").unwrap().text();
     assert!(page.contains("<h3>shared health <small>each server is checked by one node"), "{page}");
-    let json = farm.site.command(0, "show cluster health json");
+    let json = fixture.site.command(0, "show cluster health json");
     assert!(json.contains("\"name\":\"farm/s0\"") && json.contains("\"sharing\":\"on\""), "{json}");
 
-    let killed = farm.prober(0, 0).unwrap();
-    farm.site.end(killed, Signal::SIGKILL);
+    let killed = fixture.prober(0, 0).unwrap();
+    fixture.site.stop_node(killed, Signal::SIGKILL);
     let left: Vec<_> = (0..3).filter(|index| *index != killed).collect();
-    let moved = || left.iter().all(|index| farm.prober(*index, 0).is_some_and(|prober| prober != killed));
-    assert!(eventually(LIMIT, moved));
+    let moved = || left.iter().all(|index| fixture.prober(*index, 0).is_some_and(|prober| prober != killed));
+    assert!(eventually(TIMEOUT, moved));
     // A server failure is still detected after the prober has changed.
-    farm.webs[0].kill();
+    fixture.servers[0].kill();
     for index in &left {
-        assert!(eventually(LIMIT, || farm.is(*index, 0, "down", "down")), "{}", farm.said(*index));
+        assert!(
+            eventually(TIMEOUT, || fixture.has_state(*index, 0, "down", "down")),
+            "{}",
+            fixture.health_status(*index)
+        );
     }
     // A restarted node learns of the failure from the other nodes.
-    farm.site.start_node(killed);
-    assert!(eventually(LIMIT, || farm.is(killed, 0, "down", "down")), "{}", farm.said(killed));
-    farm.webs[0].listen();
+    fixture.site.start_node(killed);
+    assert!(
+        eventually(TIMEOUT, || fixture.has_state(killed, 0, "down", "down")),
+        "{}",
+        fixture.health_status(killed)
+    );
+    fixture.servers[0].listen();
     for index in 0..3 {
-        assert!(eventually(LIMIT, || farm.is(index, 0, "up", "up")), "{}", farm.said(index));
+        assert!(
+            eventually(TIMEOUT, || fixture.has_state(index, 0, "up", "up")),
+            "{}",
+            fixture.health_status(index)
+        );
     }
 }
 
 #[test]
-fn servers_see_a_third_of_the_checks_of_three_nodes_that_do_not_share() {
-    let (shared, each) = (Farm::shared(4), Farm::start(4, " shared-health off\n"));
-    let all = || each.webs.iter().all(|web| web.checks().len() == 3);
-    assert!(eventually(LIMIT, || {
-        sleep(INTER * 2);
+fn sharing_cuts_checks_to_a_third() {
+    let (shared, each) = (Fixture::shared(4), Fixture::start(4, " shared-health off\n"));
+    let all = || each.servers.iter().all(|web| web.checks().len() == 3);
+    assert!(eventually(TIMEOUT, || {
+        sleep(CHECK_INTERVAL * 2);
         all()
     }));
-    let checks =
-        |farm: &Farm| -> Vec<usize> { farm.webs.iter().map(|web| web.checks().values().sum()).collect() };
+    let checks = |fixture: &Fixture| -> Vec<usize> {
+        fixture.servers.iter().map(|web| web.checks().values().sum()).collect()
+    };
     let _ = (checks(&shared), checks(&each));
     // Count both over the same interval, so that machine load does not affect the ratio.
-    sleep(INTER * 40);
+    sleep(CHECK_INTERVAL * 40);
     let (one, three) = (checks(&shared), checks(&each));
     for (one, three) in one.iter().zip(&three) {
         assert!(
@@ -195,39 +213,51 @@ fn servers_see_a_third_of_the_checks_of_three_nodes_that_do_not_share() {
 }
 
 #[test]
-fn what_one_node_alone_cannot_reach_is_down_for_it_alone() {
-    let farm = Farm::shared(3);
-    let prober = farm.prober(0, 0).unwrap();
-    let load = Load::start(&farm.site, &[0, 1, 2]);
-    sleep(INTER * 2);
-    farm.webs[0].cut(Some(farm.site.source(prober)));
-    assert!(eventually(LIMIT, || farm.is(prober, 0, "disputed", "down")), "{}", farm.said(prober));
+fn server_unreachable_from_one_node_is_down_only_there() {
+    let fixture = Fixture::shared(3);
+    let prober = fixture.prober(0, 0).unwrap();
+    let load = Load::start(&fixture.site, &[0, 1, 2]);
+    sleep(CHECK_INTERVAL * 2);
+    fixture.servers[0].cut(Some(fixture.site.source(prober)));
+    assert!(
+        eventually(TIMEOUT, || fixture.has_state(prober, 0, "disputed", "down")),
+        "{}",
+        fixture.health_status(prober)
+    );
     for other in (0..3).filter(|index| *index != prober) {
-        assert!(eventually(LIMIT, || farm.is(other, 0, "disputed", "up")), "{}", farm.said(other));
+        assert!(
+            eventually(TIMEOUT, || fixture.has_state(other, 0, "disputed", "up")),
+            "{}",
+            fixture.health_status(other)
+        );
     }
-    sleep(INTER * 5);
-    farm.webs[0].cut(None);
+    sleep(CHECK_INTERVAL * 5);
+    fixture.servers[0].cut(None);
     for index in 0..3 {
-        assert!(eventually(LIMIT, || farm.is(index, 0, "up", "up")), "{}", farm.said(index));
+        assert!(
+            eventually(TIMEOUT, || fixture.has_state(index, 0, "up", "up")),
+            "{}",
+            fixture.health_status(index)
+        );
     }
     let (asked, failed) = load.stop();
     // Requests in flight on the cut connections fail: at most one per client of that node.
     assert!(failed <= CLIENTS, "{failed} of {asked} requests failed");
-    let events = farm.site.command(prober, "show cluster events");
+    let events = fixture.site.command(prober, "show cluster events");
     assert!(events.contains("nodes see server farm/s0 differently"), "{events}");
 }
 
 #[test]
-fn a_killed_server_costs_no_more_requests_than_with_checks_of_each_node() {
+fn sharing_loses_no_more_requests_when_a_server_dies() {
     let mut failures = Vec::new();
     for more in ["", " shared-health off\n"] {
-        let mut farm = if more.is_empty() { Farm::shared(3) } else { Farm::start(3, more) };
-        let load = Load::start(&farm.site, &[0, 1, 2]);
-        sleep(INTER * 5);
-        farm.webs[1].kill();
-        sleep(INTER * 15);
-        farm.webs[1].listen();
-        sleep(INTER * 10);
+        let mut fixture = if more.is_empty() { Fixture::shared(3) } else { Fixture::start(3, more) };
+        let load = Load::start(&fixture.site, &[0, 1, 2]);
+        sleep(CHECK_INTERVAL * 5);
+        fixture.servers[1].kill();
+        sleep(CHECK_INTERVAL * 15);
+        fixture.servers[1].listen();
+        sleep(CHECK_INTERVAL * 10);
         let (asked, failed) = load.stop();
         println!("{more:?}: {failed} of {asked} failed");
         failures.push(failed);
@@ -236,19 +266,19 @@ fn a_killed_server_costs_no_more_requests_than_with_checks_of_each_node() {
 }
 
 #[test]
-fn without_a_majority_a_node_checks_for_itself_and_says_so() {
-    let mut farm = Farm::shared(4);
+fn node_without_quorum_checks_all_servers_itself() {
+    let mut fixture = Fixture::shared(4);
     for index in [1, 2] {
-        farm.site.end(index, Signal::SIGKILL);
+        fixture.site.stop_node(index, Signal::SIGKILL);
     }
-    farm.site.says(0, "this node checks every server by itself");
-    farm.shows(0, |said| said.starts_with("sharing: alone\n"));
-    farm.webs.iter().for_each(|web| drop(web.checks()));
-    let all = || farm.webs.iter().all(|web| !web.checks().is_empty());
-    assert!(eventually(LIMIT, all));
-    farm.webs[2].kill();
-    assert!(eventually(LIMIT, || farm.is(0, 2, "own", "down")), "{}", farm.said(0));
-    farm.site.start_node(1);
-    farm.site.says(0, "health is shared");
-    assert!(eventually(LIMIT, || farm.is(0, 2, "down", "down")), "{}", farm.said(0));
+    fixture.site.wait_for_log(0, "this node checks every server by itself");
+    fixture.wait_for_status(0, |said| said.starts_with("sharing: alone\n"));
+    fixture.servers.iter().for_each(|web| drop(web.checks()));
+    let all = || fixture.servers.iter().all(|web| !web.checks().is_empty());
+    assert!(eventually(TIMEOUT, all));
+    fixture.servers[2].kill();
+    assert!(eventually(TIMEOUT, || fixture.has_state(0, 2, "own", "down")), "{}", fixture.health_status(0));
+    fixture.site.start_node(1);
+    fixture.site.wait_for_log(0, "health is shared");
+    assert!(eventually(TIMEOUT, || fixture.has_state(0, 2, "down", "down")), "{}", fixture.health_status(0));
 }

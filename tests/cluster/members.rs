@@ -1,29 +1,29 @@
 //! Adding, removing and replacing nodes in a running cluster.
 
-use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
 #[test]
-fn a_cluster_grows_and_shrinks_and_a_removed_node_is_heard_no_more() {
+fn nodes_can_be_added_and_removed() {
     let mut site = Site::start();
     let holder = site.holder();
     let watch = Watch::start(site.front);
-    let new = site.grow();
+    let new = site.allocate_node();
     site.start_node(new);
     // The members ignore a node that has not been added, so it remains a learner.
-    site.shows(new, "show cluster", "\nnode: lb4, learner, ");
+    site.wait_for_output(new, "show cluster", "\nnode: lb4, learner, ");
     let added = format!("cluster add-node {} {}", Site::name(new), site.link(new));
     assert_eq!(site.command(holder, &added), "\n");
-    site.shows(new, "show cluster", " follower, term ");
-    site.shows(holder, "show cluster", &format!("\n{} ", Site::name(new)));
+    site.wait_for_output(new, "show cluster", " follower, term ");
+    site.wait_for_output(holder, "show cluster", &format!("\n{} ", Site::name(new)));
 
     let gone = (0..3).find(|index| *index != holder).unwrap();
     assert_eq!(site.command(holder, &format!("cluster remove-node {}", Site::name(gone))), "\n");
     for index in (0..=new).filter(|index| *index != gone) {
         assert!(
-            eventually(LIMIT, || !site
+            eventually(TIMEOUT, || !site
                 .command(index, "show cluster")
                 .contains(&format!("\n{} ", Site::name(gone)))),
             "{}",
@@ -31,34 +31,34 @@ fn a_cluster_grows_and_shrinks_and_a_removed_node_is_heard_no_more() {
         );
     }
     // The members ignore messages from the removed node.
-    site.shows(gone, "show cluster", "\nquorum: no\n");
-    site.says(gone, "this node was taken out of the cluster");
+    site.wait_for_output(gone, "show cluster", "\nquorum: no\n");
+    site.wait_for_log(gone, "this node was taken out of the cluster");
     assert_eq!(watch.stop().holders(), [Site::name(holder)]);
     let told = site.command(holder, "cluster remove-node lb9");
     assert!(told.contains("The cluster has no node 'lb9'."), "{told}");
 
     // Two of the three remaining nodes form a quorum, and the new node can hold the VIP.
     let third = (0..3).find(|index| *index != holder && *index != gone).unwrap();
-    site.end(third, Signal::SIGKILL);
+    site.stop_node(third, Signal::SIGKILL);
     assert_eq!(site.holder(), holder);
     assert_eq!(site.step_down(holder), new);
 }
 
 #[test]
-fn an_emptied_node_is_taken_in_again_in_place_of_the_one_that_it_was() {
+fn wiped_node_can_be_added_again() {
     let mut site = Site::start();
     let holder = site.holder();
     let lost = (0..3).find(|index| *index != holder).unwrap();
-    site.end(lost, Signal::SIGKILL);
+    site.stop_node(lost, Signal::SIGKILL);
     std::fs::remove_dir_all(site.path(&Site::name(lost))).unwrap();
     site.start_node(lost);
-    site.says(lost, "is in a cluster already; this node waits to be added.");
+    site.wait_for_log(lost, "is in a cluster already; this node waits to be added.");
     let added = format!("cluster add-node {} {}", Site::name(lost), site.link(lost));
     assert_eq!(site.command(site.holder(), &added), "\n");
-    site.shows(lost, "show cluster", " follower, term ");
+    site.wait_for_output(lost, "show cluster", " follower, term ");
     // The re-added node can vote: with the third node down, the two form a quorum.
     let holder = site.holder();
     let third = (0..3).find(|index| *index != holder && *index != lost).unwrap();
-    site.end(third, Signal::SIGKILL);
+    site.stop_node(third, Signal::SIGKILL);
     assert_eq!(site.step_down(holder), lost);
 }

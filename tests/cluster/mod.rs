@@ -5,22 +5,22 @@
 //! node after another has taken over, unless the VIP was handed back, and a failed request outside
 //! a failover.
 
-mod alone;
-mod far;
-mod farewell;
-mod fitness;
+mod backend;
+mod drain;
+mod eligibility;
+mod failover;
 mod health;
+mod latency;
 mod members;
-mod moves;
 mod paused;
 mod preferred;
 mod push;
+mod quorum;
 mod reload;
 mod rest;
-mod seen;
 mod site;
 mod spread;
 mod start;
+mod status;
 mod upgrade;
 mod watch;
-mod web;

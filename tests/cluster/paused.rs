@@ -1,6 +1,6 @@
 //! A holder that is suspended with SIGSTOP for longer than its lease and then resumed.
 
-use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
 use std::io::{Read, Write};
@@ -9,11 +9,11 @@ use std::net::TcpStream;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
 #[test]
-fn one_that_was_paused_does_not_answer_after_its_lease() {
+fn paused_holder_does_not_respond_after_its_lease_expires() {
     let mut site = Site::start();
     let first = site.holder();
     let mut kept = TcpStream::connect(site.front).unwrap();
-    kept.set_read_timeout(Some(LIMIT)).unwrap();
+    kept.set_read_timeout(Some(TIMEOUT)).unwrap();
     kept.write_all(REQUEST).unwrap();
     let mut buffer = [0; 1024];
     assert_ne!(kept.read(&mut buffer).unwrap(), 0);
@@ -26,8 +26,8 @@ fn one_that_was_paused_does_not_answer_after_its_lease() {
     let second = site.holder_among(|index| index != first);
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);
-    assert_eq!(site.answers(site.own(first)), Some(first));
-    site.says(first, "its lease is over.");
+    assert_eq!(site.responder(site.own(first)), Some(first));
+    site.wait_for_log(first, "its lease is over.");
     watch.wait_for_responses(&Site::name(second));
 
     // The old connection must be reset, with neither a response nor a clean close.

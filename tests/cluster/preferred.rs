@@ -1,6 +1,6 @@
 //! The `prefer` and `notify` cluster directives.
 
-use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use std::fs;
@@ -8,10 +8,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Time for which a preferred node must be healthy before it takes over.
-const WAIT: Duration = Duration::from_secs(10);
+const PREEMPT_DELAY: Duration = Duration::from_secs(10);
 
 /// Returns the node, event and term of each notification that the script logged.
-fn told(site: &Site) -> Vec<(String, String, u64)> {
+fn notifications(site: &Site) -> Vec<(String, String, u64)> {
     let text = fs::read_to_string(site.path("told")).unwrap_or_default();
     let line = |line: &str| {
         let words: Vec<_> = line.split(' ').collect();
@@ -21,7 +21,7 @@ fn told(site: &Site) -> Vec<(String, String, u64)> {
 }
 
 #[test]
-fn a_preferred_node_takes_over_after_a_while_and_moves_are_told() {
+fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
     let mut site = Site::new();
     let (script, log) = (site.path("moved"), site.path("told"));
     let text = format!("#!/bin/sh\necho $LB_NODE $* >> {}\n", log.display());
@@ -29,25 +29,26 @@ fn a_preferred_node_takes_over_after_a_while_and_moves_are_told() {
     // writing would fail with ETXTBSY.
     let write = "cat > \"$0\" <<'E'\n".to_owned() + &text + "E\nchmod 700 \"$0\"";
     assert!(Command::new("sh").args(["-ec", &write]).arg(&script).status().unwrap().success());
-    site.say(&format!(" prefer lb2\n notify {} timeout 2s\n", script.display()));
+    site.append_config(&format!(" prefer lb2\n notify {} timeout 2s\n", script.display()));
     (0..3).for_each(|index| site.start_node(index));
     site.holder_among(|index| index == 1);
 
-    site.end(1, Signal::SIGKILL);
+    site.stop_node(1, Signal::SIGKILL);
     let other = site.holder();
     assert_ne!(other, 1);
     let begun = Instant::now();
     site.start_node(1);
     site.holder_among(|index| index == 1);
-    assert!(begun.elapsed() > WAIT, "{:?}", begun.elapsed());
-    site.says(other, "a node that is preferred has been fit for a while");
-    site.end(1, Signal::SIGTERM);
+    assert!(begun.elapsed() > PREEMPT_DELAY, "{:?}", begun.elapsed());
+    site.wait_for_log(other, "a node that is preferred has been fit for a while");
+    site.stop_node(1, Signal::SIGTERM);
     let last = site.holder();
 
-    let taken =
-        || told(&site).iter().rfind(|(_, event, _)| event == "acquired").map(|(node, ..)| node.clone());
-    assert!(eventually(LIMIT, || taken() == Some(Site::name(last))), "{:?}", told(&site));
-    let all = told(&site);
+    let taken = || {
+        notifications(&site).iter().rfind(|(_, event, _)| event == "acquired").map(|(node, ..)| node.clone())
+    };
+    assert!(eventually(TIMEOUT, || taken() == Some(Site::name(last))), "{:?}", notifications(&site));
+    let all = notifications(&site);
     for index in 0..3 {
         let own: Vec<_> = all.iter().filter(|(node, ..)| *node == Site::name(index)).collect();
         for pair in own.windows(2) {

@@ -1,9 +1,9 @@
 //! `lb cluster push` on three nodes: a configuration that is accepted, rejected by one node, rolled
 //! back, or applied late by a node that was down.
 
-use crate::cluster::site::LIMIT;
-use crate::cluster::watch::{Watch, ask};
-use crate::cluster::web::Web;
+use crate::cluster::backend::BackendServer;
+use crate::cluster::site::TIMEOUT;
+use crate::cluster::watch::{Watch, probe_once};
 use lb_harness::{Launch, Proxy, command, eventually, loopback};
 use nix::sys::signal::Signal;
 use std::fs;
@@ -19,10 +19,10 @@ struct Fleet {
     own: Vec<SocketAddr>,
     links: Vec<SocketAddr>,
     /// A spare address per node, available to the configuration as `$MORE`.
-    more: Vec<SocketAddr>,
+    spare: Vec<SocketAddr>,
     /// The `cluster` section, which is the same in every configuration version.
     section: String,
-    web: Web,
+    web: BackendServer,
     nodes: Vec<Option<Proxy>>,
     args: &'static [&'static str],
 }
@@ -39,12 +39,12 @@ impl Fleet {
             "cluster edge\n{nodes} data-dir \"$PLACE/$NODE\"\n secret-file \"$PLACE/secret\"\n shared-config on\n \
              election-timeout 500ms 1s\n heartbeat 100ms\n"
         );
-        let (own, more, web) = (ports(), ports(), Web::start());
-        let mut fleet = Self { dir, own, links, more, section, web, nodes: vec![None, None, None], args };
+        let (own, spare, web) = (ports(), ports(), BackendServer::start());
+        let mut fleet = Self { dir, own, links, spare, section, web, nodes: vec![None, None, None], args };
         for index in 0..3 {
             let file = fleet.file(index);
             fs::create_dir(file.parent().unwrap()).unwrap();
-            fs::write(&file, fleet.text("one", "")).unwrap();
+            fs::write(&file, fleet.config("one", "")).unwrap();
             fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
             fleet.start_node(index);
         }
@@ -52,7 +52,7 @@ impl Fleet {
     }
 
     /// Returns a configuration whose frontend responds with `word`.
-    fn text(&self, word: &str, lines: &str) -> String {
+    fn config(&self, word: &str, lines: &str) -> String {
         format!(
             "global\n localpeer \"$NODE\"\n nbthread 1\n stats socket \"$PLACE/$NODE.sock\" level admin cluster-write\n\
              defaults\n mode http\n timeout client 5s\n timeout connect 5s\n timeout server 5s\n\
@@ -75,23 +75,25 @@ impl Fleet {
         let launch = launch
             .env("NODE", format!("lb{}", index + 1))
             .env("OWN", self.own[index].to_string())
-            .env("MORE", self.more[index].to_string())
+            .env("MORE", self.spare[index].to_string())
             .env("PLACE", self.dir.path());
         self.nodes[index] = Some(launch.listening_on(self.own[index]).start().unwrap());
+        // The cluster port opens after the frontends.
+        assert!(lb_harness::eventually(LIMIT, || std::net::TcpStream::connect(self.links[index]).is_ok()));
     }
 
     fn kill(&mut self, index: usize) {
         let mut node = self.nodes[index].take().unwrap();
         node.signal(Signal::SIGKILL).unwrap();
-        node.wait(LIMIT).expect("it does not end");
+        node.wait(TIMEOUT).expect("it does not end");
     }
 
     fn socket(&self, index: usize) -> PathBuf {
         self.dir.path().join(format!("lb{}.sock", index + 1))
     }
 
-    fn shown(&self, index: usize, line: &str) -> String {
-        command(&self.socket(index), line, LIMIT).unwrap_or_default()
+    fn cli(&self, index: usize, line: &str) -> String {
+        command(&self.socket(index), line, TIMEOUT).unwrap_or_default()
     }
 
     /// Pushes the configuration `text` through node `index`. Returns the exit code and output.
@@ -110,22 +112,22 @@ impl Fleet {
     }
 
     /// Pushes a configuration, retrying until there is a quorum to commit it, and asserts success.
-    fn push_well(&self, index: usize, text: &str, options: &str) -> String {
-        let mut said = String::new();
-        let done = eventually(LIMIT, || {
+    fn push_ok(&self, index: usize, text: &str, options: &str) -> String {
+        let mut output = String::new();
+        let done = eventually(TIMEOUT, || {
             let (code, text) = self.push(index, text, options);
-            said = text;
-            code == 0 || !said.contains("Not committed")
+            output = text;
+            code == 0 || !output.contains("Not committed")
         });
         assert!(
-            done && said.contains("\nVersion ") || said.starts_with("Version "),
-            "{said}\n{}",
-            self.told()
+            done && output.contains("\nVersion ") || output.starts_with("Version "),
+            "{output}\n{}",
+            self.all_stderr()
         );
-        said
+        output
     }
 
-    fn told(&self) -> String {
+    fn all_stderr(&self) -> String {
         self.nodes.iter().flatten().map(Proxy::stderr).collect()
     }
 
@@ -133,61 +135,67 @@ impl Fleet {
     /// contains `text`.
     fn assert_runs(&self, word: &str, text: &str) {
         for index in (0..3).filter(|index| self.nodes[*index].is_some()) {
-            let runs = eventually(LIMIT, || ask(self.own[index]).as_deref() == Some(word));
-            assert!(runs, "lb{} does not answer with {word}\n{}", index + 1, self.told());
-            let same = eventually(LIMIT, || fs::read_to_string(self.file(index)).unwrap() == text);
+            let runs = eventually(TIMEOUT, || probe_once(self.own[index]).as_deref() == Some(word));
+            assert!(runs, "lb{} does not answer with {word}\n{}", index + 1, self.all_stderr());
+            let same = eventually(TIMEOUT, || fs::read_to_string(self.file(index)).unwrap() == text);
             assert!(same, "lb{}: {}", index + 1, fs::read_to_string(self.file(index)).unwrap());
         }
     }
 
     fn leader(&self) -> usize {
         let mut leader = None;
-        let found = eventually(LIMIT, || {
-            leader = (0..3).find(|index| self.shown(*index, "show cluster").contains(", leader, term"));
+        let found = eventually(TIMEOUT, || {
+            leader = (0..3).find(|index| self.cli(*index, "show cluster").contains(", leader, term"));
             leader.is_some()
         });
-        assert!(found, "nobody leads\n{}", self.told());
+        assert!(found, "nobody leads\n{}", self.all_stderr());
         leader.unwrap()
     }
 }
 
 #[test]
-fn all_nodes_take_a_file_or_none_does() {
+fn push_applies_to_all_nodes_or_none() {
     let fleet = Fleet::start(&[]);
-    let watch: Vec<_> = fleet.own.iter().map(|own| Watch::waiting(*own, LIMIT)).collect();
-    let two = fleet.text("two", "");
-    let said = fleet.push_well(0, &two, "--watch 1");
-    assert!(said.contains("Version 1 runs on lb1, lb2 and lb3."), "{said}");
+    let watch: Vec<_> = fleet.own.iter().map(|own| Watch::with_timeout(*own, TIMEOUT)).collect();
+    let two = fleet.config("two", "");
+    let output = fleet.push_ok(0, &two, "--watch 1");
+    assert!(output.contains("Version 1 runs on lb1, lb2 and lb3."), "{output}");
     fleet.assert_runs("two", &two);
     assert_eq!(fs::metadata(fleet.file(1)).unwrap().permissions().mode() & 0o777, 0o640);
-    let (code, said) = fleet.push(1, &two, "");
-    assert!(code == 0 && said.contains("Version 1 runs on lb1, lb2 and lb3 already."), "{said}");
+    let (code, output) = fleet.push(1, &two, "");
+    assert!(code == 0 && output.contains("Version 1 runs on lb1, lb2 and lb3 already."), "{output}");
 
     // Reject an unknown keyword, then a configuration that omits one of the nodes.
-    let (code, said) = fleet.push(1, &fleet.text("three", " blind *:80"), "");
-    assert!(code == 1 && said.contains("lb1, lb2 and lb3 refuse the file:\n[ALERT]"), "{said}");
-    assert!(said.contains("unknown keyword 'blind'") && said.ends_with("Nothing was changed.\n"), "{said}");
-    let (code, said) = fleet.push(1, &fleet.text("three", "").replace(" node lb3 ", " node lb9 "), "");
-    assert!(code == 1 && said.contains("lb3 refuses the file"), "{said}");
+    let (code, output) = fleet.push(1, &fleet.config("three", " blind *:80"), "");
+    assert!(code == 1 && output.contains("lb1, lb2 and lb3 refuse the file:\n[ALERT]"), "{output}");
+    assert!(
+        output.contains("unknown keyword 'blind'") && output.ends_with("Nothing was changed.\n"),
+        "{output}"
+    );
+    let (code, output) = fleet.push(1, &fleet.config("three", "").replace(" node lb3 ", " node lb9 "), "");
+    assert!(code == 1 && output.contains("lb3 refuses the file"), "{output}");
 
     // A bind failure on one node only appears when that node loads the configuration.
-    let taken = TcpListener::bind(fleet.more[1]).unwrap();
-    let (code, said) = fleet.push(0, &fleet.text("three", " bind \"$MORE\""), "--watch 1");
-    assert!(code == 1 && said.contains("lb2 cannot load it:\n"), "{said}");
-    assert!(said.contains("cannot bind socket (Address already in use)"), "{said}");
-    assert!(said.ends_with("All nodes run what they ran before.\n"), "{said}");
+    let taken = TcpListener::bind(fleet.spare[1]).unwrap();
+    let (code, output) = fleet.push(0, &fleet.config("three", " bind \"$MORE\""), "--watch 1");
+    assert!(code == 1 && output.contains("lb2 cannot load it:\n"), "{output}");
+    assert!(output.contains("cannot bind socket (Address already in use)"), "{output}");
+    assert!(output.ends_with("All nodes run what they ran before.\n"), "{output}");
     fleet.assert_runs("two", &two);
     drop(taken);
 
     // A configuration whose servers are unreachable is rolled back.
-    let dead = fleet.text("three", "").replace(&fleet.web.at.to_string(), &fleet.more[0].to_string());
-    let (code, said) = fleet.push(2, &dead, "--watch 6");
-    assert!(code == 1 && said.contains("of backend b, 0 of 1 servers are up; before, 1 of 1 were"), "{said}");
+    let dead = fleet.config("three", "").replace(&fleet.web.at.to_string(), &fleet.spare[0].to_string());
+    let (code, output) = fleet.push(2, &dead, "--watch 6");
+    assert!(
+        code == 1 && output.contains("of backend b, 0 of 1 servers are up; before, 1 of 1 were"),
+        "{output}"
+    );
     fleet.assert_runs("two", &two);
-    let shown = fleet.shown(0, "show cluster config");
+    let shown = fleet.cli(0, "show cluster config");
     assert!(shown.contains("pushed: version 1, ") && shown.contains("taken back: version 3: "), "{shown}");
-    let said = fleet.push_well(2, &dead, "--watch 1 --min-up 0");
-    assert!(said.contains("Version 4 runs on"), "{said}");
+    let output = fleet.push_ok(2, &dead, "--watch 1 --min-up 0");
+    assert!(output.contains("Version 4 runs on"), "{output}");
     fleet.assert_runs("three", &dead);
     for watch in watch {
         let seen = watch.stop();
@@ -197,38 +205,38 @@ fn all_nodes_take_a_file_or_none_does() {
 }
 
 #[test]
-fn a_node_that_was_away_makes_up_for_it_and_edits_are_kept() {
+fn offline_node_catches_up_and_local_edits_are_kept() {
     let mut fleet = Fleet::start(&["-W"]);
-    fleet.push_well(0, &fleet.text("two", ""), "--watch 1");
+    fleet.push_ok(0, &fleet.config("two", ""), "--watch 1");
     fleet.kill(2);
-    let three = fleet.text("three", "");
-    let said = fleet.push_well(0, &three, "--watch 1");
-    assert!(said.contains("runs on lb1 and lb2.\nlb3 does not answer"), "{said}");
+    let three = fleet.config("three", "");
+    let output = fleet.push_ok(0, &three, "--watch 1");
+    assert!(output.contains("runs on lb1 and lb2.\nlb3 does not answer"), "{output}");
     fleet.start_node(2);
     fleet.assert_runs("three", &three);
 
-    let edited = fleet.text("mine", "");
+    let edited = fleet.config("mine", "");
     fs::write(fleet.file(1), &edited).unwrap();
-    let four = fleet.text("four", "");
-    let (code, said) = fleet.push(0, &four, "--watch 1");
-    assert!(code == 1 && said.contains("at1/haproxy.cfg was edited by hand since version 2"), "{said}");
+    let four = fleet.config("four", "");
+    let (code, output) = fleet.push(0, &four, "--watch 1");
+    assert!(code == 1 && output.contains("at1/haproxy.cfg was edited by hand since version 2"), "{output}");
     assert_eq!(fs::read_to_string(fleet.file(1)).unwrap(), edited);
-    fleet.push_well(0, &four, "--watch 1 --force");
+    fleet.push_ok(0, &four, "--watch 1 --force");
     fleet.assert_runs("four", &four);
 
     // If the leader dies while a version is on trial, the next leader detects this and rolls the
     // version back.
     let leader = fleet.leader();
     let other = (leader + 1) % 3;
-    let (socket, five) = (fleet.socket(other), fleet.text("five", ""));
+    let (socket, five) = (fleet.socket(other), fleet.config("five", ""));
     let pushed = thread::scope(|scope| {
         let push = scope
-            .spawn(|| command(&socket, &format!("cluster config push watch 60 <<E\n{five}E"), LIMIT * 4));
-        let tried = eventually(LIMIT, || ask(fleet.own[leader]).as_deref() == Some("five"));
-        assert!(tried, "{}", fleet.told());
+            .spawn(|| command(&socket, &format!("cluster config push watch 60 <<E\n{five}E"), TIMEOUT * 4));
+        let tried = eventually(TIMEOUT, || probe_once(fleet.own[leader]).as_deref() == Some("five"));
+        assert!(tried, "{}", fleet.all_stderr());
         let mut node = fleet.nodes[leader].take().unwrap();
         node.signal(Signal::SIGKILL).unwrap();
-        node.wait(LIMIT).expect("it does not end");
+        node.wait(TIMEOUT).expect("it does not end");
         push.join().unwrap().unwrap()
     });
     assert!(pushed.contains(&format!("lb{} does not answer any more", leader + 1)), "{pushed}");
@@ -238,18 +246,21 @@ fn a_node_that_was_away_makes_up_for_it_and_edits_are_kept() {
 }
 
 #[test]
-fn a_node_that_lost_its_data_holds_up_no_push_and_takes_the_file_once_it_is_added() {
+fn wiped_node_does_not_block_a_push_and_syncs_when_added() {
     let mut fleet = Fleet::start(&[]);
-    fleet.push_well(0, &fleet.text("two", ""), "--watch 1");
+    fleet.push_ok(0, &fleet.config("two", ""), "--watch 1");
     fleet.kill(2);
     fs::remove_dir_all(fleet.dir.path().join("lb3")).unwrap();
     fleet.start_node(2);
-    let three = fleet.text("three", "");
-    let said = fleet.push_well(0, &three, "--watch 1");
-    assert!(said.contains("runs on lb1 and lb2.\nlb3 does not answer (not the node that it was: "), "{said}");
+    let three = fleet.config("three", "");
+    let output = fleet.push_ok(0, &three, "--watch 1");
+    assert!(
+        output.contains("runs on lb1 and lb2.\nlb3 does not answer (not the node that it was: "),
+        "{output}"
+    );
     let added = format!("cluster add-node lb3 {}", fleet.links[2]);
     // A follower forwards the command to the leader.
     let follower = usize::from(fleet.leader() == 0);
-    assert_eq!(fleet.shown(follower, &added), "\n");
+    assert_eq!(fleet.cli(follower, &added), "\n");
     fleet.assert_runs("three", &three);
 }

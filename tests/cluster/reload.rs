@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use std::fs;
 
 #[test]
-fn a_reload_keeps_the_node_and_names_what_waits_for_a_restart() {
+fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
     let mut site = Site::start();
     let holder = site.holder();
     let watch = Watch::start(site.front);
@@ -17,11 +17,14 @@ fn a_reload_keeps_the_node_and_names_what_waits_for_a_restart() {
     );
     fs::write(&file, config).unwrap();
     site.signal(holder, Signal::SIGUSR2);
-    site.says(holder, "'data-dir' of the cluster has changed, which takes effect at the next start only.");
-    site.says(holder, "Loading success.");
+    site.wait_for_log(
+        holder,
+        "'data-dir' of the cluster has changed, which takes effect at the next start only.",
+    );
+    site.wait_for_log(holder, "Loading success.");
     let own = site.own(holder);
-    assert!(lb_harness::eventually(crate::cluster::site::LIMIT, || {
-        lb_harness::ask(own, "GET /new", &[], "").is_ok_and(|answer| answer.text() == "new")
+    assert!(lb_harness::eventually(crate::cluster::site::TIMEOUT, || {
+        lb_harness::http_request(own, "GET /new", &[], "").is_ok_and(|answer| answer.text() == "new")
     }));
 
     // A wildcard `bind` that would cover the VIP is rejected on reload, as at startup.
@@ -32,7 +35,7 @@ fn a_reload_keeps_the_node_and_names_what_waits_for_a_restart() {
     )
     .unwrap();
     site.signal(holder, Signal::SIGUSR2);
-    site.says(holder, "would answer for the virtual address");
-    site.says(holder, "The running configuration stays.");
+    site.wait_for_log(holder, "would answer for the virtual address");
+    site.wait_for_log(holder, "The running configuration stays.");
     watch.stop().assert_all_by(&Site::name(holder));
 }

@@ -4,13 +4,13 @@ use crate::cluster::site::Site;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Number of samples per node, each lasting `TIME`.
+/// Number of samples per node, each lasting `SAMPLE_DURATION`.
 const ROUNDS: usize = 10;
-const TIME: Duration = Duration::from_secs(3);
+const SAMPLE_DURATION: Duration = Duration::from_secs(3);
 
 /// Returns a process's CPU time in nanoseconds and its voluntary context switches, summed over all
 /// threads.
-fn used(process: u32) -> (f64, f64) {
+fn cpu_usage(process: u32) -> (f64, f64) {
     let threads = fs::read_dir(format!("/proc/{process}/task")).unwrap().flatten();
     let (mut time, mut waits) = (0.0, 0.0);
     for thread in threads {
@@ -33,7 +33,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 #[ignore = "a measurement of a minute: just rest"]
 fn rest() {
     let mut site = Site::new();
-    site.say("election-timeout 75ms 300ms\n heartbeat 50ms\n");
+    site.append_config("election-timeout 75ms 300ms\n heartbeat 50ms\n");
     (0..3).for_each(|index| site.start_node(index));
     let holder = site.holder();
     // Skip the initial handshakes and configuration comparison.
@@ -42,10 +42,10 @@ fn rest() {
     let mut costs = vec![Vec::new(); 3];
     for _ in 0..ROUNDS {
         let (begun, before) =
-            (Instant::now(), processes.iter().map(|process| used(*process)).collect::<Vec<_>>());
-        std::thread::sleep(TIME);
+            (Instant::now(), processes.iter().map(|process| cpu_usage(*process)).collect::<Vec<_>>());
+        std::thread::sleep(SAMPLE_DURATION);
         for ((process, before), costs) in processes.iter().zip(before).zip(&mut costs) {
-            let (after, took) = (used(*process), begun.elapsed().as_secs_f64());
+            let (after, took) = (cpu_usage(*process), begun.elapsed().as_secs_f64());
             costs.push(((after.0 - before.0) / took / 1e7, (after.1 - before.1) / took));
         }
     }

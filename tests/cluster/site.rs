@@ -1,8 +1,8 @@
 //! A three-node test cluster with one process per node.
 
-use crate::cluster::watch::ask;
+use crate::cluster::watch::probe_once;
 use lb_harness::loopback::Network;
-use lb_harness::{Launch, Proxy, command, eventually, insist, loopback};
+use lb_harness::{Launch, Proxy, command, eventually, loopback, retry_until};
 use nix::sys::signal::Signal;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout for every wait. Generous, because a busy machine can cause extra elections.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The nodes of a test cluster and their addresses.
 pub(crate) struct Site {
@@ -27,9 +27,9 @@ pub(crate) struct Site {
     /// Extra command-line arguments for every node.
     args: Vec<&'static str>,
     /// Extra lines for the `cluster` section, optionally followed by further sections.
-    lines: String,
+    cluster_lines: String,
     /// Extra lines for the frontend that binds the VIP.
-    pub(crate) served: String,
+    pub(crate) frontend_lines: String,
     /// Certificate directory. If `None`, the nodes authenticate with a shared secret.
     pub(crate) keys: Option<PathBuf>,
     work: Vec<SocketAddr>,
@@ -53,8 +53,8 @@ impl Site {
             nodes: vec![None, None, None],
             witness: None,
             args: Vec::new(),
-            lines: String::new(),
-            served: String::new(),
+            cluster_lines: String::new(),
+            frontend_lines: String::new(),
             keys: None,
             work: (0..3).map(|_| port()).collect(),
         }
@@ -66,7 +66,7 @@ impl Site {
     }
 
     /// Starts two regular nodes and a witness, which has index `witness`.
-    pub(crate) fn start_two_and(witness: usize) -> Self {
+    pub(crate) fn start_with_witness(witness: usize) -> Self {
         let mut site = Self::new();
         site.witness = Some(witness);
         site.start_all();
@@ -89,11 +89,11 @@ impl Site {
             (0..3).find(|holder| status.contains(&format!("\nholder: {}\n", Self::name(*holder))))
         };
         let agree = || matches!([0, 1, 2].map(holder), [Some(a), Some(b), Some(c)] if a == b && b == c);
-        assert!(eventually(LIMIT, agree), "the nodes do not agree on a holder\n{}", self.all_said());
+        assert!(eventually(TIMEOUT, agree), "the nodes do not agree on a holder\n{}", self.all_stderr());
     }
 
     /// Allocates another node without starting it, and returns its index.
-    pub(crate) fn grow(&mut self) -> usize {
+    pub(crate) fn allocate_node(&mut self) -> usize {
         self.own.push(loopback::free_port().unwrap());
         self.links.push(loopback::free_port().unwrap());
         self.work.push(loopback::free_port().unwrap());
@@ -103,18 +103,18 @@ impl Site {
 
     /// Sends a runtime API command to a node and returns the response.
     pub(crate) fn command(&self, index: usize, line: &str) -> String {
-        command(&self.socket(index), line, LIMIT).unwrap_or_default()
+        command(&self.socket(index), line, TIMEOUT).unwrap_or_default()
     }
 
     /// Waits until a node's response to the command `line` contains `text`.
-    pub(crate) fn shows(&self, index: usize, line: &str, text: &str) {
-        let shown = eventually(LIMIT, || self.command(index, line).contains(text));
+    pub(crate) fn wait_for_output(&self, index: usize, line: &str, text: &str) {
+        let shown = eventually(TIMEOUT, || self.command(index, line).contains(text));
         assert!(shown, "{text:?} is not in\n{}", self.command(index, line));
     }
 
     /// Appends lines to the `cluster` section of nodes started afterwards.
-    pub(crate) fn say(&mut self, lines: &str) {
-        self.lines += lines;
+    pub(crate) fn append_config(&mut self, lines: &str) {
+        self.cluster_lines += lines;
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -172,11 +172,11 @@ impl Site {
              cluster edge\n{nodes} virtual-ip {} bind-only\n data-dir {}\n {trust}\n \
              election-timeout 500ms 1s\n heartbeat 100ms\n{}",
             self.socket(index).display(),
-            self.served,
+            self.frontend_lines,
             answer.trim_end(),
             front.ip(),
             self.path(&name).display(),
-            self.lines
+            self.cluster_lines
                 .replace("%WORK%", &self.work[index].to_string())
                 .replace("%SOURCE%", &self.source(index).to_string())
         )
@@ -200,24 +200,24 @@ impl Site {
     }
 
     /// Stops a node with `signal` and returns its stderr.
-    pub(crate) fn end(&mut self, index: usize, signal: Signal) -> String {
+    pub(crate) fn stop_node(&mut self, index: usize, signal: Signal) -> String {
         self.signal(index, signal);
         let mut node = self.nodes[index].take().unwrap();
-        node.wait(LIMIT).expect("it does not end");
+        node.wait(TIMEOUT).expect("it does not end");
         node.stderr()
     }
 
     /// Waits until a node has logged `text` and exited, and returns its stderr.
-    pub(crate) fn says_and_ends(&mut self, index: usize, text: &str) -> String {
-        self.says(index, text);
+    pub(crate) fn wait_for_log_and_exit(&mut self, index: usize, text: &str) -> String {
+        self.wait_for_log(index, text);
         let mut node = self.nodes[index].take().unwrap();
-        node.wait(LIMIT).expect("it does not end");
+        node.wait(TIMEOUT).expect("it does not end");
         node.stderr()
     }
 
     /// Returns the index of the node that responds at `at`, if any.
-    pub(crate) fn answers(&self, at: SocketAddr) -> Option<usize> {
-        let text = ask(at)?;
+    pub(crate) fn responder(&self, at: SocketAddr) -> Option<usize> {
+        let text = probe_once(at)?;
         (0..self.nodes.len()).find(|index| Self::name(*index) == text)
     }
 
@@ -229,30 +229,30 @@ impl Site {
     /// Waits until a node that matches `which` responds on the VIP and returns its index.
     pub(crate) fn holder_among(&self, which: impl Fn(usize) -> bool) -> usize {
         let mut holder = None;
-        let found = eventually(LIMIT, || {
-            holder = self.answers(self.front).filter(|index| which(*index));
+        let found = eventually(TIMEOUT, || {
+            holder = self.responder(self.front).filter(|index| which(*index));
             holder.is_some()
         });
-        assert!(found, "nobody answers at {}\n{}", self.front, self.all_said());
+        assert!(found, "nobody answers at {}\n{}", self.front, self.all_stderr());
         holder.unwrap()
     }
 
-    fn all_said(&self) -> String {
+    fn all_stderr(&self) -> String {
         self.nodes.iter().flatten().map(Proxy::stderr).collect()
     }
 
     /// Makes `holder` step down and returns the next holder.
     pub(crate) fn step_down(&self, holder: usize) -> usize {
-        let moved = || self.answers(self.front).is_some_and(|index| index != holder);
+        let moved = || self.responder(self.front).is_some_and(|index| index != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
-        let given = insist(LIMIT, || drop(self.command(holder, "cluster step-down")), moved);
-        assert!(given, "nobody takes over\n{}", self.all_said());
+        let given = retry_until(TIMEOUT, || drop(self.command(holder, "cluster step-down")), moved);
+        assert!(given, "nobody takes over\n{}", self.all_stderr());
         self.holder_among(|index| index != holder)
     }
 
     /// Waits until a node has logged `text`.
-    pub(crate) fn says(&mut self, index: usize, text: &str) {
+    pub(crate) fn wait_for_log(&mut self, index: usize, text: &str) {
         let node = self.node(index);
-        assert!(eventually(LIMIT, || node.stderr().contains(text)), "not said: {text}\n{}", node.stderr());
+        assert!(eventually(TIMEOUT, || node.stderr().contains(text)), "not said: {text}\n{}", node.stderr());
     }
 }

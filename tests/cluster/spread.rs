@@ -1,8 +1,8 @@
 //! `spread on`: each VIP has its own holder.
 
-use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
-use lb_harness::{ask, eventually};
+use lb_harness::{eventually, http_request};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 
@@ -17,18 +17,18 @@ impl Spread {
         let mut site = Site::new();
         let fronts = [100, 101, 102].map(|host| SocketAddr::new(site.network.host(host), site.front.port()));
         let more = &fronts[1..];
-        site.say(" spread on\n");
-        more.iter().for_each(|front| site.say(&format!(" virtual-ip {} bind-only\n", front.ip())));
-        site.served = more.iter().map(|front| format!(" bind {front}\n")).collect();
+        site.append_config(" spread on\n");
+        more.iter().for_each(|front| site.append_config(&format!(" virtual-ip {} bind-only\n", front.ip())));
+        site.frontend_lines = more.iter().map(|front| format!(" bind {front}\n")).collect();
         (0..3).for_each(|index| site.start_node(index));
         Self { site, fronts }
     }
 
     /// Waits until each VIP is served by the corresponding node in `holders`.
-    fn until(&self, holders: [Option<usize>; 3]) {
-        let found = || self.fronts.map(|front| self.site.answers(front));
+    fn wait_for_holders(&self, holders: [Option<usize>; 3]) {
+        let found = || self.fronts.map(|front| self.site.responder(front));
         assert!(
-            eventually(LIMIT, || found() == holders),
+            eventually(TIMEOUT, || found() == holders),
             "{:?}\n{}",
             found(),
             self.site.command(0, "show cluster")
@@ -37,56 +37,56 @@ impl Spread {
 }
 
 #[test]
-fn each_node_holds_one_and_a_dead_one_loses_its_own_alone() {
+fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     let mut spread = Spread::start();
-    spread.until([Some(0), Some(1), Some(2)]);
+    spread.wait_for_holders([Some(0), Some(1), Some(2)]);
     let [first, second, third] = spread.fronts;
     for index in 0..3 {
-        spread.site.shows(
+        spread.site.wait_for_output(
             index,
             "show cluster",
             &format!("address: {} (bind-only), held by lb3\n", third.ip()),
         );
     }
     let metric = format!("lb_cluster_holds_address{{address=\"{}\"}} 1\n", second.ip());
-    let scraped = ask(spread.site.own(1), "GET /metrics", &[], "").unwrap().text();
+    let scraped = http_request(spread.site.own(1), "GET /metrics", &[], "").unwrap().text();
     assert!(scraped.contains(&metric), "{metric} is not in\n{scraped}");
 
     // Whether or not the killed node was the leader, the other nodes keep their VIPs.
     let others = [second, third].map(Watch::start);
-    spread.site.end(0, Signal::SIGKILL);
-    spread.until([Some(1), Some(1), Some(2)]);
+    spread.site.stop_node(0, Signal::SIGKILL);
+    spread.wait_for_holders([Some(1), Some(1), Some(2)]);
     for (watch, name) in others.into_iter().zip(["lb2", "lb3"]) {
         watch.wait_for_responses(name);
         watch.stop().assert_all_by(name);
     }
     spread.site.start_node(0);
-    spread.until([Some(0), Some(1), Some(2)]);
+    spread.wait_for_holders([Some(0), Some(1), Some(2)]);
 
     // After a step-down, the VIP returns to its assigned node.
     let watch = Watch::start(first);
     let given = format!("cluster step-down {}", third.ip());
     assert!(spread.site.command(1, &given).contains("This node does not hold"));
     assert_eq!(spread.site.command(2, &given), "\n");
-    spread.until([Some(0), Some(1), Some(0)]);
-    spread.until([Some(0), Some(1), Some(2)]);
+    spread.wait_for_holders([Some(0), Some(1), Some(0)]);
+    spread.wait_for_holders([Some(0), Some(1), Some(2)]);
     watch.stop().assert_all_by("lb1");
 }
 
 #[test]
-fn an_emptied_node_has_a_vote_on_each_address_again() {
+fn wiped_node_regains_its_vote_for_every_vip() {
     let mut spread = Spread::start();
-    spread.until([Some(0), Some(1), Some(2)]);
-    spread.site.end(2, Signal::SIGKILL);
+    spread.wait_for_holders([Some(0), Some(1), Some(2)]);
+    spread.site.stop_node(2, Signal::SIGKILL);
     std::fs::remove_dir_all(spread.site.path("lb3")).unwrap();
     spread.site.start_node(2);
-    spread.site.says(2, "is in a cluster already; this node waits to be added.");
+    spread.site.wait_for_log(2, "is in a cluster already; this node waits to be added.");
     // A follower forwards the command, so any node that has a leader will do.
-    spread.site.shows(0, "show cluster", "\nquorum: yes\n");
+    spread.site.wait_for_output(0, "show cluster", "\nquorum: yes\n");
     let added = format!("cluster add-node lb3 {}", spread.site.link(2));
     assert_eq!(spread.site.command(0, &added), "\n");
-    spread.until([Some(0), Some(1), Some(2)]);
+    spread.wait_for_holders([Some(0), Some(1), Some(2)]);
     // The two remaining nodes form a quorum for all three VIPs.
-    spread.site.end(0, Signal::SIGKILL);
-    spread.until([Some(1), Some(1), Some(2)]);
+    spread.site.stop_node(0, Signal::SIGKILL);
+    spread.wait_for_holders([Some(1), Some(1), Some(2)]);
 }

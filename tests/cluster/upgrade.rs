@@ -1,9 +1,9 @@
 //! Rolling restart with the leader last, as in an upgrade, and certificate renewal in a running
 //! cluster.
 
-use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
-use lb_harness::{ask, debian, eventually};
+use lb_harness::{debian, eventually, http_request};
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,21 +13,21 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 #[test]
-fn nodes_are_restarted_one_by_one_and_the_address_moves_once() {
+fn rolling_restart_moves_the_vip_once() {
     let mut site = Site::start();
     let holder = site.holder();
     let watch = Watch::start(site.front);
     watch.wait_for_responses(&Site::name(holder));
     for index in (0..3).filter(|index| *index != holder) {
-        site.end(index, Signal::SIGTERM);
+        site.stop_node(index, Signal::SIGTERM);
         site.start_node(index);
-        site.shows(index, "show cluster", " follower, term ");
-        site.shows(index, "show cluster", &format!("\nleader: {}\n", Site::name(holder)));
+        site.wait_for_output(index, "show cluster", " follower, term ");
+        site.wait_for_output(index, "show cluster", &format!("\nleader: {}\n", Site::name(holder)));
     }
-    site.end(holder, Signal::SIGTERM);
+    site.stop_node(holder, Signal::SIGTERM);
     let next = site.holder_among(|index| index != holder);
     site.start_node(holder);
-    site.shows(holder, "show cluster", " follower, term ");
+    site.wait_for_output(holder, "show cluster", " follower, term ");
     watch.wait_for_responses(&Site::name(next));
     assert_eq!(watch.stop().holders(), [Site::name(holder), Site::name(next)]);
 }
@@ -40,13 +40,13 @@ fn sh(script: &str, dir: &Path) {
 
 /// Returns the value of one of a node's Prometheus metrics.
 fn metric(site: &Site, index: usize, name: &str) -> f64 {
-    let text = ask(site.own(index), "GET /metrics?scope=global", &[], "").unwrap().text();
+    let text = http_request(site.own(index), "GET /metrics?scope=global", &[], "").unwrap().text();
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no {name} in\n{text}")).parse().unwrap()
 }
 
 #[test]
-fn certificates_are_renewed_by_reloads_without_a_link_lost() {
+fn reload_renews_certificates_without_closing_links() {
     if (debian::Tool { program: "openssl", package: "openssl" }).require().is_none() {
         return;
     }
@@ -64,35 +64,35 @@ fn certificates_are_renewed_by_reloads_without_a_link_lost() {
     );
     site.keys = Some(keys.clone());
     site.start_all();
-    site.says(0, "lb1.pem', that ends in ");
+    site.wait_for_log(0, "lb1.pem', that ends in ");
     assert!((4.0..=6.0).contains(&metric(&site, 0, "lb_cluster_certificate_days")));
 
     sh(&format!("rm keys/lb?.pem\n{lb} cluster keygen keys lb1 lb2 lb3"), keys.parent().unwrap());
     let before = settled_links(&site);
     for index in 0..3 {
         site.signal(index, Signal::SIGUSR2);
-        site.says(index, "Loading success.");
+        site.wait_for_log(index, "Loading success.");
     }
     // A read of the kernel's table can miss a line, but a link that was closed never returns.
     let mut missing = before.clone();
-    let all_seen = eventually(LIMIT, || {
+    let all_seen = eventually(TIMEOUT, || {
         missing = &missing - &links(&site);
         missing.is_empty()
     });
     assert!(all_seen, "of {before:?}, these were closed: {missing:?}");
     let days = || metric(&site, 0, "lb_cluster_certificate_days");
-    assert!(eventually(LIMIT, || days() > 30.0), "{}", days());
+    assert!(eventually(TIMEOUT, || days() > 30.0), "{}", days());
     // New connections use the renewed certificates.
     let other = (0..3).find(|index| *index != site.holder()).unwrap();
-    site.end(other, Signal::SIGKILL);
+    site.stop_node(other, Signal::SIGKILL);
     site.start_node(other);
-    site.shows(other, "show cluster", " follower, term ");
+    site.wait_for_output(other, "show cluster", " follower, term ");
 }
 
 /// Waits until the connections that only serve to form the cluster have closed, and returns the others.
 fn settled_links(site: &Site) -> BTreeSet<String> {
     let (mut known, mut since) = (links(site), Instant::now());
-    let is_settled = eventually(LIMIT, || {
+    let is_settled = eventually(TIMEOUT, || {
         let now = links(site);
         if !known.is_subset(&now) {
             (known, since) = (now, Instant::now());

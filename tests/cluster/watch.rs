@@ -1,7 +1,7 @@
 //! Clients that continuously send requests to the VIP, one per connection, and record the results.
 
-use crate::cluster::site::LIMIT;
-use lb_harness::{eventually, glance};
+use crate::cluster::site::TIMEOUT;
+use lb_harness::{eventually, try_get};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,14 +12,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Number of concurrent clients.
 const CLIENTS: usize = 3;
 /// Default response timeout.
-const PATIENCE: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Responses that [`Watch::wait_for_responses`] waits for. On an idle machine they take about 300 ms.
 const SAMPLE: usize = 400;
 
 /// Timing and outcome of one request.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct Probe {
     pub(crate) begun: Instant,
     pub(crate) ended: Instant,
     /// Name of the responding node, or `None` if the request failed.
@@ -29,26 +29,26 @@ pub(crate) struct Asked {
 /// Handle to the running clients.
 pub(crate) struct Watch {
     stop: DropGuard,
-    seen: Arc<Mutex<Vec<Asked>>>,
+    seen: Arc<Mutex<Vec<Probe>>>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Watch {
     pub(crate) fn start(at: SocketAddr) -> Self {
-        Self::waiting(at, PATIENCE)
+        Self::with_timeout(at, RESPONSE_TIMEOUT)
     }
 
     /// Starts clients with a custom response timeout.
-    pub(crate) fn waiting(at: SocketAddr, patience: Duration) -> Self {
+    pub(crate) fn with_timeout(at: SocketAddr, timeout: Duration) -> Self {
         let (stop, seen) = (CancellationToken::new(), Arc::new(Mutex::new(Vec::new())));
         let client = |_| {
             let (stop, seen) = (stop.clone(), Arc::clone(&seen));
             thread::spawn(move || {
                 while !stop.is_cancelled() {
                     let begun = Instant::now();
-                    let by = glance(at, patience);
-                    let asked = Asked { begun, ended: Instant::now(), by };
-                    seen.lock().unwrap_or_else(PoisonError::into_inner).push(asked);
+                    let by = try_get(at, timeout);
+                    let probe = Probe { begun, ended: Instant::now(), by };
+                    seen.lock().unwrap_or_else(PoisonError::into_inner).push(probe);
                     thread::sleep(Duration::from_millis(2));
                 }
             })
@@ -61,61 +61,61 @@ impl Watch {
     #[track_caller]
     pub(crate) fn wait_for_responses(&self, name: &str) {
         let count =
-            || self.seen.lock().unwrap().iter().filter(|asked| asked.by.as_deref() == Some(name)).count();
+            || self.seen.lock().unwrap().iter().filter(|probe| probe.by.as_deref() == Some(name)).count();
         let wanted = count() + SAMPLE;
         assert!(
-            eventually(LIMIT, || count() >= wanted),
+            eventually(TIMEOUT, || count() >= wanted),
             "{name}: {:?}",
-            Seen(self.seen.lock().unwrap().clone())
+            History(self.seen.lock().unwrap().clone())
         );
     }
 
     /// Stops the clients and returns their requests in order of completion.
-    pub(crate) fn stop(self) -> Seen {
+    pub(crate) fn stop(self) -> History {
         drop(self.stop);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
         let mut seen = std::mem::take(&mut *self.seen.lock().unwrap());
-        seen.sort_by_key(|asked| asked.ended);
-        Seen(seen)
+        seen.sort_by_key(|probe| probe.ended);
+        History(seen)
     }
 }
 
 /// Sends one request and returns the name of the responding node.
-pub(crate) fn ask(at: SocketAddr) -> Option<String> {
-    glance(at, PATIENCE)
+pub(crate) fn probe_once(at: SocketAddr) -> Option<String> {
+    try_get(at, RESPONSE_TIMEOUT)
 }
 
 /// All requests made by a [`Watch`].
-pub(crate) struct Seen(Vec<Asked>);
+pub(crate) struct History(Vec<Probe>);
 
-impl fmt::Debug for Seen {
+impl fmt::Debug for History {
     /// Prints each run of consecutive responses from one node, with its length and time span.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(start) = self.0.iter().map(|asked| asked.begun).min() else { return f.write_str("nothing") };
+        let Some(start) = self.0.iter().map(|probe| probe.begun).min() else { return f.write_str("nothing") };
         for run in self.0.chunk_by(|a, b| a.by == b.by) {
             let by = run[0].by.as_deref().unwrap_or("failed");
-            let from = run.iter().map(|asked| asked.begun).min().unwrap_or(start) - start;
-            let to = run.iter().map(|asked| asked.ended).max().unwrap_or(start) - start;
+            let from = run.iter().map(|probe| probe.begun).min().unwrap_or(start) - start;
+            let to = run.iter().map(|probe| probe.ended).max().unwrap_or(start) - start;
             write!(f, "\n{by} {}, {from:?} to {to:?}", run.len())?;
         }
         Ok(())
     }
 }
 
-impl Seen {
+impl History {
     /// Lists the nodes that responded, in order. A request that was already in flight when a new
     /// holder first responded is ignored, because its client may have been descheduled before it
     /// recorded the time.
     pub(crate) fn holders(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = Vec::new();
         let mut changed: Option<Instant> = None;
-        for asked in &self.0 {
-            let Some(name) = asked.by.as_deref() else { continue };
+        for probe in &self.0 {
+            let Some(name) = probe.by.as_deref() else { continue };
             let is_concurrent =
-                holders.contains(&name) && changed.is_some_and(|changed| asked.begun < changed);
+                holders.contains(&name) && changed.is_some_and(|changed| probe.begun < changed);
             if holders.last() != Some(&name) && !is_concurrent {
                 holders.push(name);
-                changed = Some(asked.ended);
+                changed = Some(probe.ended);
             }
         }
         holders
@@ -123,7 +123,7 @@ impl Seen {
 
     /// Like [`Self::holders`], but counts requests in flight too.
     pub(crate) fn holders_by_completion(&self) -> Vec<&str> {
-        let mut holders: Vec<&str> = self.0.iter().filter_map(|asked| asked.by.as_deref()).collect();
+        let mut holders: Vec<&str> = self.0.iter().filter_map(|probe| probe.by.as_deref()).collect();
         holders.dedup();
         holders
     }
@@ -132,25 +132,25 @@ impl Seen {
     /// served by `from` and the first response from `to`.
     pub(crate) fn assert_one_move(&self, from: &str, to: &str) {
         assert_eq!(self.holders(), [from, to], "{self:?}");
-        let last = self.by(from).map(|asked| asked.begun).max().unwrap();
-        let first = self.by(to).map(|asked| asked.ended).min().unwrap();
-        for failed in self.0.iter().filter(|asked| asked.by.is_none()) {
+        let last = self.by(from).map(|probe| probe.begun).max().unwrap();
+        let first = self.by(to).map(|probe| probe.ended).min().unwrap();
+        for failed in self.0.iter().filter(|probe| probe.by.is_none()) {
             assert!(failed.ended > last && failed.begun < first, "{self:?}");
         }
     }
 
-    fn by(&self, name: &str) -> impl Iterator<Item = &Asked> {
-        self.0.iter().filter(move |asked| asked.by.as_deref() == Some(name))
+    fn by(&self, name: &str) -> impl Iterator<Item = &Probe> {
+        self.0.iter().filter(move |probe| probe.by.as_deref() == Some(name))
     }
 
     /// Returns whether there were requests and none of them failed.
     pub(crate) fn all_answered(&self) -> bool {
-        !self.0.is_empty() && self.0.iter().all(|asked| asked.by.is_some())
+        !self.0.is_empty() && self.0.iter().all(|probe| probe.by.is_some())
     }
 
     /// Asserts that the node `name` served every request.
     pub(crate) fn assert_all_by(&self, name: &str) {
-        assert!(self.0.iter().all(|asked| asked.by.as_deref() == Some(name)), "{self:?}");
+        assert!(self.0.iter().all(|probe| probe.by.as_deref() == Some(name)), "{self:?}");
         assert!(!self.0.is_empty());
     }
 }

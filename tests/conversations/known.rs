@@ -3,9 +3,9 @@
 use crate::conversations::message::Conversation;
 
 /// Patterns from `known.txt`, one per non-comment line. That file documents the syntax.
-pub(crate) struct Known(Vec<String>);
+pub(crate) struct KnownDifferences(Vec<String>);
 
-impl Known {
+impl KnownDifferences {
     pub(crate) fn load() -> Self {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/conversations/known.txt");
         let text = std::fs::read_to_string(path).expect("tests/conversations/known.txt");
@@ -37,7 +37,7 @@ fn matches(pattern: &str, line: &str) -> bool {
 }
 
 #[test]
-fn a_star_stands_for_any_text() {
+fn star_matches_any_text() {
     for line in ["abc", "a-b-c", "abcabc"] {
         assert!(matches("a*b*c", line) && matches("a*c", line) && matches("*", line), "{line}");
     }

@@ -89,7 +89,7 @@ pub(crate) const MARK: &str = "X-Mark";
 
 /// A response sent by the test server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     /// Heads of interim responses such as `103 Early Hints`, without the final blank line.
     pub(crate) interim: Vec<String>,
     pub(crate) version: String,
@@ -101,7 +101,7 @@ pub(crate) struct Answer {
     pub(crate) closes: bool,
 }
 
-impl Answer {
+impl Response {
     /// Serialises the response as a conforming server would for the request it received: without a
     /// body if none is allowed, and without chunks for HTTP/1.0. Also returns whether the server
     /// then closes the connection.
@@ -135,7 +135,7 @@ impl Answer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Exchange {
     pub(crate) request: Request,
-    pub(crate) answer: Answer,
+    pub(crate) response: Response,
 }
 
 /// The exchanges on one client connection and the proxy rules that apply to them.
@@ -151,7 +151,7 @@ pub(crate) struct Conversation {
 impl Conversation {
     /// Returns the exchanges plus a final `Connection: close` request, whose outcome shows whether
     /// both sides still agree on message boundaries.
-    pub(crate) fn with_last(&self) -> Vec<Exchange> {
+    pub(crate) fn with_final_exchange(&self) -> Vec<Exchange> {
         let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let request = Request {
             method: "GET".into(),
@@ -160,13 +160,13 @@ impl Conversation {
             headers: vec![header("Host", "last"), header("Connection", "close")],
             body: Body::default(),
         };
-        let answer = Answer {
+        let response = Response {
             version: "HTTP/1.1".into(),
             status: "200 OK".into(),
             body: Body { frame: Frame::Length, pieces: vec!["last".into()], ..Body::default() },
-            ..Answer::default()
+            ..Response::default()
         };
-        self.exchanges.iter().cloned().chain([Exchange { request, answer }]).collect()
+        self.exchanges.iter().cloned().chain([Exchange { request, response }]).collect()
     }
 }
 
@@ -179,9 +179,9 @@ impl fmt::Display for Conversation {
         if self.pipelined {
             writeln!(f, "(requests are sent at once)")?;
         }
-        for Exchange { request, answer } in &self.exchanges {
+        for Exchange { request, response } in &self.exchanges {
             writeln!(f, "> {}", escape::encode(request.bytes("N").as_bytes()))?;
-            writeln!(f, "< {}", escape::encode(answer.bytes(&request.method, "HTTP/1.1").0.as_bytes()))?;
+            writeln!(f, "< {}", escape::encode(response.bytes(&request.method, "HTTP/1.1").0.as_bytes()))?;
         }
         Ok(())
     }

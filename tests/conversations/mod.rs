@@ -8,19 +8,19 @@
 //! | `LB_SEED=number` | Random seed, instead of the fixed default |
 //! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
 
-mod heard;
-mod invent;
+mod generate;
 mod known;
 mod message;
 mod peer;
+mod received;
+mod run;
 mod shrink;
 mod sites;
-mod stage;
 
-use known::Known;
-use lb_harness::{Chance, debian};
+use known::KnownDifferences;
+use lb_harness::{Rng, debian};
 use message::Conversation;
-use stage::Outcome;
+use run::Outcome;
 use std::{
     collections::BTreeMap,
     env,
@@ -34,21 +34,21 @@ const PER_PROXY: usize = 10;
 /// Number of conversations per proxy process.
 const BATCH: usize = 1000;
 /// Maximum number of kinds of difference to shrink and report.
-const SHOWN: usize = 20;
+const MAX_REPORTED: usize = 20;
 /// Time limit for shrinking the failing conversations.
-const SHRINKING: Duration = Duration::from_secs(60);
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// For each kind of difference, its number of occurrences and one example.
-type Kinds = BTreeMap<String, (usize, Difference)>;
+type DifferencesByKind = BTreeMap<String, (usize, Difference)>;
 
-fn number(name: &str, usual: u64) -> u64 {
+fn env_number(name: &str, usual: u64) -> u64 {
     env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
 }
 
 /// A conversation whose outcome differs between HAProxy and lb.
 struct Difference {
     conversation: Conversation,
-    oracle: Outcome,
+    haproxy: Outcome,
     lb: Outcome,
 }
 
@@ -57,7 +57,7 @@ impl Difference {
     fn kind(&self) -> String {
         let lines =
             |outcome: &Outcome| outcome.entries.join("\n").lines().map(str::to_owned).collect::<Vec<_>>();
-        let (oracle, lb) = (lines(&self.oracle), lines(&self.lb));
+        let (oracle, lb) = (lines(&self.haproxy), lines(&self.lb));
         let at = oracle.iter().zip(&lb).take_while(|(a, b)| a == b).count();
         let line = |lines: &[String]| {
             let line = lines.get(at).map(String::as_str).unwrap_or_default();
@@ -68,7 +68,7 @@ impl Difference {
 
     fn text(&self) -> String {
         let mut text = self.conversation.to_string();
-        let (oracle, lb) = (&self.oracle.entries, &self.lb.entries);
+        let (oracle, lb) = (&self.haproxy.entries, &self.lb.entries);
         for entry in oracle.iter().filter(|entry| !lb.contains(entry)) {
             let _ = writeln!(text, "  haproxy: {}", entry.replace('\n', "\n           "));
         }
@@ -84,34 +84,34 @@ fn differences(programs: &[PathBuf; 2], conversations: &[Conversation]) -> Vec<(
     if conversations.is_empty() {
         return Vec::new();
     }
-    let [oracle, lb] = programs;
-    let oracle = stage::play(oracle, conversations).expect("the oracle");
-    let lb = stage::play(lb, conversations).expect("lb");
-    let outcomes = oracle.into_iter().zip(lb).enumerate();
-    let different = outcomes.filter(|(_, (oracle, lb))| oracle != lb);
-    let difference = |(at, (oracle, lb)): (usize, (Outcome, Outcome))| {
-        (at, Difference { conversation: conversations[at].clone(), oracle, lb })
+    let [haproxy, lb] = programs;
+    let haproxy = run::play(haproxy, conversations).expect("the oracle");
+    let lb = run::play(lb, conversations).expect("lb");
+    let outcomes = haproxy.into_iter().zip(lb).enumerate();
+    let different = outcomes.filter(|(_, (haproxy, lb))| haproxy != lb);
+    let difference = |(at, (haproxy, lb)): (usize, (Outcome, Outcome))| {
+        (at, Difference { conversation: conversations[at].clone(), haproxy, lb })
     };
     different.map(difference).collect()
 }
 
 #[test]
-fn lb_says_what_haproxy_says() {
+fn random_conversations_match_haproxy() {
     let Some(oracle) = debian::HAPROXY.require() else { return };
     let lb = crate::lb();
     let programs = [oracle, lb.into()];
-    let (seed, count) = (number("LB_SEED", 1), number("LB_CONVERSATIONS", 2000) as usize);
+    let (seed, count) = (env_number("LB_SEED", 1), env_number("LB_CONVERSATIONS", 2000) as usize);
     println!("LB_SEED={seed} LB_CONVERSATIONS={count}");
 
-    let known = Known::load();
-    let mut chance = Chance::new(seed);
-    let mut kinds = Kinds::new();
+    let known = KnownDifferences::load();
+    let mut rng = Rng::new(seed);
+    let mut kinds = DifferencesByKind::new();
     let mut expected: BTreeMap<String, usize> = BTreeMap::new();
     for batch in 0..count.div_ceil(BATCH) {
         let mut conversations = Vec::new();
         while conversations.len() < BATCH.min(count - batch * BATCH) {
-            let rules = invent::rules(&mut chance);
-            conversations.extend((0..PER_PROXY).map(|_| invent::conversation(&mut chance, &rules)));
+            let rules = generate::rules(&mut rng);
+            conversations.extend((0..PER_PROXY).map(|_| generate::conversation(&mut rng, &rules)));
         }
         let mut again = Vec::new();
         for (_, Difference { conversation, .. }) in differences(&programs, &conversations) {
@@ -131,19 +131,19 @@ fn lb_says_what_haproxy_says() {
     let mut found: Vec<_> = kinds.into_values().collect();
     found.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     let all = found.len();
-    found.truncate(SHOWN);
+    found.truncate(MAX_REPORTED);
     let begin = Instant::now();
-    while begin.elapsed() < SHRINKING && shrink(&programs, &known, &mut found) {}
+    while begin.elapsed() < SHRINK_TIMEOUT && shrink(&programs, &known, &mut found) {}
     let text: String =
         found.iter().map(|(count, difference)| format!("== {count}\n{}\n", difference.text())).collect();
     assert!(found.is_empty(), "LB_SEED={seed}: {all} kinds of differences\n{text}");
 }
 
 /// Tries to remove one element from each failing conversation. Returns whether any got smaller.
-fn shrink(programs: &[PathBuf; 2], known: &Known, found: &mut [(usize, Difference)]) -> bool {
+fn shrink(programs: &[PathBuf; 2], known: &KnownDifferences, found: &mut [(usize, Difference)]) -> bool {
     let (mut all, mut of) = (Vec::new(), Vec::new());
     for (at, (_, difference)) in found.iter().enumerate() {
-        for less in shrink::smaller(&difference.conversation) {
+        for less in shrink::candidates(&difference.conversation) {
             if known.pattern(&less).is_none() {
                 all.push(less);
                 of.push(at);

@@ -2,8 +2,8 @@
 //! requests.
 
 use crate::conversations::{
-    heard::Message,
-    message::{Answer, MARK},
+    message::{MARK, Response},
+    received::Message,
 };
 use lb_harness::{escape, loopback};
 use std::{
@@ -16,27 +16,32 @@ use std::{
 };
 
 /// Read timeout, longer than the proxies' own timeouts.
-const PATIENCE: Duration = Duration::from_secs(6);
+const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Received messages in order, keyed by conversation number.
-type Kept = Arc<Mutex<BTreeMap<usize, Vec<String>>>>;
+type Recorded = Arc<Mutex<BTreeMap<usize, Vec<String>>>>;
 
 #[derive(Debug)]
 pub(crate) struct Peer {
     addr: SocketAddr,
-    kept: Kept,
+    recorded: Recorded,
 }
 
 impl Peer {
     /// Starts a server that serves `answers`, keyed by marker, until the process exits.
-    pub(crate) fn start(answers: Arc<BTreeMap<String, Answer>>) -> io::Result<Self> {
+    pub(crate) fn start(answers: Arc<BTreeMap<String, Response>>) -> io::Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(loopback::own_address(), 0))?;
-        let this = Self { addr: listener.local_addr()?, kept: Kept::default() };
-        let kept = Arc::clone(&this.kept);
+        let this = Self { addr: listener.local_addr()?, recorded: Recorded::default() };
+        let kept = Arc::clone(&this.recorded);
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let mut connection =
-                    Connection { stream, bytes: Vec::new(), kept: Arc::clone(&kept), of: None, answered: 0 };
+                let mut connection = Connection {
+                    stream,
+                    bytes: Vec::new(),
+                    recorded: Arc::clone(&kept),
+                    conversation: None,
+                    answered: 0,
+                };
                 let answers = Arc::clone(&answers);
                 thread::spawn(move || connection.serve(&answers));
             }
@@ -49,8 +54,8 @@ impl Peer {
     }
 
     /// Returns the messages received for one conversation.
-    pub(crate) fn heard(&self, conversation: usize) -> Vec<String> {
-        self.kept
+    pub(crate) fn received(&self, conversation: usize) -> Vec<String> {
+        self.recorded
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .get(&conversation)
@@ -62,31 +67,32 @@ impl Peer {
 struct Connection {
     stream: TcpStream,
     bytes: Vec<u8>,
-    kept: Kept,
+    recorded: Recorded,
     /// Number of the conversation that uses this connection. Conversations never share one.
-    of: Option<usize>,
+    conversation: Option<usize>,
     answered: usize,
 }
 
 impl Connection {
-    fn serve(&mut self, answers: &BTreeMap<String, Answer>) -> Option<()> {
-        self.stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    fn serve(&mut self, answers: &BTreeMap<String, Response>) -> Option<()> {
+        self.stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
         self.stream.set_nodelay(true).ok()?;
         loop {
             let Some(request) = self.request() else {
                 if !self.bytes.is_empty() {
-                    self.keep(format!("no request: {}", escape::encode(&self.bytes)));
+                    self.record(format!("no request: {}", escape::encode(&self.bytes)));
                 }
                 return None;
             };
             let mark = request.header(&MARK.to_ascii_lowercase()).unwrap_or_default().to_owned();
-            self.of = mark.split('.').next().and_then(|number| number.parse().ok()).or(self.of);
+            self.conversation =
+                mark.split('.').next().and_then(|number| number.parse().ok()).or(self.conversation);
             let again = if self.answered > 0 { " (same connection)" } else { "" };
-            self.keep(format!("request{again}\n{}", request.text));
+            self.record(format!("request{again}\n{}", request.text));
             let line = request.first_line();
             let [method, _, version] = line[..] else { return None };
             let method = method.to_owned();
-            let (answer, closes) = answer(answers.get(&mark)?, &request, &method, version.trim_end());
+            let (answer, closes) = build_response(answers.get(&mark)?, &request, &method, version.trim_end());
             self.stream.write_all(answer.as_bytes()).ok()?;
             self.answered += 1;
             if answer.starts_with("HTTP/1.1 101") || (method == "CONNECT" && answer.contains(" 2")) {
@@ -118,7 +124,7 @@ impl Connection {
                 break;
             }
         }
-        self.keep(format!("tunnel: {}", escape::encode(&self.bytes)));
+        self.record(format!("tunnel: {}", escape::encode(&self.bytes)));
         let _ = self.stream.write_all(b"farewell");
     }
 
@@ -129,14 +135,14 @@ impl Connection {
         Some(())
     }
 
-    fn keep(&self, text: String) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.entry(self.of.unwrap_or(usize::MAX)).or_default().push(text);
+    fn record(&self, text: String) {
+        let mut kept = self.recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.entry(self.conversation.unwrap_or(usize::MAX)).or_default().push(text);
     }
 }
 
 /// Returns a valid response to the request as received, which the proxy's rules may have changed.
-fn answer(answer: &Answer, request: &Message, method: &str, version: &str) -> (String, bool) {
+fn build_response(answer: &Response, request: &Message, method: &str, version: &str) -> (String, bool) {
     let upgrades = request.header("upgrade").is_some()
         && request.header("connection").is_some_and(|value| value.to_ascii_lowercase().contains("upgrade"));
     if answer.status.starts_with("101") && !upgrades {

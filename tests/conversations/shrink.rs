@@ -4,7 +4,7 @@ use crate::conversations::message::{Body, Conversation, Exchange, Frame, Header}
 
 /// Returns the variants of a conversation with one element removed or simplified, largest reduction
 /// first.
-pub(crate) fn smaller(of: &Conversation) -> Vec<Conversation> {
+pub(crate) fn candidates(of: &Conversation) -> Vec<Conversation> {
     let mut found = Vec::new();
     let mut change = |change: &dyn Fn(&mut Conversation)| {
         let mut less = of.clone();
@@ -40,23 +40,25 @@ fn exchanges(of: &Exchange) -> Vec<Exchange> {
         found.push(less);
     };
     change(&|it| it.request.body = Body::default());
-    change(&|it| it.answer.interim.clear());
+    change(&|it| it.response.interim.clear());
     for headers in without_one(&of.request.headers) {
         change(&|it| it.request.headers = headers.clone());
     }
-    for headers in without_one(&of.answer.headers) {
-        change(&|it| it.answer.headers = headers.clone());
+    for headers in without_one(&of.response.headers) {
+        change(&|it| it.response.headers = headers.clone());
     }
     for body in bodies(&of.request.body) {
         change(&|it| it.request.body = body.clone());
     }
-    for body in bodies(&of.answer.body) {
-        change(&|it| it.answer.body = body.clone());
+    for body in bodies(&of.response.body) {
+        change(&|it| it.response.body = body.clone());
     }
-    change(&|it| it.answer.body = Body { frame: Frame::Length, pieces: vec!["a".into()], ..Body::default() });
-    change(&|it| it.answer.closes = false);
-    change(&|it| it.answer.version = "HTTP/1.1".into());
-    change(&|it| it.answer.status = "200 OK".into());
+    change(&|it| {
+        it.response.body = Body { frame: Frame::Length, pieces: vec!["a".into()], ..Body::default() }
+    });
+    change(&|it| it.response.closes = false);
+    change(&|it| it.response.version = "HTTP/1.1".into());
+    change(&|it| it.response.status = "200 OK".into());
     change(&|it| it.request.version = "HTTP/1.1".into());
     change(&|it| it.request.method = "GET".into());
     change(&|it| it.request.target = "/".into());

@@ -2,7 +2,7 @@
 
 use crate::support::{client::Tls, message::response, origin::Origin, pki::Ca, site::Site, wait_until};
 use lb_harness::debian::Tool;
-use lb_harness::{Launch, NameServer, Proxy, Say, loopback};
+use lb_harness::{DnsReply, Launch, NameServer, Proxy, loopback};
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 
@@ -28,7 +28,7 @@ impl Pebble {
         let (pem, dns) =
             (Ca::new(files.path(), "ca.crt").issue("acme.test", 2), NameServer::start().unwrap());
         for name in ["acme.test", "a.test", "b.test"] {
-            dns.a(name, Say::Addresses(vec![address.ip()]));
+            dns.a(name, DnsReply::Addresses(vec![address.ip()]));
         }
         let config = files.path().join("pebble.json");
         let settings = serde_json::json!({"pebble": {"listenAddress": address.to_string(), "certificate": pem, "privateKey": pem,
@@ -113,7 +113,7 @@ fn certificates_persist_and_follow_the_configuration() {
 }
 
 #[test]
-fn a_reload_keeps_a_running_order_and_takes_a_replaced_file() {
+fn reload_keeps_a_pending_order_and_loads_a_replaced_file() {
     let mut site = Site::new();
     let Some(pebble) = Pebble::start(&site) else { return };
     let config = format!("{}{FRONTEND}", pebble.sections("a.test"));

@@ -44,7 +44,7 @@ fn a_resumed_session_reports_no_certificate_on_the_connection() {
 }
 
 #[test]
-fn a_ticket_of_a_lenient_listener_does_not_open_a_strict_one() {
+fn ticket_from_a_lenient_listener_is_rejected_by_a_strict_one() {
     let (mut site, ca, alice) = site();
     site.write("crl.pem", ca.crl(ALICE));
     site.write("keys", format!("{}\n", "QUJD".repeat(16)).repeat(3));
@@ -116,7 +116,7 @@ fn a_ca_directory_ignores_renamed_files() {
 }
 
 #[test]
-fn trusted_certificate_blocks_are_authorities() {
+fn trusted_certificate_pem_blocks_are_accepted_as_cas() {
     let (mut site, _ca, alice) = site();
     let der = openssl::x509::X509::from_pem(&std::fs::read(site.path("ca.crt")).unwrap())
         .unwrap()

@@ -29,7 +29,7 @@ fn kubernetes_lists_are_paged_and_events_are_batched() {
 }
 
 #[test]
-fn a_watch_that_ends_at_once_is_reopened_with_back_off() {
+fn watch_that_closes_immediately_is_reopened_with_backoff() {
     let api = Origin::start(|request| match request.target.contains("watch=") {
         true => format!("{CHUNKED}0\r\n\r\n").into_bytes(),
         false => response(200, "", r#"{"metadata": {"resourceVersion": "1"}}"#),
@@ -58,7 +58,7 @@ fn consul_results_that_acls_filter_keep_the_servers() {
 }
 
 #[test]
-fn ten_thousand_servers_come_survive_a_reload_and_go() {
+fn ten_thousand_servers_are_added_reloaded_and_removed() {
     let mut site = Site::new();
     let config = "backend b\n discover file servers max 10000";
     site.write(

@@ -92,7 +92,7 @@ fn a_trailers_only_response_gains_no_content_length() {
 }
 
 #[test]
-fn checks_may_name_version_2() {
+fn httpchk_accepts_version_http2() {
     let origin = Origin::start(|_| response(200, "", ""));
     let site = Site::running(&format!(
         "backend b\n option httpchk GET / HTTP/2\n server s {} proto h2 check",

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 #[test]
-fn default_files_of_other_products_are_accepted() {
+fn third_party_default_configs_are_accepted() {
     let site = Site::new();
     for config in [
         "global\n lua-prepend-path /opt/?.lua\n limited-quic\n httpclient.resolvers.prefer ipv4",
@@ -121,8 +121,8 @@ fn a_frontends_tarpit_timeout_applies_in_the_backend() {
 #[test]
 fn dns_accept_family_restricts_queries() {
     let dns = lb_harness::NameServer::start().unwrap();
-    dns.a("app.test", lb_harness::Say::Addresses(vec![[127, 0, 0, 9].into()]));
-    dns.aaaa("app.test", lb_harness::Say::Addresses(vec!["::1".parse().unwrap()]));
+    dns.a("app.test", lb_harness::DnsReply::Addresses(vec![[127, 0, 0, 9].into()]));
+    dns.aaaa("app.test", lb_harness::DnsReply::Addresses(vec!["::1".parse().unwrap()]));
     let site = Site::running(&format!(
         "global\n dns-accept-family ipv4\nresolvers r\n nameserver n {}\nbackend b\n server s app.test:1 resolvers r init-addr none",
         dns.address()

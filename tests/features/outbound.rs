@@ -1,7 +1,7 @@
 //! lb's own HTTP client, observed through `discover consul` and the OTLP exporter.
 
 use crate::support::{client::get, message::response, origin::Origin, pki::Ca, site::Site, wait_until};
-use lb_harness::{NameServer, Say, loopback};
+use lb_harness::{DnsReply, NameServer, loopback};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// Returns Consul's response for `count` instances, each padded to the size of a real one.
@@ -38,7 +38,7 @@ fn every_address_of_a_name_is_tried() {
     let (consul, dns) = (Origin::start(|_| instances(1)), NameServer::start().unwrap());
     dns.a(
         "consul.test",
-        Say::Addresses(vec![[127, 0, 0, 2].into(), consul.address.ip(), [127, 255, 0, 1].into()]),
+        DnsReply::Addresses(vec![[127, 0, 0, 2].into(), consul.address.ip(), [127, 255, 0, 1].into()]),
     );
     let site = Site::running(&format!(
         "global\n httpclient.resolvers.id own\nresolvers own\n nameserver n {}\nbackend b\n discover consul http://consul.test:{} web",

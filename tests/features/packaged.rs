@@ -5,11 +5,11 @@ use crate::features::acme::{FRONTEND, Pebble, served};
 use crate::features::outbound::{instances, tracing};
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};
-use lb_harness::{Say, Syslog};
+use lb_harness::{DnsReply, Syslog};
 use std::os::unix::fs::PermissionsExt;
 
 #[test]
-fn files_and_names_work_without_privileges_and_across_a_reload() {
+fn files_and_dns_work_unprivileged_and_across_a_reload() {
     if !lb_harness::skip::unless_root() {
         return;
     }
@@ -30,7 +30,7 @@ fn files_and_names_work_without_privileges_and_across_a_reload() {
         _ => response(200, "", "origin"),
     });
     let (host, syslog) = (format!("services.test:{}", services.address.port()), Syslog::start().unwrap());
-    pebble.dns.a("services.test", Say::Addresses(vec![services.address.ip()]));
+    pebble.dns.a("services.test", DnsReply::Addresses(vec![services.address.ip()]));
     ca.issue_with_responder("secure", 2, Some(&format!("http://{host}/ocsp")));
     let alice = Tls::new(Some(&ca.issue("alice", 3)));
     for (name, content) in [

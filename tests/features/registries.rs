@@ -2,7 +2,7 @@
 
 use crate::support::{client::Tls, message::Message, pki::Ca, site::Site, wait_until};
 use lb_harness::debian::Tool;
-use lb_harness::{Launch, ask, loopback};
+use lb_harness::{Launch, http_request, loopback};
 use serde_json::{Value, json};
 use std::io::{BufReader, Write};
 use std::net::SocketAddr;
@@ -31,7 +31,8 @@ fn consul() {
     let _consul = launch.listening_on(https).start().unwrap();
     let put = |path: &str, body: Value| {
         let response =
-            ask(http, &format!("PUT /v1/{path}"), &["X-Consul-Token: root"], &body.to_string()).unwrap();
+            http_request(http, &format!("PUT /v1/{path}"), &["X-Consul-Token: root"], &body.to_string())
+                .unwrap();
         (response.status == 200).then(|| response.text())
     };
     let register = |service: Value| {

@@ -1,7 +1,7 @@
 //! Kills and restarts a server under load, and checks client errors, log messages and slow start.
 
-use super::{Done, programs};
-use lb_harness::{Launch, Syslog, ask, eventually, loopback};
+use super::{TestResult, binaries};
+use lb_harness::{Launch, Syslog, eventually, http_request, loopback};
 use std::collections::HashMap;
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -16,11 +16,11 @@ use tokio_util::sync::CancellationToken;
 /// Number of concurrent clients.
 const CLIENTS: usize = 4;
 /// Timeout for log messages and request progress.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
-fn clients_notice_no_more_than_haproxys_do() -> Done {
-    let (haproxy, lb) = programs();
+fn killed_server_fails_no_more_requests_than_on_haproxy() -> TestResult {
+    let (haproxy, lb) = binaries();
     let theirs = haproxy.map(|haproxy| run(&haproxy)).transpose()?;
     let ours = run(&lb)?;
     println!("haproxy {theirs:?}\nlb {ours:?}");
@@ -55,7 +55,7 @@ struct Outcome {
 fn run(program: &Path) -> Result<Outcome, Box<dyn Error>> {
     let syslog = Syslog::start()?;
     let (front, at) = (loopback::free_port()?, loopback::free_port()?);
-    let (mut victim, other) = (Web::start(at)?, Web::start(loopback::free_port()?)?);
+    let (mut victim, other) = (KillableServer::start(at)?, KillableServer::start(loopback::free_port()?)?);
     let config = format!(
         "global\n log {} local0 notice\n nbthread 1\n\
          defaults\n mode http\n balance roundrobin\n option redispatch\n retries 3\n option httpchk\n\
@@ -75,7 +75,7 @@ fn run(program: &Path) -> Result<Outcome, Box<dyn Error>> {
             thread::spawn(move || {
                 while !stop.is_cancelled() {
                     requests.fetch_add(1, SeqCst);
-                    if !ask(front, "GET /", &[], "").is_ok_and(|answer| answer.status == 200) {
+                    if !http_request(front, "GET /", &[], "").is_ok_and(|answer| answer.status == 200) {
                         errors.fetch_add(1, SeqCst);
                     }
                 }
@@ -83,14 +83,14 @@ fn run(program: &Path) -> Result<Outcome, Box<dyn Error>> {
         })
         .collect();
     let end = stop.drop_guard();
-    let said = |words: &str| syslog.wait_for(|lines| lines.iter().any(|line| line.contains(words)), PATIENCE);
-    let served = |count: usize| eventually(PATIENCE, || requests.load(SeqCst) > count);
+    let said = |words: &str| syslog.wait_for(|lines| lines.iter().any(|line| line.contains(words)), TIMEOUT);
+    let served = |count: usize| eventually(TIMEOUT, || requests.load(SeqCst) > count);
     let mut ok = served(100);
     victim.kill();
     ok &= said("victim is DOWN");
     let count = requests.load(SeqCst);
     ok &= served(count + 100);
-    victim = Web::start(at)?;
+    victim = KillableServer::start(at)?;
     ok &= said("victim is UP");
     let (back, others) = (victim.served(), other.served());
     let count = requests.load(SeqCst);
@@ -110,13 +110,13 @@ fn run(program: &Path) -> Result<Outcome, Box<dyn Error>> {
         .lines()
         .iter()
         .filter_map(|line| line.split_once("]: "))
-        .map(|(_, text)| constant(text))
+        .map(|(_, text)| normalise(text))
         .collect();
     Ok(Outcome { errors: errors.load(SeqCst), requests: requests.load(SeqCst), lines, back, other: others })
 }
 
 /// Strips the variable parts of a log line: durations, session counts and the socket error.
-fn constant(line: &str) -> String {
+fn normalise(line: &str) -> String {
     let end = line.find(". ").unwrap_or(line.len());
     let (head, tail) = line.split_at(end);
     let head = head.split(", ").next().unwrap_or_default();
@@ -128,7 +128,7 @@ fn constant(line: &str) -> String {
 }
 
 /// An HTTP server that can be killed, which closes its connections and listener.
-struct Web {
+struct KillableServer {
     addr: SocketAddr,
     state: Arc<State>,
 }
@@ -141,7 +141,7 @@ struct State {
     open: Mutex<HashMap<usize, TcpStream>>,
 }
 
-impl Web {
+impl KillableServer {
     fn start(addr: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(addr)?;
         let state = Arc::new(State::default());
@@ -179,7 +179,7 @@ impl Web {
     }
 }
 
-impl Drop for Web {
+impl Drop for KillableServer {
     fn drop(&mut self) {
         self.kill();
     }

@@ -1,7 +1,7 @@
 //! Measures the CPU cost of checking many servers and how evenly the checks are spread over the
 //! interval.
 
-use super::{Done, programs};
+use super::{TestResult, binaries};
 use lb_harness::cpu::Usage;
 use lb_harness::{Launch, loopback};
 use std::error::Error;
@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 /// Interval between checks of one server.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Number of histogram buckets per check interval.
-const PARTS: usize = 20;
+const BUCKETS: usize = 20;
 
 #[test]
-fn a_few_hundred() -> Done {
+fn checking_300_servers_is_cheap_and_evenly_spread() -> TestResult {
     // This load takes only a few clock ticks, so the bound is loose and catches only gross
     // regressions.
     let (ours, theirs) = compare(300, 2)?;
@@ -31,7 +31,7 @@ fn a_few_hundred() -> Done {
 
 #[test]
 #[ignore = "takes a minute: `just health`"]
-fn five_thousand() -> Done {
+fn checking_5000_servers_costs_no_more_cpu_than_haproxy() -> TestResult {
     let mut ratios = Vec::new();
     for _ in 0..5 {
         let (ours, theirs) = compare(5000, 2)?;
@@ -45,7 +45,7 @@ fn five_thousand() -> Done {
 
 /// CPU time and check statistics of one run.
 #[derive(Debug)]
-struct Found {
+struct Measurement {
     cpu: Duration,
     checks: usize,
     /// Ratio of the busiest bucket's check count to the mean.
@@ -53,8 +53,8 @@ struct Found {
 }
 
 /// Measures lb and HAProxy and returns both results. Without HAProxy, lb is measured twice.
-fn compare(servers: usize, intervals: u32) -> Result<(Found, Found), Box<dyn Error>> {
-    let (haproxy, lb) = programs();
+fn compare(servers: usize, intervals: u32) -> Result<(Measurement, Measurement), Box<dyn Error>> {
+    let (haproxy, lb) = binaries();
     let theirs = measure(haproxy.as_deref().unwrap_or(&lb), servers, intervals)?;
     let ours = measure(&lb, servers, intervals)?;
     println!("{servers} servers: haproxy {theirs:?}\nlb {ours:?}");
@@ -64,7 +64,7 @@ fn compare(servers: usize, intervals: u32) -> Result<(Found, Found), Box<dyn Err
     Ok((ours, theirs))
 }
 
-fn measure(program: &Path, servers: usize, intervals: u32) -> Result<Found, Box<dyn Error>> {
+fn measure(program: &Path, servers: usize, intervals: u32) -> Result<Measurement, Box<dyn Error>> {
     let listener = TcpListener::bind((loopback::own_address(), 0))?;
     let at = listener.local_addr()?;
     let times = Arc::new(Mutex::new(Vec::new()));
@@ -94,14 +94,14 @@ fn measure(program: &Path, servers: usize, intervals: u32) -> Result<Found, Box<
     let (from, before) = (Instant::now(), Usage::of_tree(proxy.pid())?);
     thread::sleep(INTERVAL * intervals);
     let cpu = Usage::of_tree(proxy.pid())?.total() - before.total();
-    let mut parts = [0_usize; PARTS];
+    let mut parts = [0_usize; BUCKETS];
     for time in times.lock().unwrap_or_else(PoisonError::into_inner).iter() {
         if let Some(since) = time.checked_duration_since(from).filter(|since| *since < INTERVAL * intervals) {
-            let part = since.as_millis() % INTERVAL.as_millis() * PARTS as u128 / INTERVAL.as_millis();
+            let part = since.as_millis() % INTERVAL.as_millis() * BUCKETS as u128 / INTERVAL.as_millis();
             parts[part as usize] += 1;
         }
     }
     let checks: usize = parts.iter().sum();
     let most = parts.iter().copied().max().unwrap_or_default();
-    Ok(Found { cpu, checks, peak: most as f64 * PARTS as f64 / checks.max(1) as f64 })
+    Ok(Measurement { cpu, checks, peak: most as f64 * BUCKETS as f64 / checks.max(1) as f64 })
 }

@@ -2,17 +2,17 @@
 //! alerts, and large numbers of checked servers. The default run uses small sizes; `just health`
 //! uses the full ones.
 
+mod email;
 mod killed;
-mod mails;
 mod many;
 
 use lb_harness::debian;
 use std::error::Error;
 use std::path::PathBuf;
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
 /// Returns the paths of HAProxy, if installed, and lb.
-fn programs() -> (Option<PathBuf>, PathBuf) {
+fn binaries() -> (Option<PathBuf>, PathBuf) {
     (debian::HAPROXY.require(), PathBuf::from(crate::lb()))
 }

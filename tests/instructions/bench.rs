@@ -2,10 +2,10 @@
 //! `cargo bench --workspace --bench instructions`.
 //!
 //! The count barely depends on the machine and not on its load, so an increase means added work.
-//! Exits with status 1 if a count exceeds its value in `recorded.txt` by more than [`SLACK`];
+//! Exits with status 1 if a count exceeds its value in `recorded.txt` by more than [`TOLERANCE`];
 //! `--record` updates that file. Arguments select scenarios by name; the default is all of them.
 //!
-//! Each scenario runs twice, with [`FEW`] and [`MANY`] requests, and the difference excludes
+//! Each scenario runs twice, with [`SHORT_RUN_REQUESTS`] and [`LONG_RUN_REQUESTS`] requests, and the difference excludes
 //! startup and shutdown. Requests are sequential, so the proxy handles the same events in every
 //! run. Kernel instructions are not counted.
 
@@ -20,12 +20,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// Allowed ratio to the recorded count, since compilers and libraries vary slightly.
-const SLACK: f64 = 1.02;
-/// Number of requests in the short run; `MANY` is that of the long run.
-const FEW: u32 = 500;
-const MANY: u32 = 1500;
+const TOLERANCE: f64 = 1.02;
+/// Number of requests in the short run; `LONG_RUN_REQUESTS` is that of the long run.
+const SHORT_RUN_REQUESTS: u32 = 500;
+const LONG_RUN_REQUESTS: u32 = 1500;
 /// Timeout per step, allowing for a fiftyfold slowdown under Valgrind.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/instructions/recorded.txt");
 
@@ -44,12 +44,12 @@ struct Scenario {
     /// Response body size in bytes.
     body: usize,
     /// Whether each request uses a new connection.
-    anew: bool,
+    new_connections: bool,
 }
 
 const PLAIN: Scenario =
-    Scenario { name: "plain", defaults: "mode http", rules: ("", 0), body: 61, anew: false };
-const ALL: &[Scenario] = &[
+    Scenario { name: "plain", defaults: "mode http", rules: ("", 0), body: 61, new_connections: false };
+const SCENARIOS: &[Scenario] = &[
     PLAIN,
     Scenario { name: "logged", defaults: "mode http\n option httplog\n log LOG local0", ..PLAIN },
     Scenario {
@@ -63,7 +63,7 @@ const ALL: &[Scenario] = &[
         ..PLAIN
     },
     Scenario { name: "body", body: 10_000, ..PLAIN },
-    Scenario { name: "connections", anew: true, ..PLAIN },
+    Scenario { name: "connections", new_connections: true, ..PLAIN },
     Scenario { name: "tcp", defaults: "mode tcp", ..PLAIN },
 ];
 
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
         Ok([valgrind]) => valgrind,
         Err(missing) => {
             println!("instructions: skipped, {missing}");
-            return if debian::demanded() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+            return if debian::tools_required() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         }
     };
     let recorded = std::fs::read_to_string(RECORDED).unwrap_or_default();
@@ -85,13 +85,16 @@ fn main() -> ExitCode {
     };
     let (mut lines, mut good) = (String::new(), true);
     println!("{:16} {:>12} {:>12}", "scenario", "instructions", "recorded");
-    for scenario in
-        ALL.iter().filter(|scenario| names.is_empty() || names.iter().any(|name| *name == scenario.name))
+    for scenario in SCENARIOS
+        .iter()
+        .filter(|scenario| names.is_empty() || names.iter().any(|name| *name == scenario.name))
     {
-        let counted =
-            count(scenario, &valgrind, FEW).and_then(|few| Ok((few, count(scenario, &valgrind, MANY)?)));
+        let counted = count(scenario, &valgrind, SHORT_RUN_REQUESTS)
+            .and_then(|few| Ok((few, count(scenario, &valgrind, LONG_RUN_REQUESTS)?)));
         let figure = match counted {
-            Ok((few, many)) => many.saturating_sub(few) as f64 / f64::from(MANY - FEW),
+            Ok((few, many)) => {
+                many.saturating_sub(few) as f64 / f64::from(LONG_RUN_REQUESTS - SHORT_RUN_REQUESTS)
+            }
             Err(error) => {
                 println!("{:16} failed: {error}", scenario.name);
                 good = false;
@@ -99,7 +102,7 @@ fn main() -> ExitCode {
             }
         };
         let before = known(scenario.name);
-        let risen = before.is_some_and(|before| figure > before * SLACK);
+        let risen = before.is_some_and(|before| figure > before * TOLERANCE);
         println!(
             "{:16} {figure:12.0} {:>12}{}",
             scenario.name,
@@ -146,7 +149,7 @@ fn count(scenario: &Scenario, valgrind: &Path, requests: u32) -> io::Result<u64>
         .start()?;
     drive(scenario, front, &server, requests)?;
     proxy.signal(Signal::SIGTERM)?;
-    proxy.wait(LIMIT).ok_or_else(|| io::Error::other("it does not end"))?;
+    proxy.wait(TIMEOUT).ok_or_else(|| io::Error::other("it does not end"))?;
     let counted = std::fs::read_to_string(&out)?;
     let total =
         counted.lines().find_map(|line| line.strip_prefix("totals: ").or(line.strip_prefix("summary: ")));
@@ -166,18 +169,18 @@ fn drive(scenario: &Scenario, front: SocketAddr, server: &TcpListener, requests:
     let connect = || -> io::Result<TcpStream> {
         let client = TcpStream::connect(front)?;
         client.set_nodelay(true)?;
-        client.set_read_timeout(Some(LIMIT))?;
+        client.set_read_timeout(Some(TIMEOUT))?;
         Ok(client)
     };
     let mut client = connect()?;
     let mut kept: Vec<TcpStream> = Vec::new();
     for _ in 0..requests {
-        if scenario.anew {
+        if scenario.new_connections {
             client = connect()?;
         }
         client.write_all(REQUEST)?;
         serve(server, &mut kept, answer.as_bytes())?;
-        hear(&mut client, b"\r\n\r\n", scenario.body)?;
+        read_message(&mut client, b"\r\n\r\n", scenario.body)?;
     }
     Ok(())
 }
@@ -187,7 +190,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
     loop {
         let sources = std::iter::once(server.as_fd()).chain(kept.iter().map(|socket| socket.as_fd()));
         let mut sources: Vec<PollFd<'_>> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-        let limit = PollTimeout::try_from(LIMIT).unwrap_or(PollTimeout::MAX);
+        let limit = PollTimeout::try_from(TIMEOUT).unwrap_or(PollTimeout::MAX);
         if poll(&mut sources, limit)? == 0 {
             return Err(io::Error::other("no request reaches the server"));
         }
@@ -196,7 +199,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
             Some(0) => {
                 let (socket, _) = server.accept()?;
                 socket.set_nodelay(true)?;
-                socket.set_read_timeout(Some(LIMIT))?;
+                socket.set_read_timeout(Some(TIMEOUT))?;
                 kept.push(socket);
             }
             Some(place) => {
@@ -206,7 +209,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
                     kept.remove(place - 1);
                     continue;
                 }
-                hear(socket, b"\r\n\r\n", 0)?;
+                read_message(socket, b"\r\n\r\n", 0)?;
                 return socket.write_all(answer);
             }
             None => {}
@@ -215,7 +218,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
 }
 
 /// Reads a head terminated by `end`, followed by `body` bytes.
-fn hear(socket: &mut TcpStream, end: &[u8], body: usize) -> io::Result<()> {
+fn read_message(socket: &mut TcpStream, end: &[u8], body: usize) -> io::Result<()> {
     let (mut bytes, mut buffer) = (Vec::new(), [0; 16 << 10]);
     loop {
         let length = socket.read(&mut buffer)?;

@@ -31,7 +31,7 @@ struct Cost {
 }
 
 impl Cost {
-    fn least(self, other: Self) -> Self {
+    fn min(self, other: Self) -> Self {
         Self { cpu: self.cpu.min(other.cpu), memory: self.memory.min(other.memory) }
     }
 }
@@ -39,13 +39,13 @@ impl Cost {
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).filter(|word| !word.starts_with("--")).collect();
     if let [MEASURE, program, file] = arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        return measured(program, file);
+        return run_helper(program, file);
     }
     let [haproxy] = match debian::find_all([debian::HAPROXY]) {
         Ok(found) => found,
         Err(reason) => {
             println!("load: skipped, {reason}");
-            return if debian::demanded() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+            return if debian::tools_required() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         }
     };
     let rounds: usize = arguments.first().map_or(5, |text| text.parse().expect("a number of rounds"));
@@ -57,7 +57,7 @@ fn main() -> ExitCode {
     let mut costs = [Cost { cpu: i64::MAX, memory: i64::MAX }; 2];
     for _ in 0..rounds.max(1) {
         for (least, (_, program)) in costs.iter_mut().zip(programs) {
-            *least = least.least(measure(program, &file));
+            *least = least.min(measure(program, &file));
         }
     }
     for (cost, (name, _)) in costs.iter().zip(programs) {
@@ -101,7 +101,7 @@ fn measure(program: &Path, file: &Path) -> Cost {
     Cost { cpu: cpu.parse().unwrap(), memory: memory.parse().unwrap() }
 }
 
-fn measured(program: &str, file: &str) -> ExitCode {
+fn run_helper(program: &str, file: &str) -> ExitCode {
     let mut command = Command::new(program);
     let done = command.args(["-c", "-f", file]).stdout(Stdio::null()).stderr(Stdio::null()).status();
     if !done.is_ok_and(|status| status.success()) {

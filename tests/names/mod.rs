@@ -4,9 +4,9 @@
 //!
 //! The default run uses a few names; `just names` uses a thousand.
 
-mod wrong;
+mod malformed;
 
-use lb_harness::{Launch, NameServer, Say, debian, eventually, loopback};
+use lb_harness::{DnsReply, Launch, NameServer, debian, eventually, loopback};
 use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
 use std::io::{Read, Write};
@@ -17,22 +17,22 @@ use std::time::Duration;
 
 /// Timeout for resolving all names. Generous, because the machine may be compiling at the same
 /// time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The address in forged responses.
-const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 66, 66, 66));
+const FORGED_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 66, 66, 66));
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
 #[test]
-fn some_names_are_followed() -> Done {
-    follow(60)
+fn sixty_names_track_address_changes() -> TestResult {
+    check_resolution(60)
 }
 
 #[test]
 #[ignore = "takes a minute: `just names`"]
-fn a_thousand_names_are_followed() -> Done {
-    follow(1000)
+fn a_thousand_names_track_address_changes() -> TestResult {
+    check_resolution(1000)
 }
 
 /// Returns the address of a name after `moves` address changes.
@@ -43,35 +43,35 @@ fn address(name: usize, moves: u8) -> IpAddr {
 
 /// Returns one DNS server's reply for a name. The three servers behave differently for each name,
 /// and at least one responds correctly.
-fn manner(server: usize, name: usize, truth: IpAddr) -> Say {
-    let forged = vec![STRANGER];
-    let truth = Say::Addresses(vec![truth]);
+fn reply_for(server: usize, name: usize, truth: IpAddr) -> DnsReply {
+    let forged = vec![FORGED_ADDRESS];
+    let truth = DnsReply::Addresses(vec![truth]);
     let some_time = Duration::from_millis(20 + 7 * (name as u64 % 20));
     match (server + name) % 3 {
         0 => truth,
         1 => match name % 5 {
-            0 => Say::Silence,
-            1 => Say::Garbage,
-            2 => Say::OtherQuestion(forged),
-            3 => Say::Failed,
-            _ => Say::Refused,
+            0 => DnsReply::NoResponse,
+            1 => DnsReply::Garbage,
+            2 => DnsReply::OtherQuestion(forged),
+            3 => DnsReply::ServFail,
+            _ => DnsReply::Refused,
         },
         _ => match name % 4 {
-            0 => Say::Late(some_time, truth.into()),
-            1 => Say::ForgedId(forged, truth.into()),
-            2 => Say::Stranger(forged, truth.into()),
+            0 => DnsReply::Delayed(some_time, truth.into()),
+            1 => DnsReply::ForgedId(forged, truth.into()),
+            2 => DnsReply::WrongSource(forged, truth.into()),
             // A duplicate response, which matches no pending query.
-            _ => Say::All(vec![truth.clone(), truth]),
+            _ => DnsReply::Sequence(vec![truth.clone(), truth]),
         },
     }
 }
 
-fn follow(names: usize) -> Done {
+fn check_resolution(names: usize) -> TestResult {
     let servers = [NameServer::start()?, NameServer::start()?, NameServer::start()?];
     let say = |moves: u8| {
         for (server, which) in servers.iter().zip(0..) {
             for name in 0..names {
-                server.a(&format!("n{name}.test"), manner(which, name, address(name, moves)));
+                server.a(&format!("n{name}.test"), reply_for(which, name, address(name, moves)));
             }
         }
     };
@@ -97,9 +97,9 @@ fn follow(names: usize) -> Done {
     for moves in 0..3 {
         say(moves);
         let mut wrong = Vec::new();
-        let followed = eventually(PATIENCE, || {
+        let followed = eventually(TIMEOUT, || {
             let seen = addresses(&socket).unwrap_or_default();
-            assert!(!seen.values().any(|ip| *ip == STRANGER.to_string()), "a stranger was believed");
+            assert!(!seen.values().any(|ip| *ip == FORGED_ADDRESS.to_string()), "a stranger was believed");
             let expected =
                 |name: &usize| seen.get(&format!("s{name}")) == Some(&address(*name, moves).to_string());
             wrong = (0..names).filter(|name| !expected(name)).collect();
@@ -116,14 +116,14 @@ fn follow(names: usize) -> Done {
 /// change. A target without one is resolved separately. Also runs against HAProxy if it is
 /// installed.
 #[test]
-fn hosts_of_services_come_with_their_addresses() -> Done {
+fn srv_targets_use_addresses_from_the_additional_section() -> TestResult {
     for program in debian::HAPROXY.require().into_iter().chain([crate::lb().into()]) {
-        located(&program).map_err(|error| format!("{}: {error}", program.display()))?;
+        check_srv_additional_records(&program).map_err(|error| format!("{}: {error}", program.display()))?;
     }
     Ok(())
 }
 
-fn located(program: &Path) -> Done {
+fn check_srv_additional_records(program: &Path) -> TestResult {
     let server = NameServer::start()?;
     let ip = |last: u8| IpAddr::V4(Ipv4Addr::new(127, 0, 7, last));
     let services = vec![(0, 81, "h1.test".to_owned()), (0, 82, "h2.test".to_owned())];
@@ -140,12 +140,12 @@ fn located(program: &Path) -> Done {
         socket.display(),
         server.address()
     );
-    server.srv("_web._tcp.test", Say::Located(services.clone(), hosts(1, 2)));
+    server.srv("_web._tcp.test", DnsReply::ServicesWithAddresses(services.clone(), hosts(1, 2)));
     let _proxy = Launch::new(program).config(&config).listening_on(front).start()?;
     let at = |wanted: &[u8]| {
         let wanted: BTreeSet<String> = wanted.iter().map(|last| ip(*last).to_string()).collect();
         let mut seen = HashMap::new();
-        let good = eventually(PATIENCE, || {
+        let good = eventually(TIMEOUT, || {
             seen = addresses(&socket).unwrap_or_default();
             let known: BTreeSet<String> = seen.values().filter(|ip| *ip != "-").cloned().collect();
             known == wanted
@@ -153,14 +153,17 @@ fn located(program: &Path) -> Done {
         if good { Ok(()) } else { Err(format!("{wanted:?} expected, but {seen:?}")) }
     };
     at(&[1, 2])?;
-    assert_eq!((server.asked("h1.test"), server.asked("h2.test")), (0, 0), "nobody need ask");
-    server.srv("_web._tcp.test", Say::Located(services.clone(), hosts(3, 4)));
+    assert_eq!((server.queries("h1.test"), server.queries("h2.test")), (0, 0), "nobody need ask");
+    server.srv("_web._tcp.test", DnsReply::ServicesWithAddresses(services.clone(), hosts(3, 4)));
     at(&[3, 4])?;
     // A target missing from the additional section is resolved with its own query.
-    server.a("h2.test", Say::Addresses(vec![ip(6)]));
-    server.srv("_web._tcp.test", Say::Located(services, vec![("h1.test".to_owned(), ip(5))]));
+    server.a("h2.test", DnsReply::Addresses(vec![ip(6)]));
+    server.srv(
+        "_web._tcp.test",
+        DnsReply::ServicesWithAddresses(services, vec![("h1.test".to_owned(), ip(5))]),
+    );
     at(&[5, 6])?;
-    assert!(server.asked("h2.test") > 0);
+    assert!(server.queries("h2.test") > 0);
     Ok(())
 }
 

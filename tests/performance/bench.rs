@@ -20,26 +20,28 @@ use std::time::Instant;
 
 use figures::{Round, Verdict};
 use lb_harness::debian;
-use options::{Options, Request, Rival};
+use options::{Action, Baseline, Options};
 use scenario::{Goal, LARGE, Scenario};
-use stand::{Processors, Running, Stand};
-use wrk::Loads;
+use stand::{Cpus, Running, Testbed};
+use wrk::LoadGenerators;
 
 /// Paths of the external programs that the benchmark runs.
 struct Programs {
     haproxy: PathBuf,
     nginx: PathBuf,
-    loads: Loads,
+    loads: LoadGenerators,
 }
 
 fn main() -> ExitCode {
     let options = match options::parse(env!("CARGO_BIN_EXE_lb").into()) {
-        Ok(Request::Run(options)) => options,
-        Ok(Request::List) => {
-            scenario::ALL.iter().for_each(|scenario| println!("{:12} {}", scenario.name, scenario.what));
+        Ok(Action::Run(options)) => options,
+        Ok(Action::List) => {
+            scenario::ALL
+                .iter()
+                .for_each(|scenario| println!("{:12} {}", scenario.name, scenario.description));
             return ExitCode::SUCCESS;
         }
-        Ok(Request::Help) => {
+        Ok(Action::Help) => {
             println!("{}", options::USAGE);
             return ExitCode::SUCCESS;
         }
@@ -52,10 +54,12 @@ fn main() -> ExitCode {
     let needs_h2load = scenario::ALL.iter().any(|scenario| scenario.is_http2() && options.wants(scenario));
     let h2load = if needs_h2load { debian::find_all([debian::H2LOAD]) } else { Ok(Default::default()) };
     let programs = match known.and_then(|known| Ok((known, h2load?))) {
-        Ok(([haproxy, nginx, wrk], [h2load])) => Programs { haproxy, nginx, loads: Loads { wrk, h2load } },
+        Ok(([haproxy, nginx, wrk], [h2load])) => {
+            Programs { haproxy, nginx, loads: LoadGenerators { wrk, h2load } }
+        }
         Err(missing) => {
             println!("performance: skipped, {missing}");
-            return if debian::demanded() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+            return if debian::tools_required() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         }
     };
     match measure_all(&options, &programs) {
@@ -71,11 +75,11 @@ fn main() -> ExitCode {
 /// Measures and prints every selected scenario. Returns false if one failed or missed its goal by
 /// more than the tolerance.
 fn measure_all(options: &Options, programs: &Programs) -> io::Result<bool> {
-    let known = |name: &String| scenario::ALL.iter().any(|scenario| options::means(name, scenario));
+    let known = |name: &String| scenario::ALL.iter().any(|scenario| options::name_matches(name, scenario));
     if let Some(unknown) = options.scenarios.iter().find(|name| !known(name)) {
         return Err(io::Error::other(format!("there is no scenario '{unknown}' (--list prints them)")));
     }
-    let processors = Processors::choose()?;
+    let processors = Cpus::choose()?;
     stand::raise_file_limit()?;
     println!(
         "{} rounds of {} s; proxies on CPU {}, load and web server on CPU {}; medians",
@@ -83,7 +87,7 @@ fn measure_all(options: &Options, programs: &Programs) -> io::Result<bool> {
     );
     let mut verdicts = Vec::new();
     for scenario in scenario::ALL.iter().filter(|scenario| options.wants(scenario)) {
-        println!("\n{}: {}", scenario.name, scenario.what);
+        println!("\n{}: {}", scenario.name, scenario.description);
         let measure = || {
             measure(scenario, options, programs, processors).unwrap_or_else(|error| {
                 println!("  failed: {error}");
@@ -106,19 +110,21 @@ fn measure(
     scenario: &Scenario,
     options: &Options,
     programs: &Programs,
-    processors: Processors,
+    processors: Cpus,
 ) -> io::Result<Verdict> {
     let folder = tempfile::tempdir()?;
-    let stand = Stand::start(folder.path(), &programs.nginx, processors, LARGE)?;
+    let testbed = Testbed::start(folder.path(), &programs.nginx, processors, LARGE)?;
     let start_all = || -> io::Result<Vec<(&'static str, Running)>> {
-        let mut proxies = vec![("lb", stand.haproxy(&options.subject, "lb", scenario)?)];
-        for rival in &options.rivals {
+        let mut proxies = vec![("lb", testbed.haproxy(&options.subject, "lb", scenario)?)];
+        for rival in &options.baselines {
             match (rival, scenario.nginx_conf) {
-                (Rival::Haproxy, _) => {
-                    proxies.push(("haproxy", stand.haproxy(&programs.haproxy, "haproxy", scenario)?));
+                (Baseline::Haproxy, _) => {
+                    proxies.push(("haproxy", testbed.haproxy(&programs.haproxy, "haproxy", scenario)?));
                 }
-                (Rival::Nginx, Some(conf)) => proxies.push(("nginx", stand.nginx("nginx", scenario, conf)?)),
-                (Rival::Nginx, None) => {}
+                (Baseline::Nginx, Some(conf)) => {
+                    proxies.push(("nginx", testbed.nginx("nginx", scenario, conf)?))
+                }
+                (Baseline::Nginx, None) => {}
             }
         }
         Ok(proxies)
@@ -126,11 +132,11 @@ fn measure(
     match scenario.goal {
         Goal::CpuRatio(goal) => {
             let proxies = start_all()?;
-            warm_up(&proxies, scenario, &stand, &programs.loads)?;
+            warm_up(&proxies, scenario, &testbed, &programs.loads)?;
             let mut rounds = Vec::new();
             for _ in 0..options.rounds {
                 let one = |(_, proxy): &(_, Running)| {
-                    load(proxy, scenario, &stand, &programs.loads, options.seconds)
+                    load(proxy, scenario, &testbed, &programs.loads, options.seconds)
                 };
                 rounds.push(proxies.iter().map(one).collect::<io::Result<Vec<Round>>>()?);
             }
@@ -144,7 +150,7 @@ fn measure(
                 // Start new processes for each round, because a proxy may retain memory from the
                 // previous one.
                 let proxies = start_all()?;
-                warm_up(&proxies, scenario, &stand, &programs.loads)?;
+                warm_up(&proxies, scenario, &testbed, &programs.loads)?;
                 let growth = |(_, proxy): &(_, Running)| idle::growth_per_connection(proxy, scenario);
                 rounds.push(proxies.iter().map(growth).collect::<io::Result<Vec<f64>>>()?);
                 names = proxies.iter().map(|(name, _)| *name).collect();
@@ -155,8 +161,13 @@ fn measure(
 }
 
 /// Applies one second of unmeasured load to fill buffers, pools and caches.
-fn warm_up(proxies: &[(&str, Running)], scenario: &Scenario, stand: &Stand, loads: &Loads) -> io::Result<()> {
-    let one = |(_, proxy): &(_, Running)| wrk::run(loads, &stand.folder, scenario, proxy.port, 1).map(|_| ());
+fn warm_up(
+    proxies: &[(&str, Running)],
+    scenario: &Scenario,
+    testbed: &Testbed,
+    loads: &LoadGenerators,
+) -> io::Result<()> {
+    let one = |(_, proxy): &(_, Running)| wrk::run(loads, &testbed.dir, scenario, proxy.port, 1).map(|_| ());
     proxies.iter().try_for_each(one)
 }
 
@@ -164,15 +175,15 @@ fn warm_up(proxies: &[(&str, Running)], scenario: &Scenario, stand: &Stand, load
 fn load(
     proxy: &Running,
     scenario: &Scenario,
-    stand: &Stand,
-    loads: &Loads,
+    testbed: &Testbed,
+    loads: &LoadGenerators,
     seconds: u32,
 ) -> io::Result<Round> {
-    let lines = stand.sink.lines();
+    let lines = testbed.sink.lines();
     let (before, begin) = (proxy.usage()?, Instant::now());
-    let load = wrk::run(loads, &stand.folder, scenario, proxy.port, seconds)?;
+    let load = wrk::run(loads, &testbed.dir, scenario, proxy.port, seconds)?;
     let after = proxy.usage()?;
-    let logged = stand.sink.lines() - lines;
+    let logged = testbed.sink.lines() - lines;
     // The kernel may drop some datagrams, but a proxy that skips most log lines would have an
     // unfair advantage.
     if scenario.logged && logged < load.requests / 2 {

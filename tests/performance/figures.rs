@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 
 use crate::scenario::{Goal, Scenario, TOLERANCE};
-use crate::wrk::Load;
+use crate::wrk::LoadReport;
 
 /// Measurements of one proxy in one round.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,7 @@ pub(crate) struct Round {
     /// CPU seconds per second of load: near 1 when the proxy was the bottleneck.
     pub(crate) busy: f64,
     /// Results reported by the load generator.
-    pub(crate) load: Load,
+    pub(crate) load: LoadReport,
 }
 
 /// lb's result relative to a scenario's goal.
@@ -28,7 +28,7 @@ pub(crate) enum Verdict {
     /// The result exceeds the goal by more than the tolerance.
     FarBeyond(f64),
     /// There was no other proxy to compare with.
-    NoRival,
+    NoBaseline,
     /// The measurement failed.
     Failed,
 }
@@ -54,7 +54,7 @@ impl fmt::Display for Verdict {
             Verdict::Met(_) => "met",
             Verdict::Missed(_) => "missed",
             Verdict::FarBeyond(_) => "FAR BEYOND",
-            Verdict::NoRival => "no rival",
+            Verdict::NoBaseline => "no rival",
             Verdict::Failed => "FAILED",
         })
     }
@@ -67,7 +67,7 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
         "  {:8} {:>10} {:>7} {:>11} {:>6} {:>9} {:>9} {:>6} {:>6}   ratio of each round",
         "", "us/request", "user", "requests/s", "busy", "p50 ms", "p99 ms", "ratio", "best"
     );
-    let mut verdict = Verdict::NoRival;
+    let mut verdict = Verdict::NoBaseline;
     for (index, name) in names.iter().enumerate() {
         let own = || rounds.iter().filter_map(move |round| round.get(index));
         let of = |value: fn(&Round) -> f64| median(own().map(value).collect());
@@ -90,7 +90,7 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
             of(|round| round.load.p99.map_or(f64::NAN, |time| time.as_secs_f64())) * 1e3,
             ratio.map_or("-".into(), |ratio| format!("{ratio:.3}")),
             ratio.map_or("-".into(), |_| format!("{best:.3}")),
-            if index == 1 { String::new() } else { listed(&ratios) },
+            if index == 1 { String::new() } else { format_ratios(&ratios) },
         );
         if let (0, Some(ratio)) = (index, ratio) {
             verdict = Verdict::of(ratio, goal);
@@ -102,7 +102,7 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
 /// Prints a table of bytes per idle connection. The arguments are laid out as for [`print_cpu`].
 pub(crate) fn print_idle(names: &[&str], rounds: &[Vec<f64>], goal: f64) -> Verdict {
     println!("  {:8} {:>16}   of each round", "", "bytes/connection");
-    let mut verdict = Verdict::NoRival;
+    let mut verdict = Verdict::NoBaseline;
     for (index, name) in names.iter().enumerate() {
         let own: Vec<f64> = rounds.iter().filter_map(|round| round.get(index).copied()).collect();
         let middle = median(own.clone());
@@ -126,7 +126,7 @@ pub(crate) fn summary(verdicts: &[(&Scenario, Verdict)]) -> String {
         let (Goal::CpuRatio(goal) | Goal::IdleBytes(goal)) = scenario.goal;
         let figure = match verdict {
             Verdict::Met(figure) | Verdict::Missed(figure) | Verdict::FarBeyond(figure) => show(*figure),
-            Verdict::NoRival | Verdict::Failed => "-".into(),
+            Verdict::NoBaseline | Verdict::Failed => "-".into(),
         };
         let _ = writeln!(table, "{:12} {:>8} {:>8}   {verdict}", scenario.name, figure, show(goal));
     }
@@ -144,7 +144,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-fn listed(ratios: &[f64]) -> String {
+fn format_ratios(ratios: &[f64]) -> String {
     let each: Vec<String> = ratios.iter().map(|ratio| format!("{ratio:.2}")).collect();
     each.join(" ")
 }

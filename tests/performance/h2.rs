@@ -21,7 +21,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 ///
 /// # Errors
 /// Fails unless the status is 200 and the body has `length` bytes.
-pub(crate) fn ask(
+pub(crate) fn get(
     stream: &mut (impl Read + Write),
     number: u32,
     path: &str,

@@ -16,7 +16,7 @@ cargo bench --workspace --bench performance [-- OPTIONS]
 
 /// A proxy to compare with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rival {
+pub(crate) enum Baseline {
     /// HAProxy 3.2, with the same configuration as lb.
     Haproxy,
     /// nginx, with an equivalent configuration.
@@ -35,12 +35,12 @@ pub(crate) struct Options {
     /// The binary to measure.
     pub(crate) subject: PathBuf,
     /// Proxies to compare with, in output order. Never empty.
-    pub(crate) rivals: Vec<Rival>,
+    pub(crate) baselines: Vec<Baseline>,
 }
 
 /// The action selected on the command line.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub(crate) enum Action {
     /// Run the benchmark.
     Run(Options),
     /// Print the scenarios' names.
@@ -50,7 +50,7 @@ pub(crate) enum Request {
 }
 
 /// Returns whether a command-line name, which may end in `*`, matches `scenario`.
-pub(crate) fn means(name: &str, scenario: &Scenario) -> bool {
+pub(crate) fn name_matches(name: &str, scenario: &Scenario) -> bool {
     name.strip_suffix('*').map_or(scenario.name == name, |start| scenario.name.starts_with(start))
 }
 
@@ -59,7 +59,7 @@ impl Options {
     pub(crate) fn wants(&self, scenario: &Scenario) -> bool {
         match self.scenarios.is_empty() {
             true => !scenario.is_http2(),
-            false => self.scenarios.iter().any(|name| means(name, scenario)),
+            false => self.scenarios.iter().any(|name| name_matches(name, scenario)),
         }
     }
 }
@@ -68,14 +68,14 @@ impl Options {
 ///
 /// # Errors
 /// Fails on an unknown flag or an invalid value.
-pub(crate) fn parse(subject: PathBuf) -> Result<Request, lexopt::Error> {
+pub(crate) fn parse(subject: PathBuf) -> Result<Action, lexopt::Error> {
     use lexopt::prelude::*;
     let mut options = Options {
         scenarios: Vec::new(),
         rounds: 5,
         seconds: 3,
         subject,
-        rivals: vec![Rival::Haproxy, Rival::Nginx],
+        baselines: vec![Baseline::Haproxy, Baseline::Nginx],
     };
     let mut arguments = lexopt::Parser::from_env();
     while let Some(argument) = arguments.next()? {
@@ -84,15 +84,15 @@ pub(crate) fn parse(subject: PathBuf) -> Result<Request, lexopt::Error> {
             Long("rounds") => options.rounds = arguments.value()?.parse_with(at_least_one)?,
             Long("seconds") => options.seconds = arguments.value()?.parse_with(at_least_one)?,
             Long("with") => options.subject = arguments.value()?.into(),
-            Long("against") => options.rivals = arguments.value()?.parse_with(rivals)?,
-            Long("list") => return Ok(Request::List),
-            Long("help") | Short('h') => return Ok(Request::Help),
+            Long("against") => options.baselines = arguments.value()?.parse_with(rivals)?,
+            Long("list") => return Ok(Action::List),
+            Long("help") | Short('h') => return Ok(Action::Help),
             // `cargo bench` always passes this flag.
             Long("bench") => {}
             other => return Err(other.unexpected()),
         }
     }
-    Ok(Request::Run(options))
+    Ok(Action::Run(options))
 }
 
 fn at_least_one(text: &str) -> Result<u32, String> {
@@ -103,11 +103,11 @@ fn at_least_one(text: &str) -> Result<u32, String> {
     }
 }
 
-fn rivals(text: &str) -> Result<Vec<Rival>, String> {
+fn rivals(text: &str) -> Result<Vec<Baseline>, String> {
     text.split(',')
         .map(|name| match name {
-            "haproxy" => Ok(Rival::Haproxy),
-            "nginx" => Ok(Rival::Nginx),
+            "haproxy" => Ok(Baseline::Haproxy),
+            "nginx" => Ok(Baseline::Nginx),
             other => Err(format!("'{other}' is neither haproxy nor nginx")),
         })
         .collect()

@@ -6,7 +6,7 @@ pub(crate) struct Scenario {
     /// The name on the command line and in the table.
     pub(crate) name: &'static str,
     /// Short description of the workload.
-    pub(crate) what: &'static str,
+    pub(crate) description: &'static str,
     /// Configuration for HAProxy and lb.
     pub(crate) haproxy_cfg: &'static str,
     /// Configuration for nginx, or `None` to leave nginx out.
@@ -78,7 +78,7 @@ pub(crate) const HUGE: u64 = 1 << 30;
 
 const PLAIN: Scenario = Scenario {
     name: "plain",
-    what: "64 keep-alive connections, 61-byte body, all timeouts, no log",
+    description: "64 keep-alive connections, 61-byte body, all timeouts, no log",
     haproxy_cfg: include_str!("plain.cfg"),
     nginx_conf: Some(include_str!("plain.conf")),
     path: "/",
@@ -92,7 +92,7 @@ const PLAIN: Scenario = Scenario {
 
 const TLS: Scenario = Scenario {
     name: "tls",
-    what: "TLS 1.3 for clients, 64 keep-alive connections, 61-byte body",
+    description: "TLS 1.3 for clients, 64 keep-alive connections, 61-byte body",
     haproxy_cfg: include_str!("tls.cfg"),
     nginx_conf: Some(include_str!("tls.conf")),
     tls: true,
@@ -105,7 +105,7 @@ const ONE_STREAM: Client = Client::Streams { connections: CONNECTIONS, each: 1 }
 /// HTTP/2 requests that the proxy responds to itself, without a server.
 const H2_OWN: Scenario = Scenario {
     name: "h2-own",
-    what: "HTTP/2, 8 connections with 100 streams each, 61-byte body of the proxy's own",
+    description: "HTTP/2, 8 connections with 100 streams each, 61-byte body of the proxy's own",
     haproxy_cfg: include_str!("h2.cfg"),
     nginx_conf: None,
     path: "/own",
@@ -116,7 +116,7 @@ const H2_OWN: Scenario = Scenario {
 
 const H2_OWN_ONE: Scenario = Scenario {
     name: "h2-own-one",
-    what: "the same with 64 connections of one stream",
+    description: "the same with 64 connections of one stream",
     client: ONE_STREAM,
     goal: Goal::CpuRatio(0.9),
     ..H2_OWN
@@ -125,7 +125,7 @@ const H2_OWN_ONE: Scenario = Scenario {
 /// HTTP/2 requests forwarded to the HTTP/1 backend.
 const H2: Scenario = Scenario {
     name: "h2",
-    what: "HTTP/2, 8 connections with 100 streams each, to a server of HTTP/1",
+    description: "HTTP/2, 8 connections with 100 streams each, to a server of HTTP/1",
     path: "/",
     goal: Goal::CpuRatio(0.8),
     ..H2_OWN
@@ -133,7 +133,7 @@ const H2: Scenario = Scenario {
 
 const H2_ONE: Scenario = Scenario {
     name: "h2-one",
-    what: "the same with 64 connections of one stream",
+    description: "the same with 64 connections of one stream",
     client: ONE_STREAM,
     goal: Goal::CpuRatio(0.9),
     ..H2
@@ -144,7 +144,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     PLAIN,
     Scenario {
         name: "logged",
-        what: "httplog to udp, 10 ACLs with rules on them, 61-byte body",
+        description: "httplog to udp, 10 ACLs with rules on them, 61-byte body",
         haproxy_cfg: include_str!("logged.cfg"),
         nginx_conf: Some(include_str!("logged.conf")),
         path: "/api/orders/17?full=1",
@@ -160,7 +160,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "large",
-        what: "64 keep-alive connections, 100 KB body",
+        description: "64 keep-alive connections, 100 KB body",
         path: "/large",
         body: LARGE,
         goal: Goal::CpuRatio(0.9),
@@ -168,21 +168,21 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "connections",
-        what: "a new connection per request, 61-byte body",
+        description: "a new connection per request, 61-byte body",
         headers: &["Connection: close"],
         goal: Goal::CpuRatio(0.9),
         ..PLAIN
     },
     Scenario {
         name: "tcp-small",
-        what: "mode tcp (nginx: http), 64 connections, a small request and a 61-byte body in turns",
+        description: "mode tcp (nginx: http), 64 connections, a small request and a 61-byte body in turns",
         haproxy_cfg: include_str!("tcp.cfg"),
         goal: Goal::CpuRatio(1.0),
         ..PLAIN
     },
     Scenario {
         name: "tcp-large",
-        what: "mode tcp (nginx: http), 64 connections, 100 KB bodies, copied",
+        description: "mode tcp (nginx: http), 64 connections, 100 KB bodies, copied",
         haproxy_cfg: include_str!("tcp.cfg"),
         path: "/large",
         body: LARGE,
@@ -191,7 +191,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "tcp-splice",
-        what: "mode tcp (nginx: http), 64 connections, 100 KB bodies, option splice-auto",
+        description: "mode tcp (nginx: http), 64 connections, 100 KB bodies, option splice-auto",
         haproxy_cfg: include_str!("tcp_splice.cfg"),
         path: "/large",
         body: LARGE,
@@ -200,21 +200,21 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "idle",
-        what: "5,000 idle keep-alive connections after one request each",
+        description: "5,000 idle keep-alive connections after one request each",
         goal: Goal::IdleBytes(2048.0),
         ..PLAIN
     },
     TLS,
     Scenario {
         name: "tls-handshakes",
-        what: "a new connection with a full handshake (P-256) per request, 61-byte body",
+        description: "a new connection with a full handshake (P-256) per request, 61-byte body",
         headers: &["Connection: close"],
         goal: Goal::CpuRatio(1.0),
         ..TLS
     },
     Scenario {
         name: "tls-idle",
-        what: "1,000 idle keep-alive connections over TLS after one request each",
+        description: "1,000 idle keep-alive connections over TLS after one request each",
         goal: Goal::IdleBytes(24.0 * 1024.0),
         ..TLS
     },
@@ -222,13 +222,13 @@ pub(crate) const ALL: [Scenario; 22] = [
     H2_OWN_ONE,
     H2,
     H2_ONE,
-    Scenario { name: "h2-tls-own", what: "h2-own over TLS", tls: true, ..H2_OWN },
-    Scenario { name: "h2-tls-own-one", what: "h2-own-one over TLS", tls: true, ..H2_OWN_ONE },
-    Scenario { name: "h2-tls", what: "h2 over TLS", tls: true, ..H2 },
-    Scenario { name: "h2-tls-one", what: "h2-one over TLS", tls: true, ..H2_ONE },
+    Scenario { name: "h2-tls-own", description: "h2-own over TLS", tls: true, ..H2_OWN },
+    Scenario { name: "h2-tls-own-one", description: "h2-own-one over TLS", tls: true, ..H2_OWN_ONE },
+    Scenario { name: "h2-tls", description: "h2 over TLS", tls: true, ..H2 },
+    Scenario { name: "h2-tls-one", description: "h2-one over TLS", tls: true, ..H2_ONE },
     Scenario {
         name: "h2-idle",
-        what: "5,000 idle connections of HTTP/2 after one request each",
+        description: "5,000 idle connections of HTTP/2 after one request each",
         // Warm up with one stream: memory from many concurrent requests would be released during
         // the measurement and skew it.
         client: Client::Streams { connections: 1, each: 1 },
@@ -237,7 +237,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "h2-download",
-        what: "1 GB from a server of HTTP/1 by HTTP/2",
+        description: "1 GB from a server of HTTP/1 by HTTP/2",
         path: "/huge",
         client: Client::Huge { sends: false },
         goal: Goal::CpuRatio(1.0),
@@ -245,7 +245,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "h2-upload",
-        what: "1 GB to a server of HTTP/1 by HTTP/2",
+        description: "1 GB to a server of HTTP/1 by HTTP/2",
         client: Client::Huge { sends: true },
         goal: Goal::CpuRatio(1.0),
         ..H2

@@ -21,31 +21,31 @@ use crate::sink::Sink;
 use crate::{drain, h2};
 
 /// Timeout for a process to start listening, respond or stop.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Environment variable that makes OpenSSL use its built-in defaults instead of the system
 /// configuration.
-pub(crate) const OPENSSL: (&str, &str) = ("OPENSSL_CONF", "/dev/null");
+pub(crate) const OPENSSL_CONF: (&str, &str) = ("OPENSSL_CONF", "/dev/null");
 
 /// The two CPUs used by the benchmark.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Processors {
+pub(crate) struct Cpus {
     /// CPU for the load generator, web server, log sink and this process.
     pub(crate) load: usize,
     /// CPU for the proxies.
     pub(crate) proxy: usize,
 }
 
-impl Processors {
+impl Cpus {
     /// Selects the first and last CPU in this process's affinity mask.
     ///
     /// # Errors
     /// Fails if only one CPU is available, since the load generator and proxy would compete for it.
-    pub(crate) fn choose() -> io::Result<Processors> {
+    pub(crate) fn choose() -> io::Result<Cpus> {
         let allowed = sched_getaffinity(Pid::this())?;
         let mut usable = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap_or(false));
         match (usable.next(), usable.next_back()) {
-            (Some(load), Some(proxy)) => Ok(Processors { load, proxy }),
+            (Some(load), Some(proxy)) => Ok(Cpus { load, proxy }),
             _ => Err(io::Error::other("two processors are needed, one for the proxy and one for the load")),
         }
     }
@@ -55,7 +55,7 @@ impl Processors {
 ///
 /// # Errors
 /// Fails if `sched_setaffinity` fails.
-pub(crate) fn run_on(cpu: usize) -> io::Result<()> {
+pub(crate) fn pin_to_cpu(cpu: usize) -> io::Result<()> {
     let mut set = CpuSet::new();
     set.set(cpu)?;
     Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
@@ -83,13 +83,13 @@ impl Running {
     fn start(command: &mut Command, port: u16, error_file: &Path) -> io::Result<Running> {
         let errors = fs::File::create(error_file)?;
         let child = command
-            .env(OPENSSL.0, OPENSSL.1)
+            .env(OPENSSL_CONF.0, OPENSSL_CONF.1)
             .stdin(Stdio::null())
             .stdout(errors.try_clone()?)
             .stderr(errors)
             .spawn()?;
         let mut running = Running { child, port };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             if running.child.try_wait()?.is_some() || Instant::now() > deadline {
                 let said = fs::read_to_string(error_file).unwrap_or_default();
@@ -113,7 +113,7 @@ impl Running {
     /// # Errors
     /// Fails unless the status is 200 and the body has the expected length.
     pub(crate) fn check(&self, scenario: &Scenario) -> io::Result<()> {
-        ask(&mut connect(self.port, scenario)?, scenario, 0)
+        send_request(&mut connect(self.port, scenario)?, scenario, 0)
     }
 }
 
@@ -128,7 +128,7 @@ impl<T: Read + Write> Connection for T {}
 pub(crate) fn connect(port: u16, scenario: &Scenario) -> io::Result<Box<dyn Connection>> {
     static CONNECTOR: OnceLock<SslConnector> = OnceLock::new();
     let stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     if !scenario.tls {
         return Ok(Box::new(stream));
     }
@@ -151,9 +151,9 @@ pub(crate) fn connect(port: u16, scenario: &Scenario) -> io::Result<Box<dyn Conn
 ///
 /// # Errors
 /// Fails unless the status is 200 and the body has the expected length.
-pub(crate) fn ask(stream: &mut impl Connection, scenario: &Scenario, before: u32) -> io::Result<()> {
+pub(crate) fn send_request(stream: &mut impl Connection, scenario: &Scenario, before: u32) -> io::Result<()> {
     if scenario.is_http2() {
-        return h2::ask(stream, before, "/", scenario.body);
+        return h2::get(stream, before, "/", scenario.body);
     }
     let mut request = format!("GET {} HTTP/1.1\r\n", scenario.path);
     for header in scenario.headers {
@@ -187,7 +187,7 @@ pub(crate) fn ask(stream: &mut impl Connection, scenario: &Scenario, before: u32
 impl Drop for Running {
     fn drop(&mut self) {
         let _ = i32::try_from(self.child.id()).map(|pid| kill(Pid::from_raw(pid), Signal::SIGTERM));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while matches!(self.child.try_wait(), Ok(None)) {
             if Instant::now() > deadline {
                 let _ = self.child.kill();
@@ -199,11 +199,11 @@ impl Drop for Running {
 
 /// The backend servers and settings shared by the proxies in one scenario.
 #[derive(Debug)]
-pub(crate) struct Stand {
+pub(crate) struct Testbed {
     /// Directory for configuration files and response bodies.
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
     nginx: PathBuf,
-    processors: Processors,
+    cpus: Cpus,
     backend: Running,
     /// Port of the server that discards uploaded bodies.
     drain: u16,
@@ -211,32 +211,27 @@ pub(crate) struct Stand {
     pub(crate) sink: Sink,
 }
 
-impl Stand {
+impl Testbed {
     /// Starts the web server and the log sink, with their files in the given directory.
     ///
     /// # Errors
     /// Fails if the web server does not start.
-    pub(crate) fn start(
-        folder: &Path,
-        nginx: &Path,
-        processors: Processors,
-        large: usize,
-    ) -> io::Result<Stand> {
-        run_on(processors.load)?;
+    pub(crate) fn start(folder: &Path, nginx: &Path, cpus: Cpus, large: usize) -> io::Result<Testbed> {
+        pin_to_cpu(cpus.load)?;
         fs::write(folder.join("large"), vec![b'x'; large])?;
         // Create a sparse file, which uses no disk space.
         fs::File::create(folder.join(HUGE_FILE))?.set_len(HUGE)?;
         let port = free_port()?;
-        certify(folder)?;
+        generate_certificate(folder)?;
         let conf = folder.join("backend.conf");
-        fs::write(&conf, fill(include_str!("backend.conf"), folder, port, port, 0))?;
+        fs::write(&conf, expand_template(include_str!("backend.conf"), folder, port, port, 0))?;
         let mut command = Command::new(nginx);
         command.arg("-p").arg(folder).arg("-c").arg(&conf);
-        Ok(Stand {
+        Ok(Testbed {
             backend: Running::start(&mut command, port, &folder.join("backend.err"))?,
-            folder: folder.into(),
+            dir: folder.into(),
             nginx: nginx.into(),
-            processors,
+            cpus,
             drain: drain::start()?,
             sink: Sink::start()?,
         })
@@ -248,7 +243,7 @@ impl Stand {
     /// Fails if the proxy does not listen or does not forward a test request.
     pub(crate) fn haproxy(&self, program: &Path, label: &str, scenario: &Scenario) -> io::Result<Running> {
         let port = free_port()?;
-        let cfg = self.folder.join(format!("{label}.cfg"));
+        let cfg = self.dir.join(format!("{label}.cfg"));
         fs::write(&cfg, scenario.haproxy_cfg)?;
         let backend =
             if scenario.client == (Client::Huge { sends: true }) { self.drain } else { self.backend.port };
@@ -260,7 +255,7 @@ impl Stand {
             .args(["-db", "-f"])
             .arg(&cfg)
             .env("PORT", port.to_string())
-            .env("CERTIFICATE", self.folder.join(CERTIFICATE))
+            .env("CERTIFICATE", self.dir.join(CERTIFICATE))
             .env("BACKEND", backend.to_string())
             .env("SYSLOG", self.sink.port.to_string());
         self.proxy(&mut command, port, label, scenario)
@@ -272,11 +267,11 @@ impl Stand {
     /// Fails if nginx does not listen or does not forward a test request.
     pub(crate) fn nginx(&self, label: &str, scenario: &Scenario, conf: &str) -> io::Result<Running> {
         let port = free_port()?;
-        let filled = fill(conf, &self.folder, port, self.backend.port, self.sink.port);
-        let conf = self.folder.join(format!("{label}.conf"));
+        let filled = expand_template(conf, &self.dir, port, self.backend.port, self.sink.port);
+        let conf = self.dir.join(format!("{label}.conf"));
         fs::write(&conf, filled)?;
         let mut command = Command::new(&self.nginx);
-        command.arg("-p").arg(&self.folder).arg("-c").arg(&conf);
+        command.arg("-p").arg(&self.dir).arg("-c").arg(&conf);
         self.proxy(&mut command, port, label, scenario)
     }
 
@@ -287,9 +282,9 @@ impl Stand {
         label: &str,
         scenario: &Scenario,
     ) -> io::Result<Running> {
-        run_on(self.processors.proxy)?;
-        let started = Running::start(command, port, &self.folder.join(format!("{label}.err")));
-        run_on(self.processors.load)?;
+        pin_to_cpu(self.cpus.proxy)?;
+        let started = Running::start(command, port, &self.dir.join(format!("{label}.err")));
+        pin_to_cpu(self.cpus.load)?;
         let running = started?;
         running.check(scenario)?;
         Ok(running)
@@ -303,7 +298,7 @@ pub(crate) const HUGE_FILE: &str = "huge";
 const CERTIFICATE: &str = "certificate.pem";
 
 /// Generates the proxies' TLS certificate.
-fn certify(folder: &Path) -> io::Result<()> {
+fn generate_certificate(folder: &Path) -> io::Result<()> {
     let keys = folder.join("keys");
     let mut command = Command::new(env!("CARGO_BIN_EXE_lb"));
     let made = command.args(["cluster", "keygen"]).arg(&keys).arg("127.0.0.1").output()?;
@@ -315,7 +310,7 @@ fn certify(folder: &Path) -> io::Result<()> {
 
 /// Substitutes the variables in an nginx configuration template, since nginx does not expand
 /// environment variables.
-fn fill(template: &str, folder: &Path, port: u16, backend: u16, syslog: u16) -> String {
+fn expand_template(template: &str, folder: &Path, port: u16, backend: u16, syslog: u16) -> String {
     template
         .replace("${DIR}", &folder.to_string_lossy())
         .replace("${PORT}", &port.to_string())

@@ -6,11 +6,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::scenario::{CONNECTIONS, Client, Scenario};
-use crate::stand::{HUGE_FILE, OPENSSL};
+use crate::stand::{HUGE_FILE, OPENSSL_CONF};
 
 /// Paths of the load generators.
 #[derive(Debug)]
-pub(crate) struct Loads {
+pub(crate) struct LoadGenerators {
     pub(crate) wrk: PathBuf,
     /// Path of h2load. May be empty if no selected scenario uses HTTP/2.
     pub(crate) h2load: PathBuf,
@@ -18,7 +18,7 @@ pub(crate) struct Loads {
 
 /// Results of one load generator run.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Load {
+pub(crate) struct LoadReport {
     /// Number of responses received.
     pub(crate) requests: u64,
     /// Responses per second.
@@ -36,19 +36,19 @@ pub(crate) struct Load {
 /// Fails if the load generator cannot run or reports a failed connection or non-2xx response, which
 /// would invalidate the result.
 pub(crate) fn run(
-    loads: &Loads,
+    loads: &LoadGenerators,
     folder: &Path,
     scenario: &Scenario,
     port: u16,
     seconds: u32,
-) -> io::Result<Load> {
+) -> io::Result<LoadReport> {
     let duration = format!("--duration={seconds}");
     let (program, parse): (_, fn(&str) -> _) = match scenario.client {
         Client::Wrk => (&loads.wrk, parse),
         _ => (&loads.h2load, parse_h2load),
     };
     let mut command = Command::new(program);
-    command.env(OPENSSL.0, OPENSSL.1);
+    command.env(OPENSSL_CONF.0, OPENSSL_CONF.1);
     match scenario.client {
         Client::Wrk => {
             command
@@ -85,7 +85,7 @@ pub(crate) fn run(
     parse(&text).map_err(|what| io::Error::other(format!("{what} in the report of {program:?}:\n{text}")))
 }
 
-fn parse_h2load(report: &str) -> Result<Load, &'static str> {
+fn parse_h2load(report: &str) -> Result<LoadReport, &'static str> {
     let line = |start: &str| report.lines().find_map(|line| line.strip_prefix(start));
     let counts = line("requests: ").ok_or("no count of requests")?;
     let count = |what: &str| -> Option<u64> {
@@ -100,16 +100,16 @@ fn parse_h2load(report: &str) -> Result<Load, &'static str> {
     }
     let rate =
         line("finished in ").and_then(|rest| rest.split(", ").nth(1)?.strip_suffix(" req/s")?.parse().ok());
-    Ok(Load { requests, per_second: rate.ok_or("no rate")?, p50: None, p99: None })
+    Ok(LoadReport { requests, per_second: rate.ok_or("no rate")?, p50: None, p99: None })
 }
 
-fn parse(report: &str) -> Result<Load, &'static str> {
+fn parse(report: &str) -> Result<LoadReport, &'static str> {
     if report.contains("Socket errors:") || report.contains("Non-2xx") {
         return Err("failed requests");
     }
     let after = |label: &str| report.lines().find_map(|line| line.trim().strip_prefix(label)).map(str::trim);
     let (requests, _) = report.split_once(" requests in ").ok_or("no count of requests")?;
-    Ok(Load {
+    Ok(LoadReport {
         requests: requests
             .rsplit(char::is_whitespace)
             .next()

@@ -1,6 +1,6 @@
 //! Command-line flags that print a result and exit, and their exit codes.
 
-use crate::process::program::{self, End, Place, is_lb, main_says, needs_lb};
+use crate::process::program::{self, Exit, Sandbox, is_lb, needs_lb, startup_message};
 use std::fs::File;
 use std::io::Seek;
 use std::os::unix::fs::MetadataExt;
@@ -8,40 +8,40 @@ use std::process::Command;
 
 /// Runs the binary with the arguments in `line`, replacing `CFG` with the path of a valid
 /// configuration.
-fn run(place: &Place, line: &str) -> crate::process::program::Ended {
-    let config = place.config("");
-    place.run(line.split_whitespace().map(|word| match word {
+fn run(sandbox: &Sandbox, line: &str) -> crate::process::program::Finished {
+    let config = sandbox.config("");
+    sandbox.run(line.split_whitespace().map(|word| match word {
         "CFG" => config.display().to_string(),
         word => word.to_owned(),
     }))
 }
 
 #[test]
-fn version_has_the_form_that_tools_read() {
-    let place = Place::new();
-    let plain = run(&place, "-v");
-    assert_eq!(plain.end, End::Code(0));
+fn version_output_has_haproxys_format() {
+    let sandbox = Sandbox::new();
+    let plain = run(&sandbox, "-v");
+    assert_eq!(plain.exit, Exit::Code(0));
     let mut words = plain.stdout.lines().next().unwrap().split(' ');
     assert_eq!((words.next(), words.next()), (Some("HAProxy"), Some("version")));
     assert!(words.next().unwrap().split('.').count() >= 3);
-    let build = run(&place, "-vv").stdout;
+    let build = run(&sandbox, "-vv").stdout;
     assert!(build.contains("TARGET  = linux-"));
     assert!(build.lines().any(|line| line.starts_with("Feature list : ") && line.contains(" +THREAD")));
     assert!(build.lines().any(|line| line.starts_with("Available services : ")));
     if is_lb() {
-        assert!(run(&place, "-vq").stdout.starts_with("3.5.0-lb-"));
-        assert_eq!(run(&place, "-vqs").stdout, "3.5.0\n");
-        assert_eq!(run(&place, "-vqb").stdout, "3.5\n");
+        assert!(run(&sandbox, "-vq").stdout.starts_with("3.5.0-lb-"));
+        assert_eq!(run(&sandbox, "-vqs").stdout, "3.5.0\n");
+        assert_eq!(run(&sandbox, "-vqb").stdout, "3.5\n");
     }
 }
 
 #[test]
-fn nothing_to_do_shows_the_usage() {
-    let place = Place::new();
-    std::fs::create_dir(place.path("empty")).unwrap();
+fn missing_or_invalid_arguments_print_the_usage() {
+    let sandbox = Sandbox::new();
+    std::fs::create_dir(sandbox.path("empty")).unwrap();
     for line in ["", "-c", "-zz", "-f CFG stray", "-f empty -c"] {
-        let ended = run(&place, line);
-        assert_eq!(ended.end, End::Code(1), "{line}");
+        let ended = run(&sandbox, line);
+        assert_eq!(ended.exit, Exit::Code(1), "{line}");
         assert!(
             ended.stdout.starts_with("HAProxy version ") && ended.stderr.contains("Usage"),
             "{line}: {ended:?}"
@@ -50,22 +50,22 @@ fn nothing_to_do_shows_the_usage() {
 }
 
 #[test]
-fn a_good_configuration_is_said_to_be_valid() {
-    let place = Place::new();
+fn valid_config_is_reported_as_valid() {
+    let sandbox = Sandbox::new();
     for line in ["-c -f CFG", "-c -- CFG", "-c -V -f CFG", "-c -dM -dI -dW -f CFG", "-c -sf 1 -f CFG"] {
-        let ended = run(&place, line);
-        assert_eq!((ended.end, ended.stderr.as_str()), (End::Code(0), ""), "{line}");
+        let ended = run(&sandbox, line);
+        assert_eq!((ended.exit, ended.stderr.as_str()), (Exit::Code(0), ""), "{line}");
         assert_eq!(ended.stdout, "Configuration file is valid\n", "{line}");
     }
-    assert_eq!(run(&place, "-c -q -f CFG").stdout, "");
+    assert_eq!(run(&sandbox, "-c -q -f CFG").stdout, "");
 }
 
 #[test]
 fn a_bad_configuration_names_file_and_line() {
-    let place = Place::new();
-    place.write("bad.cfg", "global\n maxcon 10\n");
-    let ended = run(&place, "-c -f bad.cfg");
-    assert_eq!(ended.end, End::Code(1));
+    let sandbox = Sandbox::new();
+    sandbox.write("bad.cfg", "global\n maxcon 10\n");
+    let ended = run(&sandbox, "-c -f bad.cfg");
+    assert_eq!(ended.exit, Exit::Code(1));
     let lines: Vec<&str> = ended.stderr.lines().map(|line| line.split_once(") : ").unwrap().1).collect();
     assert!(lines[0].starts_with("haproxy version is "));
     assert!(lines[1].starts_with("path to executable is "));
@@ -75,26 +75,26 @@ fn a_bad_configuration_names_file_and_line() {
     assert_eq!(lines[3], "config : Error(s) found in configuration file : bad.cfg");
     assert_eq!(lines[4], "config : Fatal errors found in configuration.");
     assert!(ended.stderr.lines().nth(2).unwrap().starts_with("[ALERT]    ("));
-    let quiet = run(&place, "-c -q -f bad.cfg");
-    assert_eq!((quiet.end, quiet.stderr.as_str()), (End::Code(1), ""));
+    let quiet = run(&sandbox, "-c -q -f bad.cfg");
+    assert_eq!((quiet.exit, quiet.stderr.as_str()), (Exit::Code(1), ""));
 }
 
 /// systemd sets `JOURNAL_STREAM` to the device and inode of stderr when that is connected to the
 /// journal.
 #[test]
-fn the_journal_is_told_how_grave_a_message_is() {
+fn journal_messages_have_a_priority_prefix() {
     if !needs_lb() {
         return;
     }
-    let place = Place::new();
-    place.write("bad.cfg", "global\n maxcon 10\n");
-    let journal = File::create(place.path("journal")).unwrap();
+    let sandbox = Sandbox::new();
+    sandbox.write("bad.cfg", "global\n maxcon 10\n");
+    let journal = File::create(sandbox.path("journal")).unwrap();
     let about = journal.metadata().unwrap();
     let said = |stream: String| {
         let mut lb = Command::new(program::path());
-        lb.args(["-c", "-f", "bad.cfg"]).current_dir(place.dir.path()).env("JOURNAL_STREAM", stream);
+        lb.args(["-c", "-f", "bad.cfg"]).current_dir(sandbox.dir.path()).env("JOURNAL_STREAM", stream);
         assert!(!lb.stderr(journal.try_clone().unwrap()).status().unwrap().success());
-        let said = std::fs::read_to_string(place.path("journal")).unwrap();
+        let said = std::fs::read_to_string(sandbox.path("journal")).unwrap();
         journal.set_len(0).unwrap();
         (&journal).rewind().unwrap();
         said
@@ -106,150 +106,152 @@ fn the_journal_is_told_how_grave_a_message_is() {
 }
 
 #[test]
-fn nothing_to_listen_on_is_2_when_checked_and_1_when_run() {
-    let place = Place::new();
-    place.write("none.cfg", "global\n maxconn 10\n");
-    let checked = run(&place, "-c -f none.cfg");
-    assert_eq!(checked.end, End::Code(2));
+fn no_listener_exits_2_on_check_and_1_on_start() {
+    let sandbox = Sandbox::new();
+    sandbox.write("none.cfg", "global\n maxconn 10\n");
+    let checked = run(&sandbox, "-c -f none.cfg");
+    assert_eq!(checked.exit, Exit::Code(2));
     assert_eq!(
         checked.stdout,
         "Configuration file has no error but will not start (no listener) => exit(2).\n"
     );
-    let ran = run(&place, "-f none.cfg");
-    assert_eq!(ran.end, End::Code(1));
+    let ran = run(&sandbox, "-f none.cfg");
+    assert_eq!(ran.exit, Exit::Code(1));
     assert!(ran.stderr.contains("No enabled listener found (check for 'bind' directives) ! Exiting."));
 }
 
 #[test]
-fn files_and_folders_that_cannot_be_read_are_told() {
-    let place = Place::new();
-    let ended = run(&place, "-c -f missing.cfg");
-    assert_eq!(ended.end, End::Code(1));
+fn unreadable_files_and_directories_are_reported() {
+    let sandbox = Sandbox::new();
+    let ended = run(&sandbox, "-c -f missing.cfg");
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(ended.stderr.contains(
         "config : Cannot open configuration file/directory missing.cfg : No such file or directory\n"
     ));
-    let ended = run(&place, "-C /nonexistent -c -f CFG");
-    assert_eq!(ended.end, End::Code(1));
+    let ended = run(&sandbox, "-C /nonexistent -c -f CFG");
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(
         ended.stderr.contains("Could not change to directory /nonexistent : No such file or directory\n")
     );
-    std::fs::create_dir(place.path("sub")).unwrap();
-    place.write("sub/none.cfg", "global\n");
-    assert_eq!(run(&place, "-C sub -c -f none.cfg").end, End::Code(2));
-    std::fs::rename(place.config(""), place.path("sub/a.cfg")).unwrap();
-    place.write("sub/ignored.txt", "nonsense\n");
-    assert_eq!(place.run(["-c", "-f", "sub"]).end, End::Code(0));
+    std::fs::create_dir(sandbox.path("sub")).unwrap();
+    sandbox.write("sub/none.cfg", "global\n");
+    assert_eq!(run(&sandbox, "-C sub -c -f none.cfg").exit, Exit::Code(2));
+    std::fs::rename(sandbox.config(""), sandbox.path("sub/a.cfg")).unwrap();
+    sandbox.write("sub/ignored.txt", "nonsense\n");
+    assert_eq!(sandbox.run(["-c", "-f", "sub"]).exit, Exit::Code(0));
 }
 
 #[test]
-fn a_warning_is_fatal_on_demand() {
-    let place = Place::new();
-    place.write("warn.cfg", &format!("frontend f\n mode http\n bind {}\n", place.front));
-    let ended = run(&place, "-c -f warn.cfg");
-    assert_eq!(ended.end, End::Code(0), "{ended:?}");
+fn dw_flag_makes_warnings_fatal() {
+    let sandbox = Sandbox::new();
+    sandbox.write("warn.cfg", &format!("frontend f\n mode http\n bind {}\n", sandbox.front));
+    let ended = run(&sandbox, "-c -f warn.cfg");
+    assert_eq!(ended.exit, Exit::Code(0), "{ended:?}");
     assert!(ended.stdout.contains("Warnings were found."));
-    let ended = run(&place, "-c -dW -f warn.cfg");
-    assert_eq!(ended.end, End::Code(1));
+    let ended = run(&sandbox, "-c -dW -f warn.cfg");
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(
         ended.stderr.ends_with("config : Some warnings were found and 'zero-warning' is set. Aborting.\n")
     );
 }
 
 #[test]
-fn conditions_are_0_1_or_2() {
-    let place = Place::new();
-    let code = |condition: &str| place.run(["-cc", condition]).end;
-    assert_eq!(code("version_atleast(2.4-dev0)"), End::Code(0));
-    assert_eq!(code("version_atleast(99)"), End::Code(1));
-    assert_eq!(code("feature(THREAD) && !streq(a,b)"), End::Code(0));
-    assert_eq!(code(""), End::Code(1));
-    let wrong = place.run(["-cc", "foo"]);
-    assert_eq!(wrong.end, End::Code(2));
+fn cc_flag_exits_with_0_1_or_2() {
+    let sandbox = Sandbox::new();
+    let code = |condition: &str| sandbox.run(["-cc", condition]).exit;
+    assert_eq!(code("version_atleast(2.4-dev0)"), Exit::Code(0));
+    assert_eq!(code("version_atleast(99)"), Exit::Code(1));
+    assert_eq!(code("feature(THREAD) && !streq(a,b)"), Exit::Code(0));
+    assert_eq!(code(""), Exit::Code(1));
+    let wrong = sandbox.run(["-cc", "foo"]);
+    assert_eq!(wrong.exit, Exit::Code(2));
     assert!(
         wrong
             .stderr
             .ends_with("config : Failed to evaluate condition: unparsable conditional expression 'foo'\n")
     );
     if is_lb() {
-        assert_eq!(code("version_atleast(3.5)"), End::Code(0));
-        assert_eq!(code("feature(LUA)"), End::Code(1));
+        assert_eq!(code("version_atleast(3.5)"), Exit::Code(0));
+        assert_eq!(code("feature(LUA)"), Exit::Code(1));
     }
 }
 
 #[test]
-fn wrong_values_are_told() {
-    let place = Place::new();
-    let ended = run(&place, "-sf abc -f CFG");
-    assert_eq!(ended.end, End::Code(1));
+fn invalid_flag_values_are_reported() {
+    let sandbox = Sandbox::new();
+    let ended = run(&sandbox, "-sf abc -f CFG");
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(ended.stderr.contains("-sf option: some bytes unconsumed in PID list {abc}"));
-    let ended = run(&place, "-x /nonexistent -f CFG");
-    assert_eq!(ended.end, End::Code(1));
+    let ended = run(&sandbox, "-x /nonexistent -f CFG");
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(ended.stderr.contains("Failed to connect to the old process socket '/nonexistent'"));
     assert!(ended.stderr.contains("Failed to get the sockets from the old process!"));
     if is_lb() {
-        let ended = run(&place, "-4 -f CFG");
-        assert_eq!(ended.end, End::Code(1));
+        let ended = run(&sandbox, "-4 -f CFG");
+        assert_eq!(ended.exit, Exit::Code(1));
         assert!(ended.stderr.contains("option '-4' is not supported yet."));
     }
 }
 
 #[test]
-fn an_address_in_use_is_told() {
-    let place = Place::new();
-    let _taken = std::net::TcpListener::bind(place.front).unwrap();
+fn address_in_use_is_reported() {
+    let sandbox = Sandbox::new();
+    let _taken = std::net::TcpListener::bind(sandbox.front).unwrap();
     for mode in ["-db", "-W", "-D"] {
-        let ended = run(&place, &format!("{mode} -f CFG"));
-        assert_eq!(ended.end, End::Code(1), "{mode}");
-        let address = format!(" for [{}].", place.front);
+        let ended = run(&sandbox, &format!("{mode} -f CFG"));
+        assert_eq!(ended.exit, Exit::Code(1), "{mode}");
+        let address = format!(" for [{}].", sandbox.front);
         let told = |line: &str| {
             line.contains("cannot bind socket (Address already in use)") && line.ends_with(&address)
         };
         assert!(ended.stderr.lines().any(told), "{mode}: {}", ended.stderr);
         assert!(
-            ended.stderr.contains(&main_says("Some protocols failed to start their listeners! Exiting."))
+            ended
+                .stderr
+                .contains(&startup_message("Some protocols failed to start their listeners! Exiting."))
         );
     }
 }
 
 #[test]
 fn keywords_are_listed_by_class() {
-    let place = Place::new();
-    let ended = run(&place, "-dKacl,smp -c -f CFG");
-    assert_eq!(ended.end, End::Code(0));
+    let sandbox = Sandbox::new();
+    let ended = run(&sandbox, "-dKacl,smp -c -f CFG");
+    assert_eq!(ended.exit, Exit::Code(0));
     let (smp, acl) =
         ("# List of registered sample fetch functions:\n", "# List of registered ACL keywords:\n");
     assert!(ended.stdout.contains(smp) && ended.stdout.contains(acl));
     assert!(ended.stdout.contains("\npath_beg = path -m beg\n"));
-    assert!(run(&place, "-dKhelp -c -f CFG").stdout.contains("cnv: sample converter keywords\n"));
+    assert!(run(&sandbox, "-dKhelp -c -f CFG").stdout.contains("cnv: sample converter keywords\n"));
 }
 
 #[test]
 fn loaded_object_files_are_listed() {
-    let place = Place::new();
-    let ended = run(&place, "-dL -c -f CFG");
+    let sandbox = Sandbox::new();
+    let ended = run(&sandbox, "-dL -c -f CFG");
     let program = std::fs::canonicalize(crate::process::program::path()).unwrap();
     assert!(ended.stdout.starts_with("List of loaded object files:\n"));
     assert!(ended.stdout.lines().any(|line| line == program.to_str().unwrap()), "{}", ended.stdout);
 }
 
 #[test]
-fn the_check_ends_with_what_lb_does_not_do() {
-    let place = Place::new();
+fn check_ends_with_a_report_of_unsupported_features() {
+    let sandbox = Sandbox::new();
     // An error on one line does not hide those on other lines.
-    let front = format!("frontend f\n mode http\n bind {}\n filter spoe\n nonsense\n", place.front);
-    place.write("mixed.cfg", &format!("{front} http-request set-bandwidth-limit x\n filter bwlim-in x\n"));
+    let front = format!("frontend f\n mode http\n bind {}\n filter spoe\n nonsense\n", sandbox.front);
+    sandbox.write("mixed.cfg", &format!("{front} http-request set-bandwidth-limit x\n filter bwlim-in x\n"));
     if !needs_lb() {
         return;
     }
-    let ended = run(&place, "-c -f mixed.cfg");
-    assert_eq!((ended.end, ended.stdout.as_str()), (End::Code(1), ""));
+    let ended = run(&sandbox, "-c -f mixed.cfg");
+    assert_eq!((ended.exit, ended.stdout.as_str()), (Exit::Code(1), ""));
     let (messages, report) = ended.stderr.split_once("\n\n").unwrap();
     assert!(messages.ends_with("config : Fatal errors found in configuration."), "{messages}");
     assert!(report.contains("so that the file is refused: 3 lines\n"), "{report}");
     assert!(report.contains("  Limits: 2 lines\n") && report.contains("  SPOE: 1 line\n"), "{report}");
 
-    let json = run(&place, "-c -q --json -f mixed.cfg");
-    assert_eq!((json.end, json.stderr.as_str()), (End::Code(1), ""));
+    let json = run(&sandbox, "-c -q --json -f mixed.cfg");
+    assert_eq!((json.exit, json.stderr.as_str()), (Exit::Code(1), ""));
     let report: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
     assert_eq!(report["exit_code"], 1);
     assert_eq!(report["not_built"]["lines"], 3);
@@ -257,34 +259,36 @@ fn the_check_ends_with_what_lb_does_not_do() {
 }
 
 #[test]
-fn a_good_file_is_reported_on_demand() {
-    let place = Place::new();
-    let sections =
-        format!("frontend f\n mode http\n bind {}\n default_backend b\nbackend b\n mode http\n", place.front);
-    place.write("good.cfg", &format!("{sections} server a 127.0.0.1:1\n server b 127.0.0.1:2\n"));
+fn report_flags_work_on_a_valid_config() {
+    let sandbox = Sandbox::new();
+    let sections = format!(
+        "frontend f\n mode http\n bind {}\n default_backend b\nbackend b\n mode http\n",
+        sandbox.front
+    );
+    sandbox.write("good.cfg", &format!("{sections} server a 127.0.0.1:1\n server b 127.0.0.1:2\n"));
     if !needs_lb() {
         return;
     }
-    let asked = run(&place, "--report -f good.cfg");
-    assert_eq!(asked.end, End::Code(0));
+    let asked = run(&sandbox, "--report -f good.cfg");
+    assert_eq!(asked.exit, Exit::Code(0));
     assert!(asked.stderr.contains("  Balancing: 1 line\n"), "{}", asked.stderr);
-    let json = run(&place, "--json -f good.cfg");
+    let json = run(&sandbox, "--json -f good.cfg");
     assert!(json.stdout.starts_with('{') && json.stdout.contains(r#""exit_code":0"#), "{}", json.stdout);
-    assert!(!run(&place, "-c -f good.cfg").stderr.contains("Balancing"));
+    assert!(!run(&sandbox, "-c -f good.cfg").stderr.contains("Balancing"));
 }
 
 #[test]
-fn an_address_that_lb_cannot_listen_on_is_refused_by_the_check() {
+fn check_rejects_a_quic_bind() {
     if !needs_lb() {
         return;
     }
-    let place = Place::new();
-    place.write(
+    let sandbox = Sandbox::new();
+    sandbox.write(
         "quic.cfg",
-        &format!("frontend f\n mode http\n bind {}\n bind quic4@127.0.0.1:443\n", place.front),
+        &format!("frontend f\n mode http\n bind {}\n bind quic4@127.0.0.1:443\n", sandbox.front),
     );
-    let ended = run(&place, "-c -f quic.cfg");
-    assert_eq!(ended.end, End::Code(1));
+    let ended = run(&sandbox, "-c -f quic.cfg");
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(
         ended.stderr.contains("[quic.cfg:4] : 'bind quic4@127.0.0.1:443' : lb speaks no QUIC yet"),
         "{}",

@@ -1,6 +1,6 @@
 //! Transfer of listening sockets between processes (`-x`) while clients connect.
 
-use crate::process::program::{End, LIMIT, Place, Running, path};
+use crate::process::program::{Exit, Running, Sandbox, TIMEOUT, path};
 use crate::process::reload::command;
 use lb_harness::debian::HAPROXY;
 use lb_harness::{eventually, loopback};
@@ -16,7 +16,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Number of concurrent clients.
 const CLIENTS: usize = 4;
 /// Number of responses to wait for before and after the handover.
-const ANSWERS: usize = 100;
+const RESPONSE_BATCH: usize = 100;
 
 /// Background clients that open a new connection for each request.
 struct Load {
@@ -33,7 +33,7 @@ impl Load {
             std::thread::spawn(move || {
                 let mut failures = Vec::new();
                 while !stop.is_cancelled() {
-                    match TcpStream::connect_timeout(&to, LIMIT).and_then(whole) {
+                    match TcpStream::connect_timeout(&to, TIMEOUT).and_then(fetch) {
                         Ok(text) if text.contains("200 OK") => {
                             answers.fetch_add(1, Ordering::Relaxed);
                         }
@@ -47,10 +47,10 @@ impl Load {
         Self { stop: stop.drop_guard(), answers, clients }
     }
 
-    /// Waits for another `ANSWERS` responses.
-    fn go_on(&self) {
+    /// Waits for another `RESPONSE_BATCH` responses.
+    fn wait_for_responses(&self) {
         let from = self.answers.load(Ordering::Relaxed);
-        assert!(eventually(LIMIT, || self.answers.load(Ordering::Relaxed) >= from + ANSWERS));
+        assert!(eventually(TIMEOUT, || self.answers.load(Ordering::Relaxed) >= from + RESPONSE_BATCH));
     }
 
     fn failures(self) -> Vec<String> {
@@ -60,7 +60,7 @@ impl Load {
 }
 
 /// Sends a request and reads the response until EOF.
-fn whole(mut stream: impl Read + Write) -> std::io::Result<String> {
+fn fetch(mut stream: impl Read + Write) -> std::io::Result<String> {
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -69,19 +69,19 @@ fn whole(mut stream: impl Read + Write) -> std::io::Result<String> {
 
 /// The listening addresses shared by the old and new process.
 struct Addresses {
-    place: Place,
+    sandbox: Sandbox,
     wild: SocketAddr,
 }
 
 impl Addresses {
     fn new() -> Self {
-        Self { place: Place::new(), wild: loopback::free_port().unwrap() }
+        Self { sandbox: Sandbox::new(), wild: loopback::free_port().unwrap() }
     }
 
     /// Writes `<name>.cfg`, whose frontend responds with `name`, and returns its path.
     fn config(&self, name: &str, threads: usize) -> PathBuf {
-        let (front, port, dir) = (self.place.front, self.wild.port(), self.place.dir.path().display());
-        self.place.write(
+        let (front, port, dir) = (self.sandbox.front, self.wild.port(), self.sandbox.dir.path().display());
+        self.sandbox.write(
             &format!("{name}.cfg"),
             &format!(
                 "global\n nbthread {threads}\n stats socket {dir}/cli level admin expose-fd listeners\n\
@@ -94,54 +94,60 @@ impl Addresses {
     }
 
     fn cli(&self) -> PathBuf {
-        self.place.path("cli")
+        self.sandbox.path("cli")
     }
 
     /// Returns the response body from each listening address.
-    fn answers(&self) -> [String; 4] {
+    fn responders(&self) -> [String; 4] {
         use std::os::linux::net::SocketAddrExt as _;
         let name = |answer: std::io::Result<String>| {
             let answer = answer.unwrap_or_default();
             answer.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned()
         };
-        let tcp = |to: SocketAddr| TcpStream::connect(to).and_then(whole);
-        let mut bytes = format!("{}/name", self.place.dir.path().display()).into_bytes();
+        let tcp = |to: SocketAddr| TcpStream::connect(to).and_then(fetch);
+        let mut bytes = format!("{}/name", self.sandbox.dir.path().display()).into_bytes();
         bytes.resize(107, 0);
         let named = std::os::unix::net::SocketAddr::from_abstract_name(bytes).unwrap();
         [
-            name(tcp(self.place.front)),
+            name(tcp(self.sandbox.front)),
             name(tcp(SocketAddr::new([127, 0, 0, 1].into(), self.wild.port()))),
-            name(UnixStream::connect(self.place.path("http.sock")).and_then(whole)),
-            name(UnixStream::connect_addr(&named).and_then(whole)),
+            name(UnixStream::connect(self.sandbox.path("http.sock")).and_then(fetch)),
+            name(UnixStream::connect_addr(&named).and_then(fetch)),
         ]
     }
 
-    fn all_answer(&self, name: &str) -> bool {
-        self.answers().iter().all(|answer| answer == name)
+    fn all_served_by(&self, name: &str) -> bool {
+        self.responders().iter().all(|answer| answer == name)
     }
 }
 
 /// Starts a process that takes over the sockets of `old` and soft-stops it.
-fn succeed(addresses: &Addresses, program: &Path, config: &Path, old: &Running, more: &[&str]) -> Running {
+fn start_successor(
+    addresses: &Addresses,
+    program: &Path,
+    config: &Path,
+    old: &Running,
+    more: &[&str],
+) -> Running {
     let cli = addresses.cli();
     let args = ["-f", config.to_str().unwrap(), "-x", cli.to_str().unwrap(), "-sf", &old.pid().to_string()]
         .map(str::to_owned);
-    addresses.place.spawn_program(program, more.iter().map(|word| (*word).to_owned()).chain(args))
+    addresses.sandbox.spawn_program(program, more.iter().map(|word| (*word).to_owned()).chain(args))
 }
 
 /// Checks a handover under load: no request fails, the new process serves every address and the old
 /// one exits.
-fn hands_over(from: (&Path, usize), to: (&Path, usize), more: &[&str]) {
+fn assert_handover(from: (&Path, usize), to: (&Path, usize), more: &[&str]) {
     let addresses = Addresses::new();
     let (old, new) = (addresses.config("old", from.1), addresses.config("new", to.1));
-    let mut before = addresses.place.start_program(from.0, ["-db", "-f", old.to_str().unwrap()]);
-    assert!(eventually(LIMIT, || addresses.all_answer("old")), "{:?}", addresses.answers());
-    let load = Load::start(addresses.place.front);
-    load.go_on();
-    let after = succeed(&addresses, to.0, &new, &before, more);
-    assert_eq!(before.wait(), End::Code(0));
-    load.go_on();
-    assert!(addresses.all_answer("new"), "{:?}", addresses.answers());
+    let mut before = addresses.sandbox.start_program(from.0, ["-db", "-f", old.to_str().unwrap()]);
+    assert!(eventually(TIMEOUT, || addresses.all_served_by("old")), "{:?}", addresses.responders());
+    let load = Load::start(addresses.sandbox.front);
+    load.wait_for_responses();
+    let after = start_successor(&addresses, to.0, &new, &before, more);
+    assert_eq!(before.wait(), Exit::Code(0));
+    load.wait_for_responses();
+    assert!(addresses.all_served_by("new"), "{:?}", addresses.responders());
     let failures = load.failures();
     assert!(failures.is_empty(), "{} failed: {:?}", failures.len(), &failures[..failures.len().min(5)]);
     let pid = command(&addresses.cli(), "show info");
@@ -153,29 +159,29 @@ fn hands_over(from: (&Path, usize), to: (&Path, usize), more: &[&str]) {
 #[test]
 fn from_lb_to_lb() {
     let lb = path();
-    hands_over((&lb, 2), (&lb, 2), &["-db"]);
-    hands_over((&lb, 1), (&lb, 3), &["-db"]);
-    hands_over((&lb, 3), (&lb, 1), &["-W"]);
+    assert_handover((&lb, 2), (&lb, 2), &["-db"]);
+    assert_handover((&lb, 1), (&lb, 3), &["-db"]);
+    assert_handover((&lb, 3), (&lb, 1), &["-W"]);
 }
 
 #[test]
 fn from_haproxy_to_lb_and_back() {
     let Some(haproxy) = HAPROXY.require() else { return };
     let lb = path();
-    hands_over((&haproxy, 1), (&lb, 2), &["-db"]);
+    assert_handover((&haproxy, 1), (&lb, 2), &["-db"]);
     // Use one thread: HAProxy takes only one socket per address, so connections queued on the
     // others could be reset.
-    hands_over((&lb, 1), (&haproxy, 2), &["-db"]);
+    assert_handover((&lb, 1), (&haproxy, 2), &["-db"]);
 }
 
 #[test]
-fn many_sockets_come_in_batches() {
-    let place = Place::new();
+fn many_sockets_are_transferred_in_batches() {
+    let sandbox = Sandbox::new();
     let ports: Vec<_> = (0..300).map(|_| loopback::free_port().unwrap()).collect();
     let binds: String = ports.iter().map(|port| format!(" bind {port}\n")).collect();
     let config = |name: &str| {
-        let (front, cli) = (place.front, place.path("cli"));
-        place.write(
+        let (front, cli) = (sandbox.front, sandbox.path("cli"));
+        sandbox.write(
             &format!("{name}.cfg"),
             &format!(
                 "global\n nbthread 2\n stats socket {} level admin expose-fd listeners\ndefaults\n mode http\n \
@@ -186,29 +192,30 @@ fn many_sockets_come_in_batches() {
         )
     };
     let (old, new) = (config("old"), config("new"));
-    let mut before = place.start(["-db", "-f", old.to_str().unwrap()]);
-    let cli = place.path("cli");
+    let mut before = sandbox.start(["-db", "-f", old.to_str().unwrap()]);
+    let cli = sandbox.path("cli");
     let pid = before.pid().to_string();
-    let _after = place.spawn(["-db", "-f", new.to_str().unwrap(), "-x", cli.to_str().unwrap(), "-sf", &pid]);
-    assert_eq!(before.wait(), End::Code(0));
+    let _after =
+        sandbox.spawn(["-db", "-f", new.to_str().unwrap(), "-x", cli.to_str().unwrap(), "-sf", &pid]);
+    assert_eq!(before.wait(), Exit::Code(0));
     for port in ports.iter().step_by(37).chain(ports.last()) {
-        assert!(whole(TcpStream::connect(port).unwrap()).unwrap().ends_with("\r\n\r\nnew"));
+        assert!(fetch(TcpStream::connect(port).unwrap()).unwrap().ends_with("\r\n\r\nnew"));
     }
 }
 
 #[test]
-fn only_sockets_that_expose_them_give_them() {
-    let place = Place::new();
-    let cli = place.path("cli");
-    let config = place.config(&format!(" stats socket {} level admin", cli.display()));
-    let _running = place.start(["-db", "-f", config.to_str().unwrap()]);
-    let other = Place::new();
+fn socket_transfer_requires_expose_fd() {
+    let sandbox = Sandbox::new();
+    let cli = sandbox.path("cli");
+    let config = sandbox.config(&format!(" stats socket {} level admin", cli.display()));
+    let _running = sandbox.start(["-db", "-f", config.to_str().unwrap()]);
+    let other = Sandbox::new();
     let config = other.config("");
     let ended = other.run(["-db", "-f", config.to_str().unwrap(), "-x", cli.to_str().unwrap()]);
-    assert_eq!(ended.end, End::Code(1));
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(ended.stderr.ends_with("Failed to get the sockets from the old process!\n"), "{}", ended.stderr);
     let ended = other.run(["-db", "-f", config.to_str().unwrap(), "-x", "/nowhere/cli"]);
-    assert_eq!(ended.end, End::Code(1));
+    assert_eq!(ended.exit, Exit::Code(1));
     let text = "Failed to connect to the old process socket '/nowhere/cli'\n";
     assert!(ended.stderr.contains(text), "{}", ended.stderr);
 }

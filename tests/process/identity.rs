@@ -1,6 +1,6 @@
 //! Privilege dropping in the worker process: `user`, `group` and `chroot`.
 
-use crate::process::program::{End, Place, is_lb, status};
+use crate::process::program::{Exit, Sandbox, is_lb, status};
 use nix::sys::signal::Signal;
 
 /// Returns the `nobody` user and its group, or skips the test if it is not running as root.
@@ -14,14 +14,14 @@ fn nobody() -> Option<(nix::unistd::User, nix::unistd::Group)> {
 }
 
 #[test]
-fn the_worker_gives_up_everything() {
+fn worker_drops_all_privileges() {
     let Some((user, group)) = nobody() else { return };
-    let place = Place::new();
-    let jail = place.path("jail");
+    let sandbox = Sandbox::new();
+    let jail = sandbox.path("jail");
     std::fs::create_dir(&jail).unwrap();
     let config =
-        place.config(&format!(" user {}\n group {}\n chroot {}", user.name, group.name, jail.display()));
-    let running = place.start(["-f", config.to_str().unwrap()]);
+        sandbox.config(&format!(" user {}\n group {}\n chroot {}", user.name, group.name, jail.display()));
+    let running = sandbox.start(["-f", config.to_str().unwrap()]);
     let carrier = running.worker().unwrap_or(running.pid());
     assert_eq!(carrier != running.pid(), is_lb());
     let seen = status(carrier);
@@ -34,21 +34,21 @@ fn the_worker_gives_up_everything() {
         assert_eq!(u64::from_str_radix(&seen[set], 16), Ok(0), "{set}");
     }
     assert_eq!(std::fs::read_link(format!("/proc/{carrier}/root")).unwrap(), jail);
-    assert_eq!(running.end_by(Signal::SIGINT).end, End::Signal(Signal::SIGINT as i32));
+    assert_eq!(running.stop_with(Signal::SIGINT).exit, Exit::Signal(Signal::SIGINT as i32));
 }
 
 #[test]
-fn a_plain_monitor_is_silent_and_ends_as_one_process_would() {
+fn implicit_monitor_is_silent_and_exits_like_a_single_process() {
     let Some((user, _)) = nobody() else { return };
     for (signal, end) in [
-        (Signal::SIGINT, End::Signal(2)),
-        (Signal::SIGTERM, End::Signal(15)),
-        (Signal::SIGUSR1, End::Code(0)),
+        (Signal::SIGINT, Exit::Signal(2)),
+        (Signal::SIGTERM, Exit::Signal(15)),
+        (Signal::SIGUSR1, Exit::Code(0)),
     ] {
-        let place = Place::new();
-        let config = place.config(&format!(" user {}", user.name));
-        let ended = place.start(["-f", config.to_str().unwrap()]).end_by(signal);
-        assert_eq!(ended.end, end);
+        let sandbox = Sandbox::new();
+        let config = sandbox.config(&format!(" user {}", user.name));
+        let ended = sandbox.start(["-f", config.to_str().unwrap()]).stop_with(signal);
+        assert_eq!(ended.exit, end);
         assert!(
             ended.stderr.lines().all(|line| line.contains(" stopped (cumulated conns: ")),
             "{}",
@@ -58,12 +58,12 @@ fn a_plain_monitor_is_silent_and_ends_as_one_process_would() {
 }
 
 #[test]
-fn names_must_exist() {
-    let place = Place::new();
+fn unknown_user_or_group_is_rejected() {
+    let sandbox = Sandbox::new();
     for keyword in ["user", "group"] {
-        let config = place.config(&format!(" {keyword} no-such-name"));
-        let ended = place.run(["-c", "-f", config.to_str().unwrap()]);
-        assert_eq!(ended.end, End::Code(1));
+        let config = sandbox.config(&format!(" {keyword} no-such-name"));
+        let ended = sandbox.run(["-c", "-f", config.to_str().unwrap()]);
+        assert_eq!(ended.exit, Exit::Code(1));
         let told = format!("lb.cfg:2] : cannot find {keyword} id for 'no-such-name' (0:Success)\n");
         assert!(ended.stderr.contains(&told), "{}", ended.stderr);
     }

@@ -1,6 +1,6 @@
 //! Limits on file descriptors, connections and session rate.
 
-use crate::process::program::{End, LIMIT, Place, main_says, open_files};
+use crate::process::program::{Exit, Sandbox, TIMEOUT, open_files, startup_message};
 use lb_harness::eventually;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,41 +8,41 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Runs the binary under `prlimit` with the given `soft:hard` limit on open files.
-fn limited(place: &Place, limits: &str, global: &str) -> crate::process::program::Ended {
-    let config = place.config(global);
+fn run_with_nofile(sandbox: &Sandbox, limits: &str, global: &str) -> crate::process::program::Finished {
+    let config = sandbox.config(global);
     let output = Command::new("prlimit")
         .arg(format!("--nofile={limits}"))
         .arg(crate::process::program::path())
         .args(["-f", config.to_str().unwrap()])
-        .current_dir(place.dir.path())
+        .current_dir(sandbox.dir.path())
         .output()
         .unwrap();
-    crate::process::program::Ended {
-        end: End::Code(output.status.code().unwrap_or(-1)),
+    crate::process::program::Finished {
+        exit: Exit::Code(output.status.code().unwrap_or(-1)),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }
 
 #[test]
-fn more_than_the_system_allows_is_fatal() {
-    let place = Place::new();
-    let ended = limited(&place, "1024:1024", " ulimit-n 100000000");
-    assert_eq!(ended.end, End::Code(1));
-    assert!(ended.stderr.contains(&main_says("Cannot raise FD limit to 100000000, limit is 1024.")));
-    let ended = limited(&place, "1024:1024", " fd-hard-limit 1000\n maxconn 5000");
-    assert_eq!(ended.end, End::Code(1));
+fn fd_limit_above_the_hard_limit_is_fatal() {
+    let sandbox = Sandbox::new();
+    let ended = run_with_nofile(&sandbox, "1024:1024", " ulimit-n 100000000");
+    assert_eq!(ended.exit, Exit::Code(1));
+    assert!(ended.stderr.contains(&startup_message("Cannot raise FD limit to 100000000, limit is 1024.")));
+    let ended = run_with_nofile(&sandbox, "1024:1024", " fd-hard-limit 1000\n maxconn 5000");
+    assert_eq!(ended.exit, Exit::Code(1));
     assert!(ended.stderr.contains(".main()] Cannot raise FD limit to 10"), "{}", ended.stderr);
     assert!(ended.stderr.ends_with(", limit is 1000.\n"), "{}", ended.stderr);
 }
 
 #[test]
-fn the_limit_follows_maxconn() {
+fn fd_limit_is_derived_from_maxconn() {
     let (_, hard) = open_files(std::process::id() as i32).unwrap();
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let maxconn = hard / 4;
-    let config = place.config(&format!(" maxconn {maxconn}"));
-    let running = place.start(["-f", config.to_str().unwrap()]);
+    let config = sandbox.config(&format!(" maxconn {maxconn}"));
+    let running = sandbox.start(["-f", config.to_str().unwrap()]);
     let (soft, _) = open_files(running.pid()).unwrap();
     assert!(soft >= 2 * maxconn, "{soft}");
 }
@@ -55,29 +55,29 @@ fn resident(pid: i32) -> u64 {
 }
 
 #[test]
-fn a_client_that_has_said_nothing_costs_no_buffer() {
+fn silent_client_allocates_no_buffer() {
     const CLIENTS: usize = 1000;
-    let place = Place::new();
-    let config = place.config(&format!(" nbthread 1\n maxconn {}", 2 * CLIENTS));
-    let running = place.start(["-f", config.to_str().unwrap()]);
+    let sandbox = Sandbox::new();
+    let config = sandbox.config(&format!(" nbthread 1\n maxconn {}", 2 * CLIENTS));
+    let running = sandbox.start(["-f", config.to_str().unwrap()]);
     let before = resident(running.pid());
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", running.pid())).unwrap().count();
-    let clients: Vec<_> = (0..CLIENTS).map(|_| TcpStream::connect(place.front).unwrap()).collect();
-    assert!(eventually(LIMIT, || descriptors() > clients.len()));
+    let clients: Vec<_> = (0..CLIENTS).map(|_| TcpStream::connect(sandbox.front).unwrap()).collect();
+    assert!(eventually(TIMEOUT, || descriptors() > clients.len()));
     // An exchange would allocate two 16 KB buffers. The bound allows for warm-up allocations.
     let grown = resident(running.pid()).saturating_sub(before);
     assert!(grown < 16 * CLIENTS as u64, "{grown} KB");
 }
 
 #[test]
-fn sessions_come_no_faster_than_they_may() {
-    let place = Place::new();
-    let config = place.config(" nbthread 1\n maxsessrate 20");
-    let _running = place.start(["-f", config.to_str().unwrap()]);
+fn maxsessrate_limits_the_session_rate() {
+    let sandbox = Sandbox::new();
+    let config = sandbox.config(" nbthread 1\n maxsessrate 20");
+    let _running = sandbox.start(["-f", config.to_str().unwrap()]);
     let start = Instant::now();
     for _ in 0..50 {
-        let mut stream = TcpStream::connect(place.front).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        let mut stream = TcpStream::connect(sandbox.front).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();

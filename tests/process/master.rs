@@ -1,14 +1,14 @@
 //! Master-worker mode (`-W`): a monitor process and a worker process.
 
-use crate::process::program::{End, LIMIT, Place, Running, exists, is_lb};
+use crate::process::program::{Exit, Running, Sandbox, TIMEOUT, exists, is_lb};
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::os::unix::net::UnixDatagram;
 
-fn start(place: &Place, global: &str) -> Running {
-    let config = place.config(global);
-    let running = place.start(["-W", "-p", "pid", "-f", config.to_str().unwrap()]);
+fn start(sandbox: &Sandbox, global: &str) -> Running {
+    let config = sandbox.config(global);
+    let running = sandbox.start(["-W", "-p", "pid", "-f", config.to_str().unwrap()]);
     assert!(running.worker().is_some());
     running
 }
@@ -18,7 +18,7 @@ fn kill_worker(running: &Running, signal: Signal) {
 }
 
 #[test]
-fn the_monitor_ends_as_its_worker_was_ended() {
+fn monitor_exit_code_reflects_the_workers_signal() {
     let cases = [
         (Signal::SIGINT, 130, "Interrupt"),
         (Signal::SIGTERM, 143, "Terminated"),
@@ -26,13 +26,13 @@ fn the_monitor_ends_as_its_worker_was_ended() {
         (Signal::SIGABRT, 134, "Aborted"),
     ];
     for (signal, code, name) in cases {
-        let place = Place::new();
-        let mut running = start(&place, "");
+        let sandbox = Sandbox::new();
+        let mut running = start(&sandbox, "");
         let worker = running.worker().unwrap();
         kill_worker(&running, signal);
         let end = running.wait();
         let shown = if signal == Signal::SIGTERM { 0 } else { code };
-        assert_eq!(end, End::Code(shown));
+        assert_eq!(end, Exit::Code(shown));
         let stderr = running.output(end).stderr;
         let told = format!(
             "[ALERT]    ({}) : Current worker ({worker}) exited with code {code} ({name})\n",
@@ -51,69 +51,71 @@ fn the_monitor_ends_as_its_worker_was_ended() {
 
 #[test]
 fn signals_reach_the_worker() {
-    for (signal, end) in
-        [(Signal::SIGINT, End::Code(130)), (Signal::SIGTERM, End::Code(0)), (Signal::SIGUSR1, End::Code(0))]
-    {
-        let place = Place::new();
-        let running = start(&place, "");
+    for (signal, end) in [
+        (Signal::SIGINT, Exit::Code(130)),
+        (Signal::SIGTERM, Exit::Code(0)),
+        (Signal::SIGUSR1, Exit::Code(0)),
+    ] {
+        let sandbox = Sandbox::new();
+        let running = start(&sandbox, "");
         let worker = running.worker().unwrap();
-        let ended = running.end_by(signal);
-        assert_eq!(ended.end, end);
+        let ended = running.stop_with(signal);
+        assert_eq!(ended.exit, end);
         assert!(ended.stderr.contains(" : Exiting Master process...\n"), "{}", ended.stderr);
         assert!(!exists(worker));
     }
 }
 
 #[test]
-fn the_pid_file_holds_the_launched_process() {
-    let place = Place::new();
-    let running = start(&place, "");
-    assert!(eventually(LIMIT, || place.pid_in("pid") == Some(running.pid())));
-    let stderr = running.end_by(Signal::SIGTERM).stderr;
+fn pid_file_contains_the_monitors_pid() {
+    let sandbox = Sandbox::new();
+    let running = start(&sandbox, "");
+    assert!(eventually(TIMEOUT, || sandbox.pid_in("pid") == Some(running.pid())));
+    let stderr = running.stop_with(Signal::SIGTERM).stderr;
     assert!(stderr.contains(" : Loading success.\n"), "{stderr}");
 }
 
 #[test]
 fn the_worker_does_not_outlive_its_monitor() {
-    let place = Place::new();
-    let mut running = start(&place, "");
+    let sandbox = Sandbox::new();
+    let mut running = start(&sandbox, "");
     let worker = running.worker().unwrap();
     running.signal(Signal::SIGKILL);
     running.wait();
     // The main thread exits before the others, so also wait for the listener to close.
-    assert!(eventually(LIMIT, || !exists(worker) && !place.listens()));
+    assert!(eventually(TIMEOUT, || !exists(worker) && !sandbox.listens()));
 }
 
 #[test]
-fn the_keyword_asks_for_a_monitor_too() {
-    let place = Place::new();
-    let config = place.config(" master-worker");
-    let running = place.start(["-f", config.to_str().unwrap()]);
+fn master_worker_keyword_starts_a_monitor() {
+    let sandbox = Sandbox::new();
+    let config = sandbox.config(" master-worker");
+    let running = sandbox.start(["-f", config.to_str().unwrap()]);
     assert!(running.worker().is_some());
-    assert_eq!(running.end_by(Signal::SIGTERM).end, End::Code(0));
+    assert_eq!(running.stop_with(Signal::SIGTERM).exit, Exit::Code(0));
 }
 
 #[test]
-fn systemd_hears_of_readiness_and_the_end() {
-    let place = Place::new();
-    let path = place.path("notify");
+fn systemd_is_notified_of_ready_reload_and_stop() {
+    let sandbox = Sandbox::new();
+    let path = sandbox.path("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(LIMIT)).unwrap();
-    let hear = || {
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let receive = || {
         let mut buffer = [0; 512];
         let length = socket.recv(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     };
     // Debian's default configuration has `daemon`, which `-Ws` ignores.
-    let config = place.config(" daemon");
-    let running = place.spawn_with(["-Ws", "-f", config.to_str().unwrap()], &[("NOTIFY_SOCKET", &path)]);
-    let mut ready = hear();
+    let config = sandbox.config(" daemon");
+    let running = sandbox.spawn_with(["-Ws", "-f", config.to_str().unwrap()], &[("NOTIFY_SOCKET", &path)]);
+    let mut ready = receive();
     if !is_lb() && ready.starts_with("RELOADING=1") {
-        ready = hear(); // HAProxy's master re-executes itself.
+        ready = receive(); // HAProxy's master re-executes itself.
     }
     assert!(ready.contains("READY=1\n"), "{ready}");
     assert!(ready.contains(&format!("MAINPID={}", running.pid())), "{ready}");
-    assert!(place.listens());
+    assert!(sandbox.listens());
     if is_lb() {
         let good = std::fs::read_to_string(&config).unwrap();
         for (text, answer) in
@@ -121,24 +123,24 @@ fn systemd_hears_of_readiness_and_the_end() {
         {
             std::fs::write(&config, text).unwrap();
             running.signal(Signal::SIGUSR2);
-            let begin = hear();
+            let begin = receive();
             assert!(begin.starts_with("RELOADING=1\n") && begin.contains("\nMONOTONIC_USEC="), "{begin}");
-            let end = hear();
+            let end = receive();
             assert!(end.starts_with(answer), "{end}");
         }
         running.signal(Signal::SIGTERM);
-        assert!(hear().starts_with("STOPPING=1"));
+        assert!(receive().starts_with("STOPPING=1"));
     } else {
         running.signal(Signal::SIGTERM);
     }
 }
 
 #[test]
-fn no_one_keeps_the_output_after_the_end() {
+fn stdout_and_stderr_are_closed_on_exit() {
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1] {
-        let place = Place::new();
-        // `end_by` waits for EOF on stdout and stderr.
-        start(&place, "").end_by(signal);
+        let sandbox = Sandbox::new();
+        // `stop_with` waits for EOF on stdout and stderr.
+        start(&sandbox, "").stop_with(signal);
     }
 }
 
@@ -152,16 +154,16 @@ fn command(mut socket: impl std::io::Read + std::io::Write, line: &str, close: i
 }
 
 #[test]
-fn the_master_socket_answers() {
-    let place = Place::new();
-    let config = place.config("");
-    let path = place.path("master.sock");
+fn master_socket_serves_commands() {
+    let sandbox = Sandbox::new();
+    let config = sandbox.config("");
+    let path = sandbox.path("master.sock");
     let master = format!("{},level,operator,mode,600", path.display());
     let args = ["-W", "-S", &master, "-f", config.to_str().unwrap()];
-    let running = place.start(args);
+    let running = sandbox.start(args);
     let ask = |line: &str| {
         let socket = std::os::unix::net::UnixStream::connect(&path).unwrap();
-        socket.set_read_timeout(Some(LIMIT)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let half = socket.try_clone().unwrap();
         command(socket, line, || half.shutdown(std::net::Shutdown::Write).unwrap())
     };
@@ -183,23 +185,23 @@ fn the_master_socket_answers() {
         assert_eq!(ask("reload\n"), "Permission denied\n\n");
         assert_eq!(ask("@@1 show cli level;show version\n").lines().next(), Some("operator"));
     }
-    assert_eq!(running.end_by(Signal::SIGTERM).end, End::Code(0));
+    assert_eq!(running.stop_with(Signal::SIGTERM).exit, Exit::Code(0));
 }
 
 #[test]
 fn the_master_socket_may_be_inherited() {
     use std::os::fd::AsRawFd;
-    let place = Place::new();
-    let config = place.config("");
-    let listener = std::net::TcpListener::bind((place.front.ip(), 0)).unwrap();
+    let sandbox = Sandbox::new();
+    let config = sandbox.config("");
+    let listener = std::net::TcpListener::bind((sandbox.front.ip(), 0)).unwrap();
     nix::fcntl::fcntl(&listener, nix::fcntl::FcntlArg::F_SETFD(nix::fcntl::FdFlag::empty())).unwrap();
     let master = format!("fd@{}", listener.as_raw_fd());
-    let running = place.start(["-W", "-S", &master, "-f", config.to_str().unwrap()]);
+    let running = sandbox.start(["-W", "-S", &master, "-f", config.to_str().unwrap()]);
     let socket = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-    socket.set_read_timeout(Some(LIMIT)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let half = socket.try_clone().unwrap();
     let answer = command(socket, "show version\n", || half.shutdown(std::net::Shutdown::Write).unwrap());
     assert!(answer.ends_with("\n\n"), "{answer}");
-    let ended = running.end_by(Signal::SIGINT);
-    assert_eq!(ended.end, End::Code(130));
+    let ended = running.stop_with(Signal::SIGINT);
+    assert_eq!(ended.exit, Exit::Code(130));
 }

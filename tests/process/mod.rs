@@ -4,13 +4,12 @@
 //! `PROCESS_TEST_PROGRAM=target/oracle/bin/haproxy` runs these tests on HAProxy 3.2, except those
 //! for lb-only features.
 
-mod background;
+mod daemon;
 mod drain;
 mod flags;
 mod handover;
 mod identity;
 mod info;
-mod life;
 mod limits;
 mod master;
 mod program;
@@ -19,6 +18,7 @@ mod reload;
 mod resolve;
 mod rings;
 mod sessions;
+mod signals;
 mod socket;
 mod stats_file;
 mod tables;

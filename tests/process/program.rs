@@ -16,7 +16,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout for every wait.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the path of the binary under test.
 pub(crate) fn path() -> PathBuf {
@@ -37,32 +37,32 @@ pub(crate) fn needs_lb() -> bool {
 }
 
 /// Formats `text` as a startup error, with HAProxy's `[<path>.main()]` prefix.
-pub(crate) fn main_says(text: &str) -> String {
+pub(crate) fn startup_message(text: &str) -> String {
     format!(" : [{}.main()] {text}\n", path().display())
 }
 
 /// A temporary directory for configuration files, and a free listening address.
-pub(crate) struct Place {
+pub(crate) struct Sandbox {
     pub(crate) dir: TempDir,
     pub(crate) front: SocketAddr,
 }
 
 /// Exit code or terminating signal of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Exit {
     Code(i32),
     Signal(i32),
 }
 
 /// Exit status and output of a finished process.
 #[derive(Debug)]
-pub(crate) struct Ended {
-    pub(crate) end: End,
+pub(crate) struct Finished {
+    pub(crate) exit: Exit,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-impl Place {
+impl Sandbox {
     pub(crate) fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("lbp").tempdir().unwrap();
         Self { dir, front: loopback::free_port().unwrap() }
@@ -78,7 +78,7 @@ impl Place {
         path
     }
 
-    /// Writes a configuration that responds `ok` on [`Place::front`], with `global` as its global
+    /// Writes a configuration that responds `ok` on [`Sandbox::front`], with `global` as its global
     /// section.
     pub(crate) fn config(&self, global: &str) -> PathBuf {
         let front = self.front;
@@ -92,7 +92,7 @@ impl Place {
     }
 
     /// Writes a configuration that forwards requests to `server`.
-    pub(crate) fn forwarding(&self, global: &str, server: SocketAddr) -> PathBuf {
+    pub(crate) fn forwarding_config(&self, global: &str, server: SocketAddr) -> PathBuf {
         let front = self.front;
         self.write(
             "lb.cfg",
@@ -105,7 +105,7 @@ impl Place {
     }
 
     /// Runs the binary under test until it exits.
-    pub(crate) fn run<S: AsRef<std::ffi::OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Ended {
+    pub(crate) fn run<S: AsRef<std::ffi::OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Finished {
         let mut running = self.spawn(args);
         let end = running.wait();
         running.output(end)
@@ -163,11 +163,11 @@ impl Place {
         args: impl IntoIterator<Item = S>,
     ) -> Running {
         let mut running = self.spawn_program(program, args);
-        if !eventually(LIMIT, || self.listens() || running.has_ended()) || running.has_ended() {
+        if !eventually(TIMEOUT, || self.listens() || running.has_ended()) || running.has_ended() {
             let end = running.wait();
             panic!("does not listen: {:?}", running.output(end));
         }
-        running.settle();
+        running.wait_for_signal_handlers();
         running
     }
 
@@ -201,9 +201,9 @@ impl Running {
 
     /// Waits until the signal handlers are installed, which may happen after the process starts
     /// listening.
-    fn settle(&self) {
+    fn wait_for_signal_handlers(&self) {
         let of = self.worker().unwrap_or(self.pid());
-        assert!(eventually(LIMIT, || handles_usr1(of) && handles_usr1(self.pid())), "no signal handlers");
+        assert!(eventually(TIMEOUT, || handles_usr1(of) && handles_usr1(self.pid())), "no signal handlers");
         if !is_lb() {
             std::thread::sleep(Duration::from_millis(500)); // Allow time for HAProxy's master to re-execute itself.
         }
@@ -219,31 +219,31 @@ impl Running {
     }
 
     /// Waits for the process to exit and returns its status.
-    pub(crate) fn wait(&mut self) -> End {
-        assert!(eventually(LIMIT, || self.has_ended()), "does not end");
+    pub(crate) fn wait(&mut self) -> Exit {
+        assert!(eventually(TIMEOUT, || self.has_ended()), "does not end");
         let status = self.child.wait().unwrap();
         match (status.code(), status.signal()) {
-            (Some(code), _) => End::Code(code),
-            (None, Some(signal)) => End::Signal(signal),
+            (Some(code), _) => Exit::Code(code),
+            (None, Some(signal)) => Exit::Signal(signal),
             _ => unreachable!("neither code nor signal"),
         }
     }
 
     /// Waits until `text` has appeared `times` times on stderr.
-    pub(crate) fn says(&self, text: &str, times: usize) {
+    pub(crate) fn wait_for_stderr(&self, text: &str, times: usize) {
         let said = || self.stderr.text().matches(text).count() >= times;
-        assert!(eventually(LIMIT, said), "not said {times} times: {text}\n{}", self.stderr.text());
+        assert!(eventually(TIMEOUT, said), "not said {times} times: {text}\n{}", self.stderr.text());
     }
 
     /// Returns the complete output, once every process holding stdout or stderr has closed them.
-    pub(crate) fn output(&self, end: End) -> Ended {
+    pub(crate) fn output(&self, exit: Exit) -> Finished {
         let is_whole = || self.stdout.reader.is_finished() && self.stderr.reader.is_finished();
-        assert!(eventually(LIMIT, is_whole), "somebody keeps the output open");
-        Ended { end, stdout: self.stdout.text(), stderr: self.stderr.text() }
+        assert!(eventually(TIMEOUT, is_whole), "somebody keeps the output open");
+        Finished { exit, stdout: self.stdout.text(), stderr: self.stderr.text() }
     }
 
     /// Sends a signal, waits for the process to exit and returns its status and output.
-    pub(crate) fn end_by(mut self, signal: Signal) -> Ended {
+    pub(crate) fn stop_with(mut self, signal: Signal) -> Finished {
         self.signal(signal);
         let end = self.wait();
         self.output(end)

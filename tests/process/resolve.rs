@@ -1,46 +1,46 @@
 //! Runtime DNS resolution of server names: the queries sent and the effect of their responses.
 
-use crate::process::program::{LIMIT, Place, Running};
-use lb_harness::{NameServer, Say, Syslog, eventually};
+use crate::process::program::{Running, Sandbox, TIMEOUT};
+use lb_harness::{DnsReply, NameServer, Syslog, eventually};
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 /// A running proxy with a `resolvers` section and one backend, `b`.
-struct Stand {
-    place: Place,
+struct Fixture {
+    sandbox: Sandbox,
     log: Syslog,
     _running: Running,
 }
 
-impl Stand {
+impl Fixture {
     fn start(servers: &[&NameServer], hold: &str, frontend: &str, backend: &str) -> Self {
-        let place = Place::new();
+        let sandbox = Sandbox::new();
         let log = Syslog::start().unwrap();
         let mut names = String::new();
         for (number, server) in servers.iter().enumerate() {
             names.push_str(&format!(" nameserver ns{number} {}\n", server.address()));
         }
-        let config = place.write(
+        let config = sandbox.write(
             "lb.cfg",
             &format!(
                 "global\n stats socket {0}/cli level admin\n log {1} local0\n\
                  defaults\n mode http\n log global\n timeout client 5s\n timeout connect 5s\n timeout server 5s\n\
                  resolvers r\n{names} timeout resolve 200ms\n timeout retry 100ms\n resolve_retries 2\n{hold}\
                  frontend f\n bind {2}\n{frontend} default_backend b\nbackend b\n balance roundrobin\n{backend}",
-                place.dir.path().display(),
+                sandbox.dir.path().display(),
                 log.addr(),
-                place.front
+                sandbox.front
             ),
         );
-        let running = place.start(["-db", "-f", config.to_str().unwrap()]);
-        Self { place, log, _running: running }
+        let running = sandbox.start(["-db", "-f", config.to_str().unwrap()]);
+        Self { sandbox, log, _running: running }
     }
 
-    fn ask(&self, command: &str) -> String {
-        let mut socket = UnixStream::connect(self.place.path("cli")).unwrap();
-        socket.set_read_timeout(Some(LIMIT)).unwrap();
+    fn cli(&self, command: &str) -> String {
+        let mut socket = UnixStream::connect(self.sandbox.path("cli")).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.write_all(format!("{command}\n").as_bytes()).unwrap();
         let mut answer = String::new();
         socket.read_to_string(&mut answer).unwrap();
@@ -50,7 +50,7 @@ impl Stand {
     /// Returns each server's name, address, operational state, administrative state, weight, FQDN
     /// and port.
     fn servers(&self) -> Vec<String> {
-        let answer = self.ask("show servers state b");
+        let answer = self.cli("show servers state b");
         let lines = answer.lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit()));
         lines
             .filter(|line| *line != "1")
@@ -61,13 +61,13 @@ impl Stand {
             .collect()
     }
 
-    fn comes_to(&self, expected: &[&str]) {
-        let reached = eventually(LIMIT, || self.servers() == expected);
-        assert!(reached, "{:#?}\n{:#?}\n{}", self.servers(), self.log.lines(), self.ask("show resolvers"));
+    fn wait_for_servers(&self, expected: &[&str]) {
+        let reached = eventually(TIMEOUT, || self.servers() == expected);
+        assert!(reached, "{:#?}\n{:#?}\n{}", self.servers(), self.log.lines(), self.cli("show resolvers"));
     }
 
-    fn logs(&self, text: &str) {
-        let found = self.log.wait_for(|lines| lines.iter().any(|line| line.ends_with(text)), LIMIT);
+    fn wait_for_log(&self, text: &str) {
+        let found = self.log.wait_for(|lines| lines.iter().any(|line| line.ends_with(text)), TIMEOUT);
         assert!(found, "{text}\n{:#?}", self.log.lines());
     }
 }
@@ -76,74 +76,74 @@ fn ips(last: &[u8]) -> Vec<IpAddr> {
     last.iter().map(|last| IpAddr::from([127, 0, 1, *last])).collect()
 }
 
-fn addresses(last: &[u8]) -> Say {
-    Say::Addresses(ips(last))
+fn addresses(last: &[u8]) -> DnsReply {
+    DnsReply::Addresses(ips(last))
 }
 
 #[test]
-fn a_name_that_moves_is_followed() {
+fn address_change_updates_the_server() {
     let server = NameServer::start().unwrap();
     server.a("a.test", addresses(&[1]));
-    let stand = Stand::start(&[&server], "", "", " server s a.test:80 resolvers r init-addr none\n");
-    stand.comes_to(&["s 127.0.1.1 2 0 1 a.test 80"]);
-    stand.logs("b/s: IP changed from '(none)' to '127.0.1.1' by 'r/ns0'.");
-    stand.logs("Server b/s ('a.test') is UP/READY (resolves again).");
-    stand.logs("Server b/s administratively READY thanks to valid DNS answer.");
+    let fixture = Fixture::start(&[&server], "", "", " server s a.test:80 resolvers r init-addr none\n");
+    fixture.wait_for_servers(&["s 127.0.1.1 2 0 1 a.test 80"]);
+    fixture.wait_for_log("b/s: IP changed from '(none)' to '127.0.1.1' by 'r/ns0'.");
+    fixture.wait_for_log("Server b/s ('a.test') is UP/READY (resolves again).");
+    fixture.wait_for_log("Server b/s administratively READY thanks to valid DNS answer.");
     server.a("a.test", addresses(&[2]));
-    stand.comes_to(&["s 127.0.1.2 2 0 1 a.test 80"]);
-    stand.logs("b/s: IP changed from '127.0.1.1' to '127.0.1.2' by 'r/ns0'.");
-    let counters = stand.ask("show resolvers r");
+    fixture.wait_for_servers(&["s 127.0.1.2 2 0 1 a.test 80"]);
+    fixture.wait_for_log("b/s: IP changed from '127.0.1.1' to '127.0.1.2' by 'r/ns0'.");
+    let counters = fixture.cli("show resolvers r");
     assert!(counters.starts_with("Resolvers section r\n nameserver ns0:\n  sent:        "), "{counters}");
     assert!(counters.contains("\n  update:      2\n"), "{counters}");
 }
 
 #[test]
-fn a_name_that_is_gone_takes_its_server_out_after_the_hold_time() {
-    for (say, cause) in [
-        (Say::Nx, "DNS NX status"),
-        (Say::Refused, "DNS refused status"),
-        (Say::Silence, "DNS timeout status"),
-        (Say::Failed, "unspecified DNS error"),
+fn dns_failure_disables_the_server_after_the_hold_time() {
+    for (reply, cause) in [
+        (DnsReply::NxDomain, "DNS NX status"),
+        (DnsReply::Refused, "DNS refused status"),
+        (DnsReply::NoResponse, "DNS timeout status"),
+        (DnsReply::ServFail, "unspecified DNS error"),
     ] {
         let server = NameServer::start().unwrap();
         let hold = " hold nx 300ms\n hold refused 300ms\n hold timeout 300ms\n hold other 300ms\n";
         server.a("a.test", addresses(&[1]));
-        let stand =
-            Stand::start(&[&server], hold, "", " server s a.test:80 resolvers r init-addr 127.0.1.1\n");
-        stand.comes_to(&["s 127.0.1.1 2 0 1 a.test 80"]);
-        server.a("a.test", say.clone());
-        server.aaaa("a.test", say);
-        stand.comes_to(&["s - 0 32 1 a.test 80"]);
-        stand.logs(&format!(
+        let fixture =
+            Fixture::start(&[&server], hold, "", " server s a.test:80 resolvers r init-addr 127.0.1.1\n");
+        fixture.wait_for_servers(&["s 127.0.1.1 2 0 1 a.test 80"]);
+        server.a("a.test", reply.clone());
+        server.aaaa("a.test", reply);
+        fixture.wait_for_servers(&["s - 0 32 1 a.test 80"]);
+        fixture.wait_for_log(&format!(
             "Server b/s is going DOWN for maintenance ({cause}). 0 active and 0 backup servers left. 0 sessions active, 0 requeued, 0 remaining in queue."
         ));
         server.a("a.test", addresses(&[3]));
         server.aaaa("a.test", addresses(&[]));
-        stand.comes_to(&["s 127.0.1.3 2 0 1 a.test 80"]);
+        fixture.wait_for_servers(&["s 127.0.1.3 2 0 1 a.test 80"]);
     }
 }
 
 #[test]
-fn no_answer_but_the_true_one_is_taken() {
+fn invalid_responses_are_ignored() {
     let (liar, late) = (NameServer::start().unwrap(), NameServer::start().unwrap());
     let wait = Duration::from_millis(40);
-    for (number, say) in [
-        Say::OtherQuestion(ips(&[66])),
-        Say::ForgedId(ips(&[66]), Box::new(Say::Silence)),
-        Say::Garbage,
-        Say::Truncated,
-        Say::Refused,
-        Say::Silence,
-        Say::All(vec![Say::Refused, addresses(&[66]), addresses(&[66])]),
+    for (number, reply) in [
+        DnsReply::OtherQuestion(ips(&[66])),
+        DnsReply::ForgedId(ips(&[66]), Box::new(DnsReply::NoResponse)),
+        DnsReply::Garbage,
+        DnsReply::Truncated,
+        DnsReply::Refused,
+        DnsReply::NoResponse,
+        DnsReply::Sequence(vec![DnsReply::Refused, addresses(&[66]), addresses(&[66])]),
     ]
     .into_iter()
     .enumerate()
     {
-        liar.a(&format!("n{number}.test"), say);
+        liar.a(&format!("n{number}.test"), reply);
         let truth = addresses(&[number as u8 + 1]);
-        late.a(&format!("n{number}.test"), Say::Late(wait, Box::new(truth)));
+        late.a(&format!("n{number}.test"), DnsReply::Delayed(wait, Box::new(truth)));
     }
-    late.a("alias.test", Say::Alias("real.test".into(), ips(&[9])));
+    late.a("alias.test", DnsReply::Cname("real.test".into(), ips(&[9])));
     let mut lines = String::new();
     for number in 0..7 {
         lines.push_str(&format!(
@@ -151,13 +151,13 @@ fn no_answer_but_the_true_one_is_taken() {
         ));
     }
     lines.push_str(" server alias alias.test:80 resolvers r init-addr none\n");
-    let stand = Stand::start(&[&liar, &late], "", "", &lines);
+    let fixture = Fixture::start(&[&liar, &late], "", "", &lines);
     let expected: Vec<String> = (0..7)
         .map(|number| format!("s{number} 127.0.1.{} 2 0 1 n{number}.test 80", number + 1))
         .chain(["alias 127.0.1.9 2 0 1 alias.test 80".to_owned()])
         .collect();
-    stand.comes_to(&expected.iter().map(String::as_str).collect::<Vec<_>>());
-    assert!(!stand.log.lines().iter().any(|line| line.contains("127.0.1.66")));
+    fixture.wait_for_servers(&expected.iter().map(String::as_str).collect::<Vec<_>>());
+    assert!(!fixture.log.lines().iter().any(|line| line.contains("127.0.1.66")));
 }
 
 #[test]
@@ -165,56 +165,56 @@ fn servers_of_one_name_share_its_addresses() {
     let server = NameServer::start().unwrap();
     server.a("a.test", addresses(&[1, 2]));
     let line = " server-template s 3 a.test:80 resolvers r init-addr none\n";
-    let stand = Stand::start(&[&server], "", "", line);
-    stand.comes_to(&[
+    let fixture = Fixture::start(&[&server], "", "", line);
+    fixture.wait_for_servers(&[
         "s1 127.0.1.2 2 0 1 a.test 80",
         "s2 127.0.1.1 2 0 1 a.test 80",
         "s3 - 0 32 1 a.test 80",
     ]);
     server.a("a.test", addresses(&[3, 2]));
-    stand.comes_to(&[
+    fixture.wait_for_servers(&[
         "s1 127.0.1.2 2 0 1 a.test 80",
         "s2 127.0.1.3 2 0 1 a.test 80",
         "s3 - 0 32 1 a.test 80",
     ]);
     let shared = " server-template s 2 a.test:80 resolvers r init-addr none resolve-opts allow-dup-ip\n";
-    let stand = Stand::start(&[&server], "", "", shared);
-    stand.comes_to(&["s1 127.0.1.2 2 0 1 a.test 80", "s2 127.0.1.3 2 0 1 a.test 80"]);
+    let fixture = Fixture::start(&[&server], "", "", shared);
+    fixture.wait_for_servers(&["s1 127.0.1.2 2 0 1 a.test 80", "s2 127.0.1.3 2 0 1 a.test 80"]);
 }
 
 #[test]
-fn records_of_a_service_make_servers() {
+fn srv_records_fill_a_server_template() {
     let server = NameServer::start().unwrap();
     let record = |number: u16| (number * 512, 8000 + number, format!("h{number}.test"));
     for number in 1..4 {
         server.a(&format!("h{number}.test"), addresses(&[number]));
     }
-    server.srv("_http._tcp.a.test", Say::Services(vec![record(1), record(2)]));
+    server.srv("_http._tcp.a.test", DnsReply::Services(vec![record(1), record(2)]));
     let line = " server-template s 3 _http._tcp.a.test resolvers r init-addr none\n";
-    let stand = Stand::start(&[&server], "", "", line);
+    let fixture = Fixture::start(&[&server], "", "", line);
     let second = "s2 127.0.1.2 2 64 4 h2.test 8002";
-    stand.comes_to(&["s1 127.0.1.1 2 64 2 h1.test 8001", second, "s3 - 0 32 1 - 0"]);
-    stand.logs("b/s1 changed its FQDN from (null) to h1.test by 'SRV record'");
-    server.srv("_http._tcp.a.test", Say::Services(vec![record(2)]));
-    stand.comes_to(&["s1 - 0 96 2 - 0", second, "s3 - 0 32 1 - 0"]);
-    server.srv("_http._tcp.a.test", Say::Services(vec![record(3), record(2)]));
-    stand.comes_to(&["s1 - 0 96 2 - 0", second, "s3 127.0.1.3 2 64 6 h3.test 8003"]);
+    fixture.wait_for_servers(&["s1 127.0.1.1 2 64 2 h1.test 8001", second, "s3 - 0 32 1 - 0"]);
+    fixture.wait_for_log("b/s1 changed its FQDN from (null) to h1.test by 'SRV record'");
+    server.srv("_http._tcp.a.test", DnsReply::Services(vec![record(2)]));
+    fixture.wait_for_servers(&["s1 - 0 96 2 - 0", second, "s3 - 0 32 1 - 0"]);
+    server.srv("_http._tcp.a.test", DnsReply::Services(vec![record(3), record(2)]));
+    fixture.wait_for_servers(&["s1 - 0 96 2 - 0", second, "s3 127.0.1.3 2 64 6 h3.test 8003"]);
 }
 
 #[test]
-fn a_rule_asks_for_a_name() {
+fn do_resolve_action_resolves_a_name() {
     let server = NameServer::start().unwrap();
     server.a("a.test", addresses(&[1]));
-    server.aaaa("six.test", Say::Addresses(vec!["fd00::1".parse().unwrap()]));
-    server.a("slow.test", Say::Late(Duration::from_millis(30), Box::new(addresses(&[4]))));
+    server.aaaa("six.test", DnsReply::Addresses(vec!["fd00::1".parse().unwrap()]));
+    server.a("slow.test", DnsReply::Delayed(Duration::from_millis(30), Box::new(addresses(&[4]))));
     let rules = " http-request do-resolve(txn.ip,r,ipv4) hdr(host)\n \
                  http-request return status 200 content-type text/plain lf-string \"ip=%[var(txn.ip)]\"\n";
-    let stand = Stand::start(&[&server], "", rules, " server s 127.0.0.1:9\n");
+    let fixture = Fixture::start(&[&server], "", rules, " server s 127.0.0.1:9\n");
     for (host, ip) in
         [("a.test", "127.0.1.1"), ("six.test", "fd00::1"), ("slow.test", "127.0.1.4"), ("none.test", "")]
     {
-        let mut client = TcpStream::connect(stand.place.front).unwrap();
-        client.set_read_timeout(Some(LIMIT)).unwrap();
+        let mut client = TcpStream::connect(fixture.sandbox.front).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
         client
             .write_all(format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes())
             .unwrap();

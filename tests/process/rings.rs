@@ -1,7 +1,7 @@
 //! Rings with `server` lines: each server receives every message, including those logged while it
 //! was unreachable.
 
-use crate::process::program::{LIMIT, Place};
+use crate::process::program::{Sandbox, TIMEOUT};
 use crate::process::reload::{body, command};
 use lb_harness::{eventually, loopback};
 use std::io::Read;
@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 /// Reads up to the delimiter `end` and returns the text before it.
-fn until(stream: &mut TcpStream, end: u8) -> String {
+fn read_until(stream: &mut TcpStream, end: u8) -> String {
     let mut text = Vec::new();
     let mut byte = [0];
     loop {
@@ -23,12 +23,12 @@ fn until(stream: &mut TcpStream, end: u8) -> String {
 
 /// Reads `messages` syslog messages, either octet-counted or newline-terminated.
 fn read(stream: &mut TcpStream, counted: bool, messages: usize) -> Vec<String> {
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut one = || {
         if !counted {
-            return until(stream, b'\n');
+            return read_until(stream, b'\n');
         }
-        let mut text = vec![0; until(stream, b' ').parse().unwrap()];
+        let mut text = vec![0; read_until(stream, b' ').parse().unwrap()];
         stream.read_exact(&mut text).unwrap();
         String::from_utf8(text).unwrap()
     };
@@ -38,7 +38,7 @@ fn read(stream: &mut TcpStream, counted: bool, messages: usize) -> Vec<String> {
 fn accept(listener: &TcpListener) -> TcpStream {
     listener.set_nonblocking(true).unwrap();
     let mut accepted = None;
-    assert!(eventually(LIMIT, || {
+    assert!(eventually(TIMEOUT, || {
         accepted = listener.accept().ok();
         accepted.is_some()
     }));
@@ -47,13 +47,13 @@ fn accept(listener: &TcpListener) -> TcpStream {
     stream
 }
 
-fn config(place: &Place, servers: &str) -> String {
+fn config(sandbox: &Sandbox, servers: &str) -> String {
     format!(
         "global\n stats socket {} level admin\nring r\n format rfc5424\n maxlen 1000\n size 32768\n timeout connect 1s\n timeout server 3s\n{servers}\
          defaults\n mode http\n timeout client 5s\n timeout connect 5s\n timeout server 5s\nfrontend f\n bind {}\n log ring@r local0\n option dontlognull\n \
          log-format \"%HP\"\n http-request return status 200 content-type text/plain string ok\n",
-        place.path("cli").display(),
-        place.front,
+        sandbox.path("cli").display(),
+        sandbox.front,
     )
 }
 
@@ -69,8 +69,8 @@ fn request(to: SocketAddr, count: usize) {
 }
 
 #[test]
-fn each_server_gets_each_line_as_its_protocol_says() {
-    let place = Place::new();
+fn each_server_receives_every_message_in_its_log_proto() {
+    let sandbox = Sandbox::new();
     let [counted, lines] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let late = loopback::free_port().unwrap();
     let servers = format!(
@@ -78,9 +78,9 @@ fn each_server_gets_each_line_as_its_protocol_says() {
         counted.local_addr().unwrap(),
         lines.local_addr().unwrap(),
     );
-    place.write("lb.cfg", &config(&place, &servers));
-    let _running = place.start(["-db", "-f", "lb.cfg"]);
-    request(place.front, 3);
+    sandbox.write("lb.cfg", &config(&sandbox, &servers));
+    let _running = sandbox.start(["-db", "-f", "lb.cfg"]);
+    request(sandbox.front, 3);
     let (mut counted, mut first) = (accept(&counted), accept(&lines));
     for (stream, is_counted) in [(&mut counted, true), (&mut first, false)] {
         let got = read(stream, is_counted, 3);
@@ -90,45 +90,45 @@ fn each_server_gets_each_line_as_its_protocol_says() {
     // After a server closes its connection, lb reconnects and resumes with the next unsent message.
     drop(first);
     let mut second = accept(&lines);
-    request(place.front, 2);
+    request(sandbox.front, 2);
     assert_eq!(read(&mut second, false, 2).len(), 2);
     assert_eq!(read(&mut counted, true, 2).len(), 2);
     // A server that starts late receives all messages still in the ring.
     let late = TcpListener::bind(late).unwrap();
     assert_eq!(read(&mut accept(&late), false, 5).len(), 5);
     assert!(
-        command(&place.path("cli"), "show events r").lines().filter(|line| !line.is_empty()).count() == 5
+        command(&sandbox.path("cli"), "show events r").lines().filter(|line| !line.is_empty()).count() == 5
     );
 }
 
 #[test]
-fn a_reload_keeps_the_connections_of_what_stays() {
+fn reload_keeps_connections_to_unchanged_servers() {
     if !crate::process::program::needs_lb() {
         return;
     }
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let [one, two] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [line_one, line_two] = [&one, &two]
         .map(|listener| format!(" server s{0} 127.0.0.1:{0}\n", listener.local_addr().unwrap().port()));
-    place.write("lb.cfg", &config(&place, &line_one));
-    let running = place.start(["-db", "-f", "lb.cfg"]);
+    sandbox.write("lb.cfg", &config(&sandbox, &line_one));
+    let running = sandbox.start(["-db", "-f", "lb.cfg"]);
     let mut stays = accept(&one);
-    request(place.front, 1);
+    request(sandbox.front, 1);
     assert_eq!(read(&mut stays, false, 1).len(), 1);
-    place.write("lb.cfg", &config(&place, &format!("{line_one}{line_two}")));
+    sandbox.write("lb.cfg", &config(&sandbox, &format!("{line_one}{line_two}")));
     running.signal(nix::sys::signal::Signal::SIGUSR2);
     let mut comes = accept(&two);
-    request(place.front, 1);
+    request(sandbox.front, 1);
     // The added server does not receive messages logged before the reload.
     for stream in [&mut stays, &mut comes] {
         assert_eq!(read(stream, false, 1).len(), 1);
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         assert!(stream.read(&mut [0; 1]).is_err(), "another line");
     }
-    place.write("lb.cfg", &config(&place, &line_two));
+    sandbox.write("lb.cfg", &config(&sandbox, &line_two));
     running.signal(nix::sys::signal::Signal::SIGUSR2);
-    stays.set_read_timeout(Some(LIMIT)).unwrap();
+    stays.set_read_timeout(Some(TIMEOUT)).unwrap();
     assert_eq!(stays.read(&mut [0; 1]).unwrap(), 0, "the connection of what is gone ends");
-    request(place.front, 1);
+    request(sandbox.front, 1);
     assert_eq!(read(&mut comes, false, 1).len(), 1);
 }

@@ -1,6 +1,6 @@
 //! Listing and terminating sessions with `show sess` and `shutdown session`.
 
-use crate::process::program::{End, LIMIT, Place, Running, is_lb, needs_lb};
+use crate::process::program::{Exit, Running, Sandbox, TIMEOUT, is_lb, needs_lb};
 use crate::process::reload::command;
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -9,21 +9,21 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 /// A proxy in front of a server that accepts requests and only responds when the test does.
-struct Scene {
-    place: Place,
+struct Fixture {
+    sandbox: Sandbox,
     tcp: SocketAddr,
     server: TcpListener,
     running: Running,
 }
 
-impl Scene {
+impl Fixture {
     fn new(threads: usize) -> Self {
-        let place = Place::new();
+        let sandbox = Sandbox::new();
         let tcp = loopback::free_port().unwrap();
-        let server = TcpListener::bind((place.front.ip(), 0)).unwrap();
-        let (front, to) = (place.front, server.local_addr().unwrap());
-        let cli = place.path("cli");
-        place.write(
+        let server = TcpListener::bind((sandbox.front.ip(), 0)).unwrap();
+        let (front, to) = (sandbox.front, server.local_addr().unwrap());
+        let cli = sandbox.path("cli");
+        sandbox.write(
             "lb.cfg",
             &format!(
                 "global\n stats socket {} level admin\n log stdout format raw local0\n nbthread {threads}\n \
@@ -37,12 +37,12 @@ impl Scene {
                 cli.display()
             ),
         );
-        let running = place.start(["-db", "-f", "lb.cfg"]);
-        Self { place, tcp, server, running }
+        let running = sandbox.start(["-db", "-f", "lb.cfg"]);
+        Self { sandbox, tcp, server, running }
     }
 
     fn cli(&self, text: &str) -> String {
-        command(&self.place.path("cli"), text)
+        command(&self.sandbox.path("cli"), text)
     }
 
     /// Returns the lines of `show sess`, excluding runtime API sessions.
@@ -56,7 +56,7 @@ impl Scene {
 
     fn client(&self, to: SocketAddr, text: &str) -> TcpStream {
         let mut client = TcpStream::connect(to).unwrap();
-        client.set_read_timeout(Some(LIMIT)).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
         client.write_all(text.as_bytes()).unwrap();
         client
     }
@@ -72,8 +72,8 @@ impl Scene {
 
     /// Stops the proxy and returns its log.
     fn log(self) -> String {
-        let ended = self.running.end_by(Signal::SIGTERM);
-        assert_eq!(ended.end, End::Signal(Signal::SIGTERM as i32));
+        let ended = self.running.stop_with(Signal::SIGTERM);
+        assert_eq!(ended.exit, Exit::Signal(Signal::SIGTERM as i32));
         ended.stdout
     }
 }
@@ -87,7 +87,7 @@ fn id(row: &str) -> &str {
     row.split(':').next().unwrap()
 }
 
-fn rest(client: &mut TcpStream) -> String {
+fn read_remaining(client: &mut TcpStream) -> String {
     let mut answer = Vec::new();
     let _ = client.read_to_end(&mut answer);
     String::from_utf8_lossy(&answer).into_owned()
@@ -105,19 +105,19 @@ fn is_open(client: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn they_are_listed_while_they_run() {
-    let scene = Scene::new(2);
-    let idle = scene.client(scene.place.front, "");
-    let (client, mut served) = scene.served(scene.place.front, &get("/a"));
-    let (_tcp, _tcp_served) = scene.served(scene.tcp, "hello");
-    let rows = scene.rows();
+fn show_sess_lists_running_sessions() {
+    let fixture = Fixture::new(2);
+    let idle = fixture.client(fixture.sandbox.front, "");
+    let (client, mut served) = fixture.served(fixture.sandbox.front, &get("/a"));
+    let (_tcp, _tcp_served) = fixture.served(fixture.tcp, "hello");
+    let rows = fixture.rows();
     assert_eq!(rows.len(), 2, "{rows:?}");
     let src = client.local_addr().unwrap();
     let start = format!(": proto=tcpv4 src={src} fe=f be=b srv=s1 ");
     assert!(rows[0].starts_with("0x") && rows[0].contains(&start), "{rows:?}");
     assert!(rows[1].contains(" fe=t be=t srv=s1 "), "{rows:?}");
-    assert!(scene.cli("show sess").contains(" fe=GLOBAL be=<NONE> srv=<none> "));
-    let one = scene.cli(&format!("show sess {}", id(&rows[0])));
+    assert!(fixture.cli("show sess").contains(" fe=GLOBAL be=<NONE> srv=<none> "));
+    let one = fixture.cli(&format!("show sess {}", id(&rows[0])));
     for part in [
         &format!("proto=tcpv4 source={src}\n"),
         "\n  frontend=f (id=2 mode=http), listener=? (id=1) addr=",
@@ -126,32 +126,32 @@ fn they_are_listed_while_they_run() {
     ] {
         assert!(one.contains(part), "{part}: {one}");
     }
-    assert_eq!(scene.cli("show sess all").matches(" source=").count(), 3);
+    assert_eq!(fixture.cli("show sess all").matches(" source=").count(), 3);
     served.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap();
-    assert!(eventually(LIMIT, || scene.rows().len() == 1), "what has ended is not listed");
+    assert!(eventually(TIMEOUT, || fixture.rows().len() == 1), "what has ended is not listed");
     drop((idle, client));
 }
 
 #[test]
-fn one_that_waits_for_its_server_is_answered_and_goes_on() {
+fn shutdown_while_awaiting_a_response_returns_502_and_keeps_alive() {
     for threads in [1, 2] {
-        let scene = Scene::new(threads);
-        let (mut client, _served) = scene.served(scene.place.front, &get("/a"));
-        let (mut other, _other_served) = scene.served(scene.place.front, &get("/b"));
-        let rows = scene.rows();
+        let fixture = Fixture::new(threads);
+        let (mut client, _served) = fixture.served(fixture.sandbox.front, &get("/a"));
+        let (mut other, _other_served) = fixture.served(fixture.sandbox.front, &get("/b"));
+        let rows = fixture.rows();
         let src = format!(" src={} ", client.local_addr().unwrap());
         let row = rows.iter().find(|row| row.contains(&src)).unwrap();
-        assert_eq!(scene.cli(&format!("shutdown session {}", id(row))), "\n");
+        assert_eq!(fixture.cli(&format!("shutdown session {}", id(row))), "\n");
         assert!(read_some(&mut client).starts_with("HTTP/1.1 502 Bad Gateway\r\n"));
         assert!(is_open(&mut client) && is_open(&mut other));
-        assert_eq!(scene.rows().len(), 1);
+        assert_eq!(fixture.rows().len(), 1);
         if is_lb() {
             // HAProxy would reuse the ID for the next session, which is the one sending this
             // command.
-            let again = scene.cli(&format!("shutdown session {}", id(row)));
+            let again = fixture.cli(&format!("shutdown session {}", id(row)));
             assert_eq!(again, "No such session (use 'show sess').\n\n");
         }
-        let log = scene.log();
+        let log = fixture.log();
         let line = log.lines().find(|line| line.contains("\"GET /a HTTP/1.1\"")).unwrap();
         assert!(line.contains(" f b/s1 ") && line.contains(" 502 209 - - KH-- "), "{log}");
         assert!(!log.contains("GET /b"), "{log}");
@@ -159,29 +159,29 @@ fn one_that_waits_for_its_server_is_answered_and_goes_on() {
 }
 
 #[test]
-fn those_of_a_server_end_where_they_are() {
-    let scene = Scene::new(2);
-    let front = scene.place.front;
-    let (mut data, mut data_served) = scene.served(front, &get("/data"));
+fn shutdown_sessions_server_ends_sessions_in_every_phase() {
+    let fixture = Fixture::new(2);
+    let front = fixture.sandbox.front;
+    let (mut data, mut data_served) = fixture.served(front, &get("/data"));
     data_served.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nabc").unwrap();
     assert!(data.peek(&mut [0; 1]).is_ok());
     let (mut tunnel, mut tunnel_served) =
-        scene.served(front, "GET /tunnel HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n");
+        fixture.served(front, "GET /tunnel HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n");
     tunnel_served.write_all(b"HTTP/1.1 101 Up\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\nabc").unwrap();
     assert!(tunnel.peek(&mut [0; 1]).is_ok());
     let post = "POST /body HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nabc";
-    let (mut body, _body_served) = scene.served(front, post);
-    let (mut tcp, _tcp_served) = scene.served(scene.tcp, "hello");
-    assert_eq!(scene.rows().len(), 4);
-    assert_eq!(scene.cli("shutdown sessions server b/s1"), "\n");
-    assert!(rest(&mut data).ends_with("\r\n\r\nabc"));
-    assert!(rest(&mut tunnel).ends_with("\r\n\r\nabc"));
-    assert_eq!(rest(&mut body), "");
+    let (mut body, _body_served) = fixture.served(front, post);
+    let (mut tcp, _tcp_served) = fixture.served(fixture.tcp, "hello");
+    assert_eq!(fixture.rows().len(), 4);
+    assert_eq!(fixture.cli("shutdown sessions server b/s1"), "\n");
+    assert!(read_remaining(&mut data).ends_with("\r\n\r\nabc"));
+    assert!(read_remaining(&mut tunnel).ends_with("\r\n\r\nabc"));
+    assert_eq!(read_remaining(&mut body), "");
     assert!(is_open(&mut tcp), "of another server");
-    assert_eq!(scene.cli("shutdown sessions server t/s1"), "\n");
-    assert_eq!(rest(&mut tcp), "");
-    assert!(eventually(LIMIT, || scene.rows().is_empty()));
-    let log = scene.log();
+    assert_eq!(fixture.cli("shutdown sessions server t/s1"), "\n");
+    assert_eq!(read_remaining(&mut tcp), "");
+    assert!(eventually(TIMEOUT, || fixture.rows().is_empty()));
+    let log = fixture.log();
     for (request, end) in
         [("/data", " 200 54 - - KD-- "), ("/tunnel", " - - K--- "), ("/body", " -1 0 - - K--- ")]
     {
@@ -192,46 +192,46 @@ fn those_of_a_server_end_where_they_are() {
 }
 
 #[test]
-fn one_that_waits_in_a_queue_ends() {
-    let scene = Scene::new(1);
-    let (_client, _served) = scene.served(scene.place.front, &get("/q1"));
-    let mut waiting = scene.client(scene.place.front, &get("/q2"));
-    let queued = || scene.rows().into_iter().find(|row| row.contains(" be=q srv=<none> "));
-    assert!(eventually(LIMIT, || queued().is_some()));
-    assert_eq!(scene.cli(&format!("shutdown session {}", id(&queued().unwrap()))), "\n");
+fn shutdown_ends_a_queued_session() {
+    let fixture = Fixture::new(1);
+    let (_client, _served) = fixture.served(fixture.sandbox.front, &get("/q1"));
+    let mut waiting = fixture.client(fixture.sandbox.front, &get("/q2"));
+    let queued = || fixture.rows().into_iter().find(|row| row.contains(" be=q srv=<none> "));
+    assert!(eventually(TIMEOUT, || queued().is_some()));
+    assert_eq!(fixture.cli(&format!("shutdown session {}", id(&queued().unwrap()))), "\n");
     if is_lb() {
-        assert_eq!(rest(&mut waiting), "");
-        let log = scene.log();
+        assert_eq!(read_remaining(&mut waiting), "");
+        let log = fixture.log();
         let line = log.lines().find(|line| line.contains("/q2")).unwrap_or_default();
         assert!(line.contains(" q/<NOSRV> ") && line.contains(" -1 0 - - K--- "), "{log}");
     }
 }
 
 #[test]
-fn those_that_a_hard_stop_ends_are_logged() {
-    let mut scene = Scene::new(2);
-    let (mut client, _served) = scene.served(scene.place.front, &get("/a"));
-    let (mut tcp, _tcp_served) = scene.served(scene.tcp, "hello");
-    scene.running.signal(Signal::SIGUSR1);
-    assert!(rest(&mut client).starts_with("HTTP/1.1 502 Bad Gateway\r\n"));
-    assert_eq!(rest(&mut tcp), "");
-    let end = scene.running.wait();
-    assert_eq!(end, End::Code(0));
-    let log = scene.running.output(end).stdout;
+fn sessions_ended_by_a_hard_stop_are_logged() {
+    let mut fixture = Fixture::new(2);
+    let (mut client, _served) = fixture.served(fixture.sandbox.front, &get("/a"));
+    let (mut tcp, _tcp_served) = fixture.served(fixture.tcp, "hello");
+    fixture.running.signal(Signal::SIGUSR1);
+    assert!(read_remaining(&mut client).starts_with("HTTP/1.1 502 Bad Gateway\r\n"));
+    assert_eq!(read_remaining(&mut tcp), "");
+    let end = fixture.running.wait();
+    assert_eq!(end, Exit::Code(0));
+    let log = fixture.running.output(end).stdout;
     assert!(log.lines().any(|line| line.contains(" 502 ") && line.contains(" KH-- ")), "{log}");
     assert!(log.lines().any(|line| line.contains(" t t/s1 ") && line.contains(" K- ")), "{log}");
 }
 
 #[test]
-fn an_operators_own_session_ends_too() {
-    let scene = Scene::new(1);
-    let mut session = std::os::unix::net::UnixStream::connect(scene.place.path("cli")).unwrap();
-    session.set_read_timeout(Some(LIMIT)).unwrap();
+fn shutdown_ends_a_runtime_api_session() {
+    let fixture = Fixture::new(1);
+    let mut session = std::os::unix::net::UnixStream::connect(fixture.sandbox.path("cli")).unwrap();
+    session.set_read_timeout(Some(TIMEOUT)).unwrap();
     session.write_all(b"prompt\n").unwrap();
     assert_ne!(session.read(&mut [0; 16]).unwrap(), 0);
-    let all = scene.cli("show sess");
+    let all = fixture.cli("show sess");
     let row = all.lines().find(|line| line.contains(" fe=GLOBAL ")).unwrap();
-    assert_eq!(scene.cli(&format!("shutdown session {}", id(row))), "\n");
+    assert_eq!(fixture.cli(&format!("shutdown session {}", id(row))), "\n");
     let mut left = Vec::new();
     session.read_to_end(&mut left).unwrap();
 }
@@ -241,31 +241,31 @@ fn threads_and_descriptors_are_shown() {
     if !needs_lb() {
         return;
     }
-    let scene = Scene::new(2);
-    let (_client, _served) = scene.served(scene.place.front, &get("/a"));
-    let activity = scene.cli("show activity");
+    let fixture = Fixture::new(2);
+    let (_client, _served) = fixture.served(fixture.sandbox.front, &get("/a"));
+    let activity = fixture.cli("show activity");
     // The two sessions are the request and this runtime API session.
     assert!(activity.contains("\nsessions: 2 [ "), "{activity}");
-    assert!(!scene.cli("show activity 0").contains('['));
-    assert_eq!(scene.cli("show threads").matches("stuck=0").count(), 2);
-    let listening = format!(" listening local={}\n", scene.place.front);
-    assert_eq!(scene.cli("show fd").matches(&listening).count(), 2);
-    assert!(scene.cli("show pools").starts_with("Dumping pools usage."));
+    assert!(!fixture.cli("show activity 0").contains('['));
+    assert_eq!(fixture.cli("show threads").matches("stuck=0").count(), 2);
+    let listening = format!(" listening local={}\n", fixture.sandbox.front);
+    assert_eq!(fixture.cli("show fd").matches(&listening).count(), 2);
+    assert!(fixture.cli("show pools").starts_with("Dumping pools usage."));
 }
 
 #[test]
-fn a_server_is_waited_for_until_it_can_be_deleted() {
+fn wait_srv_removable_waits_for_sessions_to_end() {
     if !needs_lb() {
         return;
     }
-    let scene = Scene::new(1);
-    let (mut client, _served) = scene.served(scene.place.front, &get("/a"));
-    let early = scene.cli("disable server b/s1;wait 20ms srv-removable b/s1");
+    let fixture = Fixture::new(1);
+    let (mut client, _served) = fixture.served(fixture.sandbox.front, &get("/a"));
+    let early = fixture.cli("disable server b/s1;wait 20ms srv-removable b/s1");
     assert_eq!(
         early,
         "\nWait delay expired. Server still has connections attached to it, cannot remove it.\n\n"
     );
     let words = "shutdown sessions server b/s1;wait 5s srv-removable b/s1;del server b/s1";
-    assert_eq!(scene.cli(words), "\nDone.\n\nServer deleted.\n\n");
+    assert_eq!(fixture.cli(words), "\nDone.\n\nServer deleted.\n\n");
     assert!(read_some(&mut client).starts_with("HTTP/1.1 502 Bad Gateway\r\n"));
 }

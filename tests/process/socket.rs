@@ -1,23 +1,23 @@
 //! Malformed input on a `stats socket`: every client gets a response or is disconnected, and other
 //! traffic is unaffected.
 
-use crate::process::program::{LIMIT, Place, Running, is_lb};
+use crate::process::program::{Running, Sandbox, TIMEOUT, is_lb};
 use crate::process::reload::{body, command};
 use lb_harness::eventually;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-fn start(place: &Place, global: &str) -> Running {
+fn start(sandbox: &Sandbox, global: &str) -> Running {
     let text =
-        format!(" stats socket {} level admin\n stats maxconn 300\n{global}", place.path("cli").display());
-    let config = place.config(&text);
-    place.start(["-db", "-f", config.to_str().unwrap()])
+        format!(" stats socket {} level admin\n stats maxconn 300\n{global}", sandbox.path("cli").display());
+    let config = sandbox.config(&text);
+    sandbox.start(["-db", "-f", config.to_str().unwrap()])
 }
 
-fn connect(place: &Place) -> UnixStream {
-    let socket = UnixStream::connect(place.path("cli")).unwrap();
-    socket.set_read_timeout(Some(LIMIT)).unwrap();
+fn connect(sandbox: &Sandbox) -> UnixStream {
+    let socket = UnixStream::connect(sandbox.path("cli")).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 
@@ -114,7 +114,7 @@ fn inputs() -> Vec<Vec<u8>> {
 
 /// Sends `bytes` in pieces, shuts down the write side and reads the response. Returns whether the
 /// connection was closed.
-fn say(mut socket: UnixStream, bytes: &[u8], piece: usize) -> bool {
+fn send_until_closed(mut socket: UnixStream, bytes: &[u8], piece: usize) -> bool {
     for part in bytes.chunks(piece) {
         // The proxy may have closed the connection already.
         if socket.write_all(part).is_err() {
@@ -144,26 +144,26 @@ fn settled(show: &impl Fn() -> String) -> String {
 }
 
 #[test]
-fn bad_input_is_answered_or_ended_and_nothing_else() {
-    let place = Place::new();
-    let running = start(&place, "");
-    let open = || command(&place.path("cli"), "show fd");
+fn bad_input_causes_no_hang_leak_or_panic() {
+    let sandbox = Sandbox::new();
+    let running = start(&sandbox, "");
+    let open = || command(&sandbox.path("cli"), "show fd");
     // Warm up, so that lazily opened file descriptors are part of the baseline.
     for input in inputs() {
-        say(connect(&place), &input, 1000);
+        send_until_closed(connect(&sandbox), &input, 1000);
     }
     let before = if is_lb() { settled(&open) } else { String::new() };
     for (number, input) in inputs().iter().enumerate() {
         let piece = [input.len().max(1), 1000, 7.max(input.len() / 30)][number % 3];
         assert!(
-            say(connect(&place), input, piece),
+            send_until_closed(connect(&sandbox), input, piece),
             "{number}: {:?}",
             String::from_utf8_lossy(&input[..input.len().min(80)])
         );
     }
     // Interleave many connections, one byte at a time.
     let inputs = inputs();
-    let mut open_ones: Vec<_> = inputs.iter().step_by(5).map(|input| (connect(&place), input)).collect();
+    let mut open_ones: Vec<_> = inputs.iter().step_by(5).map(|input| (connect(&sandbox), input)).collect();
     for at in 0..200 {
         for (socket, input) in &mut open_ones {
             if let Some(byte) = input.get(at) {
@@ -172,32 +172,36 @@ fn bad_input_is_answered_or_ended_and_nothing_else() {
         }
     }
     for (socket, input) in open_ones {
-        assert!(say(socket, &[], 1), "{:?}", String::from_utf8_lossy(&input[..input.len().min(80)]));
+        assert!(
+            send_until_closed(socket, &[], 1),
+            "{:?}",
+            String::from_utf8_lossy(&input[..input.len().min(80)])
+        );
     }
-    assert_eq!(body(place.front).as_deref(), Some("ok"));
-    assert!(command(&place.path("cli"), "show info").contains("\nPid: "));
+    assert_eq!(body(sandbox.front).as_deref(), Some("ok"));
+    assert!(command(&sandbox.path("cli"), "show info").contains("\nPid: "));
     if is_lb() {
-        let closed = eventually(LIMIT, || open().lines().count() <= before.lines().count());
+        let closed = eventually(TIMEOUT, || open().lines().count() <= before.lines().count());
         assert!(closed, "{}, where there was\n{before}", open());
     }
-    let said = running.end_by(nix::sys::signal::Signal::SIGTERM).stderr;
+    let said = running.stop_with(nix::sys::signal::Signal::SIGTERM).stderr;
     assert!(!said.contains("panic"), "{said}");
 }
 
 #[test]
-fn clients_that_say_nothing_are_ended() {
-    let place = Place::new();
-    let _running = start(&place, " stats timeout 1s\n");
-    let silent: Vec<_> = (0..100).map(|_| connect(&place)).collect();
+fn idle_clients_time_out() {
+    let sandbox = Sandbox::new();
+    let _running = start(&sandbox, " stats timeout 1s\n");
+    let silent: Vec<_> = (0..100).map(|_| connect(&sandbox)).collect();
     // Active clients are still served.
-    assert!(command(&place.path("cli"), "show info").contains("\nPid: "));
+    assert!(command(&sandbox.path("cli"), "show info").contains("\nPid: "));
     for mut socket in silent {
         let mut answer = Vec::new();
         let ended = socket.read_to_end(&mut answer);
         assert!(ended.is_ok() && answer.is_empty(), "{ended:?} {answer:?}");
     }
     // A client that sends only part of a line also times out.
-    let mut socket = connect(&place);
+    let mut socket = connect(&sandbox);
     socket.write_all(b"show in").unwrap();
     let mut answer = Vec::new();
     assert!(socket.read_to_end(&mut answer).is_ok());

@@ -1,25 +1,25 @@
 //! Counters passed to the next process through `stats-file`.
 
-use crate::process::program::{LIMIT, Place, needs_lb};
+use crate::process::program::{Sandbox, TIMEOUT, needs_lb};
 use crate::process::reload::{body, command};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
 #[test]
-fn the_next_process_goes_on_counting() {
+fn counters_are_restored_from_the_stats_file() {
     if !needs_lb() {
         return;
     }
-    let place = Place::new();
-    let cli = place.path("cli");
-    let file = place.path("stats");
+    let sandbox = Sandbox::new();
+    let cli = sandbox.path("cli");
+    let file = sandbox.path("stats");
     let config = |frontend: &str, file: &str| {
         format!(
             "global\n stats socket {} level admin\n{file}defaults\n mode http\n timeout client 5s\n timeout connect 5s\n timeout server 5s\n\
              frontend {frontend}\n guid front\n bind {} guid-prefix listens\n default_backend b\nbackend b\n guid back\n \
              http-request return status 200 content-type text/plain string ok\n server s 127.0.0.1:1 guid behind\n",
             cli.display(),
-            place.front
+            sandbox.front
         )
     };
     let answers = |frontend: &str| {
@@ -28,34 +28,34 @@ fn the_next_process_goes_on_counting() {
         let at = lines.next()?.split(',').position(|name| name == "hrsp_2xx")?;
         lines.next()?.split(',').nth(at)?.parse::<u32>().ok()
     };
-    place.write("lb.cfg", &config("f", ""));
-    let running = place.start(["-db", "-f", "lb.cfg"]);
+    sandbox.write("lb.cfg", &config("f", ""));
+    let running = sandbox.start(["-db", "-f", "lb.cfg"]);
     for _ in 0..3 {
-        assert_eq!(body(place.front).as_deref(), Some("ok"));
+        assert_eq!(body(sandbox.front).as_deref(), Some("ok"));
     }
-    assert!(eventually(LIMIT, || answers("f") == Some(3)));
+    assert!(eventually(TIMEOUT, || answers("f") == Some(3)));
     let dump = command(&cli, "dump stats-file");
     let names: Vec<_> = dump.lines().map(|line| line.split(',').next().unwrap()).collect();
     assert_eq!(names, ["#fe guid", "front", "", "#be guid", "behind", "back", ""]);
     std::fs::write(&file, &dump).unwrap();
-    running.end_by(Signal::SIGTERM);
+    running.stop_with(Signal::SIGTERM);
 
     // The frontend is renamed, since counters are matched by GUID. On reload, the live counters
     // take precedence over the file.
-    place.write("lb.cfg", &config("web", &format!(" stats-file {}\n", file.display())));
-    let running = place.start(["-db", "-f", "lb.cfg"]);
+    sandbox.write("lb.cfg", &config("web", &format!(" stats-file {}\n", file.display())));
+    let running = sandbox.start(["-db", "-f", "lb.cfg"]);
     assert_eq!(answers("web"), Some(3));
-    assert_eq!(body(place.front).as_deref(), Some("ok"));
-    assert!(eventually(LIMIT, || answers("web") == Some(4)));
+    assert_eq!(body(sandbox.front).as_deref(), Some("ok"));
+    assert!(eventually(TIMEOUT, || answers("web") == Some(4)));
     let text = config("web", &format!(" stats-file {}\n", file.display()));
-    place.write("lb.cfg", &format!("{text}backend more\n"));
+    sandbox.write("lb.cfg", &format!("{text}backend more\n"));
     running.signal(Signal::SIGUSR2);
-    assert!(eventually(LIMIT, || command(&cli, "show backend").contains("more")));
+    assert!(eventually(TIMEOUT, || command(&cli, "show backend").contains("more")));
     assert_eq!(answers("web"), Some(4));
-    running.end_by(Signal::SIGTERM);
+    running.stop_with(Signal::SIGTERM);
 
     std::fs::write(&file, "nonsense\n").unwrap();
-    let ended = place.run(["-c", "-f", "lb.cfg"]);
+    let ended = sandbox.run(["-c", "-f", "lb.cfg"]);
     let warning = format!("Invalid stats-file format in file '{}'.", file.display());
     assert!(ended.stderr.contains(&warning), "{}", ended.stderr);
 }

@@ -1,13 +1,13 @@
 //! `nbthread` and `cpu-map`: threads, their listening sockets and their CPU affinity.
 
-use crate::process::program::{LIMIT, Place, Running};
+use crate::process::program::{Running, Sandbox, TIMEOUT};
 use lb_harness::eventually;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-fn start(place: &Place, global: &str) -> Running {
-    let config = place.config(global);
-    place.start(["-f", config.to_str().unwrap()])
+fn start(sandbox: &Sandbox, global: &str) -> Running {
+    let config = sandbox.config(global);
+    sandbox.start(["-f", config.to_str().unwrap()])
 }
 
 /// Returns the `/proc` status fields of each thread.
@@ -19,9 +19,9 @@ fn tasks(pid: i32) -> Vec<BTreeMap<String, String>> {
 }
 
 /// Returns the inodes of the process's sockets that listen on the test's frontend address.
-fn listeners(place: &Place, pid: i32) -> BTreeSet<u64> {
-    let std::net::IpAddr::V4(ip) = place.front.ip() else { panic!("an IPv4 address") };
-    let local = format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), place.front.port());
+fn listeners(sandbox: &Sandbox, pid: i32) -> BTreeSet<u64> {
+    let std::net::IpAddr::V4(ip) = sandbox.front.ip() else { panic!("an IPv4 address") };
+    let local = format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), sandbox.front.port());
     let table = fs::read_to_string("/proc/net/tcp").unwrap();
     let listening: BTreeSet<u64> = table
         .lines()
@@ -43,18 +43,18 @@ fn each_thread_has_a_socket_of_its_own() {
         return; // HAProxy has one socket per thread group.
     }
     for count in [1, 2, 8] {
-        let place = Place::new();
-        let running = start(&place, &format!(" nbthread {count}"));
+        let sandbox = Sandbox::new();
+        let running = start(&sandbox, &format!(" nbthread {count}"));
         let named = || tasks(running.pid()).iter().filter(|task| task["Name"].starts_with("lb/")).count();
-        assert!(eventually(LIMIT, || named() == count), "{} of {count}", named());
-        assert_eq!(listeners(&place, running.pid()).len(), count);
+        assert!(eventually(TIMEOUT, || named() == count), "{} of {count}", named());
+        assert_eq!(listeners(&sandbox, running.pid()).len(), count);
     }
 }
 
 #[test]
-fn threads_run_where_they_are_mapped() {
-    let place = Place::new();
-    let running = start(&place, " nbthread 2\n cpu-map 1/1-2 0");
+fn cpu_map_sets_thread_affinity() {
+    let sandbox = Sandbox::new();
+    let running = start(&sandbox, " nbthread 2\n cpu-map 1/1-2 0");
     let bound = || tasks(running.pid()).iter().filter(|task| task["Cpus_allowed_list"] == "0").count();
-    assert!(eventually(LIMIT, || bound() >= 2), "{}", bound());
+    assert!(eventually(TIMEOUT, || bound() >= 2), "{}", bound());
 }

@@ -19,16 +19,16 @@ use ratchet::Ratchet;
 const RERUNS: usize = 3;
 
 /// Timeout per test. HAProxy's own script allows 10 s, assuming an idle machine.
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Tests whose configuration causes warnings in HAProxy 3.2 itself, one per line. `#` starts a
 /// comment.
-const WARNED: &str = include_str!("warned.txt");
+const TESTS_WITH_WARNINGS: &str = include_str!("warned.txt");
 
 /// Returns the proxy flags that HAProxy's own script uses. Warnings are fatal unless HAProxy 3.2
 /// also warns.
 fn proxy_arguments(name: &str) -> &'static str {
-    if WARNED.lines().any(|line| line == name) { "-dM -dI" } else { "-dM -dI -dW" }
+    if TESTS_WITH_WARNINGS.lines().any(|line| line == name) { "-dM -dI" } else { "-dM -dI -dW" }
 }
 
 fn main() -> ExitCode {
@@ -67,17 +67,17 @@ fn run(options: &Options) -> io::Result<bool> {
         proxy: options.program.clone().unwrap_or(lb),
         proxy_arguments,
         logs: Path::new(env!("CARGO_TARGET_TMPDIR")).join("regression-logs"),
-        folder: oracle::regression_tests().map_err(io::Error::other)?,
-        limit: LIMIT,
+        base_dir: oracle::regression_tests().map_err(io::Error::other)?,
+        timeout: TIMEOUT,
     };
     let build = Build::of(&runner.proxy)?;
     println!("{} says that it is version {}", runner.proxy.display(), build.version);
 
     let mut outcomes = Outcomes::new();
     let mut applicable = Vec::new();
-    let is_wanted = |name: &String| options.wants(name) && (options.run || ratchet.holds(name));
-    for name in vtest::files_below(&runner.folder)?.into_iter().filter(is_wanted) {
-        let text = String::from_utf8_lossy(&fs::read(runner.folder.join(&name))?).into_owned();
+    let is_wanted = |name: &String| options.wants(name) && (options.run || ratchet.contains(name));
+    for name in vtest::files_below(&runner.base_dir)?.into_iter().filter(is_wanted) {
+        let text = String::from_utf8_lossy(&fs::read(runner.base_dir.join(&name))?).into_owned();
         match Requirements::parse(&text).skip_reason(&build) {
             Some(reason) => {
                 outcomes.insert(name, Outcome::Skipped(reason));
@@ -87,7 +87,7 @@ fn run(options: &Options) -> io::Result<bool> {
     }
     // Unlisted tests mostly wait for a proxy that rejected its configuration, so run more of them
     // in parallel.
-    let (listed, others): (Vec<_>, Vec<_>) = applicable.into_iter().partition(|name| ratchet.holds(name));
+    let (listed, others): (Vec<_>, Vec<_>) = applicable.into_iter().partition(|name| ratchet.contains(name));
     let jobs = options.jobs.unwrap_or(2);
     for (names, jobs) in [(listed, jobs), (others, jobs * 4)] {
         runner.run_all(&names, jobs, |name, outcome| {
@@ -110,7 +110,7 @@ fn run(options: &Options) -> io::Result<bool> {
     }
     println!("\n{}", suite::report(&outcomes));
     for (name, outcome) in &outcomes {
-        if *outcome == Outcome::Passed && !ratchet.holds(name) {
+        if *outcome == Outcome::Passed && !ratchet.contains(name) {
             println!("candidate for passing.txt: {name}");
         }
     }
@@ -118,10 +118,10 @@ fn run(options: &Options) -> io::Result<bool> {
         ratchet.write(&outcomes)?;
         return Ok(true);
     }
-    let lost = ratchet.lost(&outcomes, |name| options.wants(name));
+    let lost = ratchet.regressions(&outcomes, |name| options.wants(name));
     lost.iter().for_each(|name| println!("REGRESSED: {name}"));
     if lost.is_empty() {
-        outcomes.retain(|name, _| ratchet.holds(name));
+        outcomes.retain(|name, _| ratchet.contains(name));
         suite::print_result(&outcomes);
     }
     Ok(lost.is_empty())

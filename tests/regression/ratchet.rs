@@ -31,12 +31,12 @@ impl Ratchet {
     }
 
     /// Returns whether the test `name` must pass.
-    pub(crate) fn holds(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.contains(name)
     }
 
     /// Returns the listed and selected tests that did not pass, including skipped and missing ones.
-    pub(crate) fn lost(&self, outcomes: &Outcomes, wanted: impl Fn(&str) -> bool) -> Vec<String> {
+    pub(crate) fn regressions(&self, outcomes: &Outcomes, wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let lost = |name: &&String| wanted(name) && outcomes.get(*name) != Some(&Outcome::Passed);
         self.0.iter().filter(lost).cloned().collect()
     }

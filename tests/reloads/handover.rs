@@ -1,29 +1,29 @@
 //! Socket handover between lb and HAProxy processes under load, as observed by clients.
 
-use crate::reloads::load::{Load, Outcome, Pace};
-use crate::reloads::site::PATIENCE;
-use lb_harness::{Answering, Launch, Proxy, debian, loopback};
+use crate::reloads::load::{Load, LoadProfile, Outcome};
+use crate::reloads::site::TIMEOUT;
+use lb_harness::{Launch, OkServer, Proxy, debian, loopback};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
 /// The addresses and settings shared by the old and new process.
-struct Stage {
+struct Fixture {
     folder: TempDir,
     front: SocketAddr,
     server: SocketAddr,
     /// Whether to enable `option idle-close-on-response`.
-    patient: bool,
+    idle_close_on_response: bool,
 }
 
-impl Stage {
+impl Fixture {
     fn cli(&self) -> PathBuf {
         self.folder.path().join("cli")
     }
 
     fn launch(&self, program: &Path) -> Launch {
-        let option = if self.patient { " option idle-close-on-response\n" } else { "" };
+        let option = if self.idle_close_on_response { " option idle-close-on-response\n" } else { "" };
         let text = format!(
             "global\n nbthread 1\n stats socket {} level admin expose-fd listeners\n\
              defaults\n mode http\n timeout client 5s\n timeout connect 5s\n timeout server 5s\n balance roundrobin\n\
@@ -36,10 +36,10 @@ impl Stage {
     }
 
     /// Starts a process that takes over the sockets of `old`, and asserts that `old` exits.
-    fn succeed(&self, program: &Path, mut old: Proxy, master: bool) -> Proxy {
+    fn start_successor(&self, program: &Path, mut old: Proxy, master: bool) -> Proxy {
         let launch = self.launch(program).arg("-x").arg(self.cli()).arg("-sf").arg(old.pid().to_string());
         let new = if master { launch.arg("-W") } else { launch }.start().unwrap();
-        let status = old.wait(PATIENCE);
+        let status = old.wait(TIMEOUT);
         assert!(status.is_some_and(|status| status.success()), "the old process: {status:?}");
         new
     }
@@ -47,34 +47,41 @@ impl Stage {
 
 /// Hands over from the first binary to the second, `rounds` times at `rate` requests per second.
 /// Returns the clients' results.
-fn hand_over(programs: [&Path; 2], rounds: usize, rate: usize, patient: bool, master: bool) -> Outcome {
+fn hand_over(
+    programs: [&Path; 2],
+    rounds: usize,
+    rate: usize,
+    idle_close_on_response: bool,
+    master: bool,
+) -> Outcome {
     let mut all = Outcome::default();
     for _ in 0..rounds {
-        let stage = Stage {
+        let fixture = Fixture {
             folder: tempfile::Builder::new().prefix("lbh").tempdir().unwrap(),
             front: loopback::free_port().unwrap(),
-            server: Answering::start().unwrap().address(),
-            patient,
+            server: OkServer::start().unwrap().address(),
+            idle_close_on_response,
         };
-        let launch = stage.launch(programs[0]);
+        let launch = fixture.launch(programs[0]);
         let old = if master { launch.arg("-W") } else { launch }.start().unwrap();
-        let load = Load::start(Pace { to: stage.front, keeping: 8, closing: 4, rate });
+        let load =
+            Load::start(LoadProfile { to: fixture.front, keep_alive_clients: 8, one_shot_clients: 4, rate });
         std::thread::sleep(Duration::from_millis(300));
-        let _new = stage.succeed(programs[1], old, master);
+        let _new = fixture.start_successor(programs[1], old, master);
         std::thread::sleep(Duration::from_millis(300));
         let outcome = load.finish();
-        all.answers.extend(outcome.answers);
+        all.samples.extend(outcome.samples);
         all.failures.extend(outcome.failures);
     }
     all
 }
 
 /// Tests each pair of binaries with and without `option idle-close-on-response`.
-fn judge(rounds: usize, rate: usize) {
+fn compare_with_haproxy(rounds: usize, rate: usize) {
     let lb = PathBuf::from(crate::lb());
     let Some(haproxy) = debian::HAPROXY.require() else { return };
     let (lb, haproxy) = (lb.as_path(), haproxy.as_path());
-    let races = |outcome: &Outcome| outcome.failures.iter().filter(|failure| failure.kept).count();
+    let races = |outcome: &Outcome| outcome.failures.iter().filter(|failure| failure.reused).count();
     let theirs = races(&hand_over([haproxy, haproxy], rounds, rate, false, false));
     let ways = [
         ("lb to lb", [lb, lb], false),
@@ -85,11 +92,11 @@ fn judge(rounds: usize, rate: usize) {
         let outcome = hand_over(programs, rounds, rate, true, master);
         assert!(outcome.failures.is_empty(), "{name}, idle-close-on-response: {:?}", outcome.failures);
         let outcome = hand_over(programs, rounds, rate, false, master);
-        let new: Vec<_> = outcome.failures.iter().filter(|failure| !failure.kept).collect();
+        let new: Vec<_> = outcome.failures.iter().filter(|failure| !failure.reused).collect();
         assert!(new.is_empty(), "{name}: {new:?}");
         println!(
             "{name}: {} requests, {} lost on connections that were closed; haproxy to haproxy: {theirs}",
-            outcome.answers.len(),
+            outcome.samples.len(),
             races(&outcome)
         );
         // When the old process is HAProxy, lb is not responsible for races with its closing of idle
@@ -105,17 +112,17 @@ fn judge(rounds: usize, rate: usize) {
 }
 
 #[test]
-fn no_request_is_lost_that_need_not_be() {
+fn no_request_fails_with_idle_close_on_response() {
     let lb = Path::new(crate::lb());
     for master in [false, true] {
         let outcome = hand_over([lb, lb], 1, 400, true, master);
         assert!(outcome.failures.is_empty(), "{:?}", outcome.failures);
-        assert!(!outcome.answers.is_empty());
+        assert!(!outcome.samples.is_empty());
     }
 }
 
 #[test]
 #[ignore = "takes a minute and the whole machine: `just reloads`"]
 fn handovers_are_no_worse_than_haproxys() {
-    judge(5, 5_000);
+    compare_with_haproxy(5, 5_000);
 }

@@ -12,46 +12,46 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Connect and response timeout.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Target, concurrency and rate of the load.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct LoadProfile {
     /// Address that the clients connect to.
     pub(crate) to: SocketAddr,
     /// Number of keep-alive clients.
-    pub(crate) keeping: usize,
+    pub(crate) keep_alive_clients: usize,
     /// Number of clients that open a new connection per request.
-    pub(crate) closing: usize,
+    pub(crate) one_shot_clients: usize,
     /// Total requests per second.
     pub(crate) rate: usize,
 }
 
 /// A successful request: its scheduled time and its latency from that time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Sample {
     pub(crate) due: Instant,
-    pub(crate) after: Duration,
+    pub(crate) latency: Duration,
 }
 
 /// A failed request.
 #[derive(Clone)]
 pub(crate) struct Failure {
     /// Whether the request used an existing keep-alive connection rather than a new one.
-    pub(crate) kept: bool,
-    pub(crate) what: String,
+    pub(crate) reused: bool,
+    pub(crate) error: String,
 }
 
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.what, if self.kept { "kept" } else { "new" })
+        write!(f, "{} ({})", self.error, if self.reused { "kept" } else { "new" })
     }
 }
 
 /// Successful and failed requests of a load run.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    pub(crate) answers: Vec<Answer>,
+    pub(crate) samples: Vec<Sample>,
     pub(crate) failures: Vec<Failure>,
 }
 
@@ -59,7 +59,7 @@ impl Outcome {
     /// Returns the 99th percentile latency of the requests whose scheduled time satisfies `within`.
     pub(crate) fn p99(&self, within: impl Fn(Instant) -> bool) -> Duration {
         let mut times: Vec<_> =
-            self.answers.iter().filter(|answer| within(answer.due)).map(|answer| answer.after).collect();
+            self.samples.iter().filter(|answer| within(answer.due)).map(|answer| answer.latency).collect();
         times.sort_unstable();
         let at = times.len().saturating_sub(1) * 99 / 100;
         times.get(at).copied().unwrap_or_default()
@@ -75,10 +75,10 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub(crate) fn start(pace: Pace) -> Self {
+    pub(crate) fn start(pace: LoadProfile) -> Self {
         let (stop, done, outcome) = (CancellationToken::new(), Arc::default(), Arc::default());
         let mut load = Self { stop: stop.clone().drop_guard(), done, outcome, clients: Vec::new() };
-        let all = pace.keeping + pace.closing;
+        let all = pace.keep_alive_clients + pace.one_shot_clients;
         let every =
             Duration::from_secs(1) * u32::try_from(all).unwrap_or(1) / u32::try_from(pace.rate).unwrap_or(1);
         for index in 0..all {
@@ -86,9 +86,9 @@ impl Load {
                 Instant::now() + every * u32::try_from(index).unwrap_or(0) / u32::try_from(all).unwrap_or(1);
             let (stop, done, outcome) = (stop.clone(), Arc::clone(&load.done), Arc::clone(&load.outcome));
             load.clients.push(std::thread::spawn(move || {
-                let own = client(pace.to, index < pace.keeping, first, every, &stop, &done);
+                let own = client(pace.to, index < pace.keep_alive_clients, first, every, &stop, &done);
                 if let Ok(mut all) = outcome.lock() {
-                    all.answers.extend(own.answers);
+                    all.samples.extend(own.samples);
                     all.failures.extend(own.failures);
                 }
             }));
@@ -129,11 +129,11 @@ fn client(
         let was_kept = kept.is_some();
         match request(kept.take(), to, keeps) {
             Ok(stream) => {
-                outcome.answers.push(Answer { due, after: due.elapsed() });
+                outcome.samples.push(Sample { due, latency: due.elapsed() });
                 done.fetch_add(1, Ordering::Relaxed);
                 kept = stream;
             }
-            Err(error) => outcome.failures.push(Failure { kept: was_kept, what: error.to_string() }),
+            Err(error) => outcome.failures.push(Failure { reused: was_kept, error: error.to_string() }),
         }
         due += every;
     }
@@ -145,8 +145,8 @@ fn request(kept: Option<TcpStream>, to: SocketAddr, keeps: bool) -> io::Result<O
     let mut stream = match kept {
         Some(stream) => stream,
         None => {
-            let stream = TcpStream::connect_timeout(&to, PATIENCE)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
+            let stream = TcpStream::connect_timeout(&to, TIMEOUT)?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
             stream.set_nodelay(true)?;
             stream
         }

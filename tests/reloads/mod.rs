@@ -7,19 +7,19 @@ mod handover;
 mod load;
 mod site;
 
-use load::{Load, Pace};
+use load::{Load, LoadProfile};
 use site::{Footprint, Site};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 /// Parameters of one reload test run.
-struct Dose {
+struct Workload {
     rate: usize,
     reloads: usize,
     /// Number of backends in addition to the one that serves requests.
     backends: usize,
     /// Whether to configure the process for measuring its memory.
-    frugal: bool,
+    measure_memory: bool,
     /// Pause between reloads.
     pause: Duration,
     /// Duration of the load before the first and after the last reload.
@@ -53,28 +53,33 @@ impl Measured {
 }
 
 /// Reloads repeatedly under load and asserts that no request fails and no process is leaked.
-fn reload_under_load(dose: &Dose) -> Measured {
-    let site = Site::start(dose.backends, dose.frugal);
+fn reload_under_load(workload: &Workload) -> Measured {
+    let site = Site::start(workload.backends, workload.measure_memory);
     let before = site.processes();
-    let load = Load::start(Pace { to: site.front, keeping: 8, closing: 4, rate: dose.rate });
-    std::thread::sleep(dose.steady);
+    let load = Load::start(LoadProfile {
+        to: site.front,
+        keep_alive_clients: 8,
+        one_shot_clients: 4,
+        rate: workload.rate,
+    });
+    std::thread::sleep(workload.steady);
     let began = Instant::now();
     let mut spans = Vec::new();
     let mut footprints = Vec::new();
-    for number in 1..=dose.reloads {
+    for number in 1..=workload.reloads {
         site.write(number);
         let from = Instant::now();
         site.reload();
         spans.push((from, Instant::now()));
-        std::thread::sleep(dose.pause);
+        std::thread::sleep(workload.pause);
         // Sample every third reload only, because sampling waits for the old configurations to be
         // freed.
-        if number % 3 == 0 || number == dose.reloads {
+        if number % 3 == 0 || number == workload.reloads {
             footprints.push((number, site.footprint()));
         }
     }
     let ended = Instant::now();
-    std::thread::sleep(dose.steady);
+    std::thread::sleep(workload.steady);
     let answered = load.answered();
     let outcome = load.finish();
     let failures = &outcome.failures;
@@ -90,44 +95,44 @@ fn reload_under_load(dose: &Dose) -> Measured {
     let steady = outcome.p99(|at| at < began || at > ended);
     let during = outcome.p99(within);
     let reloading: Duration = spans.iter().map(|(from, to)| *to - *from).sum();
-    let per_second = answered as f64 / (ended - began + 2 * dose.steady).as_secs_f64();
+    let per_second = answered as f64 / (ended - began + 2 * workload.steady).as_secs_f64();
     println!(
         "{} reloads with {} backends, {answered} requests ({per_second:.0}/s): p99 {steady:?}, during reloads {during:?}; \
          {:?} each; memory {:?} kB",
-        dose.reloads,
-        dose.backends,
-        reloading / u32::try_from(dose.reloads).unwrap(),
+        workload.reloads,
+        workload.backends,
+        reloading / u32::try_from(workload.reloads).unwrap(),
         footprints.iter().map(|(_, footprint)| footprint.memory).collect::<Vec<_>>(),
     );
     Measured { steady, during, footprints }
 }
 
 #[test]
-fn no_request_fails_and_nothing_is_left() {
-    let dose = Dose {
+fn no_request_fails_and_no_socket_leaks() {
+    let workload = Workload {
         rate: 400,
         reloads: 20,
         backends: 30,
-        frugal: false,
+        measure_memory: false,
         pause: Duration::from_millis(10),
         steady: Duration::from_millis(300),
     };
-    let (early, late) = reload_under_load(&dose).sockets();
+    let (early, late) = reload_under_load(&workload).sockets();
     assert!(late <= early + 8, "{early} sockets, then {late}");
 }
 
 #[test]
 #[ignore = "takes a minute and the whole machine: `just reloads`"]
-fn a_hundred_reloads_leave_no_memory_behind() {
-    let dose = Dose {
+fn a_hundred_reloads_leak_no_memory() {
+    let workload = Workload {
         rate: 5_000,
         reloads: 100,
         backends: 1_000,
-        frugal: true,
+        measure_memory: true,
         pause: Duration::from_millis(100),
         steady: Duration::from_secs(3),
     };
-    let measured = reload_under_load(&dose);
+    let measured = reload_under_load(&workload);
     let (before, after) = (measured.memory(10..=40), measured.memory(70..=100));
     assert!(after <= before * 105 / 100, "{before} kB, then {after} kB");
     let (early, late) = measured.sockets();
@@ -136,15 +141,15 @@ fn a_hundred_reloads_leave_no_memory_behind() {
 
 #[test]
 #[ignore = "takes a minute and the whole machine: `just reloads`"]
-fn ten_thousand_backends_are_read_beside_the_traffic() {
-    let dose = Dose {
+fn reloading_ten_thousand_backends_barely_affects_latency() {
+    let workload = Workload {
         rate: 5_000,
         reloads: 10,
         backends: 10_000,
-        frugal: false,
+        measure_memory: false,
         pause: Duration::from_secs(1),
         steady: Duration::from_secs(10),
     };
-    let Measured { steady, during, .. } = reload_under_load(&dose);
+    let Measured { steady, during, .. } = reload_under_load(&workload);
     assert!(during <= 2 * steady, "{during:?} during a reload, {steady:?} without");
 }

@@ -1,6 +1,6 @@
 //! The system under test for reloads: lb in master-worker mode with one backend server.
 
-use lb_harness::{Answering, Launch, Proxy, eventually, loopback};
+use lb_harness::{Launch, OkServer, Proxy, eventually, loopback};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout for every wait.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Resource usage of the worker process.
 #[derive(Clone, Copy, Debug)]
@@ -35,10 +35,10 @@ impl Site {
     pub(crate) fn start(backends: usize, frugal: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("lbr").tempdir().unwrap();
         let (front, more) = (loopback::free_port().unwrap(), loopback::free_port().unwrap());
-        let server = Answering::start().unwrap().address();
+        let server = OkServer::start().unwrap().address();
         fs::write(folder.path().join("map"), "a 1\n").unwrap();
         let file = folder.path().join("lb.cfg");
-        fs::write(&file, text(folder.path(), front, more, server, backends, 0)).unwrap();
+        fs::write(&file, config_text(folder.path(), front, more, server, backends, 0)).unwrap();
         let launch = Launch::server(crate::lb());
         let launch = if frugal { launch.env("MIMALLOC_PURGE_DELAY", "0") } else { launch };
         let proxy = launch
@@ -51,7 +51,7 @@ impl Site {
             .start()
             .unwrap();
         let site = Self { front, folder, more, server, backends, proxy };
-        assert!(eventually(PATIENCE, || site.worker().is_some()));
+        assert!(eventually(TIMEOUT, || site.worker().is_some()));
         site
     }
 
@@ -62,7 +62,7 @@ impl Site {
     /// Writes configuration version `number`, which varies servers, binds, rules and maps.
     pub(crate) fn write(&self, number: usize) {
         fs::write(self.path("map"), format!("a {number}\nb 2\n")).unwrap();
-        let text = text(self.folder.path(), self.front, self.more, self.server, self.backends, number);
+        let text = config_text(self.folder.path(), self.front, self.more, self.server, self.backends, number);
         fs::write(self.path("lb.cfg"), text).unwrap();
     }
 
@@ -89,7 +89,7 @@ impl Site {
     /// Waits until old plans have been freed, then measures the worker's resource usage.
     pub(crate) fn footprint(&self) -> Footprint {
         let gone = || command(&self.path("cli"), "show dev").contains("\nConfigurations in use: 1\n");
-        assert!(eventually(PATIENCE, gone), "a configuration is still in use");
+        assert!(eventually(TIMEOUT, gone), "a configuration is still in use");
         let worker = self.worker().unwrap();
         let status = fs::read_to_string(format!("/proc/{worker}/status")).unwrap();
         let memory = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
@@ -100,7 +100,7 @@ impl Site {
     }
 }
 
-fn text(
+fn config_text(
     folder: &Path,
     front: SocketAddr,
     more: SocketAddr,
@@ -130,5 +130,5 @@ fn text(
 
 /// Sends a command to a runtime API socket and returns the response.
 pub(crate) fn command(socket: &Path, command: &str) -> String {
-    lb_harness::command(socket, command, PATIENCE).unwrap()
+    lb_harness::command(socket, command, TIMEOUT).unwrap()
 }

@@ -1,9 +1,9 @@
 //! Abusive clients: floods of frames, and responses that are never read.
 
+use crate::rfc9113::client::ClientFixture;
 use crate::rfc9113::frame::{
-    DATA, ENDS, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS, WHOLE, fields, frame,
+    DATA, END_HEADERS, END_STREAM, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS, fields, frame,
 };
-use crate::rfc9113::play::Stage;
 use std::io;
 use std::path::Path;
 
@@ -13,11 +13,11 @@ const POST: [(&str, &str); 4] =
 
 /// Returns floods of each frame type, with HAProxy's verdict at a threshold of 100 glitches.
 pub(crate) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
-    let request = |stream, fields: &[u8]| frame(HEADERS, ENDS | WHOLE, stream, fields);
+    let request = |stream, fields: &[u8]| frame(HEADERS, END_STREAM | END_HEADERS, stream, fields);
     let (get, bad) = (fields(&GET), fields(&[&GET[..], &[("te", "x")]].concat()));
     let odd = (1..2000).step_by(2);
     let reset = |stream| frame(RST_STREAM, 0, stream, &[0, 0, 0, 8]);
-    let post = frame(HEADERS, WHOLE, 1, &fields(&POST));
+    let post = frame(HEADERS, END_HEADERS, 1, &fields(&POST));
     vec![
         (
             "requests that are reset",
@@ -31,14 +31,14 @@ pub(crate) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ),
         ("pings", frame(PING, 0, 0, &[0; 8]).repeat(100_000), "nothing"),
         ("settings", frame(SETTINGS, 0, 0, b"").repeat(100_000), "nothing"),
-        ("windows that shrink", smaller().collect(), "end ENHANCE_YOUR_CALM, glitch 100"),
+        ("windows that shrink", shrinking_windows().collect(), "end ENHANCE_YOUR_CALM, glitch 100"),
         ("priorities", frame(PRIORITY, 0, 1, &[0; 5]).repeat(100_000), "nothing"),
         ("data without any", [post, frame(DATA, 0, 1, b"").repeat(100_000)].concat(), "nothing"),
     ]
 }
 
 /// Returns SETTINGS frames that each shrink the initial window by one byte.
-fn smaller() -> impl Iterator<Item = u8> {
+fn shrinking_windows() -> impl Iterator<Item = u8> {
     (0..1000_u32).flat_map(|less| {
         let window = (60_000 - less).to_be_bytes();
         frame(SETTINGS, 0, 0, &[&[0, 4][..], &window].concat())
@@ -46,12 +46,17 @@ fn smaller() -> impl Iterator<Item = u8> {
 }
 
 /// Starts a proxy with a threshold of 100 glitches per connection.
-pub(crate) fn stage(program: &Path) -> io::Result<Stage> {
-    Stage::new(program, "tune.h2.fe.glitches-threshold 100", "20s")
+pub(crate) fn start_proxy(program: &Path) -> io::Result<ClientFixture> {
+    ClientFixture::new(program, "tune.h2.fe.glitches-threshold 100", "20s")
 }
 
 /// Returns the verdict for a client that sends a request and never opens its window for the
 /// response.
-pub(crate) fn untaken(program: &Path) -> io::Result<String> {
-    Stage::new(program, "", "1s")?.end(&frame(HEADERS, ENDS | WHOLE, 1, &fields(&GET)))
+pub(crate) fn unread_response(program: &Path) -> io::Result<String> {
+    ClientFixture::new(program, "", "1s")?.verdict_with_zero_window(&frame(
+        HEADERS,
+        END_STREAM | END_HEADERS,
+        1,
+        &fields(&GET),
+    ))
 }

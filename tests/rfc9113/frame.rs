@@ -17,15 +17,15 @@ pub(crate) const WINDOW_UPDATE: u8 = 8;
 pub(crate) const CONTINUATION: u8 = 9;
 
 /// The END_STREAM flag of DATA and HEADERS frames.
-pub(crate) const ENDS: u8 = 1;
+pub(crate) const END_STREAM: u8 = 1;
 pub(crate) const ACK: u8 = 1;
 /// The END_HEADERS flag, which marks the last frame of a header block.
-pub(crate) const WHOLE: u8 = 4;
+pub(crate) const END_HEADERS: u8 = 4;
 pub(crate) const PADDED: u8 = 8;
 pub(crate) const PRIORITIZED: u8 = 0x20;
 
 /// Error code names (RFC 9113 section 7).
-const CODES: [&str; 14] = [
+const ERROR_NAMES: [&str; 14] = [
     "NO_ERROR",
     "PROTOCOL_ERROR",
     "INTERNAL_ERROR",
@@ -43,9 +43,9 @@ const CODES: [&str; 14] = [
 ];
 
 /// Returns the name of the error code in the last four bytes of `payload`.
-pub(crate) fn code(payload: &[u8]) -> &'static str {
+pub(crate) fn error_name(payload: &[u8]) -> &'static str {
     let number = payload.last_chunk().map_or(0, |code| u32::from_be_bytes(*code) as usize);
-    CODES.get(number).copied().unwrap_or("an unknown code")
+    ERROR_NAMES.get(number).copied().unwrap_or("an unknown code")
 }
 
 /// Encodes a frame.
@@ -78,7 +78,7 @@ pub(crate) fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
 }
 
 /// Removes the next complete frame from `bytes` and returns its type, flags, stream ID and payload.
-pub(crate) fn next(bytes: &mut Vec<u8>) -> Option<(u8, u8, u32, Vec<u8>)> {
+pub(crate) fn take_frame(bytes: &mut Vec<u8>) -> Option<(u8, u8, u32, Vec<u8>)> {
     let [a, b, c, kind, flags, d, e, f, g, ..] = bytes[..] else { return None };
     let length = u32::from_be_bytes([0, a, b, c]) as usize + 9;
     if bytes.len() < length {

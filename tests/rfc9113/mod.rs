@@ -1,23 +1,23 @@
 //! RFC 9113 conformance: a client or server violates each rule once, or floods the connection, and
 //! lb must react as HAProxy does.
 
-mod answers;
+mod client;
 mod floods;
 mod frame;
-mod play;
+mod responses;
 mod rules;
 
-use answers::Farm;
+use client::ClientFixture;
 use lb_harness::debian;
-use play::Stage;
+use responses::ServerFixture;
 use std::error::Error;
 use std::io;
 use std::path::Path;
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
 /// Cases in which lb follows the RFC and differs from HAProxy, with lb's expected verdict.
-const APART: &[(&str, &str)] = &[
+const LB_DIFFERENCES: &[(&str, &str)] = &[
     // Frames of unknown type must be ignored.
     ("4.1 an unknown frame of an idle stream", "1 200"),
     // The frame may have been in flight when the stream was reset.
@@ -30,14 +30,14 @@ const APART: &[(&str, &str)] = &[
 ];
 
 /// Collects the cases whose verdict differs from the expected one.
-struct Differing {
+struct Mismatches {
     is_lb: bool,
     all: Vec<String>,
 }
 
-impl Differing {
-    fn see(&mut self, what: &str, verdict: io::Result<String>, haproxy: &str) {
-        let apart = APART.iter().find(|(name, _)| self.is_lb && *name == what);
+impl Mismatches {
+    fn check(&mut self, what: &str, verdict: io::Result<String>, haproxy: &str) {
+        let apart = LB_DIFFERENCES.iter().find(|(name, _)| self.is_lb && *name == what);
         let wanted = apart.map_or(haproxy, |(_, own)| own);
         let verdict = verdict.unwrap_or_else(|error| error.to_string());
         if verdict != wanted {
@@ -46,32 +46,36 @@ impl Differing {
     }
 }
 
-fn hold(program: &Path, is_lb: bool) -> Done {
-    let mut differing = Differing { is_lb, all: Vec::new() };
-    let mut stage = Stage::new(program, "tune.h2.fe.max-concurrent-streams 4", "20s")?;
+fn run_cases(program: &Path, is_lb: bool) -> TestResult {
+    let mut differing = Mismatches { is_lb, all: Vec::new() };
+    let mut stage = ClientFixture::new(program, "tune.h2.fe.max-concurrent-streams 4", "20s")?;
     for rule in rules::all() {
-        let what = format!("{} {}", rule.section, rule.what);
-        differing.see(&what, stage.verdict(&rule.bytes), rule.verdict);
+        let what = format!("{} {}", rule.section, rule.description);
+        differing.check(&what, stage.verdict(&rule.bytes), rule.verdict);
     }
-    let farm = Farm::new(program)?;
-    for answer in answers::all() {
-        let what = format!("{} {}, by a server", answer.section, answer.what);
-        differing.see(&what, farm.verdict(&answer.bytes), answer.verdict);
+    let farm = ServerFixture::new(program)?;
+    for answer in responses::all() {
+        let what = format!("{} {}, by a server", answer.section, answer.description);
+        differing.check(&what, farm.verdict(&answer.bytes), answer.verdict);
     }
-    let mut stage = floods::stage(program)?;
+    let mut stage = floods::start_proxy(program)?;
     for (what, bytes, verdict) in floods::all() {
-        differing.see(what, stage.verdict(&bytes), verdict);
+        differing.check(what, stage.verdict(&bytes), verdict);
     }
-    differing.see("an answer that is not taken", floods::untaken(program), "end NO_ERROR, logged 200 LR");
+    differing.check(
+        "an answer that is not taken",
+        floods::unread_response(program),
+        "end NO_ERROR, logged 200 LR",
+    );
     if differing.all.is_empty() { Ok(()) } else { Err(format!("\n{}", differing.all.join("\n")).into()) }
 }
 
 #[test]
-fn what_haproxy_makes_of_them() -> Done {
-    debian::HAPROXY.require().map_or(Ok(()), |haproxy| hold(&haproxy, false))
+fn haproxy_gives_the_expected_verdicts() -> TestResult {
+    debian::HAPROXY.require().map_or(Ok(()), |haproxy| run_cases(&haproxy, false))
 }
 
 #[test]
-fn what_lb_makes_of_them() -> Done {
-    hold(Path::new(crate::lb()), true)
+fn lb_gives_the_expected_verdicts() -> TestResult {
+    run_cases(Path::new(crate::lb()), true)
 }

@@ -1,37 +1,37 @@
 //! Invalid and valid client behaviour, organised by section of RFC 9113.
 
 use crate::rfc9113::frame::{
-    ACK, CONTINUATION, DATA, ENDS, GOAWAY, HEADERS, PADDED, PING, PRIORITIZED, PRIORITY, PUSH_PROMISE,
-    RST_STREAM, SETTINGS, WHOLE, WINDOW_UPDATE, field, fields, frame, length,
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PADDED, PING, PRIORITIZED, PRIORITY,
+    PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE, field, fields, frame, length,
 };
 
 /// One test case: the RFC section, a description, the frames sent after the client's SETTINGS, and
 /// HAProxy's verdict.
 pub(crate) struct Rule {
     pub(crate) section: &'static str,
-    pub(crate) what: &'static str,
+    pub(crate) description: &'static str,
     pub(crate) bytes: Vec<u8>,
     pub(crate) verdict: &'static str,
 }
 
-const HEAD: [(&str, &str); 4] =
+const GET_FIELDS: [(&str, &str); 4] =
     [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
-const BODY: [(&str, &str); 4] =
+const POST_FIELDS: [(&str, &str); 4] =
     [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
 
 /// Returns a complete GET request with extra header fields.
 fn get(stream: u32, more: &[(&str, &str)]) -> Vec<u8> {
-    frame(HEADERS, ENDS | WHOLE, stream, &fields(&[&HEAD[..], more].concat()))
+    frame(HEADERS, END_STREAM | END_HEADERS, stream, &fields(&[&GET_FIELDS[..], more].concat()))
 }
 
 /// Returns the HEADERS frame of a POST request, without END_STREAM.
 fn post(stream: u32, more: &[(&str, &str)]) -> Vec<u8> {
-    frame(HEADERS, WHOLE, stream, &fields(&[&BODY[..], more].concat()))
+    frame(HEADERS, END_HEADERS, stream, &fields(&[&POST_FIELDS[..], more].concat()))
 }
 
 /// Returns a complete request with exactly these fields.
 fn only(list: &[(&str, &str)]) -> Vec<u8> {
-    frame(HEADERS, ENDS | WHOLE, 1, &fields(list))
+    frame(HEADERS, END_STREAM | END_HEADERS, 1, &fields(list))
 }
 
 fn setting(name: u16, value: u32) -> Vec<u8> {
@@ -44,10 +44,10 @@ fn window(stream: u32, more: u32) -> Vec<u8> {
 
 #[rustfmt::skip]
 pub(crate) fn all() -> Vec<Rule> {
-    let rule = |section, what, frames: &[Vec<u8>], verdict| Rule { section, what, bytes: frames.concat(), verdict };
-    let trailers = |flags, more: &[(&str, &str)]| frame(HEADERS, flags | WHOLE, 1, &fields(more));
+    let rule = |section, description, frames: &[Vec<u8>], verdict| Rule { section, description, bytes: frames.concat(), verdict };
+    let trailers = |flags, more: &[(&str, &str)]| frame(HEADERS, flags | END_HEADERS, 1, &fields(more));
     let data = |flags, stream, data: &[u8]| frame(DATA, flags, stream, data);
-    let block = fields(&HEAD);
+    let block = fields(&GET_FIELDS);
     // A field added to the HPACK dynamic table, so that each later one-byte reference expands to
     // 4,000 bytes.
     let remembered = [&[0x40, 1, b'x'], &length(4000)[..], &[b'y'; 4000]].concat();
@@ -56,31 +56,31 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("3.4", "settings again", &[setting(3, 9), get(1, &[])], "1 200"),
         // Section 4: frame format.
         rule("4.1", "an unknown frame", &[frame(99, 0xff, 0, b"x"), get(1, &[])], "1 200"),
-        rule("4.1", "an unknown frame of a stream", &[post(1, &[]), frame(99, 0, 1, b"x"), data(ENDS, 1, b"a")], "1 200"),
+        rule("4.1", "an unknown frame of a stream", &[post(1, &[]), frame(99, 0, 1, b"x"), data(END_STREAM, 1, b"a")], "1 200"),
         rule("4.1", "an unknown frame of an idle stream", &[frame(99, 0, 7, b"x"), get(1, &[])], "end PROTOCOL_ERROR, glitch 1"),
         rule("4.1", "a reserved bit", &[get(0x8000_0001, &[])], "1 200"),
         rule("4.1", "flags without meaning", &[frame(PING, 0xfe, 0, &[0; 8]), get(1, &[])], "1 200"),
         rule("4.2", "a frame too long", &[post(1, &[]), data(0, 1, &[0; 16_385])], "end FRAME_SIZE_ERROR, glitch 1"),
         rule("4.2", "a long frame of an unknown type", &[frame(99, 0, 0, &[0; 16_385])], "end FRAME_SIZE_ERROR, glitch 1"),
-        rule("4.3", "an index that is none", &[frame(HEADERS, ENDS | WHOLE, 1, &[0x80])], "end COMPRESSION_ERROR, glitch 1, error"),
-        rule("4.3", "an index that nobody knows", &[frame(HEADERS, ENDS | WHOLE, 1, &[0xfe])], "end COMPRESSION_ERROR, glitch 1, error"),
-        rule("4.3", "a header block that is cut", &[frame(HEADERS, ENDS | WHOLE, 1, &block[..block.len() - 1])], "end COMPRESSION_ERROR, glitch 1, error"),
-        rule("4.3", "a table larger than allowed", &[frame(HEADERS, ENDS | WHOLE, 1, &[&[0x3f, 0xe2, 0x1f], &block[..]].concat())], "end COMPRESSION_ERROR, glitch 1, error"),
-        rule("4.3", "a table that grows behind a field", &[frame(HEADERS, ENDS | WHOLE, 1, &[&block[..], &[0x20]].concat())], "end COMPRESSION_ERROR, glitch 1, error"),
-        rule("4.3", "trailers that cannot be read", &[post(1, &[]), frame(HEADERS, ENDS | WHOLE, 1, &[0xfe])], "end COMPRESSION_ERROR, glitch 1"),
+        rule("4.3", "an index that is none", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[0x80])], "end COMPRESSION_ERROR, glitch 1, error"),
+        rule("4.3", "an index that nobody knows", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[0xfe])], "end COMPRESSION_ERROR, glitch 1, error"),
+        rule("4.3", "a header block that is cut", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &block[..block.len() - 1])], "end COMPRESSION_ERROR, glitch 1, error"),
+        rule("4.3", "a table larger than allowed", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[&[0x3f, 0xe2, 0x1f], &block[..]].concat())], "end COMPRESSION_ERROR, glitch 1, error"),
+        rule("4.3", "a table that grows behind a field", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[&block[..], &[0x20]].concat())], "end COMPRESSION_ERROR, glitch 1, error"),
+        rule("4.3", "trailers that cannot be read", &[post(1, &[]), frame(HEADERS, END_STREAM | END_HEADERS, 1, &[0xfe])], "end COMPRESSION_ERROR, glitch 1"),
         // Section 5: stream states.
         rule("5.1", "data on an idle stream", &[data(0, 1, b"a")], "end PROTOCOL_ERROR, glitch 1"),
         rule("5.1", "a reset of an idle stream", &[frame(RST_STREAM, 0, 1, &[0; 4])], "end PROTOCOL_ERROR, glitch 1"),
         rule("5.1", "a window of an idle stream", &[window(1, 1)], "end PROTOCOL_ERROR, glitch 1"),
         rule("5.1", "a priority of an idle stream", &[frame(PRIORITY, 0, 3, &[0; 5]), get(1, &[])], "1 200"),
         rule("5.1", "data behind the end", &[get(1, &[]), data(0, 1, b"a")], "1 reset STREAM_CLOSED, glitch 1"),
-        rule("5.1", "headers behind the end", &[get(1, &[]), trailers(ENDS, &[("x", "y")])], "end PROTOCOL_ERROR, glitch 1"),
+        rule("5.1", "headers behind the end", &[get(1, &[]), trailers(END_STREAM, &[("x", "y")])], "end PROTOCOL_ERROR, glitch 1"),
         rule("5.1", "data behind a reset", &[post(1, &[]), frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]), data(0, 1, b"a")], "1 reset STREAM_CLOSED, glitch 2"),
-        rule("5.1", "headers behind a reset", &[post(1, &[]), frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]), trailers(ENDS, &[("x", "y")])], "end STREAM_CLOSED, glitch 2"),
+        rule("5.1", "headers behind a reset", &[post(1, &[]), frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]), trailers(END_STREAM, &[("x", "y")])], "end STREAM_CLOSED, glitch 2"),
         rule("5.1", "a window behind a reset", &[post(1, &[]), frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]), window(1, 9)], "nothing, glitch 1"),
         rule("5.1", "two resets", &[post(1, &[]), frame(RST_STREAM, 0, 1, &[0, 0, 0, 8]), frame(RST_STREAM, 0, 1, &[0, 0, 0, 8])], "nothing, glitch 1"),
-        rule("5.1", "data behind a refusal", &[post(1, &[("te", "x")]), data(0, 1, b"a"), data(ENDS, 1, b"a")], "1 reset PROTOCOL_ERROR, reset STREAM_CLOSED, reset STREAM_CLOSED, glitch 3, error"),
-        rule("5.1", "headers behind a refusal", &[post(1, &[("te", "x")]), trailers(ENDS, &[("x", "y")])], "end STREAM_CLOSED, glitch 2, error"),
+        rule("5.1", "data behind a refusal", &[post(1, &[("te", "x")]), data(0, 1, b"a"), data(END_STREAM, 1, b"a")], "1 reset PROTOCOL_ERROR, reset STREAM_CLOSED, reset STREAM_CLOSED, glitch 3, error"),
+        rule("5.1", "headers behind a refusal", &[post(1, &[("te", "x")]), trailers(END_STREAM, &[("x", "y")])], "end STREAM_CLOSED, glitch 2, error"),
         rule("5.1", "a window behind a refusal", &[post(1, &[("te", "x")]), window(1, 1)], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("5.1", "a reset behind a refusal", &[post(1, &[("te", "x")]), frame(RST_STREAM, 0, 1, &[0, 0, 0, 8])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("5.1.1", "a stream of the server's", &[get(2, &[])], "end PROTOCOL_ERROR, glitch 1, error"),
@@ -88,16 +88,16 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("5.1.2", "more streams than allowed", &[post(1, &[]), post(3, &[]), post(5, &[]), post(7, &[]), get(9, &[])], "9 reset REFUSED_STREAM, last reset REFUSED_STREAM, glitch 2, error"),
         // Section 6: frame types.
         rule("6.1", "data of no stream", &[data(0, 0, b"a")], "end PROTOCOL_ERROR, glitch 1"),
-        rule("6.1", "data in padding", &[post(1, &[]), data(PADDED | ENDS, 1, &[2, b'a', 0, 0])], "1 200"),
-        rule("6.1", "padding alone", &[post(1, &[]), data(PADDED | ENDS, 1, &[3, 0, 0, 0])], "1 200"),
+        rule("6.1", "data in padding", &[post(1, &[]), data(PADDED | END_STREAM, 1, &[2, b'a', 0, 0])], "1 200"),
+        rule("6.1", "padding alone", &[post(1, &[]), data(PADDED | END_STREAM, 1, &[3, 0, 0, 0])], "1 200"),
         rule("6.1", "more padding than payload", &[post(1, &[]), data(PADDED, 1, &[4, 0, 0, 0])], "end PROTOCOL_ERROR, glitch 1"),
         rule("6.1", "padding without a length", &[post(1, &[]), data(PADDED, 1, &[])], "end FRAME_SIZE_ERROR, glitch 1"),
         rule("6.2", "headers of no stream", &[get(0, &[])], "end PROTOCOL_ERROR, glitch 1"),
-        rule("6.2", "headers in padding", &[frame(HEADERS, ENDS | WHOLE | PADDED, 1, &[&[2], &block[..], &[0, 0]].concat())], "1 200"),
-        rule("6.2", "more padding than headers", &[frame(HEADERS, ENDS | WHOLE | PADDED, 1, &[9, 0])], "end PROTOCOL_ERROR, glitch 1"),
-        rule("6.2", "headers with a priority", &[frame(HEADERS, ENDS | WHOLE | PRIORITIZED, 1, &[&[0, 0, 0, 0, 9], &block[..]].concat())], "1 200"),
-        rule("6.2", "headers with half a priority", &[frame(HEADERS, ENDS | WHOLE | PRIORITIZED, 1, &[0; 4])], "end FRAME_SIZE_ERROR, glitch 1, error"),
-        rule("6.2", "headers that depend on themselves", &[frame(HEADERS, ENDS | WHOLE | PRIORITIZED, 1, &[&[0, 0, 0, 1, 9], &block[..]].concat())], "end PROTOCOL_ERROR, glitch 1, error"),
+        rule("6.2", "headers in padding", &[frame(HEADERS, END_STREAM | END_HEADERS | PADDED, 1, &[&[2], &block[..], &[0, 0]].concat())], "1 200"),
+        rule("6.2", "more padding than headers", &[frame(HEADERS, END_STREAM | END_HEADERS | PADDED, 1, &[9, 0])], "end PROTOCOL_ERROR, glitch 1"),
+        rule("6.2", "headers with a priority", &[frame(HEADERS, END_STREAM | END_HEADERS | PRIORITIZED, 1, &[&[0, 0, 0, 0, 9], &block[..]].concat())], "1 200"),
+        rule("6.2", "headers with half a priority", &[frame(HEADERS, END_STREAM | END_HEADERS | PRIORITIZED, 1, &[0; 4])], "end FRAME_SIZE_ERROR, glitch 1, error"),
+        rule("6.2", "headers that depend on themselves", &[frame(HEADERS, END_STREAM | END_HEADERS | PRIORITIZED, 1, &[&[0, 0, 0, 1, 9], &block[..]].concat())], "end PROTOCOL_ERROR, glitch 1, error"),
         rule("6.3", "a priority of no stream", &[frame(PRIORITY, 0, 0, &[0; 5])], "end PROTOCOL_ERROR, glitch 1"),
         rule("6.3", "half a priority", &[post(1, &[]), frame(PRIORITY, 0, 1, &[0; 4])], "end FRAME_SIZE_ERROR, glitch 1"),
         rule("6.3", "half a priority of an idle stream", &[frame(PRIORITY, 0, 1, &[0; 4])], "end FRAME_SIZE_ERROR, glitch 1"),
@@ -113,7 +113,7 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("6.5.2", "frames that are too large", &[setting(5, 0x0100_0000)], "end PROTOCOL_ERROR, glitch 1"),
         rule("6.5.2", "a smaller window", &[setting(4, 30_000), get(1, &[])], "1 200, glitch 1"),
         rule("6.5.2", "a setting that nobody knows", &[setting(0x7777, 1), get(1, &[])], "1 200"),
-        rule("6.6", "a push", &[post(1, &[]), frame(PUSH_PROMISE, WHOLE, 1, &[0, 0, 0, 2])], "end PROTOCOL_ERROR, glitch 1"),
+        rule("6.6", "a push", &[post(1, &[]), frame(PUSH_PROMISE, END_HEADERS, 1, &[0, 0, 0, 2])], "end PROTOCOL_ERROR, glitch 1"),
         rule("6.7", "a ping of a stream", &[frame(PING, 0, 1, &[0; 8])], "end PROTOCOL_ERROR, glitch 1"),
         rule("6.7", "half a ping", &[frame(PING, 0, 0, &[0; 7])], "end FRAME_SIZE_ERROR, glitch 1"),
         rule("6.7", "an answer to no ping", &[frame(PING, ACK, 0, &[0; 8]), get(1, &[])], "1 200"),
@@ -126,22 +126,22 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("6.9.1", "a window too large", &[window(0, 0x7fff_ffff)], "end FLOW_CONTROL_ERROR, glitch 1"),
         rule("6.9.1", "a window of a stream too large", &[post(1, &[]), window(1, 0x7fff_ffff)], "1 reset FLOW_CONTROL_ERROR, glitch 1"),
         rule("6.9.2", "windows too large by a setting", &[post(1, &[]), window(1, 0x7fff_0000), setting(4, 0x7fff_ffff)], "nothing"),
-        rule("6.10", "a continuation", &[frame(HEADERS, ENDS, 1, &block[..5]), frame(CONTINUATION, WHOLE, 1, &block[5..])], "1 200"),
-        rule("6.10", "a continuation of nothing", &[frame(CONTINUATION, WHOLE, 1, &block)], "end PROTOCOL_ERROR, glitch 1"),
-        rule("6.10", "a continuation of what is whole", &[get(1, &[]), frame(CONTINUATION, WHOLE, 1, &[])], "end PROTOCOL_ERROR, glitch 1"),
-        rule("6.10", "a continuation of another stream", &[frame(HEADERS, ENDS, 1, &block), frame(CONTINUATION, WHOLE, 3, &[])], "end PROTOCOL_ERROR, glitch 1, error"),
-        rule("6.10", "a continuation of no stream", &[frame(HEADERS, ENDS, 1, &block), frame(CONTINUATION, WHOLE, 0, &[])], "end PROTOCOL_ERROR, glitch 1, error"),
-        rule("6.10", "data within headers", &[frame(HEADERS, 0, 1, &block), data(ENDS, 1, b"a")], "end PROTOCOL_ERROR, glitch 1, error"),
+        rule("6.10", "a continuation", &[frame(HEADERS, END_STREAM, 1, &block[..5]), frame(CONTINUATION, END_HEADERS, 1, &block[5..])], "1 200"),
+        rule("6.10", "a continuation of nothing", &[frame(CONTINUATION, END_HEADERS, 1, &block)], "end PROTOCOL_ERROR, glitch 1"),
+        rule("6.10", "a continuation of what is whole", &[get(1, &[]), frame(CONTINUATION, END_HEADERS, 1, &[])], "end PROTOCOL_ERROR, glitch 1"),
+        rule("6.10", "a continuation of another stream", &[frame(HEADERS, END_STREAM, 1, &block), frame(CONTINUATION, END_HEADERS, 3, &[])], "end PROTOCOL_ERROR, glitch 1, error"),
+        rule("6.10", "a continuation of no stream", &[frame(HEADERS, END_STREAM, 1, &block), frame(CONTINUATION, END_HEADERS, 0, &[])], "end PROTOCOL_ERROR, glitch 1, error"),
+        rule("6.10", "data within headers", &[frame(HEADERS, 0, 1, &block), data(END_STREAM, 1, b"a")], "end PROTOCOL_ERROR, glitch 1, error"),
         rule("6.10", "an unknown frame within headers", &[frame(HEADERS, 0, 1, &block), frame(99, 0, 1, b"")], "end PROTOCOL_ERROR, glitch 1, error"),
         // Section 8: HTTP messages.
-        rule("8.1", "a body and trailers", &[post(1, &[]), data(0, 1, b"a"), trailers(ENDS, &[("x", "y")])], "1 200"),
+        rule("8.1", "a body and trailers", &[post(1, &[]), data(0, 1, b"a"), trailers(END_STREAM, &[("x", "y")])], "1 200"),
         rule("8.1", "trailers that end nothing", &[post(1, &[]), trailers(0, &[("x", "y")])], "end PROTOCOL_ERROR, glitch 1"),
-        rule("8.1", "trailers with a method", &[post(1, &[]), trailers(ENDS, &[(":method", "GET")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.1", "trailers with a length", &[post(1, &[]), trailers(ENDS, &[("content-length", "3")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.1.1", "a body of its length", &[post(1, &[("content-length", "2")]), data(ENDS, 1, b"ab")], "1 200"),
+        rule("8.1", "trailers with a method", &[post(1, &[]), trailers(END_STREAM, &[(":method", "GET")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.1", "trailers with a length", &[post(1, &[]), trailers(END_STREAM, &[("content-length", "3")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.1.1", "a body of its length", &[post(1, &[("content-length", "2")]), data(END_STREAM, 1, b"ab")], "1 200"),
         rule("8.1.1", "more than announced", &[post(1, &[("content-length", "1")]), data(0, 1, b"ab")], "1 reset PROTOCOL_ERROR, glitch 1"),
-        rule("8.1.1", "less than announced", &[post(1, &[("content-length", "3")]), data(ENDS, 1, b"ab")], "1 reset PROTOCOL_ERROR, glitch 1"),
-        rule("8.1.1", "less than announced, and trailers", &[post(1, &[("content-length", "3")]), data(0, 1, b"ab"), trailers(ENDS, &[("x", "y")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.1.1", "less than announced", &[post(1, &[("content-length", "3")]), data(END_STREAM, 1, b"ab")], "1 reset PROTOCOL_ERROR, glitch 1"),
+        rule("8.1.1", "less than announced, and trailers", &[post(1, &[("content-length", "3")]), data(0, 1, b"ab"), trailers(END_STREAM, &[("x", "y")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.1.1", "nothing of what was announced", &[get(1, &[("content-length", "3")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.1.1", "two lengths", &[post(1, &[("content-length", "1"), ("content-length", "2")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.1.1", "a length that is none", &[post(1, &[("content-length", "+1")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
@@ -162,33 +162,33 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("8.2.2", "codings of an answer", &[get(1, &[("te", "gzip")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.2.2", "trailers of an answer", &[get(1, &[("te", "trailers")])], "1 200"),
         rule("8.2.3", "two cookies", &[get(1, &[("cookie", "a=1"), ("cookie", "b=2")])], "1 200"),
-        rule("8.3", "a method behind headers", &[only(&[("x", "y"), HEAD[0], HEAD[1], HEAD[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3", "a method behind headers", &[only(&[("x", "y"), GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.3", "a part of a request that nobody knows", &[get(1, &[(":x", "y")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3", "the status of an answer", &[only(&[HEAD[0], HEAD[1], HEAD[2], (":status", "200")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3", "two methods", &[only(&[HEAD[0], HEAD[0], HEAD[1], HEAD[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3", "two paths", &[only(&[HEAD[0], HEAD[1], HEAD[2], HEAD[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "no method", &[only(&[HEAD[1], HEAD[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "no scheme", &[only(&[HEAD[0], HEAD[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "no path", &[only(&[HEAD[0], HEAD[1], HEAD[3]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "an empty path", &[only(&[HEAD[0], HEAD[1], (":path", "")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "a path that does not begin at the root", &[only(&[HEAD[0], HEAD[1], (":path", "a")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "a space in a path", &[only(&[HEAD[0], HEAD[1], (":path", "/a b")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "a fragment in a path", &[only(&[HEAD[0], HEAD[1], (":path", "/a#b")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "the whole server", &[only(&[(":method", "OPTIONS"), HEAD[1], (":path", "*"), HEAD[3]])], "1 200"),
-        rule("8.3.1", "a method with a space", &[only(&[(":method", "GET /"), HEAD[1], HEAD[2]])], "1 400, error"),
-        rule("8.3.1", "an empty method", &[only(&[(":method", ""), HEAD[1], HEAD[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "a scheme with a space", &[only(&[HEAD[0], (":scheme", "ht tp"), HEAD[2]])], "1 400, error"),
-        rule("8.3.1", "a user before the host", &[only(&[HEAD[0], HEAD[1], HEAD[2], (":authority", "u@a")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.3.1", "an empty host", &[only(&[HEAD[0], HEAD[1], HEAD[2], (":authority", "")])], "1 200"),
+        rule("8.3", "the status of an answer", &[only(&[GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[2], (":status", "200")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3", "two methods", &[only(&[GET_FIELDS[0], GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3", "two paths", &[only(&[GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[2], GET_FIELDS[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "no method", &[only(&[GET_FIELDS[1], GET_FIELDS[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "no scheme", &[only(&[GET_FIELDS[0], GET_FIELDS[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "no path", &[only(&[GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[3]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "an empty path", &[only(&[GET_FIELDS[0], GET_FIELDS[1], (":path", "")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "a path that does not begin at the root", &[only(&[GET_FIELDS[0], GET_FIELDS[1], (":path", "a")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "a space in a path", &[only(&[GET_FIELDS[0], GET_FIELDS[1], (":path", "/a b")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "a fragment in a path", &[only(&[GET_FIELDS[0], GET_FIELDS[1], (":path", "/a#b")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "the whole server", &[only(&[(":method", "OPTIONS"), GET_FIELDS[1], (":path", "*"), GET_FIELDS[3]])], "1 200"),
+        rule("8.3.1", "a method with a space", &[only(&[(":method", "GET /"), GET_FIELDS[1], GET_FIELDS[2]])], "1 400, error"),
+        rule("8.3.1", "an empty method", &[only(&[(":method", ""), GET_FIELDS[1], GET_FIELDS[2]])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "a scheme with a space", &[only(&[GET_FIELDS[0], (":scheme", "ht tp"), GET_FIELDS[2]])], "1 400, error"),
+        rule("8.3.1", "a user before the host", &[only(&[GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[2], (":authority", "u@a")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "an empty host", &[only(&[GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[2], (":authority", "")])], "1 200"),
         rule("8.3.1", "another host", &[get(1, &[("host", "b")])], "1 200"),
-        rule("8.3.1", "no host", &[only(&HEAD[..3])], "1 200"),
-        rule("8.5", "a tunnel with a path", &[only(&[(":method", "CONNECT"), HEAD[1], HEAD[2], (":authority", "a:1")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("8.3.1", "no host", &[only(&GET_FIELDS[..3])], "1 200"),
+        rule("8.5", "a tunnel with a path", &[only(&[(":method", "CONNECT"), GET_FIELDS[1], GET_FIELDS[2], (":authority", "a:1")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.5", "a tunnel to nobody", &[only(&[(":method", "CONNECT")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         // Extended CONNECT (RFC 8441).
         rule("8.5", "another protocol without a tunnel", &[get(1, &[(":protocol", "websocket")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("8.5", "another protocol in front, without a tunnel", &[only(&[HEAD[0], HEAD[1], HEAD[2], HEAD[3], (":protocol", "websocket")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("10.5.1", "a field that leaves no room for rules", &[frame(HEADERS, ENDS | WHOLE, 1, &[&block[..], &field("x", &"y".repeat(16_000))].concat())], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        rule("10.5.1", "headers in a hundred pieces", &[frame(HEADERS, ENDS, 1, &block), frame(CONTINUATION, 0, 1, &[]).repeat(98), frame(CONTINUATION, WHOLE, 1, &[])], "1 200, glitch 7"),
-        rule("10.5.1", "one field a thousand times", &[frame(HEADERS, ENDS | WHOLE, 1, &[&block[..], &remembered, &[0xbe; 1000]].concat()), get(3, &[])], "end COMPRESSION_ERROR, glitch 1, error"),
+        rule("8.5", "another protocol in front, without a tunnel", &[only(&[GET_FIELDS[0], GET_FIELDS[1], GET_FIELDS[2], GET_FIELDS[3], (":protocol", "websocket")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("10.5.1", "a field that leaves no room for rules", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[&block[..], &field("x", &"y".repeat(16_000))].concat())], "1 reset PROTOCOL_ERROR, glitch 1, error"),
+        rule("10.5.1", "headers in a hundred pieces", &[frame(HEADERS, END_STREAM, 1, &block), frame(CONTINUATION, 0, 1, &[]).repeat(98), frame(CONTINUATION, END_HEADERS, 1, &[])], "1 200, glitch 7"),
+        rule("10.5.1", "one field a thousand times", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[&block[..], &remembered, &[0xbe; 1000]].concat()), get(3, &[])], "end COMPRESSION_ERROR, glitch 1, error"),
     ]
 }

@@ -1,5 +1,5 @@
 use crate::services::service::{self, Service};
-use crate::services::{Done, PATIENCE, checked, output, relay};
+use crate::services::{TIMEOUT, TestResult, checks, output, start_proxy};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -11,13 +11,13 @@ const INSTALL: Tool = Tool { program: "mariadb-install-db", package: "mariadb-se
 const CLIENT: Tool = Tool { program: "mariadb", package: "mariadb-server" };
 
 #[test]
-fn mariadb() -> Done {
+fn mariadb() -> TestResult {
     let Some([server, install, client]) = debian::require_all([SERVER, INSTALL, CLIENT]) else {
         return Ok(());
     };
     let folder = tempfile::Builder::new().prefix("lb-my-").tempdir()?;
     let user = service::user("mysql")?;
-    service::give(user.as_ref(), folder.path())?;
+    service::chown(user.as_ref(), folder.path())?;
     let data = folder.path().join("data");
     let mut make = Command::new(install);
     make.args(["--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db"])
@@ -45,11 +45,11 @@ fn mariadb() -> Done {
         command.args(["--no-defaults", "--protocol=tcp", "--batch", "--skip-column-names", "-u", "root"]);
         output(command.args(["-h", &to.ip().to_string(), "-P", &to.port().to_string()]), input)
     };
-    assert!(eventually(PATIENCE, || ask(at, "select 1;\n").is_ok()));
+    assert!(eventually(TIMEOUT, || ask(at, "select 1;\n").is_ok()));
     // The checks log in as `checker`, from any host, without a password or privileges.
     ask(at, "create user 'checker'@'%'; create user 'locked'@'%' identified by 'secret';\n")?;
     {
-        let (_lb, fronts) = relay(at, &socket)?;
+        let (_lb, fronts) = start_proxy(at, &socket)?;
         let mut input =
             String::from("create database d; use d; create table t (id int primary key, name text);\n");
         for number in 0..200 {
@@ -63,7 +63,7 @@ fn mariadb() -> Done {
             assert!(ask(front, &input)? == direct, "MariaDB says something else through {front}");
         }
     }
-    checked::judge(
+    checks::assert_checks(
         service,
         at,
         &[

@@ -4,7 +4,7 @@
 //! Uses PostgreSQL, Redis, MariaDB, OpenLDAP and Postfix from Debian packages. A test whose service
 //! is missing is skipped, or fails under `LB_DEMAND_TOOLS=1`.
 
-mod checked;
+mod checks;
 mod mariadb;
 mod openldap;
 mod postfix;
@@ -21,18 +21,18 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Timeout for a service to start, respond or stop.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
 /// Marks the test as skipped because a program is missing.
-fn absent(missing: String) -> Done {
+fn skip_missing(missing: String) -> TestResult {
     lb_harness::skip::missing_tool(missing);
     Ok(())
 }
 
 /// Starts lb with two frontends, which forward to the service's TCP address and its Unix socket.
-fn relay(service: SocketAddr, socket: &Path) -> Result<(Proxy, [SocketAddr; 2]), Box<dyn Error>> {
+fn start_proxy(service: SocketAddr, socket: &Path) -> Result<(Proxy, [SocketAddr; 2]), Box<dyn Error>> {
     let fronts = [loopback::free_port()?, loopback::free_port()?];
     let config = format!(
         "defaults\n mode tcp\n timeout connect 5s\n timeout client 60s\n timeout server 60s\n\

@@ -1,5 +1,5 @@
 use crate::services::service::Service;
-use crate::services::{Done, PATIENCE, checked};
+use crate::services::{TIMEOUT, TestResult, checks};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 const SLAPD: Tool = Tool { program: "slapd", package: "slapd" };
 
 #[test]
-fn openldap() -> Done {
+fn openldap() -> TestResult {
     let Some([slapd]) = debian::require_all([SLAPD]) else { return Ok(()) };
     let folder = tempfile::Builder::new().prefix("lb-ldap-").tempdir()?;
     let (config, at) = (folder.path().join("slapd.conf"), loopback::free_port()?);
@@ -27,8 +27,8 @@ fn openldap() -> Done {
         .stderr(Stdio::null())
         .spawn()?;
     let service = Service { child, stop: Signal::SIGTERM };
-    assert!(eventually(PATIENCE, || TcpStream::connect(at).is_ok()));
-    checked::judge(
+    assert!(eventually(TIMEOUT, || TcpStream::connect(at).is_ok()));
+    checks::assert_checks(
         service,
         at,
         &[

@@ -1,5 +1,5 @@
 use crate::services::service::Service;
-use crate::services::{Done, PATIENCE, checked, relay};
+use crate::services::{TIMEOUT, TestResult, checks, start_proxy};
 use lb_harness::debian::Tool;
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -44,9 +44,9 @@ fn configure(folder: &Path, at: SocketAddr) -> Result<(), Box<dyn Error>> {
 }
 
 /// Runs an SMTP session and returns the greeting and the full reply to each command.
-fn talk(to: SocketAddr, commands: &[&str]) -> Result<Vec<String>, Box<dyn Error>> {
+fn smtp_session(to: SocketAddr, commands: &[&str]) -> Result<Vec<String>, Box<dyn Error>> {
     let mut stream = TcpStream::connect(to)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut answer = || -> Result<String, Box<dyn Error>> {
         let mut text = String::new();
@@ -66,7 +66,7 @@ fn talk(to: SocketAddr, commands: &[&str]) -> Result<Vec<String>, Box<dyn Error>
 }
 
 #[test]
-fn postfix() -> Done {
+fn postfix() -> TestResult {
     // Postfix's master process runs only as root.
     if POSTFIX.require().is_none() || !lb_harness::skip::unless_root() {
         return Ok(());
@@ -83,13 +83,13 @@ fn postfix() -> Done {
         .stderr(Stdio::null())
         .spawn()?;
     let service = Service { child, stop: Signal::SIGTERM };
-    assert!(eventually(PATIENCE, || talk(at, &["QUIT"]).is_ok_and(|said| said[1].starts_with("221 "))));
+    assert!(eventually(TIMEOUT, || smtp_session(at, &["QUIT"]).is_ok_and(|said| said[1].starts_with("221 "))));
     {
-        let (_lb, [front, _]) = relay(at, &folder.path().join("none"))?;
+        let (_lb, [front, _]) = start_proxy(at, &folder.path().join("none"))?;
         let commands = ["EHLO client.test", "NOOP", "VRFY nobody", "RSET", "QUIT"];
-        assert_eq!(talk(front, &commands)?, talk(at, &commands)?);
+        assert_eq!(smtp_session(front, &commands)?, smtp_session(at, &commands)?);
     }
-    checked::judge(
+    checks::assert_checks(
         service,
         at,
         &[

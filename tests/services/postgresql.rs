@@ -1,5 +1,5 @@
 use crate::services::service::{self, Service};
-use crate::services::{Done, PATIENCE, absent, checked, output, relay};
+use crate::services::{TIMEOUT, TestResult, checks, output, skip_missing, start_proxy};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -11,21 +11,21 @@ use std::process::{Command, Stdio};
 const PSQL: Tool = Tool { program: "psql", package: "postgresql" };
 
 /// Returns the directory of PostgreSQL's server binaries, which is not in `PATH`.
-fn postgres_folder() -> Option<PathBuf> {
+fn postgres_bin_dir() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
     versions.map(|version| version.path().join("bin")).find(|folder| folder.join("initdb").is_file())
 }
 
 #[test]
-fn postgresql() -> Done {
+fn postgresql() -> TestResult {
     let Some([psql]) = debian::require_all([PSQL]) else { return Ok(()) };
-    let Some(programs) = postgres_folder() else {
-        return absent("not installed: initdb (apt-get install postgresql)".into());
+    let Some(programs) = postgres_bin_dir() else {
+        return skip_missing("not installed: initdb (apt-get install postgresql)".into());
     };
     let folder = tempfile::Builder::new().prefix("lb-pg-").tempdir()?;
     // PostgreSQL refuses to run as root.
     let user = service::user("postgres")?;
-    service::give(user.as_ref(), folder.path())?;
+    service::chown(user.as_ref(), folder.path())?;
     let data = folder.path().join("data");
     let mut initdb = Command::new(programs.join("initdb"));
     initdb.args(["-A", "trust", "-U", "postgres", "--no-sync", "-D"]).arg(&data).current_dir(folder.path());
@@ -48,9 +48,9 @@ fn postgresql() -> Done {
         command.args(["-X", "-q", "-v", "ON_ERROR_STOP=1", "-U", "postgres", "postgres"]);
         output(command.args(["-h", &to.ip().to_string(), "-p", &to.port().to_string()]), input)
     };
-    assert!(eventually(PATIENCE, || ask(at, "select 1;\n").is_ok()));
+    assert!(eventually(TIMEOUT, || ask(at, "select 1;\n").is_ok()));
     let socket = folder.path().join(format!(".s.PGSQL.{}", at.port()));
-    let (lb, fronts) = relay(at, &socket)?;
+    let (lb, fronts) = start_proxy(at, &socket)?;
     let mut input = String::from("create temporary table t (id int primary key, name text);\n");
     for number in 0..200 {
         input.push_str(&format!("insert into t values ({number}, 'name {number}');\n"));
@@ -63,7 +63,7 @@ fn postgresql() -> Done {
         assert!(ask(front, &input)? == direct, "PostgreSQL says something else through {front}");
     }
     drop(lb);
-    checked::judge(
+    checks::assert_checks(
         service,
         at,
         &[

@@ -1,5 +1,5 @@
 use crate::services::service::Service;
-use crate::services::{Done, PATIENCE, checked, output, relay};
+use crate::services::{TIMEOUT, TestResult, checks, output, start_proxy};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -10,7 +10,7 @@ const REDIS: Tool = Tool { program: "redis-server", package: "redis-server" };
 const REDIS_CLI: Tool = Tool { program: "redis-cli", package: "redis-server" };
 
 #[test]
-fn redis() -> Done {
+fn redis() -> TestResult {
     let Some([server, cli]) = debian::require_all([REDIS, REDIS_CLI]) else { return Ok(()) };
     let folder = tempfile::Builder::new().prefix("lb-redis-").tempdir()?;
     let (at, socket) = (loopback::free_port()?, folder.path().join("redis.sock"));
@@ -26,8 +26,8 @@ fn redis() -> Done {
         let mut command = Command::new(&cli);
         output(command.args(["-h", &to.ip().to_string(), "-p", &to.port().to_string()]), input)
     };
-    assert!(eventually(PATIENCE, || ask(at, "PING\n").is_ok_and(|said| said == b"PONG\n")));
-    let (lb, fronts) = relay(at, &socket)?;
+    assert!(eventually(TIMEOUT, || ask(at, "PING\n").is_ok_and(|said| said == b"PONG\n")));
+    let (lb, fronts) = start_proxy(at, &socket)?;
     // Many small request/response pairs, then a one-megabyte reply.
     let mut input = String::new();
     for number in 0..500 {
@@ -40,7 +40,7 @@ fn redis() -> Done {
         assert!(ask(front, &input)? == direct, "redis says something else through {front}");
     }
     drop(lb);
-    checked::judge(
+    checks::assert_checks(
         service,
         at,
         &[

@@ -1,6 +1,6 @@
 //! Helpers for running a service in its own directory.
 
-use crate::services::PATIENCE;
+use crate::services::TIMEOUT;
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User, geteuid};
@@ -18,7 +18,7 @@ pub(crate) struct Service {
 impl Drop for Service {
     fn drop(&mut self) {
         let _ = i32::try_from(self.child.id()).map(|pid| kill(Pid::from_raw(pid), self.stop));
-        if !eventually(PATIENCE, || matches!(self.child.try_wait(), Ok(Some(_)))) {
+        if !eventually(TIMEOUT, || matches!(self.child.try_wait(), Ok(Some(_)))) {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -39,7 +39,7 @@ pub(crate) fn run_as(user: Option<&User>, command: &mut Command) {
 }
 
 /// Makes `user` the owner of a directory.
-pub(crate) fn give(user: Option<&User>, folder: &Path) -> Result<(), Box<dyn Error>> {
+pub(crate) fn chown(user: Option<&User>, folder: &Path) -> Result<(), Box<dyn Error>> {
     match user {
         Some(user) => Ok(std::os::unix::fs::chown(folder, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?),
         None => Ok(()),

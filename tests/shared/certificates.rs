@@ -1,16 +1,16 @@
 //! Replication of certificates and TLS ticket keys, which bypasses the Raft log.
 
-use crate::shared::trio::{ALL, LIMIT, Trio};
+use crate::shared::trio::{ALL, TIMEOUT, Trio};
 use crate::tls::acme::server as acme;
-use crate::tls::authority::Authority;
+use crate::tls::ca::TestCa;
 use crate::tls::client::Client;
-use lb_harness::{ask, eventually, loopback};
+use lb_harness::{eventually, http_request, loopback};
 use std::net::SocketAddr;
 use std::path::Path;
 
 /// Gives each node a TLS frontend with the certificate in `file`, and a plain frontend that
 /// forwards to the first node over TLS. Returns the addresses of both.
-fn serve(trio: &mut Trio, file: &Path) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
+fn add_tls_frontends(trio: &mut Trio, file: &Path) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
     let ports = || ALL.iter().map(|_| loopback::free_port().unwrap()).collect::<Vec<_>>();
     let (at, through) = (ports(), ports());
     for index in ALL {
@@ -22,68 +22,68 @@ fn serve(trio: &mut Trio, file: &Path) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
             at[index],
             file.display()
         );
-        trio.say(index, &lines);
+        trio.set_backend_lines(index, &lines);
         trio.reload(index);
     }
     trio.settle();
     (at, through)
 }
 
-fn shown(at: SocketAddr) -> String {
-    Client::default().shown(at).unwrap_or_default()
+fn served_name(at: SocketAddr) -> String {
+    Client::default().served_name(at).unwrap_or_default()
 }
 
 #[test]
-fn what_one_node_is_told_all_show() {
+fn committed_certificate_is_served_by_all_nodes() {
     let folder = tempfile::tempdir().unwrap();
-    let authority = Authority::new(folder.path(), "ca").unwrap();
-    let file = authority.certify("site", &["old.test"], 9).unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let file = ca.issue("site", &["old.test"], 9).unwrap();
     let mut trio = Trio::start();
-    let (at, _) = serve(&mut trio, &file);
-    assert_eq!(at.iter().map(|at| shown(*at)).collect::<Vec<_>>(), ["old.test"; 3]);
-    let new = std::fs::read_to_string(authority.certify("new", &["new.test"], 9).unwrap()).unwrap();
-    trio.ask(1, &format!("set ssl cert {} <<\n{new}\n", file.display()));
-    let answer = trio.ask(1, &format!("commit ssl cert {}", file.display()));
+    let (at, _) = add_tls_frontends(&mut trio, &file);
+    assert_eq!(at.iter().map(|at| served_name(*at)).collect::<Vec<_>>(), ["old.test"; 3]);
+    let new = std::fs::read_to_string(ca.issue("new", &["new.test"], 9).unwrap()).unwrap();
+    trio.command(1, &format!("set ssl cert {} <<\n{new}\n", file.display()));
+    let answer = trio.command(1, &format!("commit ssl cert {}", file.display()));
     assert!(answer.contains("Success!"), "{answer}");
-    let all_show = |name: &str| at.iter().all(|at| shown(*at) == name);
-    assert!(eventually(LIMIT, || all_show("new.test")));
+    let all_show = |name: &str| at.iter().all(|at| served_name(*at) == name);
+    assert!(eventually(TIMEOUT, || all_show("new.test")));
     // A restarted node receives the new certificate, and a reload does not revert to the older
     // file.
     trio.kill(2);
     trio.start_node(2);
     trio.reload(0);
-    assert!(eventually(LIMIT, || all_show("new.test")));
-    let newer = authority.certify("newer", &["newer.test"], 9).unwrap();
+    assert!(eventually(TIMEOUT, || all_show("new.test")));
+    let newer = ca.issue("newer", &["newer.test"], 9).unwrap();
     std::fs::copy(newer, &file).unwrap();
     trio.reload(0);
-    assert!(eventually(LIMIT, || shown(at[0]) == "newer.test"));
+    assert!(eventually(TIMEOUT, || served_name(at[0]) == "newer.test"));
     // The private key must not be in any node's Raft log.
     let key = new.split("PRIVATE KEY-----").nth(1).unwrap().trim().as_bytes()[40..80].to_vec();
     for index in ALL {
-        let kept = std::fs::read(trio.data(index).join("log.redb")).unwrap();
+        let kept = std::fs::read(trio.data_dir(index).join("log.redb")).unwrap();
         assert!(!kept.windows(key.len()).any(|bytes| bytes == key));
     }
 }
 
 #[test]
-fn sessions_go_on_at_another_node() {
+fn tls_session_resumes_on_another_node() {
     let folder = tempfile::tempdir().unwrap();
-    let file = Authority::new(folder.path(), "ca").unwrap().certify("site", &["site.test"], 9).unwrap();
+    let file = TestCa::new(folder.path(), "ca").unwrap().issue("site", &["site.test"], 9).unwrap();
     let mut trio = Trio::start();
-    let (at, through) = serve(&mut trio, &file);
+    let (at, through) = add_tls_frontends(&mut trio, &file);
     let resumes = |to: SocketAddr| {
-        trio.ask(0, &format!("set server through/s addr {} port {}", to.ip(), to.port()));
-        ask(through[0], "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.text() == "1")
+        trio.command(0, &format!("set server through/s addr {} port {}", to.ip(), to.port()));
+        http_request(through[0], "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.text() == "1")
     };
     // The leader only distributes ticket keys after it has been stable for a while.
-    assert!(eventually(LIMIT, || {
+    assert!(eventually(TIMEOUT, || {
         resumes(at[0]);
         resumes(at[0]) && resumes(at[1]) && resumes(at[2])
     }));
 }
 
 #[test]
-fn one_node_asks_an_authority_for_all() {
+fn one_node_orders_the_acme_certificate_for_all() {
     let folder = tempfile::tempdir().unwrap();
     let ports = || ALL.iter().map(|_| loopback::free_port().unwrap()).collect::<Vec<_>>();
     let (at, http) = (ports(), ports());
@@ -105,9 +105,9 @@ fn one_node_asks_an_authority_for_all() {
         first.ok()
     };
     let all = || at.iter().all(|at| issuer(*at).as_deref() == Some("ca"));
-    assert!(eventually(LIMIT, all), "{}", ALL.map(|index| trio.told(index)).concat());
+    assert!(eventually(TIMEOUT, all), "{}", ALL.map(|index| trio.stderr(index)).concat());
     let is_stored = |index: &usize| folder.path().join(format!("site{index}.pem")).exists();
-    assert!(eventually(LIMIT, || ALL.iter().all(is_stored)), "every node writes the certificate");
+    assert!(eventually(TIMEOUT, || ALL.iter().all(is_stored)), "every node writes the certificate");
     // A leader change on a busy machine can create a second account, but not one per node.
     assert!(server.state.lock().unwrap().accounts.len() < ALL.len());
 }

@@ -1,16 +1,16 @@
 //! Replicated runtime API commands, each sent to every node in turn as existing HAProxy tools do.
 
-use crate::shared::trio::{ALL, LIMIT, Trio, said};
+use crate::shared::trio::{ALL, TIMEOUT, Trio, socket_command};
 use lb_harness::eventually;
 
 /// Sends a command to every running node and asserts that each responds with `expected`.
-fn tell_all(trio: &Trio, line: &str, expected: &str) {
+fn send_to_all(trio: &Trio, line: &str, expected: &str) {
     for index in trio.running() {
-        assert_eq!(trio.ask(index, line), expected, "{line}, node {index}\n{}", trio.told(index));
+        assert_eq!(trio.command(index, line), expected, "{line}, node {index}\n{}", trio.stderr(index));
     }
 }
 
-fn alike(trio: &Trio) {
+fn assert_same_state(trio: &Trio) {
     let first = trio.state(0);
     for index in trio.running() {
         assert_eq!(trio.state(index), first, "node {index}");
@@ -18,7 +18,7 @@ fn alike(trio: &Trio) {
 }
 
 #[test]
-fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
+fn commands_replicate_to_all_nodes_and_are_idempotent() {
     let mut trio = Trio::start();
     let map = trio.map();
     for (line, expected) in [
@@ -49,7 +49,7 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
         ("commit map @9 MAP", "Version number out of range.\n\n"),
     ] {
         let line = line.replace("MAP", &map);
-        tell_all(&trio, &line, expected);
+        send_to_all(&trio, &line, expected);
     }
     // Only the first command changes the address; the second node already has the change.
     for (index, said) in
@@ -57,35 +57,38 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
             .iter()
             .enumerate()
     {
-        assert_eq!(trio.ask(index, "set server b/s3 addr 127.0.0.9"), format!("{said}\n\n"));
+        assert_eq!(trio.command(index, "set server b/s3 addr 127.0.0.9"), format!("{said}\n\n"));
     }
     // A tool may prepare a map version on one node, then fill and commit it on all.
-    assert_eq!(trio.ask(1, &format!("prepare map {map}")), "New version created: 1\n\n");
-    tell_all(&trio, &format!("add map @1 {map} x 1"), "\n");
-    tell_all(&trio, &format!("commit map @1 {map}"), "\n");
-    assert_eq!(trio.ask(2, &format!("prepare map {map}")), "New version created: 2\n\n");
-    alike(&trio);
+    assert_eq!(trio.command(1, &format!("prepare map {map}")), "New version created: 1\n\n");
+    send_to_all(&trio, &format!("add map @1 {map} x 1"), "\n");
+    send_to_all(&trio, &format!("commit map @1 {map}"), "\n");
+    assert_eq!(trio.command(2, &format!("prepare map {map}")), "New version created: 2\n\n");
+    assert_same_state(&trio);
     assert!(trio.state(0).starts_with("x 1\n"), "{}", trio.state(0));
 
     // Address a map entry by its node-local ID.
-    let shown = trio.ask(2, &format!("show map {map}"));
+    let shown = trio.command(2, &format!("show map {map}"));
     let id = shown.split(' ').next().unwrap();
-    assert_eq!(trio.ask(2, &format!("set map {map} #{id} 2")), "\n");
-    alike(&trio);
+    assert_eq!(trio.command(2, &format!("set map {map} #{id} 2")), "\n");
+    assert_same_state(&trio);
     assert!(trio.state(0).starts_with("x 2\n"), "{}", trio.state(0));
 
     // `@local` affects one node only, and replicated changes require `cluster-write`.
-    assert_eq!(trio.ask(0, "@local set weight b/s1 3"), "\n");
-    assert_eq!(trio.ask(0, "get weight b/s1"), "3 (initial 1)\n\n");
-    assert_eq!(trio.ask(1, "get weight b/s1"), "7 (initial 1)\n\n");
-    let narrow = trio.narrow(1);
-    let refused = said(&narrow, "set weight b/s1 1").unwrap();
+    assert_eq!(trio.command(0, "@local set weight b/s1 3"), "\n");
+    assert_eq!(trio.command(0, "get weight b/s1"), "3 (initial 1)\n\n");
+    assert_eq!(trio.command(1, "get weight b/s1"), "7 (initial 1)\n\n");
+    let narrow = trio.local_only_socket(1);
+    let refused = socket_command(&narrow, "set weight b/s1 1").unwrap();
     assert!(refused.contains("'cluster-write'") && refused.contains("'@local'"), "{refused}");
-    assert_eq!(said(&narrow, "get weight b/s1").unwrap(), "7 (initial 1)\n\n");
-    assert_eq!(said(&narrow, "@local set weight b/s1 2;get weight b/s1").unwrap(), "\n2 (initial 1)\n\n");
-    tell_all(&trio, "set weight b/s1 7", "\n");
+    assert_eq!(socket_command(&narrow, "get weight b/s1").unwrap(), "7 (initial 1)\n\n");
+    assert_eq!(
+        socket_command(&narrow, "@local set weight b/s1 2;get weight b/s1").unwrap(),
+        "\n2 (initial 1)\n\n"
+    );
+    send_to_all(&trio, "set weight b/s1 7", "\n");
 
-    let events = trio.ask(2, "show cluster events");
+    let events = trio.command(2, "show cluster events");
     let (told, socket) = ("weight of b/s1 is 7 (asked: lb1, ", format!("{}, uid ", trio.socket(0).display()));
     assert!(events.contains(told) && events.contains(&socket), "{told}{socket}\n{events}");
     assert!(!events.contains("topsecret"), "{events}");
@@ -95,48 +98,49 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
     ALL.iter().for_each(|index| trio.kill(*index));
     ALL.iter().for_each(|index| trio.start_node(*index));
     trio.settle();
-    alike(&trio);
+    assert_same_state(&trio);
     assert_eq!(trio.state(0), before);
 
     // Reloading an unchanged configuration keeps the state. A changed section is reported as a
     // difference between nodes.
     trio.reload(0);
-    alike(&trio);
+    assert_same_state(&trio);
     assert_eq!(trio.state(0), before);
-    trio.say(0, " server s4 127.0.0.4:4\n");
+    trio.set_backend_lines(0, " server s4 127.0.0.4:4\n");
     trio.reload(0);
-    assert_eq!(trio.ask(0, "get weight b/s1"), "7 (initial 1)\n\n");
+    assert_eq!(trio.command(0, "get weight b/s1"), "7 (initial 1)\n\n");
     let shows = |text: &str| {
-        let shown = || ALL.iter().all(|index| trio.ask(*index, "show cluster config").contains(text));
-        assert!(eventually(LIMIT, shown), "{text}\n{}", trio.ask(1, "show cluster config"));
+        let shown = || ALL.iter().all(|index| trio.command(*index, "show cluster config").contains(text));
+        assert!(eventually(TIMEOUT, shown), "{text}\n{}", trio.command(1, "show cluster config"));
     };
     shows("differs backend b\n");
-    assert!(eventually(LIMIT, || trio
-        .told(1)
+    assert!(eventually(TIMEOUT, || trio
+        .stderr(1)
         .contains("do not have the same proxy sections: backend b (lb1)")));
-    let json = trio.ask(1, "show cluster config json");
+    let json = trio.command(1, "show cluster config json");
     assert!(json.contains(r#"{"node":"lb1","section":"backend b","how":"differs"}"#), "{json}");
-    (1..3).for_each(|index| trio.say(index, " server s4 127.0.0.4:4\n"));
+    (1..3).for_each(|index| trio.set_backend_lines(index, " server s4 127.0.0.4:4\n"));
     (1..3).for_each(|index| trio.reload(index));
-    let shown = || ALL.iter().all(|index| trio.ask(*index, "show cluster config").contains("\nalike: yes\n"));
-    assert!(eventually(LIMIT, shown), "{}", trio.ask(1, "show cluster config"));
-    alike(&trio);
+    let shown =
+        || ALL.iter().all(|index| trio.command(*index, "show cluster config").contains("\nalike: yes\n"));
+    assert!(eventually(TIMEOUT, shown), "{}", trio.command(1, "show cluster config"));
+    assert_same_state(&trio);
 }
 
 #[test]
-fn without_a_majority_nothing_changes_and_reads_say_that_they_may_be_old() {
+fn without_quorum_writes_fail_and_reads_are_marked_stale() {
     let mut trio = Trio::start();
     let last = trio.leader();
     let others: Vec<_> = ALL.into_iter().filter(|index| *index != last).collect();
     others.iter().for_each(|index| trio.kill(*index));
-    assert!(eventually(LIMIT, || trio.ask(last, "show cluster").contains("quorum: no")));
-    let refused = || trio.ask(last, "set weight b/s1 9").starts_with("Not committed: no majority");
-    assert!(eventually(LIMIT, refused), "{}", trio.ask(last, "set weight b/s1 9"));
-    let read = trio.ask(last, "get weight b/s1");
+    assert!(eventually(TIMEOUT, || trio.command(last, "show cluster").contains("quorum: no")));
+    let refused = || trio.command(last, "set weight b/s1 9").starts_with("Not committed: no majority");
+    assert!(eventually(TIMEOUT, refused), "{}", trio.command(last, "set weight b/s1 9"));
+    let read = trio.command(last, "get weight b/s1");
     assert!(read.starts_with("1 (initial 1)\n# this may be old: "), "{read}");
-    assert!(!trio.ask(last, "show stat").contains("may be old"));
-    assert_eq!(trio.ask(last, "@local set weight b/s1 8"), "\n");
+    assert!(!trio.command(last, "show stat").contains("may be old"));
+    assert_eq!(trio.command(last, "@local set weight b/s1 8"), "\n");
     trio.start_node(others[0]);
     trio.settle();
-    assert_eq!(trio.ask(others[0], "get weight b/s1"), "1 (initial 1)\n\n");
+    assert_eq!(trio.command(others[0], "get weight b/s1"), "1 (initial 1)\n\n");
 }

@@ -2,7 +2,7 @@
 //! Each map key acts as a register.
 
 use crate::shared::linear::{Act, Operation, is_linearizable};
-use crate::shared::trio::{ALL, Trio, said};
+use crate::shared::trio::{ALL, Trio, socket_command};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,21 +14,21 @@ use tokio_util::sync::CancellationToken;
 const CLIENTS: usize = 4;
 const KEYS: [&str; 2] = ["a", "b"];
 /// Interval between injected faults.
-const PAUSE: Duration = Duration::from_secs(3);
+const FAULT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// State shared by the client threads.
-struct Desk {
+struct Workload {
     sockets: Vec<PathBuf>,
     map: String,
     next: AtomicU64,
-    seen: Mutex<Vec<(usize, Operation)>>,
+    history: Mutex<Vec<(usize, Operation)>>,
     /// Counts of committed writes, rejected writes, and stale or failed reads.
     counts: [AtomicU64; 3],
 }
 
-impl Desk {
+impl Workload {
     /// Reads or writes one key through one node and records the operation.
-    fn act(&self, key: usize, node: usize, write: bool) {
+    fn run_operation(&self, key: usize, node: usize, write: bool) {
         let (name, map) = (KEYS[key], &self.map);
         // Skip a node that is down.
         if UnixStream::connect(&self.sockets[node]).is_err() {
@@ -37,8 +37,8 @@ impl Desk {
         let called = Instant::now();
         let (act, answered) = if write {
             let value = self.next.fetch_add(1, Ordering::Relaxed);
-            let answer =
-                said(&self.sockets[node], &format!("set map {map} {name} {value}")).unwrap_or_default();
+            let answer = socket_command(&self.sockets[node], &format!("set map {map} {name} {value}"))
+                .unwrap_or_default();
             let answered = Instant::now();
             if answer.starts_with("Not committed") {
                 // Leave a rejected write out of the history, so that any read of its value fails
@@ -52,7 +52,8 @@ impl Desk {
             }
             (Act::Write(value), made.then_some(answered))
         } else {
-            let answer = said(&self.sockets[node], &format!("get map {map} {name}")).unwrap_or_default();
+            let answer =
+                socket_command(&self.sockets[node], &format!("get map {map} {name}")).unwrap_or_default();
             let value = answer.split_once("value=\"").and_then(|(_, rest)| rest.split_once('"'));
             let value = value.and_then(|(value, _)| value.parse().ok());
             match value.filter(|_| !answer.contains("may be old")) {
@@ -63,29 +64,33 @@ impl Desk {
                 }
             }
         };
-        self.seen.lock().unwrap().push((key, Operation { act, called, answered }));
+        self.history.lock().unwrap().push((key, Operation { act, called, answered }));
     }
 }
 
 #[test]
 fn histories_are_linearizable_while_leaders_are_killed() {
     let mut trio = Trio::start();
-    let desk = Arc::new(Desk {
+    let workload = Arc::new(Workload {
         sockets: ALL.map(|index| trio.socket(index)).to_vec(),
         map: trio.map(),
         next: AtomicU64::new(1),
-        seen: Mutex::default(),
+        history: Mutex::default(),
         counts: Default::default(),
     });
     let end = CancellationToken::new();
     let client = |client: usize| {
-        let (desk, end) = (Arc::clone(&desk), end.clone());
+        let (workload, end) = (Arc::clone(&workload), end.clone());
         thread::spawn(move || {
             let mut step = client * 31;
             while !end.is_cancelled() {
                 step += 1;
                 let mixed = step.wrapping_mul(0x9e37_79b9) >> 7;
-                desk.act(mixed % KEYS.len(), (mixed >> 3) % ALL.len(), (mixed >> 6).is_multiple_of(2));
+                workload.run_operation(
+                    mixed % KEYS.len(),
+                    (mixed >> 3) % ALL.len(),
+                    (mixed >> 6).is_multiple_of(2),
+                );
                 thread::sleep(Duration::from_millis(3));
             }
         })
@@ -93,17 +98,17 @@ fn histories_are_linearizable_while_leaders_are_killed() {
     let clients: Vec<_> = (0..CLIENTS).map(client).collect();
     let end = end.drop_guard();
     for _ in 0..2 {
-        thread::sleep(PAUSE);
+        thread::sleep(FAULT_INTERVAL);
         let leader = trio.leader();
         trio.kill(leader);
-        thread::sleep(PAUSE);
+        thread::sleep(FAULT_INTERVAL);
         trio.start_node(leader);
     }
-    thread::sleep(PAUSE);
+    thread::sleep(FAULT_INTERVAL);
     drop(end);
     clients.into_iter().for_each(|client| client.join().unwrap());
-    let seen = desk.seen.lock().unwrap();
-    let [made, refused, unread] = desk.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+    let seen = workload.history.lock().unwrap();
+    let [made, refused, unread] = workload.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
     let open = seen.iter().filter(|(_, operation)| operation.answered.is_none()).count();
     println!(
         "{} operations: {made} writes made, {refused} known not to be, {open} unknown; {unread} reads without a value",

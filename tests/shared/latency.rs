@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 const COMMANDS: usize = 1000;
 /// Target median and 99th percentile latency.
-const PROMISED: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(50)];
+const LATENCY_TARGETS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(50)];
 
 #[test]
 #[ignore = "it measures time; `just latency`"]
-fn a_command_is_quick() {
+fn command_latency_meets_its_targets() {
     let trio = Trio::start();
     let leader = trio.leader();
     for (kind, node) in
@@ -19,14 +19,14 @@ fn a_command_is_quick() {
         let mut took: Vec<_> = (0..COMMANDS)
             .map(|number| {
                 let begun = Instant::now();
-                assert_eq!(trio.ask(node, &format!("set weight b/s1 {}", number % 200)), "\n");
+                assert_eq!(trio.command(node, &format!("set weight b/s1 {}", number % 200)), "\n");
                 begun.elapsed()
             })
             .collect();
         took.sort();
         let [median, high] = [COMMANDS / 2, COMMANDS * 99 / 100].map(|at| took[at]);
         println!("{kind}: p50 {median:?}, p99 {high:?}, most {:?}", took[COMMANDS - 1]);
-        for (seen, promised) in [median, high].into_iter().zip(PROMISED) {
+        for (seen, promised) in [median, high].into_iter().zip(LATENCY_TARGETS) {
             assert!(seen < promised.mul_f64(1.25), "{kind}: {seen:?}, and {promised:?} is promised");
         }
     }

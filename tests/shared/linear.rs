@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_what_does_not_overlap_counts() {
+    fn non_overlapping_operations_must_keep_their_order() {
         use Act::{Read, Write};
         let good = history(&[
             (Write(1), 0, Some(1)),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_answer_may_happen_late_or_never() {
+    fn unacknowledged_write_may_apply_late_or_never() {
         use Act::{Read, Write};
         let late = [(Write(1), 0, None), (Read(0), 5, Some(6)), (Read(1), 7, Some(8))];
         assert!(is_linearizable(&history(&late), 0));

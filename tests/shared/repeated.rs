@@ -1,6 +1,6 @@
 //! Simulates a tool that sends 1,000 commands to every node while one node is killed and restarted.
 
-use crate::shared::trio::{ALL, LIMIT, Trio};
+use crate::shared::trio::{ALL, TIMEOUT, Trio};
 use lb_harness::eventually;
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ fn step(number: usize, map: &str, model: &mut Model) -> String {
 }
 
 #[test]
-fn a_loop_over_all_nodes_leaves_what_one_haproxy_would_have() {
+fn commands_sent_to_every_node_give_a_single_haproxys_state() {
     let mut trio = Trio::start();
     let map = trio.map();
     let mut model = Model::default();
@@ -56,11 +56,11 @@ fn a_loop_over_all_nodes_leaves_what_one_haproxy_would_have() {
         let line = step(number, &map, &mut model);
         // Retry like a real tool would, until at least one node confirms the command.
         let done = || {
-            let answers = ALL.map(|index| trio.ask(index, &line));
+            let answers = ALL.map(|index| trio.command(index, &line));
             unanswered += answers.iter().filter(|answer| answer.as_str() != "\n").count();
             answers.iter().any(|answer| answer == "\n")
         };
-        assert!(eventually(LIMIT, done), "{line}: {:?}", ALL.map(|index| trio.ask(index, &line)));
+        assert!(eventually(TIMEOUT, done), "{line}: {:?}", ALL.map(|index| trio.command(index, &line)));
     }
     println!("{COMMANDS} commands to three nodes; {unanswered} answers were none, or not that it is done");
     trio.settle();
@@ -68,13 +68,13 @@ fn a_loop_over_all_nodes_leaves_what_one_haproxy_would_have() {
     expected.sort();
     let check = |trio: &Trio| {
         for index in ALL {
-            let shown = trio.ask(index, &format!("show map {map}"));
+            let shown = trio.command(index, &format!("show map {map}"));
             let pairs = shown.lines().filter_map(|line| Some(line.split_once(' ')?.1.to_owned()));
             let mut pairs: Vec<_> = pairs.collect();
             pairs.sort();
             assert_eq!(pairs, expected, "node {index}");
             for (server, weight) in &model.weights {
-                let read = trio.ask(index, &format!("get weight b/{server}"));
+                let read = trio.command(index, &format!("get weight b/{server}"));
                 assert_eq!(read, format!("{weight} (initial 1)\n\n"), "node {index}");
             }
         }

@@ -1,7 +1,7 @@
 //! A cluster-wide stick table whose counters sum over all nodes.
 
-use crate::shared::trio::{ALL, LIMIT, Trio};
-use lb_harness::{ask, eventually};
+use crate::shared::trio::{ALL, TIMEOUT, Trio};
+use lb_harness::{eventually, http_request};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -9,19 +9,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Backend lines that allow 30 requests per path across all nodes.
-const LINES: &str = " stick-table type string len 32 size 1000 store http_req_cnt,conn_cur,gpt0,gpc0 cluster\n \
+const COUNT_LIMIT_RULES: &str = " stick-table type string len 32 size 1000 store http_req_cnt,conn_cur,gpt0,gpc0 cluster\n \
                      http-request track-sc0 path\n http-request return status 429 if { sc_get_gpc0(0) ge 30 }\n \
                      http-request sc-inc-gpc0(0)\n http-request return status 200\n";
 
 #[test]
-fn a_limit_holds_whatever_node_is_asked() {
+fn count_limit_applies_across_all_nodes() {
     let mut trio = Trio::start();
     for index in ALL {
-        trio.say(index, LINES);
+        trio.set_backend_lines(index, COUNT_LIMIT_RULES);
         trio.reload(index);
     }
-    let request =
-        |index: usize, path: &str| ask(trio.front(index), &format!("GET /b/{path}"), &[], "").unwrap().status;
+    let request = |index: usize, path: &str| {
+        http_request(trio.front(index), &format!("GET /b/{path}"), &[], "").unwrap().status
+    };
     // Send requests to all nodes concurrently, as fast as possible.
     let passed = AtomicU32::new(0);
     thread::scope(|scope| {
@@ -29,7 +30,7 @@ fn a_limit_holds_whatever_node_is_asked() {
             let (passed, request) = (&passed, &request);
             scope.spawn(move || {
                 let begun = Instant::now();
-                while passed.load(Relaxed) < 30 && begun.elapsed() < LIMIT {
+                while passed.load(Relaxed) < 30 && begun.elapsed() < TIMEOUT {
                     passed.fetch_add(u32::from(request(index, "x") == 200), Relaxed);
                 }
                 for _ in 0..20 {
@@ -40,10 +41,10 @@ fn a_limit_holds_whatever_node_is_asked() {
     });
     // Each node checks the limit before incrementing, so each of the other two nodes may let one
     // extra request through.
-    assert!((30..=32).contains(&passed.into_inner()), "{}", trio.ask(0, "show table b"));
+    assert!((30..=32).contains(&passed.into_inner()), "{}", trio.command(0, "show table b"));
 
     let counted = |trio: &Trio, index: usize| {
-        let shown = trio.ask(index, "show table b key /b/y");
+        let shown = trio.command(index, "show table b key /b/y");
         let count = shown.split_once("http_req_cnt=").and_then(|(_, rest)| rest.split_whitespace().next());
         count.and_then(|count| count.parse::<u32>().ok())
     };
@@ -54,9 +55,9 @@ fn a_limit_holds_whatever_node_is_asked() {
     }
     for index in ALL {
         assert!(
-            eventually(LIMIT, || counted(&trio, index) == Some(33)),
+            eventually(TIMEOUT, || counted(&trio, index) == Some(33)),
             "{}",
-            trio.ask(index, "show table b")
+            trio.command(index, "show table b")
         );
     }
     // A killed node's share of the count is lost. After restarting, it receives the other nodes'
@@ -66,16 +67,16 @@ fn a_limit_holds_whatever_node_is_asked() {
     trio.settle();
     for index in ALL {
         assert!(
-            eventually(LIMIT, || counted(&trio, index) == Some(22)),
+            eventually(TIMEOUT, || counted(&trio, index) == Some(22)),
             "{}",
-            trio.ask(index, "show table b")
+            trio.command(index, "show table b")
         );
     }
-    assert_eq!(trio.ask(2, "set table b key /b/y data.http_req_cnt 3 data.gpt0 7"), "\n");
+    assert_eq!(trio.command(2, "set table b key /b/y data.http_req_cnt 3 data.gpt0 7"), "\n");
     for index in ALL {
-        let shown = || trio.ask(index, "show table b key /b/y");
+        let shown = || trio.command(index, "show table b key /b/y");
         assert!(
-            eventually(LIMIT, || shown().contains("gpt0=7") && shown().contains("http_req_cnt=3\n")),
+            eventually(TIMEOUT, || shown().contains("gpt0=7") && shown().contains("http_req_cnt=3\n")),
             "{}",
             shown()
         );
@@ -83,7 +84,7 @@ fn a_limit_holds_whatever_node_is_asked() {
 }
 
 /// Returns backend lines that allow `limit` requests per second.
-fn rate(limit: u32) -> String {
+fn rate_limit_rules(limit: u32) -> String {
     format!(
         " stick-table type string len 32 size 1000 store gpc0,gpc0_rate(1s) cluster\n http-request track-sc0 path\n \
          http-request return status 429 if {{ sc_gpc0_rate(0) ge {limit} }}\n http-request sc-inc-gpc0(0)\n \
@@ -100,7 +101,7 @@ fn a_rate_holds_under_load() {
     let limit = std::env::var("LB_LIMIT").ok().and_then(|limit| limit.parse().ok()).unwrap_or(1000);
     let mut trio = Trio::start();
     for index in ALL {
-        trio.say(index, &rate(limit));
+        trio.set_backend_lines(index, &rate_limit_rules(limit));
         trio.reload(index);
     }
     let (asked, passed) = (AtomicU32::new(0), AtomicU32::new(0));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout for every wait. Generous, because a busy machine can cause extra elections.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Indexes of all nodes.
 pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 
@@ -25,8 +25,8 @@ pub(crate) struct Trio {
 
 /// Sends a command to a runtime API socket and returns the response, including its final blank
 /// line.
-pub(crate) fn said(socket: &Path, line: &str) -> io::Result<String> {
-    lb_harness::command(socket, line, LIMIT)
+pub(crate) fn socket_command(socket: &Path, line: &str) -> io::Result<String> {
+    lb_harness::command(socket, line, TIMEOUT)
 }
 
 impl Trio {
@@ -56,8 +56,8 @@ impl Trio {
     /// Waits until every running node can commit a command.
     pub(crate) fn settle(&self) {
         for index in self.running() {
-            let told = || self.ask(index, "set weight b/s3 1") == "\n";
-            assert!(eventually(LIMIT, told), "{}", self.ask(index, "show cluster"));
+            let told = || self.command(index, "set weight b/s3 1") == "\n";
+            assert!(eventually(TIMEOUT, told), "{}", self.command(index, "show cluster"));
         }
     }
 
@@ -76,7 +76,7 @@ impl Trio {
     }
 
     /// Returns a node's data directory.
-    pub(crate) fn data(&self, index: usize) -> PathBuf {
+    pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
         self.dir.path().join(Self::name(index))
     }
 
@@ -86,7 +86,7 @@ impl Trio {
     }
 
     /// Returns the path of a node's runtime API socket that lacks `cluster-write`.
-    pub(crate) fn narrow(&self, index: usize) -> PathBuf {
+    pub(crate) fn local_only_socket(&self, index: usize) -> PathBuf {
         self.dir.path().join(format!("{}n.sock", Self::name(index)))
     }
 
@@ -111,7 +111,7 @@ impl Trio {
              backend b\n balance roundrobin\n server s1 127.0.0.1:1\n server s2 127.0.0.1:2\n server s3 127.0.0.3:3\n{}\
              cluster edge\n{nodes} data-dir {}\n secret-file {}\n election-timeout 300ms 600ms\n heartbeat 60ms\n",
             self.socket(index).display(),
-            self.narrow(index).display(),
+            self.local_only_socket(index).display(),
             self.map(),
             self.other(index),
             self.lines[index],
@@ -126,7 +126,7 @@ impl Trio {
     }
 
     /// Sets a node's extra backend lines for its next start or reload.
-    pub(crate) fn say(&mut self, index: usize, lines: &str) {
+    pub(crate) fn set_backend_lines(&mut self, index: usize, lines: &str) {
         self.lines[index] = lines.to_owned();
     }
 
@@ -143,41 +143,42 @@ impl Trio {
         std::fs::write(node.dir().join("haproxy.cfg"), config).unwrap();
         node.signal(Signal::SIGUSR2).unwrap();
         let loaded = || node.stderr().matches("Loading success.").count() > before;
-        assert!(eventually(LIMIT, loaded), "{}", node.stderr());
+        assert!(eventually(TIMEOUT, loaded), "{}", node.stderr());
     }
 
     /// Kills a node with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self, index: usize) {
         let mut node = self.nodes[index].take().unwrap();
         node.signal(Signal::SIGKILL).unwrap();
-        node.wait(LIMIT).expect("it does not end");
+        node.wait(TIMEOUT).expect("it does not end");
     }
 
     /// Sends a command to a node and returns the response, or an empty string on error. While a
     /// quorum is running, retries after errors caused by a leader change on a busy machine.
-    pub(crate) fn ask(&self, index: usize, line: &str) -> String {
-        const LOST: [&str; 4] = ["Not committed:", "It is not known", "Committed, but", "# this may be old"];
+    pub(crate) fn command(&self, index: usize, line: &str) -> String {
+        const TRANSIENT_ERRORS: [&str; 4] =
+            ["Not committed:", "It is not known", "Committed, but", "# this may be old"];
         let mut answer = String::new();
         let majority = self.running().len() > 1;
-        let _ = eventually(LIMIT, || {
-            answer = said(&self.socket(index), line).unwrap_or_default();
-            !majority || !LOST.iter().any(|lost| answer.contains(lost))
+        let _ = eventually(TIMEOUT, || {
+            answer = socket_command(&self.socket(index), line).unwrap_or_default();
+            !majority || !TRANSIENT_ERRORS.iter().any(|lost| answer.contains(lost))
         });
         answer
     }
 
     /// Returns a node's stderr.
-    pub(crate) fn told(&self, index: usize) -> String {
+    pub(crate) fn stderr(&self, index: usize) -> String {
         self.nodes[index].as_ref().map(Proxy::stderr).unwrap_or_default()
     }
 
     /// Waits for a node that reports itself as leader with a quorum, and returns its index.
     pub(crate) fn leader(&self) -> usize {
         let mut leader = None;
-        let found = eventually(LIMIT, || {
+        let found = eventually(TIMEOUT, || {
             let all = self.running();
             leader = all.iter().copied().find(|index| {
-                let shown = self.ask(*index, "show cluster");
+                let shown = self.command(*index, "show cluster");
                 shown.contains(", leader, term") && shown.contains("quorum: yes")
             });
             leader.is_some()
@@ -188,9 +189,9 @@ impl Trio {
 
     /// Returns a node's replicated map and server state, without node-local IDs.
     pub(crate) fn state(&self, index: usize) -> String {
-        let map = self.ask(index, &format!("show map {}", self.map()));
+        let map = self.command(index, &format!("show map {}", self.map()));
         let pairs = map.lines().filter_map(|line| Some(line.split_once(' ')?.1.to_owned() + "\n"));
-        let servers = self.ask(index, "show servers state b");
+        let servers = self.command(index, "show servers state b");
         let columns = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
             [3, 4, 6, 7, 18].map(|at| *words.get(at).unwrap_or(&"")).join(" ") + "\n"

@@ -1,8 +1,8 @@
 //! Browser tests with headless Chromium, driven by chromedriver over W3C WebDriver.
 
-use crate::stack::demo::{Demo, LIMIT, proxy};
+use crate::stack::demo::{Demo, TIMEOUT, proxy};
 use base64::Engine as _;
-use lb_harness::{Launch, Proxy, ask, debian, eventually};
+use lb_harness::{Launch, Proxy, debian, eventually, http_request};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl Browser {
         let program =
             Launch::server(chromedriver).arg(format!("--port={}", driver.port())).listening_on(driver);
         let program = program.env("HOME", profile.path()).start().unwrap();
-        let ready = || ask(driver, "GET /status", &[], "").is_ok_and(|answer| answer.status == 200);
+        let ready = || http_request(driver, "GET /status", &[], "").is_ok_and(|answer| answer.status == 200);
         assert!(eventually(Duration::from_secs(20), ready), "chromedriver does not answer");
         let mut browser = Self { driver, session: String::new(), _program: program, _profile: profile };
         let folder = browser._profile.path().join("profile");
@@ -47,20 +47,20 @@ impl Browser {
         ]);
         let options = json!({"binary": chromium, "args": flags});
         let wanted = json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": options}}});
-        browser.session = browser.tell("POST /session", &wanted)["sessionId"].as_str().unwrap().to_owned();
+        browser.session = browser.request("POST /session", &wanted)["sessionId"].as_str().unwrap().to_owned();
         Some(browser)
     }
 
-    fn tell(&self, request: &str, body: &Value) -> Value {
+    fn request(&self, request: &str, body: &Value) -> Value {
         let body = if request.starts_with("POST") { body.to_string() } else { String::new() };
-        let answer = ask(self.driver, request, &["Content-Type: application/json"], &body).unwrap();
+        let answer = http_request(self.driver, request, &["Content-Type: application/json"], &body).unwrap();
         assert_eq!(answer.status, 200, "{request} {body}: {}", answer.text());
         let mut answer: Value = serde_json::from_slice(&answer.body).unwrap();
         answer["value"].take()
     }
 
     fn command(&self, method: &str, path: &str, body: &Value) -> Value {
-        self.tell(&format!("{method} /session/{}{path}", self.session), body)
+        self.request(&format!("{method} /session/{}{path}", self.session), body)
     }
 
     fn find(&self, selector: &str) -> Vec<String> {
@@ -91,14 +91,14 @@ impl Drop for Browser {
     /// Closes Chromium. chromedriver stops when its process handle is dropped.
     fn drop(&mut self) {
         if !self.session.is_empty() {
-            let _ = ask(self.driver, &format!("DELETE /session/{}", self.session), &[], "");
+            let _ = http_request(self.driver, &format!("DELETE /session/{}", self.session), &[], "");
         }
     }
 }
 
 /// Set `LB_SCREENSHOT=docs/notebook.png` to save a screenshot of the page.
 #[test]
-fn notes_are_made_listed_and_deleted_by_clicks() {
+fn notes_can_be_created_listed_and_deleted_in_a_browser() {
     let Some(browser) = Browser::start() else { return };
     let Some(demo) = Demo::start(&proxy()) else { return };
     let site = demo.address("SITE");
@@ -114,7 +114,7 @@ fn notes_are_made_listed_and_deleted_by_clicks() {
         browser.type_into("#draft [name=title]", title);
         browser.type_into("#draft [name=body]", body);
         browser.click("#draft button");
-        assert!(eventually(LIMIT, || titles().len() > before), "{:?}", browser.texts("#status"));
+        assert!(eventually(TIMEOUT, || titles().len() > before), "{:?}", browser.texts("#status"));
     }
     assert_eq!(titles(), ["Release day", "<b>Not markup</b>", "Shopping"]);
     let path = browser.texts("#path li");
@@ -130,20 +130,23 @@ fn notes_are_made_listed_and_deleted_by_clicks() {
 
     // Notes created by other clients appear without a page reload.
     let body = json!({"title": "From elsewhere"}).to_string();
-    assert_eq!(ask(site, "POST /api/notes", &["Content-Type: application/json"], &body).unwrap().status, 201);
-    assert!(eventually(LIMIT, || titles().first().is_some_and(|title| title == "From elsewhere")));
+    assert_eq!(
+        http_request(site, "POST /api/notes", &["Content-Type: application/json"], &body).unwrap().status,
+        201
+    );
+    assert!(eventually(TIMEOUT, || titles().first().is_some_and(|title| title == "From elsewhere")));
 
     browser.type_into("#search", "cheese");
-    assert!(eventually(LIMIT, || titles() == ["Shopping"]));
+    assert!(eventually(TIMEOUT, || titles() == ["Shopping"]));
     browser.click("#notes .delete");
-    assert!(eventually(LIMIT, || titles().is_empty()));
-    assert!(!ask(site, "GET /api/notes", &[], "").unwrap().text().contains("Shopping"));
+    assert!(eventually(TIMEOUT, || titles().is_empty()));
+    assert!(!http_request(site, "GET /api/notes", &[], "").unwrap().text().contains("Shopping"));
     assert_eq!(browser.texts("#status"), [""]);
 }
 
 /// Inserts large numbers, as after a day of traffic, so that the columns reach their full width.
 #[test]
-fn the_statistics_page_fits_a_laptop_and_tells_states_on_a_phone() {
+fn stats_page_fits_a_laptop_and_shows_status_on_a_phone() {
     let Some(browser) = Browser::start() else { return };
     let Some(demo) = Demo::start(&proxy()) else { return };
     browser.command("POST", "/url", &json!({"url": format!("http://{}/stats", demo.address("ADMIN"))}));
@@ -163,7 +166,7 @@ fn the_statistics_page_fits_a_laptop_and_tells_states_on_a_phone() {
     size(390);
     let beside = "return getComputedStyle(document.getElementById('pages/web1'), '::after').content";
     assert!(
-        eventually(LIMIT, || ask(beside).as_str().is_some_and(|text| text.contains("UP"))),
+        eventually(TIMEOUT, || ask(beside).as_str().is_some_and(|text| text.contains("UP"))),
         "{}",
         ask(beside)
     );

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout for every wait.
-pub const LIMIT: Duration = Duration::from_secs(40);
+pub const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns the program under test: lb, or the one that `STACK_TEST_PROGRAM` names.
 pub fn proxy() -> PathBuf {
@@ -69,7 +69,7 @@ impl Demo {
             launch = launch.arg(option);
         }
         let mut program = launch.arg("--data").arg(data.path()).start().unwrap();
-        let up = eventually(LIMIT, || program.stdout().contains("all is up") || !program.is_running());
+        let up = eventually(TIMEOUT, || program.stdout().contains("all is up") || !program.is_running());
         assert!(up && program.is_running(), "{}{}", program.stdout(), program.stderr());
         let addresses = fs::read_to_string(data.path().join("addresses")).unwrap();
         let pair = |line: &str| {
@@ -85,7 +85,7 @@ impl Demo {
     }
 
     /// Sends an HTTPS request from a client that trusts the demo's CA, and returns the response.
-    pub fn ask_encrypted(&self, path: &str) -> String {
+    pub fn get_https(&self, path: &str) -> String {
         let to = self.address("HTTPS");
         let mut client = SslConnector::builder(SslMethod::tls_client()).unwrap();
         client.set_ca_file(self.data.path().join("tls/ca.pem")).unwrap();
@@ -98,31 +98,31 @@ impl Demo {
     }
 
     /// Returns the demo's stdout and stderr.
-    pub fn said(&self) -> String {
+    pub fn output(&self) -> String {
         self.program.stdout() + &self.program.stderr()
     }
 
     /// Stops a tier with `--stop` or `--kill`, and waits until it has restarted and is marked UP.
-    pub fn end(&self, how: &str, tier: &str) {
+    pub fn restart_tier(&self, how: &str, tier: &str) {
         let again = format!("{tier} is started again");
         let before = self.program.stdout().matches(&again).count();
-        self.tell(how, tier);
+        self.control(how, tier);
         assert!(
-            eventually(LIMIT, || self.program.stdout().matches(&again).count() > before),
+            eventually(TIMEOUT, || self.program.stdout().matches(&again).count() > before),
             "{}",
-            self.said()
+            self.output()
         );
-        assert!(eventually(LIMIT, || self.is_up(tier)), "{}", self.said());
+        assert!(eventually(TIMEOUT, || self.is_up(tier)), "{}", self.output());
     }
 
     /// Sends a control option such as `--kill` to the running demo and asserts success.
-    pub fn tell(&self, option: &str, value: impl AsRef<OsStr>) {
-        let done = self.try_tell(option, value);
+    pub fn control(&self, option: &str, value: impl AsRef<OsStr>) {
+        let done = self.try_control(option, value);
         assert!(done.status.success(), "{option}: {}", String::from_utf8_lossy(&done.stderr));
     }
 
-    /// Like [`Self::tell`], for a request that may fail.
-    pub fn try_tell(&self, option: &str, value: impl AsRef<OsStr>) -> std::process::Output {
+    /// Like [`Self::control`], for a request that may fail.
+    pub fn try_control(&self, option: &str, value: impl AsRef<OsStr>) -> std::process::Output {
         Command::new(&self.executable)
             .arg("--data")
             .arg(self.data.path())
@@ -133,11 +133,11 @@ impl Demo {
     }
 
     /// Returns whether every running load balancer reports `server` in backend `proxy` as UP.
-    pub fn is_well(&self, proxy: &str, server: &str) -> bool {
+    pub fn is_server_up(&self, proxy: &str, server: &str) -> bool {
         let line = format!("{proxy},{server},");
         let well =
             |answer: &String| answer.lines().any(|known| known.starts_with(&line) && known.contains(",UP,"));
-        let said = self.balancers().into_iter().map(|balancer| self.ask(&balancer, "show stat"));
+        let said = self.balancers().into_iter().map(|balancer| self.cli(&balancer, "show stat"));
         let said: Vec<_> = said.filter(|answer| !answer.is_empty()).collect();
         !said.is_empty() && said.iter().all(well)
     }
@@ -151,7 +151,7 @@ impl Demo {
     fn is_up(&self, tier: &str) -> bool {
         let server = format!(",{tier},");
         self.balancers().iter().all(|balancer| {
-            let answer = self.ask(balancer, "show stat");
+            let answer = self.cli(balancer, "show stat");
             // The database is not behind a load balancer, so no line may match.
             !answer.is_empty()
                 && answer.lines().filter(|line| line.contains(&server)).all(|line| line.contains(",UP,"))
@@ -166,7 +166,7 @@ impl Demo {
 
     /// Sends a command to a load balancer's runtime API. Returns an empty string if it is not
     /// running.
-    fn ask(&self, balancer: &str, command: &str) -> String {
+    fn cli(&self, balancer: &str, command: &str) -> String {
         let mut answer = String::new();
         if let Ok(mut stream) = UnixStream::connect(self.data.path().join(format!("{balancer}.sock"))) {
             let _ = writeln!(stream, "{command}");
@@ -177,7 +177,7 @@ impl Demo {
 
     /// Returns the VIP holder, if all responding load balancers agree on one.
     pub fn holder(&self) -> Option<String> {
-        let said = self.balancers().into_iter().map(|balancer| self.ask(&balancer, "show cluster"));
+        let said = self.balancers().into_iter().map(|balancer| self.cli(&balancer, "show cluster"));
         let holders = said.filter(|answer| !answer.is_empty()).map(|answer| {
             let line = answer.lines().find_map(|line| line.strip_prefix("holder: "));
             line.filter(|name| *name != "none").map(str::to_owned)
@@ -197,7 +197,7 @@ impl Demo {
     /// Stops the demo with SIGINT and returns whether it exited successfully.
     pub fn stop(&mut self) -> bool {
         self.program.signal(Signal::SIGINT).unwrap();
-        self.program.wait(LIMIT).is_some_and(|status| status.success())
+        self.program.wait(TIMEOUT).is_some_and(|status| status.success())
     }
 
     /// Returns the file names in the demo's data directory.

@@ -11,16 +11,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Number of concurrent clients.
 pub const CLIENTS: usize = 8;
 /// Connect and response timeout.
-const LIMIT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// Paths that the clients request in rotation.
 const PATHS: [&str; 2] = ["/", "/api/notes?limit=5"];
 
 /// Error message for a truncated response.
-const CUT: &str = "the answer is cut";
+const TRUNCATED: &str = "the answer is cut";
 
 /// Returns whether `failure` is a truncated response.
-pub fn is_cut(failure: &str) -> bool {
-    failure.contains(CUT)
+pub fn is_truncated(failure: &str) -> bool {
+    failure.contains(TRUNCATED)
 }
 
 #[derive(Default)]
@@ -90,8 +90,8 @@ fn request(site: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>
     let mut connection = match kept.take() {
         Some(connection) => connection,
         None => {
-            let stream = TcpStream::connect_timeout(&site, LIMIT)?;
-            stream.set_read_timeout(Some(LIMIT))?;
+            let stream = TcpStream::connect_timeout(&site, TIMEOUT)?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
             stream.set_nodelay(true)?;
             BufReader::new(stream)
         }
@@ -116,7 +116,7 @@ fn request(site: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>
         }
     }
     let mut body = vec![0; length];
-    connection.read_exact(&mut body).map_err(|error| io::Error::new(error.kind(), CUT))?;
+    connection.read_exact(&mut body).map_err(|error| io::Error::new(error.kind(), TRUNCATED))?;
     *kept = keep.then_some(connection);
     Ok(status)
 }

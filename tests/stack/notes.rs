@@ -1,7 +1,7 @@
 //! Clients that create notes and record which writes were acknowledged.
 
 use crate::stack::demo::Demo;
-use lb_harness::ask;
+use lb_harness::http_request;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ pub struct Written {
     /// Number of writes rejected with the documented 503.
     pub refused: usize,
     /// Unexpected responses and errors.
-    pub wrong: Vec<String>,
+    pub unexpected: Vec<String>,
 }
 
 /// Handle to the running writer threads.
@@ -68,7 +68,7 @@ impl Writers {
 /// Creates one note and returns true if the write failed.
 fn write(site: SocketAddr, title: &str, written: &Mutex<Written>) -> bool {
     let body = serde_json::json!({ "title": title }).to_string();
-    let answer = ask(site, "POST /api/notes", &["Content-Type: application/json"], &body);
+    let answer = http_request(site, "POST /api/notes", &["Content-Type: application/json"], &body);
     let mut written = written.lock().unwrap();
     match answer {
         Ok(answer) if answer.status == 201 => {
@@ -81,7 +81,7 @@ fn write(site: SocketAddr, title: &str, written: &Mutex<Written>) -> bool {
             true
         }
         other => {
-            written.wrong.push(format!("{other:?}"));
+            written.unexpected.push(format!("{other:?}"));
             true
         }
     }
@@ -93,9 +93,9 @@ fn code(body: &[u8]) -> Option<String> {
 }
 
 /// Asserts that every acknowledged note can be read back.
-pub fn all_are_there(site: SocketAddr, notes: &[(String, String)]) {
+pub fn assert_all_present(site: SocketAddr, notes: &[(String, String)]) {
     for (place, title) in notes {
-        let answer = ask(site, &format!("GET {place}"), &[], "").unwrap();
+        let answer = http_request(site, &format!("GET {place}"), &[], "").unwrap();
         assert_eq!(answer.status, 200, "{title} is lost");
         let note: Value = serde_json::from_slice(&answer.body).unwrap();
         assert_eq!(note["title"], title.as_str());
@@ -103,12 +103,12 @@ pub fn all_are_there(site: SocketAddr, notes: &[(String, String)]) {
 }
 
 /// Takes a backup, deletes a note, restores the backup and asserts that all notes are present.
-pub fn a_backup_brings_them_back(demo: &Demo, notes: &[(String, String)]) {
+pub fn assert_backup_restores(demo: &Demo, notes: &[(String, String)]) {
     let (site, file) = (demo.address("SITE"), demo.file("notebook.backup"));
-    demo.tell("--backup", &file);
+    demo.control("--backup", &file);
     let place = &notes[0].0;
-    assert_eq!(ask(site, &format!("DELETE {place}"), &[], "").unwrap().status, 204);
-    assert_eq!(ask(site, &format!("GET {place}"), &[], "").unwrap().status, 404);
-    demo.tell("--restore", &file);
-    all_are_there(site, notes);
+    assert_eq!(http_request(site, &format!("DELETE {place}"), &[], "").unwrap().status, 204);
+    assert_eq!(http_request(site, &format!("GET {place}"), &[], "").unwrap().status, 404);
+    demo.control("--restore", &file);
+    assert_all_present(site, notes);
 }

@@ -1,6 +1,6 @@
 //! `./examples/run --postgres`: routing of writes between a PostgreSQL primary and its standby.
 
-use crate::stack::demo::{Demo, LIMIT, proxies};
+use crate::stack::demo::{Demo, TIMEOUT, proxies};
 use crate::stack::notes;
 use lb_harness::{eventually, skip};
 use std::path::Path;
@@ -17,23 +17,23 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
         let mut written = Vec::new();
         for (primary, standby) in [("db1", "db2"), ("db2", "db1")] {
             // The standby only receives reads once it has caught up.
-            let ready = || demo.is_well("db", primary) && demo.is_well("reads", standby);
-            assert!(eventually(LIMIT, ready), "{}", demo.said());
-            assert!(!demo.is_well("db", standby), "a standby takes no writes");
+            let ready = || demo.is_server_up("db", primary) && demo.is_server_up("reads", standby);
+            assert!(eventually(TIMEOUT, ready), "{}", demo.output());
+            assert!(!demo.is_server_up("db", standby), "a standby takes no writes");
             let writers = notes::Writers::start(site);
-            assert!(eventually(LIMIT, || writers.acknowledged() >= 50));
-            demo.tell("--kill", primary);
-            assert!(eventually(LIMIT, || demo.is_well("db", standby)), "{}", demo.said());
+            assert!(eventually(TIMEOUT, || writers.acknowledged() >= 50));
+            demo.control("--kill", primary);
+            assert!(eventually(TIMEOUT, || demo.is_server_up("db", standby)), "{}", demo.output());
             let before = writers.acknowledged();
-            assert!(eventually(LIMIT, || writers.acknowledged() >= before + 50), "{}", demo.said());
+            assert!(eventually(TIMEOUT, || writers.acknowledged() >= before + 50), "{}", demo.output());
             let ended = writers.end();
             // Ignore connection errors: the databases' fsyncs can stall a node's Raft log long
             // enough for the VIP to move.
             let is_answer = |wrong: &&String| !wrong.starts_with("Err(");
-            assert_eq!(ended.wrong.iter().filter(is_answer).collect::<Vec<_>>(), [""; 0]);
+            assert_eq!(ended.unexpected.iter().filter(is_answer).collect::<Vec<_>>(), [""; 0]);
             written.extend(ended.acknowledged);
-            notes::all_are_there(site, &written);
+            notes::assert_all_present(site, &written);
         }
-        notes::a_backup_brings_them_back(&demo, &written);
+        notes::assert_backup_restores(&demo, &written);
     }
 }

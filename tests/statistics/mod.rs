@@ -1,10 +1,10 @@
 //! Compares statistics with HAProxy after the same 10,000 mixed requests: each `show stat` column,
 //! each Prometheus metric, and the metrics that the common dashboard uses.
 
-mod stand;
+mod fixture;
 
+use fixture::Fixture;
 use lb_harness::debian;
-use stand::Stand;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ fn haproxy() -> Option<PathBuf> {
 }
 
 /// Columns that are not compared, with reasons. All others must match exactly.
-const UNLIKE: &Unlike = &[
+const EXCLUDED_COLUMNS: &Exclusions = &[
     ("addr", "each run has its own"),
     ("bin", BYTES),
     ("check_duration", TIME),
@@ -26,7 +26,7 @@ const UNLIKE: &Unlike = &[
     ("ctime", TIME),
     ("ctime_max", TIME),
     ("downtime", TIME),
-    ("eresp", TWICE),
+    ("eresp", DOUBLE_COUNTED),
     ("h1_bytes_in", CODEC),
     ("h1_bytes_out", CODEC),
     ("h1_open_connections", CODEC),
@@ -53,17 +53,17 @@ const UNLIKE: &Unlike = &[
 const TIME: &str = "it tells times";
 const RATE: &str = "it tells how much came in one second";
 const CODEC: &str = "lb does not count connections and bytes by their codec";
-const TWICE: &str = "haproxy 3.2 counts a server that gives no answer twice";
+const DOUBLE_COUNTED: &str = "haproxy 3.2 counts a server that gives no answer twice";
 const POOL: &str = "a thread of lb keeps as many idle connections as it lately had in use at once";
 
-type Unlike = [(&'static str, &'static str)];
+type Exclusions = [(&'static str, &'static str)];
 
-fn is_unlike(list: &Unlike, name: &str) -> bool {
+fn is_excluded(list: &Exclusions, name: &str) -> bool {
     list.iter().any(|(known, _)| *known == name)
 }
 
 /// Returns an error message for each name in `list` that HAProxy does not report.
-fn stale<'a>(list: &Unlike, theirs: impl Iterator<Item = &'a str>) -> Vec<String> {
+fn stale<'a>(list: &Exclusions, theirs: impl Iterator<Item = &'a str>) -> Vec<String> {
     let theirs: BTreeSet<&str> = theirs.collect();
     let gone = list.iter().filter(|(name, _)| !theirs.contains(name));
     gone.map(|(name, _)| format!("haproxy has no {name}")).collect()
@@ -75,32 +75,32 @@ fn peaks_agree(found: f64, expected: f64) -> bool {
     (found == 0.0) == (expected == 0.0) && (found - expected).abs() <= 2.0
 }
 
-fn both_peaks(found: Option<&str>, expected: &str) -> bool {
+fn peak_columns_agree(found: Option<&str>, expected: &str) -> bool {
     let read = |text: &str| text.parse().ok();
     found.and_then(read).zip(read(expected)).is_some_and(|(found, expected)| peaks_agree(found, expected))
 }
 
 #[test]
-fn columns_are_haproxys() {
+fn show_stat_columns_match_haproxy() {
     let Some(haproxy) = haproxy() else { return };
     let rows = |program: &Path| {
-        let stand = Stand::start(program);
-        stand.traffic();
-        stand.columns()
+        let fixture = Fixture::start(program);
+        fixture.send_traffic();
+        fixture.columns()
     };
     let (theirs, ours) = (rows(&haproxy), rows(lb()));
     let names = |rows: &BTreeMap<String, _>| rows.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&theirs), names(&ours));
     let columns = theirs.values().flat_map(|row| row.keys().map(String::as_str));
-    let mut wrong = stale(UNLIKE, columns);
+    let mut wrong = stale(EXCLUDED_COLUMNS, columns);
     for (name, row) in &theirs {
         for (column, expected) in row {
             let found = ours[name].get(column).map(String::as_str);
             // A counter that is zero may be omitted.
             let same = found == Some(expected)
                 || (found.is_none_or(str::is_empty) && matches!(expected.as_str(), "" | "0"))
-                || (column == "smax" && both_peaks(found, expected));
-            if !same && !is_unlike(UNLIKE, column) {
+                || (column == "smax" && peak_columns_agree(found, expected));
+            if !same && !is_excluded(EXCLUDED_COLUMNS, column) {
                 wrong.push(format!("{name} {column}: {found:?}, haproxy: {expected}"));
             }
         }
@@ -111,7 +111,7 @@ fn columns_are_haproxys() {
 }
 
 /// Metrics that are not compared, with reasons.
-const UNLIKE_METRICS: &Unlike = &[
+const EXCLUDED_METRICS: &Exclusions = &[
     ("haproxy_process_uptime_seconds", TIME),
     ("haproxy_process_start_time_seconds", TIME),
     ("haproxy_process_idle_time_percent", TIME),
@@ -139,8 +139,8 @@ const UNLIKE_METRICS: &Unlike = &[
     ("haproxy_frontend_connections_rate_max", RATE),
     ("haproxy_backend_bytes_in_total", BYTES),
     ("haproxy_backend_max_session_rate", RATE),
-    ("haproxy_backend_response_errors_total", TWICE),
-    ("haproxy_server_response_errors_total", TWICE),
+    ("haproxy_backend_response_errors_total", DOUBLE_COUNTED),
+    ("haproxy_server_response_errors_total", DOUBLE_COUNTED),
     ("haproxy_frontend_current_session_rate", RATE),
     ("haproxy_backend_current_session_rate", RATE),
     ("haproxy_server_current_session_rate", RATE),
@@ -182,18 +182,18 @@ fn metric(sample: &str) -> &str {
 }
 
 #[test]
-fn exporters_agree() {
+fn prometheus_metrics_match_haproxy() {
     let Some(haproxy) = haproxy() else { return };
     let samples = |program: &Path| {
-        let stand = Stand::start(program);
-        stand.traffic();
-        stand.samples()
+        let fixture = Fixture::start(program);
+        fixture.send_traffic();
+        fixture.samples()
     };
     let (theirs, ours) = (samples(&haproxy), samples(lb()));
-    let mut wrong = stale(UNLIKE_METRICS, theirs.keys().map(|name| metric(name)));
+    let mut wrong = stale(EXCLUDED_METRICS, theirs.keys().map(|name| metric(name)));
     for (name, expected) in &theirs {
         let of = metric(name);
-        let compared = !is_unlike(UNLIKE_METRICS, of);
+        let compared = !is_excluded(EXCLUDED_METRICS, of);
         match ours.get(name) {
             None if of != "haproxy_process_build_info" => wrong.push(format!("{name} is missing")),
             Some(found) if name.contains("_max_sessions") && peaks_agree(*found, *expected) => {}
@@ -211,11 +211,11 @@ fn exporters_agree() {
 const DASHBOARD: &str = include_str!("dashboard.txt");
 
 #[test]
-fn the_dashboard_finds_its_names_and_sees_them_move() {
-    let stand = Stand::start(lb());
-    let before = stand.samples();
-    stand.traffic();
-    let after = stand.samples();
+fn dashboard_metrics_exist_and_change_under_traffic() {
+    let fixture = Fixture::start(lb());
+    let before = fixture.samples();
+    fixture.send_traffic();
+    let after = fixture.samples();
     let of = |samples: &BTreeMap<String, f64>, name: &str| -> Vec<f64> {
         let named = samples.iter().filter(|(known, _)| known.split('{').next() == Some(name));
         named.map(|(_, value)| *value).collect()

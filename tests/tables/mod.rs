@@ -8,30 +8,30 @@
 //! | `LB_SEED=number` | Random seed, instead of the fixed default |
 //! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
 
-mod invent;
+mod generate;
+mod run;
 mod shards;
-mod stage;
 
-use invent::Step;
-use lb_harness::{Chance, debian};
-use stage::Stage;
+use generate::Step;
+use lb_harness::{Rng, debian};
+use run::Stage;
 use std::env;
 
 /// Number of operations per batch. Each batch starts with empty tables.
 const BATCH: usize = 100;
 /// Maximum number of differences to shrink and report.
-const SHOWN: usize = 15;
+const MAX_REPORTED: usize = 15;
 /// Number of runs in which a batch must differ, to rule out delays on a busy machine.
-const TIMES: usize = 3;
+const CONFIRMATION_RUNS: usize = 3;
 
-fn number(name: &str, usual: u64) -> u64 {
+fn env_number(name: &str, usual: u64) -> u64 {
     env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
 }
 
 /// Returns the first pair of outputs that differ between HAProxy and lb, if any.
 fn difference(stages: &mut [Stage; 2], steps: &[Step]) -> Option<[String; 2]> {
     let mut found = None;
-    for _ in 0..TIMES {
+    for _ in 0..CONFIRMATION_RUNS {
         let [oracle, lb] = stages.each_mut().map(|stage| stage.play(steps).expect("both answer"));
         found = oracle.into_iter().zip(lb).find(|(oracle, lb)| oracle != lb).map(<[String; 2]>::from);
         found.as_ref()?;
@@ -61,15 +61,15 @@ fn shrink(stages: &mut [Stage; 2], mut steps: Vec<Step>) -> Vec<Step> {
 }
 
 #[test]
-fn tables_hold_what_haproxys_hold() {
+fn random_table_operations_match_haproxy() {
     let Some(oracle) = debian::HAPROXY.require() else { return };
     let lb = crate::lb();
-    let (seed, count) = (number("LB_SEED", 1), number("LB_OPERATIONS", 4000) as usize);
+    let (seed, count) = (env_number("LB_SEED", 1), env_number("LB_OPERATIONS", 4000) as usize);
     println!("LB_SEED={seed} LB_OPERATIONS={count}");
     let mut stages = [oracle, lb.into()].map(|program| Stage::start(&program).expect("it runs"));
-    let (mut chance, mut found) = (Chance::new(seed), Vec::new());
+    let (mut rng, mut found) = (Rng::new(seed), Vec::new());
     for _ in 0..count.div_ceil(BATCH) {
-        let steps: Vec<Step> = (0..BATCH).map(|_| invent::step(&mut chance)).collect();
+        let steps: Vec<Step> = (0..BATCH).map(|_| generate::step(&mut rng)).collect();
         if difference(&mut stages, &steps).is_none() {
             continue;
         }
@@ -78,7 +78,7 @@ fn tables_hold_what_haproxys_hold() {
             let steps: String = steps.iter().map(|step| format!("{step}\n")).collect();
             found.push(format!("{steps}  haproxy: {oracle}\n  lb:      {lb}\n"));
         }
-        if found.len() == SHOWN {
+        if found.len() == MAX_REPORTED {
             break;
         }
     }

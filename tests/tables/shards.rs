@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Timeout for every wait. Peers take a few seconds to reconnect.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
@@ -24,7 +24,7 @@ fn start(program: &Path, name: &str, peers: &[SocketAddr; 3]) -> Proxy {
 
 /// Returns the sorted keys in a process's table, each with its shard.
 fn keys(proxy: &Proxy) -> Vec<(String, String)> {
-    let shown = command(&proxy.dir().join("cli"), "show table t", LIMIT).unwrap();
+    let shown = command(&proxy.dir().join("cli"), "show table t", TIMEOUT).unwrap();
     let word = |line: &str, name: &str| {
         line.split(' ').find_map(|word| word.strip_prefix(name)).unwrap_or_default().to_owned()
     };
@@ -39,7 +39,7 @@ fn keys(proxy: &Proxy) -> Vec<(String, String)> {
 }
 
 #[test]
-fn each_peer_is_told_its_shard() {
+fn each_peer_receives_only_its_shard() {
     let lb = Path::new(crate::lb());
     let haproxy = debian::HAPROXY.require();
     let other = haproxy.as_deref().unwrap_or(lb);
@@ -49,14 +49,14 @@ fn each_peer_is_told_its_shard() {
             [(programs[1], "b"), (programs[2], "c")].map(|(program, name)| start(program, name, &peers));
         let a = start(programs[0], "a", &peers);
         for key in KEYS {
-            command(&a.dir().join("cli"), &format!("set table t key {key} data.gpc0 1"), LIMIT).unwrap();
+            command(&a.dir().join("cli"), &format!("set table t key {key} data.gpc0 1"), TIMEOUT).unwrap();
         }
         let all = keys(&a);
         let of = |shard: &str| all.iter().filter(|(_, is)| is == shard).cloned().collect::<Vec<_>>();
         assert_eq!((all.len(), of("1").len() + of("2").len()), (KEYS.len(), KEYS.len()), "{all:?}");
         for (proxy, shard) in [(&b, "1"), (&c, "2")] {
             assert!(
-                eventually(LIMIT, || keys(proxy) == of(shard)),
+                eventually(TIMEOUT, || keys(proxy) == of(shard)),
                 "{programs:?}: {:?}, not {:?}",
                 keys(proxy),
                 of(shard)
@@ -64,6 +64,6 @@ fn each_peer_is_told_its_shard() {
         }
         drop(a);
         let again = start(programs[0], "a", &peers);
-        assert!(eventually(LIMIT, || keys(&again) == all), "{programs:?}: {:?}, not {all:?}", keys(&again));
+        assert!(eventually(TIMEOUT, || keys(&again) == all), "{programs:?}: {:?}, not {all:?}", keys(&again));
     }
 }

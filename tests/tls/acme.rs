@@ -2,17 +2,17 @@
 
 pub(crate) mod server;
 
-use super::certificates::commanded;
-use super::{DEFAULTS, Done, PATIENCE, named};
+use super::certificates::start_with_socket;
+use super::{DEFAULTS, TIMEOUT, TestResult, with_sni};
 use lb_harness::{Launch, command, eventually, loopback};
-use server::{serve, serve_members};
+use server::{serve, serve_with_eab};
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
 
 /// Returns the issuer name of the certificate served at `at`.
 fn issuer(at: SocketAddr) -> Result<String, Box<dyn Error>> {
-    let stream = named("www.site.test").connect(at)?;
+    let stream = with_sni("www.site.test").connect(at)?;
     let certificate = stream.ssl().peer_certificate().ok_or("no certificate")?;
     let issuer = certificate.issuer_name().entries().next().ok_or("no name")?;
     Ok(issuer.data().to_string()?)
@@ -20,7 +20,7 @@ fn issuer(at: SocketAddr) -> Result<String, Box<dyn Error>> {
 
 /// Returns a configuration that orders its certificate from the given ACME server and serves
 /// HTTP-01 challenges on `http`.
-fn site(folder: &Path, authority: SocketAddr, http: SocketAddr, at: SocketAddr, more: &str) -> String {
+fn acme_config(folder: &Path, authority: SocketAddr, http: SocketAddr, at: SocketAddr, more: &str) -> String {
     let dir = folder.display();
     format!(
         "acme test\n directory http://{authority}/dir\n account-key {dir}/account.key\n contact admin@site.test\n challenge \
@@ -32,28 +32,28 @@ fn site(folder: &Path, authority: SocketAddr, http: SocketAddr, at: SocketAddr, 
 }
 
 #[test]
-fn an_account_is_tied_to_another_once() -> Done {
+fn external_account_binding_is_used_once() -> TestResult {
     let folder = tempfile::tempdir()?;
     let (at, http) = (loopback::free_port()?, loopback::free_port()?);
-    let server = serve_members(folder.path(), vec![http], Some(("member-1", b"a key of the test")))?;
+    let server = serve_with_eab(folder.path(), vec![http], Some(("member-1", b"a key of the test")))?;
     let dir = folder.path().display();
     std::fs::write(folder.path().join("id"), "member-1\n")?;
     std::fs::write(folder.path().join("key"), "YSBrZXkgb2YgdGhlIHRlc3Q\n")?;
     let binding = format!(" eab-key-id {dir}/id\n eab-mac-key {dir}/key\n eab-mac-alg HS384\n");
-    let sections = site(folder.path(), server.at, http, at, &binding);
-    let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
+    let sections = acme_config(folder.path(), server.at, http, at, &binding);
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
     let steps = || server.state.lock().map(|state| state.steps.clone()).unwrap_or_default();
-    assert!(eventually(PATIENCE, || issuer(at).is_ok_and(|name| name == "ca")), "{:?}", steps());
+    assert!(eventually(TIMEOUT, || issuer(at).is_ok_and(|name| name == "ca")), "{:?}", steps());
     // The server accepts each EAB key ID only once, so a renewal must reuse the account.
     let orders = || steps().iter().filter(|step| *step == "/certificate").count();
     assert_eq!(orders(), 1);
-    command(&socket, &format!("acme renew {dir}/site.pem"), PATIENCE)?;
-    assert!(eventually(PATIENCE, || orders() == 2), "{:?}", steps());
+    command(&socket, &format!("acme renew {dir}/site.pem"), TIMEOUT)?;
+    assert!(eventually(TIMEOUT, || orders() == 2), "{:?}", steps());
     Ok(())
 }
 
 #[test]
-fn names_are_proven_by_records() -> Done {
+fn dns_01_challenge_issues_a_certificate() -> TestResult {
     let folder = tempfile::tempdir()?;
     let at = loopback::free_port()?;
     let server = serve(folder.path(), vec![at])?;
@@ -64,12 +64,12 @@ fn names_are_proven_by_records() -> Done {
          {dir}/site.pem\n http-request return status 200\n",
         server.at
     );
-    let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
-    let say = |line: &str| command(&socket, line, PATIENCE);
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let cli = |line: &str| command(&socket, line, TIMEOUT);
     let certificate = format!("{dir}/site.pem");
     let mut event = String::new();
-    assert!(eventually(PATIENCE, || {
-        event = say("show events dpapi -0").unwrap_or_default();
+    assert!(eventually(TIMEOUT, || {
+        event = cli("show events dpapi -0").unwrap_or_default();
         event.contains("acme deploy")
     }));
     let mut lines = event.lines();
@@ -83,21 +83,21 @@ fn names_are_proven_by_records() -> Done {
     let record = record.ok_or_else(|| event.clone())?.to_owned();
     assert!(lines.next().is_some_and(|line| line.starts_with('{') && line.contains("token-2")), "{event}");
     assert!(lines.next().is_some_and(|line| line.starts_with('\0')), "{event:?}");
-    let answer = say(&format!("acme challenge_ready {certificate} domain else.test"))?;
+    let answer = cli(&format!("acme challenge_ready {certificate} domain else.test"))?;
     assert!(answer.contains("Couldn't find the ACME task"), "{answer}");
     assert_ne!(issuer(at)?, "ca");
     server.records.lock().map_err(|_| "poisoned")?.insert("_acme-challenge.site.test".into(), record);
-    let answer = say(&format!("acme challenge_ready {certificate} domain site.test"))?;
+    let answer = cli(&format!("acme challenge_ready {certificate} domain site.test"))?;
     assert!(answer.starts_with("1 'site.test' challenge(s) ready! All challenges ready"), "{answer}");
-    assert!(eventually(PATIENCE, || issuer(at).is_ok_and(|name| name == "ca")));
+    assert!(eventually(TIMEOUT, || issuer(at).is_ok_and(|name| name == "ca")));
     let told =
-        || say("show events dpapi").is_ok_and(|text| text.contains(&format!("acme newcert {certificate}")));
-    assert!(eventually(PATIENCE, told));
+        || cli("show events dpapi").is_ok_and(|text| text.contains(&format!("acme newcert {certificate}")));
+    assert!(eventually(TIMEOUT, told));
     Ok(())
 }
 
 #[test]
-fn a_certificate_comes_from_an_authority_by_itself() -> Done {
+fn http_01_challenge_issues_a_certificate_at_startup() -> TestResult {
     let folder = tempfile::tempdir()?;
     let (at, http) = (loopback::free_port()?, loopback::free_port()?);
     let server = serve(folder.path(), vec![http])?;
@@ -106,16 +106,16 @@ fn a_certificate_comes_from_an_authority_by_itself() -> Done {
     let config = format!(
         "global\n stats socket {} level admin\n{DEFAULTS}{}",
         socket.display(),
-        site(folder.path(), of_server, http, at, "")
+        acme_config(folder.path(), of_server, http, at, "")
     );
     let mut proxy = Launch::server(crate::lb()).config(&config).listening_on(at).start()?;
     let issuer = || issuer(at);
     assert!(
-        eventually(PATIENCE, || issuer().is_ok_and(|name| name == "ca")),
+        eventually(TIMEOUT, || issuer().is_ok_and(|name| name == "ca")),
         "{:?}",
         server.state.lock().map(|state| state.steps.clone())
     );
-    let status = command(&socket, "acme status", PATIENCE)?;
+    let status = command(&socket, "acme status", TIMEOUT)?;
     assert!(status.contains("site.pem\ttest\tScheduled\t"), "{status}");
     // A reload keeps the certificate and does not order another.
     let steps = || server.state.lock().map(|state| state.steps.len()).unwrap_or_default();
@@ -123,8 +123,9 @@ fn a_certificate_comes_from_an_authority_by_itself() -> Done {
     let changed = config.replace(" http-request return status 200\n", " http-request return status 201\n");
     std::fs::write(proxy.dir().join("haproxy.cfg"), changed)?;
     proxy.signal(nix::sys::signal::Signal::SIGUSR2)?;
-    let is_reloaded = || lb_harness::ask(http, "GET /", &[], "").is_ok_and(|answer| answer.status == 201);
-    assert!(eventually(PATIENCE, is_reloaded));
+    let is_reloaded =
+        || lb_harness::http_request(http, "GET /", &[], "").is_ok_and(|answer| answer.status == 201);
+    assert!(eventually(TIMEOUT, is_reloaded));
     assert_eq!((issuer()?.as_str(), steps()), ("ca", before));
     // The account key is saved for the next start.
     assert!(std::fs::read_to_string(folder.path().join("account.key"))?.contains("PRIVATE KEY"));

@@ -1,9 +1,9 @@
 //! Runtime certificate updates, OCSP stapling, SCTs and session tickets.
 
-use super::{CLOSING, DEFAULTS, Done, PATIENCE, authority::Authority, client::Client, named, start};
+use super::{CLOSE_REQUEST, DEFAULTS, TIMEOUT, TestResult, ca::TestCa, client::Client, start, with_sni};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use lb_harness::{Launch, Proxy, ask, command, loopback};
+use lb_harness::{Launch, Proxy, command, http_request, loopback};
 use openssl::ssl::{ExtensionContext, SslConnector, SslMethod, SslVerifyMode, StatusType};
 use std::error::Error;
 use std::io::{Read, Write};
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 /// Starts lb with a runtime API socket in the given directory, and returns the socket's path too.
-pub(crate) fn commanded(
+pub(crate) fn start_with_socket(
     folder: &Path,
     global: &str,
     sections: &str,
@@ -26,72 +26,72 @@ pub(crate) fn commanded(
 }
 
 #[test]
-fn a_command_brings_a_new_certificate() -> Done {
+fn commit_ssl_cert_replaces_the_certificate() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let authority = Authority::new(folder.path(), "ca")?;
-    let own = authority.certify("server", &["old.test"], 9)?;
+    let authority = TestCa::new(folder.path(), "ca")?;
+    let own = authority.issue("server", &["old.test"], 9)?;
     let at = loopback::free_port()?;
     let sections =
         format!("frontend f\n bind {at} ssl crt {}\n http-request return status 200\n", own.display());
-    let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
-    let say = |line: &str| command(&socket, line, PATIENCE);
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let cli = |line: &str| command(&socket, line, TIMEOUT);
     let mut before = Client::default().connect(at)?;
-    let new = std::fs::read_to_string(authority.certify("new", &["new.test"], 9)?)?;
-    let other = std::fs::read_to_string(authority.certify("other", &["other.test"], 9)?)?;
+    let new = std::fs::read_to_string(authority.issue("new", &["new.test"], 9)?)?;
+    let other = std::fs::read_to_string(authority.issue("other", &["other.test"], 9)?)?;
     let key = other.find("-----BEGIN PRIVATE").ok_or("no key")?;
     let mixed = format!("{}{}", &new[..new.find("-----BEGIN PRIVATE").ok_or("no key")?], &other[key..]);
     let name = own.display();
     // A certificate with a mismatched key is rejected and changes nothing.
-    say(&format!("set ssl cert {name} <<\n{mixed}\n"))?;
-    let answer = say(&format!("commit ssl cert {name}"))?;
+    cli(&format!("set ssl cert {name} <<\n{mixed}\n"))?;
+    let answer = cli(&format!("commit ssl cert {name}"))?;
     assert!(answer.contains("inconsistencies between private key and certificate"), "{answer}");
-    assert_eq!(Client::default().shown(at)?, "old.test");
-    say(&format!("set ssl cert {name} <<\n{new}\n"))?;
-    assert_eq!(Client::default().shown(at)?, "old.test", "it was not committed");
-    let answer = say(&format!("commit ssl cert {name}"))?;
+    assert_eq!(Client::default().served_name(at)?, "old.test");
+    cli(&format!("set ssl cert {name} <<\n{new}\n"))?;
+    assert_eq!(Client::default().served_name(at)?, "old.test", "it was not committed");
+    let answer = cli(&format!("commit ssl cert {name}"))?;
     assert!(answer.contains(&format!("Committing {name}.\nSuccess!")), "{answer}");
-    assert_eq!(Client::default().shown(at)?, "new.test");
+    assert_eq!(Client::default().served_name(at)?, "new.test");
     // A connection opened before the update still works.
-    before.write_all(CLOSING.as_bytes())?;
-    let mut heard = String::new();
-    before.read_to_string(&mut heard)?;
-    assert!(heard.starts_with("HTTP/1.1 200"), "{heard}");
+    before.write_all(CLOSE_REQUEST.as_bytes())?;
+    let mut received = String::new();
+    before.read_to_string(&mut received)?;
+    assert!(received.starts_with("HTTP/1.1 200"), "{received}");
     Ok(())
 }
 
 #[test]
-fn a_list_gets_certificates_for_names_and_loses_them() -> Done {
+fn crt_list_entries_can_be_added_and_removed() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let authority = Authority::new(folder.path(), "ca")?;
-    let own = authority.certify("server", &["first.test"], 9)?;
+    let authority = TestCa::new(folder.path(), "ca")?;
+    let own = authority.issue("server", &["first.test"], 9)?;
     let list = folder.path().join("list");
     std::fs::write(&list, format!("{}\n", own.display()))?;
     let at = loopback::free_port()?;
     let sections =
         format!("frontend f\n bind {at} ssl crt-list {}\n http-request return status 200\n", list.display());
-    let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
-    let say = |line: &str| command(&socket, line, PATIENCE);
-    let text = std::fs::read_to_string(authority.certify("new", &["second.test"], 9)?)?;
-    say("new ssl cert new.pem")?;
-    say(&format!("set ssl cert new.pem <<\n{text}\n"))?;
-    say("commit ssl cert new.pem")?;
-    assert_eq!(named("second.test").shown(at)?, "first.test");
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let cli = |line: &str| command(&socket, line, TIMEOUT);
+    let text = std::fs::read_to_string(authority.issue("new", &["second.test"], 9)?)?;
+    cli("new ssl cert new.pem")?;
+    cli(&format!("set ssl cert new.pem <<\n{text}\n"))?;
+    cli("commit ssl cert new.pem")?;
+    assert_eq!(with_sni("second.test").served_name(at)?, "first.test");
     let answer =
-        say(&format!("add ssl crt-list {} <<\nnew.pem [alpn http/1.1] second.test\n", list.display()))?;
+        cli(&format!("add ssl crt-list {} <<\nnew.pem [alpn http/1.1] second.test\n", list.display()))?;
     assert!(answer.contains("Success!"), "{answer}");
-    assert_eq!(named("second.test").shown(at)?, "second.test");
-    assert_eq!(named("first.test").shown(at)?, "first.test");
-    say(&format!("del ssl crt-list {} new.pem", list.display()))?;
-    assert_eq!(named("second.test").shown(at)?, "first.test");
+    assert_eq!(with_sni("second.test").served_name(at)?, "second.test");
+    assert_eq!(with_sni("first.test").served_name(at)?, "first.test");
+    cli(&format!("del ssl crt-list {} new.pem", list.display()))?;
+    assert_eq!(with_sni("second.test").served_name(at)?, "first.test");
     Ok(())
 }
 
 #[test]
-fn a_server_is_shown_the_new_certificate_and_trusted_by_the_new_authority() -> Done {
+fn server_crt_and_ca_file_can_be_updated_at_runtime() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let (authority, other) = (Authority::new(folder.path(), "ca")?, Authority::new(folder.path(), "other")?);
-    let own = authority.certify("server", &["site.test"], 9)?;
-    let client = authority.certify("anna", &["anna"], 9)?;
+    let (authority, other) = (TestCa::new(folder.path(), "ca")?, TestCa::new(folder.path(), "other")?);
+    let own = authority.issue("server", &["site.test"], 9)?;
+    let client = authority.issue("anna", &["anna"], 9)?;
     let (at, behind) = (loopback::free_port()?, loopback::free_port()?);
     let ca = folder.path().join("ca.crt");
     // Use a copy of the CA file, so that updating it only affects the `server` line.
@@ -106,29 +106,31 @@ fn a_server_is_shown_the_new_certificate_and_trusted_by_the_new_authority() -> D
         own.display(),
         ca.display()
     );
-    let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
-    let say = |line: &str| command(&socket, line, PATIENCE);
-    assert_eq!(ask(at, "GET /", &["Connection: close"], "")?.text(), "anna");
-    let bea = std::fs::read_to_string(authority.certify("bea", &["bea"], 9)?)?;
-    say(&format!("set ssl cert {} <<\n{bea}\n", client.display()))?;
-    say(&format!("commit ssl cert {}", client.display()))?;
-    let renewed = || ask(at, "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.text() == "bea");
-    assert!(lb_harness::eventually(PATIENCE, renewed));
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let cli = |line: &str| command(&socket, line, TIMEOUT);
+    assert_eq!(http_request(at, "GET /", &["Connection: close"], "")?.text(), "anna");
+    let bea = std::fs::read_to_string(authority.issue("bea", &["bea"], 9)?)?;
+    cli(&format!("set ssl cert {} <<\n{bea}\n", client.display()))?;
+    cli(&format!("commit ssl cert {}", client.display()))?;
+    let renewed =
+        || http_request(at, "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.text() == "bea");
+    assert!(lb_harness::eventually(TIMEOUT, renewed));
     drop(other);
     let stranger = std::fs::read_to_string(folder.path().join("other.crt"))?;
-    say(&format!("set ssl ca-file {} <<\n{stranger}\n", trusted.display()))?;
-    let answer = say(&format!("commit ssl ca-file {}", trusted.display()))?;
+    cli(&format!("set ssl ca-file {} <<\n{stranger}\n", trusted.display()))?;
+    let answer = cli(&format!("commit ssl ca-file {}", trusted.display()))?;
     assert!(answer.contains("Success!"), "{answer}");
-    let refused = || ask(at, "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.status == 503);
-    assert!(lb_harness::eventually(PATIENCE, refused));
+    let refused =
+        || http_request(at, "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.status == 503);
+    assert!(lb_harness::eventually(TIMEOUT, refused));
     Ok(())
 }
 
 /// TLS extension type of `signed_certificate_timestamp`.
-const TIMESTAMPS: u16 = 18;
+const SCT_EXTENSION: u16 = 18;
 
 #[test]
-fn responses_and_timestamps_come_with_their_certificate() -> Done {
+fn ocsp_and_sctl_files_are_sent_with_their_certificate() -> TestResult {
     let folder = tempfile::tempdir()?;
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/src/tls/testdata");
     for end in ["", ".ocsp", ".issuer"] {
@@ -145,12 +147,12 @@ fn responses_and_timestamps_come_with_their_certificate() -> Done {
         ),
         at,
     )?;
-    let heard = Arc::new(Mutex::new(Vec::new()));
+    let received = Arc::new(Mutex::new(Vec::new()));
     let mut builder = SslConnector::builder(SslMethod::tls_client())?;
     builder.set_verify(SslVerifyMode::NONE);
-    let kept = Arc::clone(&heard);
+    let kept = Arc::clone(&received);
     builder.add_custom_ext(
-        TIMESTAMPS,
+        SCT_EXTENSION,
         ExtensionContext::CLIENT_HELLO | ExtensionContext::TLS1_3_CERTIFICATE,
         |_, _, _| Ok(Some(Vec::<u8>::new())),
         move |_, _, content, _| {
@@ -166,16 +168,15 @@ fn responses_and_timestamps_come_with_their_certificate() -> Done {
     stream.connect()?;
     let response = std::fs::read(recorded.join("vouched.pem.ocsp"))?;
     assert_eq!(stream.ssl().ocsp_status(), Some(response.as_slice()));
-    assert_eq!(heard.lock().map(|heard| heard.clone()).unwrap_or_default(), stamps);
+    assert_eq!(received.lock().map(|received| received.clone()).unwrap_or_default(), stamps);
     Ok(())
 }
 
 #[test]
-fn certificates_have_names_versions_and_fetches_of_their_own() -> Done {
+fn aliases_per_certificate_versions_and_ssl_fetches_work() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let authority = Authority::new(folder.path(), "ca")?;
-    let (one, two) =
-        (authority.certify("one", &["one.test"], 9)?, authority.certify("two", &["two.test"], 9)?);
+    let authority = TestCa::new(folder.path(), "ca")?;
+    let (one, two) = (authority.issue("one", &["one.test"], 9)?, authority.issue("two", &["two.test"], 9)?);
     let list = folder.path().join("list");
     std::fs::write(&list, format!("{} [ssl-max-ver TLSv1.2]\n", two.display()))?;
     let at = loopback::free_port()?;
@@ -188,10 +189,10 @@ fn certificates_have_names_versions_and_fetches_of_their_own() -> Done {
         list.display()
     );
     let global = " tune.ssl.keylog on\n tune.ssl.capture-buffer-size 96\n";
-    let (_proxy, _) = commanded(folder.path(), global, &sections, at)?;
+    let (_proxy, _) = start_with_socket(folder.path(), global, &sections, at)?;
     drop(one);
     let said = |name: &str| -> Result<String, Box<dyn Error>> {
-        let answer = named(name).ask(at, CLOSING)?;
+        let answer = with_sni(name).request(at, CLOSE_REQUEST)?;
         Ok(answer.rsplit("\r\n\r\n").next().unwrap_or_default().to_owned())
     };
     let answer = said("one.test")?;
@@ -205,30 +206,30 @@ fn certificates_have_names_versions_and_fetches_of_their_own() -> Done {
 }
 
 #[test]
-fn no_more_sessions_than_maxsslconn() -> Done {
+fn maxsslconn_limits_tls_connections() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let own = Authority::new(folder.path(), "ca")?.certify("server", &["site.test"], 9)?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
     let at = loopback::free_port()?;
     let sections =
         format!("frontend f\n bind {at} ssl crt {}\n http-request return status 200\n", own.display());
-    let (_proxy, _) = commanded(folder.path(), " maxsslconn 1\n", &sections, at)?;
+    let (_proxy, _) = start_with_socket(folder.path(), " maxsslconn 1\n", &sections, at)?;
     let free = || Client::default().connect(at).is_ok();
-    assert!(lb_harness::eventually(PATIENCE, free));
+    assert!(lb_harness::eventually(TIMEOUT, free));
     let mut first = None;
-    assert!(lb_harness::eventually(PATIENCE, || {
+    assert!(lb_harness::eventually(TIMEOUT, || {
         first = Client::default().connect(at).ok();
         first.is_some()
     }));
     assert!(Client::default().connect(at).is_err());
     drop(first);
-    assert!(lb_harness::eventually(PATIENCE, free));
+    assert!(lb_harness::eventually(TIMEOUT, free));
     Ok(())
 }
 
 #[test]
-fn sessions_go_on_at_another_address_with_the_same_ticket_keys() -> Done {
+fn session_resumes_on_a_listener_with_the_same_ticket_keys() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let own = Authority::new(folder.path(), "ca")?.certify("server", &["site.test"], 9)?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
     let file = folder.path().join("tickets");
     let lines: String = (1..=3_u8).map(|n| STANDARD.encode([n; 80]) + "\n").collect();
     std::fs::write(&file, lines)?;
@@ -240,13 +241,13 @@ fn sessions_go_on_at_another_address_with_the_same_ticket_keys() -> Done {
          tls-ticket-keys {keys}\n bind {two} ssl crt {own} tls-ticket-keys {keys}\n bind {alone} ssl crt {own}\n http-request \
          return status 200 content-type text/plain lf-string \"%[ssl_fc_is_resumed]\"\n"
     );
-    let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
-    let resumes = || ask(at, "GET /", &["Connection: close"], "").map(|answer| answer.text() == "1");
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let resumes = || http_request(at, "GET /", &["Connection: close"], "").map(|answer| answer.text() == "1");
     assert!(!resumes()?);
     // The server issues no new ticket, and the first one remains valid.
     assert!(resumes()? && resumes()? && resumes()?);
     let move_to = |to: SocketAddr| {
-        command(&socket, &format!("set server l/s addr {} port {}", to.ip(), to.port()), PATIENCE)
+        command(&socket, &format!("set server l/s addr {} port {}", to.ip(), to.port()), TIMEOUT)
     };
     move_to(two)?;
     assert!(resumes()?, "the keys are the same");
@@ -257,7 +258,7 @@ fn sessions_go_on_at_another_address_with_the_same_ticket_keys() -> Done {
 
 /// The OCSP responder's address is fixed because it is embedded in the recorded certificate.
 #[test]
-fn responses_are_asked_for() -> Done {
+fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
     let folder = tempfile::tempdir()?;
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/src/tls/testdata");
     std::fs::copy(recorded.join("asked.pem"), folder.path().join("asked.pem"))?;
@@ -266,8 +267,8 @@ fn responses_are_asked_for() -> Done {
     let answer = response.clone();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let mut heard = vec![0; 4096];
-            let _ = stream.read(&mut heard);
+            let mut received = vec![0; 4096];
+            let _ = stream.read(&mut received);
             let head = format!(
                 "HTTP/1.1 200 OK\r\nContent-Type: application/ocsp-response\r\nContent-Length: {}\r\n\r\n",
                 answer.len()
@@ -279,7 +280,7 @@ fn responses_are_asked_for() -> Done {
     std::fs::write(&list, format!("{}/asked.pem [ocsp-update on]\n", folder.path().display()))?;
     let sections =
         format!("frontend f\n bind {at} ssl crt-list {}\n http-request return status 200\n", list.display());
-    let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
     let mut builder = SslConnector::builder(SslMethod::tls_client())?;
     builder.set_verify(SslVerifyMode::NONE);
     let connector = builder.build();
@@ -291,9 +292,9 @@ fn responses_are_asked_for() -> Done {
         Ok(stream.ssl().ocsp_status().map(<[u8]>::to_vec))
     };
     assert!(
-        lb_harness::eventually(PATIENCE, || stapled().is_ok_and(|found| found.as_ref() == Some(&response)))
+        lb_harness::eventually(TIMEOUT, || stapled().is_ok_and(|found| found.as_ref() == Some(&response)))
     );
-    let updates = command(&socket, "show ssl ocsp-updates", PATIENCE)?;
+    let updates = command(&socket, "show ssl ocsp-updates", TIMEOUT)?;
     assert!(updates.contains(" | 1 | 0 | 1 | Update successful\n"), "{updates}");
     Ok(())
 }

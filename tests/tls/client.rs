@@ -19,11 +19,11 @@ pub(crate) struct Client<'a> {
 impl Client<'_> {
     /// Connects with ALPN `http/1.1`, without verifying the server's certificate.
     pub(crate) fn connect(self, to: SocketAddr) -> Result<SslStream<TcpStream>, Box<dyn Error>> {
-        self.offer(b"\x08http/1.1", to)
+        self.connect_with_alpn(b"\x08http/1.1", to)
     }
 
     /// Connects, offering `protocols` in ALPN wire format.
-    pub(crate) fn offer(
+    pub(crate) fn connect_with_alpn(
         self,
         protocols: &[u8],
         to: SocketAddr,
@@ -46,7 +46,7 @@ impl Client<'_> {
     }
 
     /// Sends `request` and returns the whole response.
-    pub(crate) fn ask(self, to: SocketAddr, request: &str) -> Result<String, Box<dyn Error>> {
+    pub(crate) fn request(self, to: SocketAddr, request: &str) -> Result<String, Box<dyn Error>> {
         let mut stream = self.connect(to)?;
         stream.write_all(request.as_bytes())?;
         let mut answer = Vec::new();
@@ -55,7 +55,7 @@ impl Client<'_> {
     }
 
     /// Returns the common name of the certificate that the proxy presents.
-    pub(crate) fn shown(self, to: SocketAddr) -> Result<String, Box<dyn Error>> {
+    pub(crate) fn served_name(self, to: SocketAddr) -> Result<String, Box<dyn Error>> {
         let stream = self.connect(to)?;
         let certificate = stream.ssl().peer_certificate().ok_or("no certificate")?;
         let name = certificate.subject_name().entries().next().ok_or("no name")?;

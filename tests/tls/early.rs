@@ -1,16 +1,16 @@
 //! TLS 1.3 early data (0-RTT).
 
-use super::certificates::commanded;
-use super::{Authority, Done, PATIENCE};
+use super::certificates::start_with_socket;
+use super::{TIMEOUT, TestCa, TestResult};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use lb_harness::{ask, command, loopback};
+use lb_harness::{command, http_request, loopback};
 
 /// lb connects to its own TLS frontend and uses the previous session's ticket to send early data.
 #[test]
-fn requests_travel_with_the_handshake() -> Done {
+fn request_is_sent_as_early_data() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let own = Authority::new(folder.path(), "ca")?.certify("server", &["site.test"], 9)?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
     let file = folder.path().join("tickets");
     std::fs::write(&file, (1..=3_u8).map(|n| STANDARD.encode([n; 80]) + "\n").collect::<String>())?;
     let (at, open, closed) = (loopback::free_port()?, loopback::free_port()?, loopback::free_port()?);
@@ -22,13 +22,13 @@ fn requests_travel_with_the_handshake() -> Done {
          \"%[ssl_fc_is_resumed] %[ssl_fc_early_rcvd] %[ssl_fc_has_early] %[req.body]\" if {{ req.body_len 3 }}\n"
     );
     let (_proxy, socket) =
-        commanded(folder.path(), "", &format!("{sections} option http-buffer-request\n"), at)?;
-    let said = || ask(at, "POST /", &["Connection: close"], "abc").map(|answer| answer.text());
-    assert_eq!(said()?, "0 0 0 abc");
-    assert_eq!(said()?, "1 1 0 abc");
-    assert_eq!(said()?, "1 1 0 abc");
+        start_with_socket(folder.path(), "", &format!("{sections} option http-buffer-request\n"), at)?;
+    let post = || http_request(at, "POST /", &["Connection: close"], "abc").map(|answer| answer.text());
+    assert_eq!(post()?, "0 0 0 abc");
+    assert_eq!(post()?, "1 1 0 abc");
+    assert_eq!(post()?, "1 1 0 abc");
     // If the listener rejects early data, the request is resent after the handshake.
-    command(&socket, &format!("set server l/s addr {} port {}", closed.ip(), closed.port()), PATIENCE)?;
-    assert_eq!(said()?, "1 0 0 abc");
+    command(&socket, &format!("set server l/s addr {} port {}", closed.ip(), closed.port()), TIMEOUT)?;
+    assert_eq!(post()?, "1 0 0 abc");
     Ok(())
 }

@@ -1,29 +1,29 @@
 //! Black-box tests of TLS towards both clients and servers.
 
 pub(crate) mod acme;
-pub(crate) mod authority;
+pub(crate) mod ca;
 mod certificates;
 pub(crate) mod client;
 mod early;
-mod hosts;
-mod made;
+mod generated;
 mod rings;
+mod sni_auto;
 
-use authority::Authority;
+use ca::TestCa;
 use client::Client;
-use lb_harness::{Launch, Proxy, Syslog, ask, eventually, loopback};
+use lb_harness::{Launch, Proxy, Syslog, eventually, http_request, loopback};
 use std::error::Error;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-type Done = Result<(), Box<dyn Error>>;
+type TestResult = Result<(), Box<dyn Error>>;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const DEFAULTS: &str =
     "defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n retries 0\n";
-const CLOSING: &str = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+const CLOSE_REQUEST: &str = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
 
 /// Starts lb with the common defaults followed by `sections`.
 fn start(sections: &str, ready: SocketAddr) -> Result<Proxy, Box<dyn Error>> {
@@ -31,19 +31,19 @@ fn start(sections: &str, ready: SocketAddr) -> Result<Proxy, Box<dyn Error>> {
     Ok(launch.listening_on(ready).start()?)
 }
 
-fn named(name: &str) -> Client<'_> {
+fn with_sni(name: &str) -> Client<'_> {
     Client { name: Some(name), ..Client::default() }
 }
 
 #[test]
-fn a_name_finds_its_certificate() -> Done {
+fn sni_selects_the_certificate() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let authority = Authority::new(folder.path(), "ca")?;
+    let issuer = TestCa::new(folder.path(), "ca")?;
     let certificates = folder.path().join("certificates");
     std::fs::create_dir(&certificates)?;
-    let default = authority.certify("default", &["default.test"], 9)?;
+    let default = issuer.issue("default", &["default.test"], 9)?;
     for (file, hosts) in [("shop", &["shop.site.test", "shop.test"][..]), ("wild", &["*.site.test"])] {
-        let path = authority.certify(file, hosts, 9)?;
+        let path = issuer.issue(file, hosts, 9)?;
         std::fs::rename(path, certificates.join(file))?;
     }
     let (at, strict) = (loopback::free_port()?, loopback::free_port()?);
@@ -63,23 +63,25 @@ fn a_name_finds_its_certificate() -> Done {
         ("a.b.site.test", "default.test"),
         ("other.test", "default.test"),
     ] {
-        assert_eq!(named(name).shown(at)?, certificate, "{name}");
+        assert_eq!(with_sni(name).served_name(at)?, certificate, "{name}");
     }
-    assert_eq!(Client::default().shown(at)?, "default.test");
-    assert_eq!(named("www.site.test").shown(strict)?, "*.site.test");
-    assert!(named("other.test").shown(strict).is_err() && Client::default().shown(strict).is_err());
-    let answer = named("www.site.test").ask(at, CLOSING)?;
+    assert_eq!(Client::default().served_name(at)?, "default.test");
+    assert_eq!(with_sni("www.site.test").served_name(strict)?, "*.site.test");
+    assert!(
+        with_sni("other.test").served_name(strict).is_err() && Client::default().served_name(strict).is_err()
+    );
+    let answer = with_sni("www.site.test").request(at, CLOSE_REQUEST)?;
     assert!(answer.ends_with("\r\n\r\nwww.site.test TLSv1.3"), "{answer}");
     Ok(())
 }
 
 #[test]
-fn clients_show_certificates() -> Done {
+fn client_certificates_are_verified() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let (authority, other) = (Authority::new(folder.path(), "ca")?, Authority::new(folder.path(), "other")?);
-    let own = authority.certify("server", &["site.test"], 9)?;
-    let (good, old) = (authority.certify("anna", &["anna"], 9)?, authority.certify("olga", &["olga"], 0)?);
-    let stranger = other.certify("eve", &["eve"], 9)?;
+    let (issuer, other) = (TestCa::new(folder.path(), "ca")?, TestCa::new(folder.path(), "other")?);
+    let own = issuer.issue("server", &["site.test"], 9)?;
+    let (good, old) = (issuer.issue("anna", &["anna"], 9)?, issuer.issue("olga", &["olga"], 0)?);
+    let stranger = other.issue("eve", &["eve"], 9)?;
     let (at, strict, log) = (loopback::free_port()?, loopback::free_port()?, Syslog::start()?);
     let _proxy = start(
         &format!(
@@ -95,29 +97,32 @@ fn clients_show_certificates() -> Done {
     let with = |certificate| Client { name: None, certificate: Some(certificate) };
     for (client, said) in [(Client::default(), "0 0 "), (with(&good), "1 0 anna"), (with(&old), "1 10 olga")]
     {
-        let answer = client.ask(at, CLOSING)?;
+        let answer = client.request(at, CLOSE_REQUEST)?;
         assert!(answer.ends_with(&format!("\r\n\r\n{said}")), "{said}: {answer}");
     }
-    let answer = with(&stranger).ask(at, CLOSING)?;
+    let answer = with(&stranger).request(at, CLOSE_REQUEST)?;
     assert!(answer.ends_with(" eve") && !answer.ends_with(" 0 eve"), "{answer}");
-    assert!(with(&good).ask(strict, CLOSING)?.ends_with("1 0 anna"));
+    assert!(with(&good).request(strict, CLOSE_REQUEST)?.ends_with("1 0 anna"));
     for (client, reason) in [
         (Client::default(), "peer did not return a certificate"),
         (with(&old), "SSL client certificate not trusted"),
         (with(&stranger), "SSL client c"),
     ] {
-        assert!(client.ask(strict, CLOSING).is_err() || client.ask(strict, CLOSING)?.is_empty());
+        assert!(
+            client.request(strict, CLOSE_REQUEST).is_err()
+                || client.request(strict, CLOSE_REQUEST)?.is_empty()
+        );
         let told = |lines: &[String]| lines.iter().any(|line| line.contains(reason));
-        assert!(log.wait_for(told, PATIENCE), "{reason}: {:?}", log.lines());
+        assert!(log.wait_for(told, TIMEOUT), "{reason}: {:?}", log.lines());
     }
     Ok(())
 }
 
 #[test]
-fn servers_are_who_they_say() -> Done {
+fn server_certificates_are_verified() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let (authority, _) = (Authority::new(folder.path(), "ca")?, Authority::new(folder.path(), "other")?);
-    let own = authority.certify("server", &["site.test"], 9)?;
+    let (issuer, _) = (TestCa::new(folder.path(), "ca")?, TestCa::new(folder.path(), "other")?);
+    let own = issuer.issue("server", &["site.test"], 9)?;
     let (at, behind) = (loopback::free_port()?, loopback::free_port()?);
     let ca = folder.path().join("ca.crt");
     let server = |name: &str, options: &str| {
@@ -175,19 +180,19 @@ fn servers_are_who_they_say() -> Done {
     )?;
     for (name, _, status) in cases {
         for _ in 0..3 {
-            let answer = ask(at, &format!("GET /{name}"), &["X-Name: a"], "")?;
+            let answer = http_request(at, &format!("GET /{name}"), &["X-Name: a"], "")?;
             assert_eq!(answer.status.to_string(), status, "{name}: {}", answer.text());
         }
     }
-    let answer = ask(at, "GET /dynamic", &["X-Name: site.test"], "")?;
+    let answer = http_request(at, "GET /dynamic", &["X-Name: site.test"], "")?;
     assert_eq!((answer.status, answer.text().as_str()), (200, "site.test"));
     Ok(())
 }
 
 #[test]
-fn long_bodies_pass_on_both_sides() -> Done {
+fn large_transfer_passes_through_tls_on_both_sides() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let own = Authority::new(folder.path(), "ca")?.certify("server", &["site.test"], 9)?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
     let (at, behind, echo) = (loopback::free_port()?, loopback::free_port()?, loopback::free_port()?);
     let listener = std::net::TcpListener::bind(echo)?;
     std::thread::spawn(move || {
@@ -210,23 +215,23 @@ fn long_bodies_pass_on_both_sides() -> Done {
     let body: Vec<u8> = (0..3_000_000_u32).map(|n| (n * 7 / 3) as u8).collect();
     let mut stream = Client::default().connect(at)?;
     stream.get_ref().set_nonblocking(false)?;
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for piece in body.chunks(50_000) {
         stream.write_all(piece)?;
         let mut back = vec![0; piece.len()];
         stream.read_exact(&mut back)?;
-        heard.extend_from_slice(&back);
+        received.extend_from_slice(&back);
     }
-    assert!(heard == body);
+    assert!(received == body);
     stream.shutdown()?;
     assert_eq!(stream.read(&mut [0; 9])?, 0);
     Ok(())
 }
 
 #[test]
-fn clear_text_on_a_port_of_tls_is_refused_and_told() -> Done {
+fn cleartext_on_a_tls_port_is_rejected_and_logged() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let own = Authority::new(folder.path(), "ca")?.certify("server", &["site.test"], 9)?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
     let (at, log) = (loopback::free_port()?, Syslog::start()?);
     let _proxy = start(
         &format!(
@@ -237,24 +242,24 @@ fn clear_text_on_a_port_of_tls_is_refused_and_told() -> Done {
         at,
     )?;
     let mut stream = TcpStream::connect(at)?;
-    stream.write_all(CLOSING.as_bytes())?;
-    let mut heard = Vec::new();
-    let _ = stream.read_to_end(&mut heard);
-    assert!(!heard.starts_with(b"HTTP"), "{heard:?}");
+    stream.write_all(CLOSE_REQUEST.as_bytes())?;
+    let mut received = Vec::new();
+    let _ = stream.read_to_end(&mut received);
+    assert!(!received.starts_with(b"HTTP"), "{received:?}");
     let told = |lines: &[String]| {
         lines.iter().any(|line| {
             line.contains("f/1: SSL handshake failure (error:0A00009C:SSL routines::http request)")
         })
     };
-    assert!(log.wait_for(told, PATIENCE), "{:?}", log.lines());
+    assert!(log.wait_for(told, TIMEOUT), "{:?}", log.lines());
     Ok(())
 }
 
 /// Clients that connect simultaneously are delayed, not rejected.
 #[test]
-fn maxsslrate_holds_for_clients_that_come_together() -> Done {
+fn maxsslrate_limits_simultaneous_handshakes() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let own = Authority::new(folder.path(), "ca")?.certify("server", &["site.test"], 9)?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
     let (at, socket) = (loopback::free_port()?, folder.path().join("lb.sock"));
     let config = format!(
         "global\n nbthread 1\n maxsslrate 4\n stats socket {}\n{DEFAULTS}frontend f\n bind {at} ssl crt {}\n \
@@ -276,26 +281,26 @@ fn maxsslrate_holds_for_clients_that_come_together() -> Done {
 }
 
 #[test]
-fn a_reload_takes_a_new_certificate_up() -> Done {
+fn reload_loads_a_changed_certificate() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let authority = Authority::new(folder.path(), "ca")?;
-    let own = authority.certify("server", &["old.test"], 9)?;
+    let issuer = TestCa::new(folder.path(), "ca")?;
+    let own = issuer.issue("server", &["old.test"], 9)?;
     let at = loopback::free_port()?;
     let mut proxy = start(
         &format!("frontend f\n bind {at} ssl crt {}\n http-request return status 200\n", own.display()),
         at,
     )?;
-    assert_eq!(Client::default().shown(at)?, "old.test");
-    authority.certify("server", &["new.test"], 9)?;
+    assert_eq!(Client::default().served_name(at)?, "old.test");
+    issuer.issue("server", &["new.test"], 9)?;
     proxy.signal(nix::sys::signal::Signal::SIGUSR2)?;
-    assert!(eventually(PATIENCE, || Client::default().shown(at).is_ok_and(|name| name == "new.test")));
+    assert!(eventually(TIMEOUT, || Client::default().served_name(at).is_ok_and(|name| name == "new.test")));
     Ok(())
 }
 
 #[test]
-fn a_list_says_which_protocols_are_spoken() -> Done {
+fn crt_list_alpn_overrides_the_default() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let own = Authority::new(folder.path(), "ca")?.certify("server", &["site.test"], 9)?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
     let list = folder.path().join("list");
     std::fs::write(&list, format!("{} [alpn http/1.1]\n", own.display()))?;
     let at = loopback::free_port()?;
@@ -304,7 +309,7 @@ fn a_list_says_which_protocols_are_spoken() -> Done {
         at,
     )?;
     let both = b"\x02h2\x08http/1.1";
-    let listed = named("site.test").offer(both, at)?;
+    let listed = with_sni("site.test").connect_with_alpn(both, at)?;
     assert_eq!(listed.ssl().selected_alpn_protocol(), Some(&b"http/1.1"[..]));
     std::fs::write(&list, format!("{}\n", own.display()))?;
     let at = loopback::free_port()?;
@@ -312,7 +317,7 @@ fn a_list_says_which_protocols_are_spoken() -> Done {
         &format!("frontend f\n bind {at} ssl crt-list {}\n http-request return status 200\n", list.display()),
         at,
     )?;
-    let default = named("site.test").offer(both, at)?;
+    let default = with_sni("site.test").connect_with_alpn(both, at)?;
     assert_eq!(default.ssl().selected_alpn_protocol(), Some(&b"h2"[..]));
     Ok(())
 }

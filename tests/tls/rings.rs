@@ -1,16 +1,16 @@
 //! Rings that forward log messages to their servers over TLS.
 
-use crate::tls::authority::Authority;
-use crate::tls::{CLOSING, Done, PATIENCE, start};
+use crate::tls::ca::TestCa;
+use crate::tls::{CLOSE_REQUEST, TIMEOUT, TestResult, start};
 use lb_harness::loopback;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 #[test]
-fn lines_reach_a_server_that_is_who_it_says() -> Done {
+fn messages_only_reach_a_verified_server() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let authority = Authority::new(folder.path(), "ca")?;
-    let own = authority.certify("server", &["logs.test"], 9)?;
+    let authority = TestCa::new(folder.path(), "ca")?;
+    let own = authority.issue("server", &["logs.test"], 9)?;
     let (at, secure) = (loopback::free_port()?, loopback::free_port()?);
     let (collector, stranger) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
     let ca = folder.path().join("ca.crt");
@@ -35,10 +35,10 @@ fn lines_reach_a_server_that_is_who_it_says() -> Done {
         at,
     )?;
     let mut client = TcpStream::connect(at)?;
-    client.write_all(CLOSING.as_bytes())?;
+    client.write_all(CLOSE_REQUEST.as_bytes())?;
     client.read_to_end(&mut Vec::new())?;
     let (stream, _) = collector.accept()?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
     assert_eq!(line, "told /\n");

@@ -2,11 +2,11 @@
 //! cut off from its servers, and when a server is killed or blackholed, compared with a standalone
 //! HAProxy.
 
-use crate::vip::load::{CLIENTS, EACH, Load};
-use crate::vip::outages::setting;
-use crate::vip::site::{A_WHILE, LIMIT, Mover, Site};
+use crate::vip::load::{CLIENTS, Load, REQUEST_INTERVAL};
+use crate::vip::outages::env_number;
+use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::{VIP, World};
-use lb_harness::{debian, eventually, glance};
+use lb_harness::{debian, eventually, try_get};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,18 +25,18 @@ macro_rules! backend {
     };
 }
 
-const LB: Mover = Mover::Lb {
-    patient: false,
+const LB: Failover = Failover::Lb {
+    long_timeouts: false,
     arguments: &[],
     more: "",
     front: concat!("frontend work\n bind 10.77.0.100:81\n", backend!()),
 };
 /// Frontend address on the VIP. `BY_HAPROXY` is the equivalent on the standalone HAProxy.
-const BY_ADDRESS: ([u8; 4], u16) = (VIP, 81);
+const BY_VIP: ([u8; 4], u16) = (VIP, 81);
 const BY_HAPROXY: ([u8; 4], u16) = ([10, 77, 0, 1], 82);
 
 /// The backend servers, one process each.
-struct Farm {
+struct ServerPool {
     namespace: String,
     folder: PathBuf,
     running: Vec<Running>,
@@ -67,12 +67,12 @@ impl Drop for Running {
     }
 }
 
-impl Farm {
+impl ServerPool {
     fn start(world: &World) -> Self {
         world.add_servers(SERVERS);
-        let mut farm = Self { namespace: world.servers(), folder: world.path(""), running: Vec::new() };
-        farm.running = (0..SERVERS).map(|server| farm.serve(server)).collect();
-        farm
+        let mut pool = Self { namespace: world.servers(), folder: world.path(""), running: Vec::new() };
+        pool.running = (0..SERVERS).map(|server| pool.serve(server)).collect();
+        pool
     }
 
     fn serve(&self, server: usize) -> Running {
@@ -86,10 +86,10 @@ impl Farm {
         Running::start(&self.namespace, crate::lb(), &["-f", &path.display().to_string()])
     }
 
-    fn strike(&mut self, blow: Blow, server: usize) {
-        match blow {
-            Blow::Killed => self.running[server].kill(),
-            Blow::Vanished => self.nft(&format!(
+    fn inject(&mut self, fault: ServerFault, server: usize) {
+        match fault {
+            ServerFault::Killed => self.running[server].kill(),
+            ServerFault::Blackholed => self.nft(&format!(
                 "add table inet gone\nadd chain inet gone c {{ type filter hook input priority 0; }}\n\
                  add rule inet gone c ip daddr 10.79.0.{} drop",
                 101 + server
@@ -97,10 +97,10 @@ impl Farm {
         }
     }
 
-    fn heal(&mut self, blow: Blow, server: usize) {
-        match blow {
-            Blow::Killed => self.running[server] = self.serve(server),
-            Blow::Vanished => self.nft("delete table inet gone"),
+    fn heal(&mut self, fault: ServerFault, server: usize) {
+        match fault {
+            ServerFault::Killed => self.running[server] = self.serve(server),
+            ServerFault::Blackholed => self.nft("delete table inet gone"),
         }
     }
 
@@ -112,11 +112,11 @@ impl Farm {
 
 /// A way in which a backend server fails.
 #[derive(Clone, Copy, Debug)]
-enum Blow {
+enum ServerFault {
     /// The process is killed, so connections are refused.
     Killed,
     /// Packets to the server are dropped.
-    Vanished,
+    Blackholed,
 }
 
 /// Waits until every node reports `up` servers as up, each with a prober.
@@ -127,49 +127,49 @@ fn settle(site: &Site, up: usize) {
             let shown = shown();
             shown.starts_with("sharing: on\n") && shown.matches(" up up lb").count() == up
         };
-        assert!(eventually(LIMIT, agreed), "{}\n{}", shown(), site.said(node));
+        assert!(eventually(TIMEOUT, agreed), "{}\n{}", shown(), site.log(node));
     }
 }
 
 /// Returns the number of servers that `node` probes, as reported by another node.
-fn probed_by(site: &Site, node: usize, asked: usize) -> usize {
-    site.command(asked, "show cluster health").matches(&format!(" up up {}", Site::name(node))).count()
+fn probed_by(site: &Site, node: usize, reporter: usize) -> usize {
+    site.command(reporter, "show cluster health").matches(&format!(" up up {}", Site::name(node))).count()
 }
 
 #[test]
 #[ignore = "takes a minute and a core; `just farm` runs it"]
-fn a_prober_that_loses_its_servers_costs_no_request_with_three() {
-    lose_sight("f", 3);
+fn cut_off_prober_fails_no_request_with_three_nodes() {
+    cut_off_prober("f", 3);
 }
 
 #[test]
 #[ignore = "takes a minute and a core; `just farm` runs it"]
-fn a_prober_that_loses_its_servers_costs_no_request_with_five() {
-    lose_sight("g", 5);
+fn cut_off_prober_fails_no_request_with_five_nodes() {
+    cut_off_prober("g", 5);
 }
 
-fn lose_sight(name: &str, hosts: usize) {
+fn cut_off_prober(name: &str, hosts: usize) {
     let Some(world) = World::new(name, hosts) else { return };
-    let _farm = Farm::start(&world);
+    let _farm = ServerPool::start(&world);
     let site = Site::start_in(world, LB);
-    for round in 0..setting("LB_VIP_ROUNDS").unwrap_or(1) {
+    for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(1) {
         settle(&site, SERVERS);
         let holder = site.holder();
         // Nodes that have just started are assigned their servers after a short delay.
         let probers = || (0..hosts).map(|node| probed_by(&site, node, holder)).collect::<Vec<_>>();
         let shared = || probers().iter().filter(|count| **count > 0).count() > 1;
-        assert!(eventually(LIMIT, shared), "{}", site.command(holder, "show cluster health"));
+        assert!(eventually(TIMEOUT, shared), "{}", site.command(holder, "show cluster health"));
         let counts = probers();
         let others = (0..hosts).filter(|host| *host != holder);
         let blind = others.max_by_key(|host| counts[*host]).unwrap();
-        let load = Load::start(&site.world, BY_ADDRESS.into());
-        sleep(A_WHILE * 2);
+        let load = Load::start(&site.world, BY_VIP.into());
+        sleep(OBSERVATION_TIME * 2);
         let link = |state| site.world.sh(&format!("ip -n {} link set r{blind} {state}", site.world.net()));
         link("down");
         // Other nodes take over the cut-off node's checks and find the servers up.
         let moved = || probed_by(&site, blind, holder) == 0;
-        assert!(eventually(LIMIT, moved), "{}", site.command(holder, "show cluster health"));
-        sleep(A_WHILE * 4);
+        assert!(eventually(TIMEOUT, moved), "{}", site.command(holder, "show cluster health"));
+        sleep(OBSERVATION_TIME * 4);
         let all = load.stop();
         let failed = all.iter().filter(|(.., by)| by.is_none()).count();
         println!(
@@ -177,35 +177,35 @@ fn lose_sight(name: &str, hosts: usize) {
             counts[blind],
             all.len()
         );
-        assert_eq!(failed, 0, "{}", site.all_said());
+        assert_eq!(failed, 0, "{}", site.all_logs());
         link("up");
     }
 }
 
 #[test]
 #[ignore = "takes a minute and a core; `just farm` runs it"]
-fn a_lost_server_costs_no_more_than_with_haproxy() {
+fn lost_server_fails_no_more_requests_than_with_haproxy() {
     let Some(world) = World::new("h", 3) else { return };
-    let mut farm = Farm::start(&world);
+    let mut pool = ServerPool::start(&world);
     let site = Site::start_in(world, LB);
     let Some(_haproxy) = haproxy(&site.world) else { return };
     settle(&site, SERVERS);
-    for round in 0..setting("LB_VIP_ROUNDS").unwrap_or(1) {
-        for blow in [Blow::Killed, Blow::Vanished] {
-            let mut lose = |at: ([u8; 4], u16)| failures(&site, &mut farm, blow, round % SERVERS, at.into());
-            let (theirs, ours) = (lose(BY_HAPROXY), lose(BY_ADDRESS));
-            println!("round {round}, {blow:?}: lb {ours:?}, haproxy {theirs:?} (failed, all requests)");
+    for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(1) {
+        for fault in [ServerFault::Killed, ServerFault::Blackholed] {
+            let mut lose = |at: ([u8; 4], u16)| failures(&site, &mut pool, fault, round % SERVERS, at.into());
+            let (theirs, ours) = (lose(BY_HAPROXY), lose(BY_VIP));
+            println!("round {round}, {fault:?}: lb {ours:?}, haproxy {theirs:?} (failed, all requests)");
             // Allow for the requests in flight, plus those sent to the server during the other
             // nodes' 200 ms confirmation and the commit.
-            let allowed = theirs.0 + CLIENTS as usize + more_within(Duration::from_millis(300));
-            assert!(ours.0 <= allowed, "{allowed} are allowed\n{}", site.all_said());
+            let allowed = theirs.0 + CLIENTS as usize + requests_per_server(Duration::from_millis(300));
+            assert!(ours.0 <= allowed, "{allowed} are allowed\n{}", site.all_logs());
         }
     }
 }
 
 /// Returns the number of requests that one server receives in `time`.
-fn more_within(time: Duration) -> usize {
-    let rate = f64::from(CLIENTS) / EACH.as_secs_f64() / SERVERS as f64;
+fn requests_per_server(time: Duration) -> usize {
+    let rate = f64::from(CLIENTS) / REQUEST_INTERVAL.as_secs_f64() / SERVERS as f64;
     (rate * time.as_secs_f64()) as usize
 }
 
@@ -221,22 +221,28 @@ fn haproxy(world: &World) -> Option<Running> {
     fs::write(&path, config).unwrap();
     let program = program.display().to_string();
     let child = Running::start(&world.host(0), &program, &["-db", "-f", &path.display().to_string()]);
-    let answers = || world.on_client(|| glance(BY_HAPROXY.into(), LIMIT)).join().unwrap().is_some();
-    assert!(eventually(LIMIT, answers));
+    let answers = || world.on_client(|| try_get(BY_HAPROXY.into(), TIMEOUT)).join().unwrap().is_some();
+    assert!(eventually(TIMEOUT, answers));
     Some(child)
 }
 
 /// Fails and restores one server under load. Returns the failed and total request counts.
-fn failures(site: &Site, farm: &mut Farm, blow: Blow, server: usize, at: SocketAddr) -> (usize, usize) {
+fn failures(
+    site: &Site,
+    pool: &mut ServerPool,
+    fault: ServerFault,
+    server: usize,
+    at: SocketAddr,
+) -> (usize, usize) {
     let load = Load::start(&site.world, at);
-    sleep(A_WHILE * 2);
-    farm.strike(blow, server);
+    sleep(OBSERVATION_TIME * 2);
+    pool.inject(fault, server);
     settle(site, SERVERS - 1);
-    sleep(A_WHILE * 4);
+    sleep(OBSERVATION_TIME * 4);
     let all = load.stop();
-    farm.heal(blow, server);
+    pool.heal(fault, server);
     settle(site, SERVERS);
     // Wait for HAProxy's own checks to mark the server up too.
-    sleep(A_WHILE * 2);
+    sleep(OBSERVATION_TIME * 2);
     (all.iter().filter(|(.., by)| by.is_none()).count(), all.len())
 }

@@ -69,7 +69,7 @@ impl Fault {
 
     /// Returns how long to observe a fault that need not move the VIP, or `None` if it must cause a
     /// failover.
-    pub(crate) fn stays(self) -> Option<Duration> {
+    pub(crate) fn observation_time(self) -> Option<Duration> {
         match self {
             Self::Loss => Some(Duration::from_secs(4)),
             Self::Flush => Some(Duration::from_secs(1)),
@@ -83,7 +83,7 @@ impl Fault {
     }
 
     /// Injects the fault into `host`. `round` selects among its variants.
-    pub(crate) fn begin(self, site: &mut Site, host: usize, round: usize) {
+    pub(crate) fn inject(self, site: &mut Site, host: usize, round: usize) {
         match self {
             Self::Crash => site.signal(host, Signal::SIGKILL),
             Self::Stop => site.signal(host, Signal::SIGSTOP),
@@ -96,7 +96,7 @@ impl Fault {
                     .filter(|other| *other != host)
                     .map(|other| format!("p{other}, q{other}"))
                     .collect();
-                between(site, host, &format!("{{ {} }}", others.join(", ")));
+                partition(site, host, &format!("{{ {} }}", others.join(", ")));
             }
             Self::Isolation => {
                 let own = format!("{{ p{host}, q{host} }}");
@@ -106,7 +106,7 @@ impl Fault {
             Self::OneWay => cut(site, &format!("oifname q{host} drop")),
             Self::Loss => cut(site, "iifname \"q*\" numgen random mod 100 < 30 drop"),
             Self::RestartIsolated => {
-                Self::Isolation.begin(site, host, round);
+                Self::Isolation.inject(site, host, round);
                 sleep(Duration::from_millis(60));
                 site.restart(host);
             }
@@ -117,7 +117,7 @@ impl Fault {
     }
 
     /// Removes the fault so that `host` rejoins the cluster.
-    pub(crate) fn end(self, site: &mut Site, host: usize) {
+    pub(crate) fn heal(self, site: &mut Site, host: usize) {
         match self {
             Self::Crash | Self::Terminate => site.restart(host),
             Self::Stop => site.signal(host, Signal::SIGCONT),
@@ -133,8 +133,8 @@ impl Fault {
     }
 
     /// Returns why the fault cannot be injected on this machine, if so.
-    pub(crate) fn missing(self) -> Option<&'static str> {
-        (self == Self::Freeze && !Freezer::is_there()).then_some("no control group can be made here")
+    pub(crate) fn skip_reason(self) -> Option<&'static str> {
+        (self == Self::Freeze && !Freezer::is_available()).then_some("no control group can be made here")
     }
 }
 
@@ -145,7 +145,7 @@ fn link(site: &Site, ports: &[String], state: &str) {
 }
 
 /// Drops all traffic between `host` and the bridge ports in `others`.
-fn between(site: &Site, host: usize, others: &str) {
+fn partition(site: &Site, host: usize, others: &str) {
     let own = format!("{{ p{host}, q{host} }}");
     cut(site, &format!("iifname {own} oifname {others} drop\n oifname {own} iifname {others} drop"));
 }

@@ -1,17 +1,17 @@
 //! VIP stability with a flapping link.
 
 use crate::vip::margin::Counts;
-use crate::vip::outages::setting;
-use crate::vip::site::{Mover, Site};
+use crate::vip::outages::env_number;
+use crate::vip::site::{Failover, Site};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 #[test]
 #[ignore = "takes minutes; `just flap` runs it"]
-fn a_flapping_link_moves_the_address_few_times() {
-    let length = Duration::from_secs(setting("LB_VIP_SECONDS").unwrap_or(60) as u64);
+fn flapping_link_moves_the_vip_at_most_three_times() {
+    let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(60) as u64);
     // Worst case: the flapping link belongs to the preferred node.
-    let lb = Mover::Lb { patient: false, arguments: &[], more: " prefer lb1\n", front: "" };
+    let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: " prefer lb1\n", front: "" };
     let Some(site) = Site::start("p", lb) else { return };
     site.holder_among(|host| host == 0);
     let before = Counts::all(&site);
@@ -27,5 +27,5 @@ fn a_flapping_link_moves_the_address_few_times() {
     let taken: f64 =
         Counts::all(&site).iter().zip(&before).map(|(after, before)| after.since(*before).acquired).sum();
     println!("{taken} moves in {length:?}");
-    assert!((1.0..=3.0).contains(&taken), "{}", site.all_said());
+    assert!((1.0..=3.0).contains(&taken), "{}", site.all_logs());
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Candidate freezers: mount point, control file, and the values that freeze and thaw.
-const KINDS: [(&str, &str, &str, &str); 3] = [
+const FREEZERS: [(&str, &str, &str, &str); 3] = [
     ("/sys/fs/cgroup", "cgroup.freeze", "1", "0"),
     ("/sys/fs/cgroup/unified", "cgroup.freeze", "1", "0"),
     ("/sys/fs/cgroup/freezer", "freezer.state", "FROZEN", "THAWED"),
@@ -18,12 +18,12 @@ pub(crate) struct Freezer {
 }
 
 impl Freezer {
-    pub(crate) fn is_there() -> bool {
+    pub(crate) fn is_available() -> bool {
         Self::empty(&format!("lbv{}probe", std::process::id())).is_some()
     }
 
     fn empty(name: &str) -> Option<Self> {
-        KINDS.into_iter().find_map(|(root, file, _, thawed)| {
+        FREEZERS.into_iter().find_map(|(root, file, _, thawed)| {
             let group = Path::new(root).join(name);
             fs::create_dir(&group).ok()?;
             let freezer = Self { group, file, thawed };
@@ -38,7 +38,7 @@ impl Freezer {
             fs::write(freezer.group.join("cgroup.procs"), process.to_string()).unwrap();
         }
         let frozen =
-            KINDS.iter().find(|(root, ..)| freezer.group.parent() == Some(Path::new(root))).unwrap().2;
+            FREEZERS.iter().find(|(root, ..)| freezer.group.parent() == Some(Path::new(root))).unwrap().2;
         fs::write(freezer.group.join(freezer.file), frozen).unwrap();
         freezer
     }

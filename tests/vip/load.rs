@@ -1,47 +1,47 @@
 //! Sends 2,000 requests per second through the VIP while its holder is killed.
 
-use crate::vip::client::PATIENCE;
-use crate::vip::outages::setting;
-use crate::vip::site::{A_WHILE, Mover, Site};
+use crate::vip::client::PROBE_TIMEOUT;
+use crate::vip::outages::env_number;
+use crate::vip::site::{Failover, OBSERVATION_TIME, Site};
 use crate::vip::world::{VIP, World};
-use lb_harness::glance;
+use lb_harness::try_get;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Number of clients, each sending one request per `EACH`.
+/// Number of clients, each sending one request per `REQUEST_INTERVAL`.
 pub(crate) const CLIENTS: u32 = 40;
-pub(crate) const EACH: Duration = Duration::from_millis(20);
+pub(crate) const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Start time, end time and responding node of one request.
-type Asked = (Instant, Instant, Option<String>);
+type Probe = (Instant, Instant, Option<String>);
 
 /// Handle to the running clients, which stop when it is dropped.
 pub(crate) struct Load {
     end: DropGuard,
-    clients: Vec<JoinHandle<Vec<Asked>>>,
+    clients: Vec<JoinHandle<Vec<Probe>>>,
 }
 
 impl Load {
     /// Starts clients that open a new connection for each request.
     pub(crate) fn start(world: &World, at: SocketAddr) -> Self {
-        Self::waiting(world, at, PATIENCE)
+        Self::with_timeout(world, at, PROBE_TIMEOUT)
     }
 
     /// Starts clients with a custom timeout.
-    pub(crate) fn waiting(world: &World, at: SocketAddr, patience: Duration) -> Self {
+    pub(crate) fn with_timeout(world: &World, at: SocketAddr, timeout: Duration) -> Self {
         let end = CancellationToken::new();
         let client = |number| {
             let end = end.clone();
-            world.on_client(move || requests(&end, EACH * number / CLIENTS, at, patience))
+            world.on_client(move || requests(&end, REQUEST_INTERVAL * number / CLIENTS, at, timeout))
         };
         let clients = (0..CLIENTS).map(client).collect();
         Self { end: end.drop_guard(), clients }
     }
 
-    pub(crate) fn stop(self) -> Vec<Asked> {
+    pub(crate) fn stop(self) -> Vec<Probe> {
         drop(self.end);
         self.clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     }
@@ -49,20 +49,20 @@ impl Load {
 
 #[test]
 #[ignore = "takes a minute and a core; `just under-load` runs it"]
-fn requests_fail_only_while_nobody_holds() {
-    let lb = Mover::Lb { patient: false, arguments: &[], more: "", front: "" };
+fn requests_fail_only_while_the_vip_has_no_holder() {
+    let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
     let Some(mut site) = Site::start("r", lb) else { return };
-    for round in 0..setting("LB_VIP_ROUNDS").unwrap_or(2) {
+    for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(2) {
         let first = site.holder();
         let load = Load::start(&site.world, (VIP, 80).into());
-        sleep(A_WHILE * 4);
+        sleep(OBSERVATION_TIME * 4);
         let killed = Instant::now();
         site.signal(first, Signal::SIGKILL);
         site.holder_among(|host| host != first);
-        sleep(A_WHILE * 4);
+        sleep(OBSERVATION_TIME * 4);
         let all = load.stop();
         let taken_over =
-            |(_, ended, by): &Asked| by.as_ref().filter(|by| **by != Site::name(first)).map(|_| *ended);
+            |(_, ended, by): &Probe| by.as_ref().filter(|by| **by != Site::name(first)).map(|_| *ended);
         let answered = all.iter().filter_map(taken_over).min().unwrap();
         let failed: Vec<_> = all.iter().filter(|(.., by)| by.is_none()).collect();
         println!(
@@ -72,22 +72,22 @@ fn requests_fail_only_while_nobody_holds() {
             answered - killed
         );
         let outside = failed.iter().filter(|(begun, ended, _)| *ended < killed || *begun > answered).count();
-        assert_eq!(outside, 0, "{}", site.all_said());
+        assert_eq!(outside, 0, "{}", site.all_logs());
         site.restart(first);
-        sleep(A_WHILE * 4);
+        sleep(OBSERVATION_TIME * 4);
     }
 }
 
-fn requests(end: &CancellationToken, offset: Duration, at: SocketAddr, patience: Duration) -> Vec<Asked> {
+fn requests(end: &CancellationToken, offset: Duration, at: SocketAddr, timeout: Duration) -> Vec<Probe> {
     let mut next = Instant::now() + offset;
     let mut all = Vec::new();
     while !end.is_cancelled() {
         sleep(next.saturating_duration_since(Instant::now()));
         let begun = Instant::now();
-        let by = glance(at, patience);
+        let by = try_get(at, timeout);
         all.push((begun, Instant::now(), by));
         // Do not send a burst to catch up after an outage.
-        next = (next + EACH).max(Instant::now());
+        next = (next + REQUEST_INTERVAL).max(Instant::now());
     }
     all
 }

@@ -1,14 +1,14 @@
 //! Lease and failover counters from the nodes' Prometheus metrics.
 
 use crate::vip::site::Site;
-use lb_harness::ask;
+use lb_harness::http_request;
 use std::net::SocketAddr;
 
 /// One node's cluster counters since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     /// Number of lease renewals. `narrow` counts those made with less than half of the lease left.
-    pub(crate) prolonged: f64,
+    pub(crate) renewals: f64,
     pub(crate) narrow: f64,
     pub(crate) leader_changes: f64,
     pub(crate) acquired: f64,
@@ -19,14 +19,14 @@ impl Counts {
     /// Scrapes the counters from a host's own address.
     pub(crate) fn read(site: &Site, host: usize) -> Self {
         let at: SocketAddr = format!("10.77.0.{}:8080", host + 1).parse().unwrap();
-        let asked = site.world.on_client(move || ask(at, "GET /metrics?scope=global", &[], ""));
+        let asked = site.world.on_client(move || http_request(at, "GET /metrics?scope=global", &[], ""));
         let text = asked.join().unwrap().unwrap().text();
         let value = |name: &str| {
             let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             line.unwrap_or_else(|| panic!("no {name} in\n{text}")).parse().unwrap()
         };
         Self {
-            prolonged: value("lb_cluster_lease_margin_seconds_count"),
+            renewals: value("lb_cluster_lease_margin_seconds_count"),
             narrow: value("lb_cluster_narrow_renewals_total"),
             leader_changes: value("lb_cluster_leader_changes_total"),
             acquired: value("lb_cluster_address_transitions_total{event=\"acquired\"}"),
@@ -42,7 +42,7 @@ impl Counts {
     /// Returns the increase since `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
-            prolonged: self.prolonged - before.prolonged,
+            renewals: self.renewals - before.renewals,
             narrow: self.narrow - before.narrow,
             leader_changes: self.leader_changes - before.leader_changes,
             acquired: self.acquired - before.acquired,
@@ -52,6 +52,6 @@ impl Counts {
 
     /// Asserts that at most one renewal in a thousand had less than half of the lease left.
     pub(crate) fn assert_margin(self) {
-        assert!(self.prolonged > 100.0 && self.narrow <= self.prolonged / 1000.0, "{self:?}");
+        assert!(self.renewals > 100.0 && self.narrow <= self.renewals / 1000.0, "{self:?}");
     }
 }

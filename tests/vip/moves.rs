@@ -1,9 +1,9 @@
 //! Repeated step-downs while many long-lived connections exchange data, to check that handovers
 //! drop none.
 
-use crate::vip::outages::setting;
-use crate::vip::site::LIMIT;
-use crate::vip::takeover::{answers, sessions, site_with_sessions};
+use crate::vip::outages::env_number;
+use crate::vip::site::TIMEOUT;
+use crate::vip::takeover::{responds, sessions, site_with_sessions};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -14,9 +14,9 @@ const ROUNDS: usize = 20;
 
 #[test]
 #[ignore = "a campaign: `just moves`"]
-fn planned_moves_cost_nobody_a_connection() {
+fn handovers_drop_no_connection() {
     let Some(site) = site_with_sessions("p") else { return };
-    let rounds = setting("LB_VIP_ROUNDS").unwrap_or(ROUNDS);
+    let rounds = env_number("LB_VIP_ROUNDS").unwrap_or(ROUNDS);
     let mut kept = sessions(&site, CONNECTIONS);
     let is_over = CancellationToken::new();
     let end = is_over.clone().drop_guard();
@@ -25,7 +25,7 @@ fn planned_moves_cost_nobody_a_connection() {
         while !is_over.is_cancelled() {
             kept.retain_mut(|stream| {
                 let begun = Instant::now();
-                let is_well = answers(stream);
+                let is_well = responds(stream);
                 worst = worst.max(begun.elapsed());
                 exchanges += 1;
                 lost += usize::from(!is_well);
@@ -45,6 +45,6 @@ fn planned_moves_cost_nobody_a_connection() {
         "{rounds} moves, {CONNECTIONS} connections, {exchanges} exchanges: {lost} connections lost, longest exchange {} ms",
         worst.as_millis()
     );
-    assert_eq!(lost, 0, "{}", site.all_said());
-    assert!(worst < LIMIT);
+    assert_eq!(lost, 0, "{}", site.all_logs());
+    assert!(worst < TIMEOUT);
 }

@@ -1,11 +1,11 @@
 //! Measures the outage that each fault causes, and any time during which two nodes claim the VIP.
 
 use crate::vip::fault::{ALL, Fault};
-use crate::vip::site::{Mover, Site};
+use crate::vip::site::{Failover, Site};
 use std::time::Duration;
 
 /// Faults injected by the default test run.
-const FEW: [Fault; 9] = [
+const DEFAULT_FAULTS: [Fault; 9] = [
     Fault::Crash,
     Fault::Stop,
     Fault::LinkDown,
@@ -18,13 +18,13 @@ const FEW: [Fault; 9] = [
 ];
 
 /// Reads a number from the environment variable `name`.
-pub(crate) fn setting(name: &str) -> Option<usize> {
+pub(crate) fn env_number(name: &str) -> Option<usize> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 /// Per-round measurements for one fault, in milliseconds.
 #[derive(Debug, Default)]
-struct Figures {
+struct Measurements {
     http: Vec<u128>,
     udp: Vec<u128>,
     after: Vec<u128>,
@@ -32,53 +32,54 @@ struct Figures {
 }
 
 /// Formats the minimum, median and maximum.
-fn spread(all: &mut [u128]) -> String {
+fn min_median_max(all: &mut [u128]) -> String {
     all.sort_unstable();
     let [min, median, max] = [0, all.len() / 2, all.len() - 1].map(|index| all[index]);
     format!("{min}/{median}/{max}")
 }
 
-impl Figures {
+impl Measurements {
     fn row(&mut self, mover: &str, fault: Fault) -> String {
-        let [http, udp, after] = [&mut self.http, &mut self.udp, &mut self.after].map(|all| spread(all));
+        let [http, udp, after] =
+            [&mut self.http, &mut self.udp, &mut self.after].map(|all| min_median_max(all));
         let dual = self.dual.iter().max().copied().unwrap_or(0);
         format!("| {mover} | {} | {http} | {udp} | {after} | {dual} |", fault.name())
     }
 }
 
 /// Injects each fault into the holder `rounds` times and returns one table row per fault.
-fn measure(name: &str, shown: &str, mover: Mover, rounds: usize, faults: &[Fault]) -> Option<Vec<String>> {
+fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fault]) -> Option<Vec<String>> {
     let mut site = Site::start(name, mover)?;
     let mut rows = Vec::new();
     for fault in faults {
-        if let Some(why) = fault.missing() {
+        if let Some(why) = fault.skip_reason() {
             lb_harness::skip::because(format_args!("{}: {why}", fault.name()));
             continue;
         }
-        let mut figures = Figures::default();
+        let mut figures = Measurements::default();
         for round in 0..rounds {
-            let episode = site.suffer(*fault, round);
+            let episode = site.run_fault(*fault, round);
             let seen = &episode.seen;
-            let dual = seen.claims.dual();
+            let dual = seen.claims.overlap();
             if site.is_lb() {
                 let (first, claimants) = (episode.first, seen.claims.claimants());
-                assert_eq!(dual, Duration::ZERO, "{fault:?} of {first}: two answer\n{}", site.all_said());
-                let least = if fault.stays().is_some() { 1 } else { 2 };
+                assert_eq!(dual, Duration::ZERO, "{fault:?} of {first}: two answer\n{}", site.all_logs());
+                let least = if fault.observation_time().is_some() { 1 } else { 2 };
                 assert!(claimants.iter().all(|count| *count >= least), "{fault:?}: {claimants:?} were heard");
-                if let Some(second) = episode.second.filter(|_| fault.stays().is_none()) {
+                if let Some(second) = episode.second.filter(|_| fault.observation_time().is_none()) {
                     assert_order(seen.answers.iter(), first, second);
-                    let late = seen.claims.relapse();
+                    let late = seen.claims.late_claims();
                     assert_eq!(
                         late,
                         Duration::ZERO,
                         "{fault:?} of {first}: it answers again\n{}",
-                        site.all_said()
+                        site.all_logs()
                     );
                 }
             }
-            figures.http.push(seen.outage(episode.begun, episode.healed).as_millis());
-            figures.udp.push(seen.silence(episode.begun, episode.healed).as_millis());
-            figures.after.push(seen.outage(episode.healed, seen.ended()).as_millis());
+            figures.http.push(seen.http_outage(episode.begun, episode.healed).as_millis());
+            figures.udp.push(seen.udp_outage(episode.begun, episode.healed).as_millis());
+            figures.after.push(seen.http_outage(episode.healed, seen.ended()).as_millis());
             figures.dual.push(dual.as_millis());
         }
         let row = figures.row(shown, *fault);
@@ -103,15 +104,15 @@ fn assert_order<'a>(
 }
 
 #[test]
-fn another_answers_and_never_two() {
-    let patient = Mover::Lb { patient: true, arguments: &[], more: "", front: "" };
-    measure("o", "lb, 500 ms 1 s", patient, 2, &FEW);
+fn vip_fails_over_without_split_brain() {
+    let patient = Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: "" };
+    measure("o", "lb, 500 ms 1 s", patient, 2, &DEFAULT_FAULTS);
 }
 
 #[test]
 #[ignore = "takes minutes; `just bench-vip` runs it"]
 fn outages() {
-    let rounds = setting("LB_VIP_ROUNDS").unwrap_or(2);
+    let rounds = env_number("LB_VIP_ROUNDS").unwrap_or(2);
     let wanted = std::env::var("LB_VIP_FAULTS").unwrap_or_default();
     for name in wanted.split(',').filter(|name| !name.is_empty()) {
         assert!(ALL.iter().any(|fault| fault.name() == name), "LB_VIP_FAULTS: there is no '{name}'");
@@ -119,16 +120,16 @@ fn outages() {
     let is_wanted = |fault: &&Fault| wanted.is_empty() || wanted.split(',').any(|name| name == fault.name());
     let faults: Vec<_> = ALL.iter().filter(is_wanted).copied().collect();
     let mut rows = Vec::new();
-    let lb = Mover::Lb { patient: false, arguments: &[], more: "", front: "" };
+    let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
     rows.extend(measure("l", "lb", lb, rounds, &faults).unwrap_or_default());
-    let rounds_beside = setting("LB_VIP_BESIDE").unwrap_or(rounds.min(5));
+    let rounds_beside = env_number("LB_VIP_BESIDE").unwrap_or(rounds.min(5));
     if rounds_beside == 0 {
         eprintln!("keepalived is left out");
     } else if lb_harness::debian::KEEPALIVED.require().is_some() {
         let faults: Vec<_> = faults.into_iter().filter(|fault| fault.concerns_keepalived()).collect();
         for (name, interval) in [("k", "1"), ("q", "0.1")] {
             let shown = format!("keepalived, advert {interval} s");
-            let measured = measure(name, &shown, Mover::Keepalived(interval), rounds_beside, &faults);
+            let measured = measure(name, &shown, Failover::Keepalived(interval), rounds_beside, &faults);
             rows.extend(measured.unwrap_or_default());
         }
     }

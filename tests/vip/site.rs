@@ -1,10 +1,10 @@
 //! Runs lb on the test hosts, either as a cluster or behind keepalived.
 
-use crate::vip::client::{Client, Echo, Seen, ask};
+use crate::vip::client::{Client, Echo, Observations, probe_http};
 use crate::vip::fault::Fault;
 use crate::vip::freezer::Freezer;
 use crate::vip::world::{VIP6, World};
-use lb_harness::{command, insist};
+use lb_harness::{command, retry_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::{self, File};
@@ -14,26 +14,26 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Timeout for every wait.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for clients to collect enough samples of the current state.
-pub(crate) const A_WHILE: Duration = Duration::from_millis(500);
+pub(crate) const OBSERVATION_TIME: Duration = Duration::from_millis(500);
 
 /// The mechanism that moves the VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mover {
+pub(crate) enum Failover {
     /// lb's own cluster, with the default or longer election timeouts.
-    Lb { patient: bool, arguments: &'static [&'static str], more: &'static str, front: &'static str },
+    Lb { long_timeouts: bool, arguments: &'static [&'static str], more: &'static str, front: &'static str },
     /// keepalived, with this advertisement interval in seconds.
     Keepalived(&'static str),
 }
 
 /// The lb setup for most tests, with long election timeouts because the machine may be busy.
-pub(crate) const LB: Mover = Mover::Lb { patient: true, arguments: &[], more: "", front: "" };
+pub(crate) const LB: Failover = Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: "" };
 
 /// The test hosts and the processes running on them.
 pub(crate) struct Site {
     pub(crate) world: World,
-    pub(crate) mover: Mover,
+    pub(crate) failover: Failover,
     /// The lb binary that hosts start.
     pub(crate) program: PathBuf,
     running: Vec<Vec<Child>>,
@@ -43,7 +43,7 @@ pub(crate) struct Site {
 
 /// Observations from injecting one fault.
 pub(crate) struct Episode {
-    pub(crate) seen: Seen,
+    pub(crate) seen: Observations,
     pub(crate) begun: Instant,
     /// Time at which the fault was removed.
     pub(crate) healed: Instant,
@@ -54,26 +54,26 @@ pub(crate) struct Episode {
 
 impl Site {
     /// Starts three hosts. Returns `None` if network namespaces are unavailable.
-    pub(crate) fn start(name: &str, mover: Mover) -> Option<Self> {
-        Self::start_some(name, mover, 3)
+    pub(crate) fn start(name: &str, failover: Failover) -> Option<Self> {
+        Self::start_with_hosts(name, failover, 3)
     }
 
     /// Starts `hosts` hosts. Returns `None` if network namespaces are unavailable.
-    pub(crate) fn start_some(name: &str, mover: Mover, hosts: usize) -> Option<Self> {
-        World::new(name, hosts).map(|world| Self::start_in(world, mover))
+    pub(crate) fn start_with_hosts(name: &str, failover: Failover, hosts: usize) -> Option<Self> {
+        World::new(name, hosts).map(|world| Self::start_in(world, failover))
     }
 
     /// Starts three hosts with the lb binary `program`.
-    pub(crate) fn start_as(name: &str, mover: Mover, program: &Path) -> Option<Self> {
-        World::new(name, 3).map(|world| Self::start_with(world, mover, program))
+    pub(crate) fn start_with_binary(name: &str, failover: Failover, program: &Path) -> Option<Self> {
+        World::new(name, 3).map(|world| Self::start_with(world, failover, program))
     }
 
     /// Starts lb on the hosts of an existing network.
-    pub(crate) fn start_in(world: World, mover: Mover) -> Self {
-        Self::start_with(world, mover, Path::new(crate::lb()))
+    pub(crate) fn start_in(world: World, failover: Failover) -> Self {
+        Self::start_with(world, failover, Path::new(crate::lb()))
     }
 
-    fn start_with(world: World, mover: Mover, program: &Path) -> Self {
+    fn start_with(world: World, failover: Failover, program: &Path) -> Self {
         let hosts = world.hosts;
         let names = (0..hosts).map(Self::name);
         let mut keygen = Command::new(crate::lb());
@@ -81,14 +81,14 @@ impl Site {
         assert!(keygen.status().unwrap().success());
         let (running, echo) = ((0..hosts).map(|_| Vec::new()).collect(), Echo::start(&world));
         let program = program.to_owned();
-        let mut site = Self { world, mover, program, running, frozen: None, _echo: echo };
+        let mut site = Self { world, failover, program, running, frozen: None, _echo: echo };
         (0..hosts).for_each(|index| site.start_host(index));
         site.holder();
         site
     }
 
     pub(crate) fn is_lb(&self) -> bool {
-        matches!(self.mover, Mover::Lb { .. })
+        matches!(self.failover, Failover::Lb { .. })
     }
 
     pub(crate) fn name(index: usize) -> String {
@@ -96,7 +96,7 @@ impl Site {
     }
 
     /// Returns a host's log output so far.
-    pub(crate) fn said(&self, index: usize) -> String {
+    pub(crate) fn log(&self, index: usize) -> String {
         fs::read_to_string(self.world.path(&format!("{}.log", Self::name(index)))).unwrap_or_default()
     }
 
@@ -114,9 +114,9 @@ impl Site {
         let nodes: String = (0..self.world.hosts)
             .map(|node| format!(" node {} 10.78.0.{}:7000\n", Self::name(node), node + 1))
             .collect();
-        let (config, arguments) = match self.mover {
-            Mover::Lb { patient, arguments, more, front } => {
-                let times = if patient { " election-timeout 500ms 1s\n heartbeat 100ms\n" } else { "" };
+        let (config, arguments) = match self.failover {
+            Failover::Lb { long_timeouts, arguments, more, front } => {
+                let times = if long_timeouts { " election-timeout 500ms 1s\n heartbeat 100ms\n" } else { "" };
                 let config = format!(
                     "{proxy}frontend site\n bind 10.77.0.100:80\n bind {VIP6}:80\n {answer}\n{front}\
                      cluster edge\n{nodes} \
@@ -128,7 +128,7 @@ impl Site {
                 );
                 (config, arguments)
             }
-            Mover::Keepalived(_) => (format!("{proxy}frontend site\n bind *:80\n {answer}\n"), &[][..]),
+            Failover::Keepalived(_) => (format!("{proxy}frontend site\n bind *:80\n {answer}\n"), &[][..]),
         };
         fs::write(path("cfg"), config).unwrap();
         let log = File::options().create(true).append(true).open(path("log")).unwrap();
@@ -142,7 +142,7 @@ impl Site {
         let arguments = [arguments, &["-f", &file]].concat();
         let program = self.program.display().to_string();
         let mut running = vec![run(&program, &arguments)];
-        if let Mover::Keepalived(interval) = self.mover {
+        if let Failover::Keepalived(interval) = self.failover {
             let peers: String = (0..self.world.hosts)
                 .filter(|peer| *peer != index)
                 .map(|peer| format!("10.77.0.{}\n", peer + 1))
@@ -204,7 +204,7 @@ impl Site {
     /// Sends a command to a host's runtime API and returns the response.
     pub(crate) fn command(&self, index: usize, line: &str) -> String {
         let socket = self.world.path(&format!("{}.sock", Self::name(index)));
-        command(&socket, line, LIMIT / 10).unwrap_or_default()
+        command(&socket, line, TIMEOUT / 10).unwrap_or_default()
     }
 
     /// Returns the PID of a host's main lb process.
@@ -227,66 +227,66 @@ impl Site {
 
     pub(crate) fn holder_among(&self, which: impl Fn(usize) -> bool) -> usize {
         let begun = Instant::now();
-        while begun.elapsed() < LIMIT {
-            let who = self.ask("10.77.0.100").filter(|index| which(*index));
+        while begun.elapsed() < TIMEOUT {
+            let who = self.responder("10.77.0.100").filter(|index| which(*index));
             if let Some(who) = who
-                && (!self.is_lb() || self.ask(VIP6) == Some(who))
+                && (!self.is_lb() || self.responder(VIP6) == Some(who))
             {
                 return who;
             }
             sleep(Duration::from_millis(20));
         }
-        panic!("nobody answers\n{}", self.all_said());
+        panic!("nobody answers\n{}", self.all_logs());
     }
 
     /// Makes `holder` step down and returns the next holder.
     pub(crate) fn step_down(&self, holder: usize) -> usize {
-        let moved = || self.ask("10.77.0.100").is_some_and(|host| host != holder);
+        let moved = || self.responder("10.77.0.100").is_some_and(|host| host != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
-        let given = insist(LIMIT, || drop(self.command(holder, "cluster step-down")), moved);
-        assert!(given, "nobody takes over\n{}", self.all_said());
+        let given = retry_until(TIMEOUT, || drop(self.command(holder, "cluster step-down")), moved);
+        assert!(given, "nobody takes over\n{}", self.all_logs());
         self.holder_among(|host| host != holder)
     }
 
-    pub(crate) fn all_said(&self) -> String {
-        (0..self.world.hosts).map(|index| self.said(index)).collect()
+    pub(crate) fn all_logs(&self) -> String {
+        (0..self.world.hosts).map(|index| self.log(index)).collect()
     }
 
     /// Returns the index of the host that responds at `ip`, if any.
-    pub(crate) fn ask(&self, ip: &str) -> Option<usize> {
+    pub(crate) fn responder(&self, ip: &str) -> Option<usize> {
         let ip = ip.parse().unwrap();
-        let name = self.world.on_client(move || ask(ip)).join().unwrap()?;
+        let name = self.world.on_client(move || probe_http(ip)).join().unwrap()?;
         (0..self.world.hosts).find(|index| Self::name(*index) == name)
     }
 
     /// Injects a fault into the holder under client traffic, waits for another host to respond, and
     /// removes the fault. With keepalived, the client may never switch away from the first host.
-    pub(crate) fn suffer(&mut self, fault: Fault, round: usize) -> Episode {
+    pub(crate) fn run_fault(&mut self, fault: Fault, round: usize) -> Episode {
         let first = self.holder();
         let client = Client::start(&self.world, self.is_lb());
         let started = Instant::now();
-        sleep(A_WHILE);
+        sleep(OBSERVATION_TIME);
         // Randomise the fault's timing relative to the heartbeats.
         sleep(Duration::from_millis(u64::from(random() % 103)));
-        fault.begin(self, first, round);
+        fault.inject(self, first, round);
         let struck = Instant::now();
         let mut second = None;
-        let limit = fault.stays().unwrap_or(if self.is_lb() { LIMIT } else { LIMIT / 4 });
-        while struck.elapsed() < limit && (second.is_none() || fault.stays().is_some()) {
+        let limit = fault.observation_time().unwrap_or(if self.is_lb() { TIMEOUT } else { TIMEOUT / 4 });
+        while struck.elapsed() < limit && (second.is_none() || fault.observation_time().is_some()) {
             sleep(Duration::from_millis(10));
             let name = client.answered_since(struck);
             second = (0..self.world.hosts).find(|index| *index != first && Some(Self::name(*index)) == name);
         }
         assert!(
-            second.is_some() || !self.is_lb() || fault.stays().is_some(),
+            second.is_some() || !self.is_lb() || fault.observation_time().is_some(),
             "{fault:?}: {}",
-            self.all_said()
+            self.all_logs()
         );
-        sleep(A_WHILE);
+        sleep(OBSERVATION_TIME);
         let healed = Instant::now();
-        fault.end(self, first);
+        fault.heal(self, first);
         // Wait out a restarted node's initial quiet period, or the return of a VRRP master.
-        sleep(A_WHILE * if self.is_lb() { 4 } else { 12 });
+        sleep(OBSERVATION_TIME * if self.is_lb() { 4 } else { 12 });
         Episode { seen: client.stop(), begun: started, healed, first, second }
     }
 }

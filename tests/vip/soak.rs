@@ -2,8 +2,8 @@
 
 use crate::vip::client::Client;
 use crate::vip::fault::{ALL, Fault};
-use crate::vip::outages::setting;
-use crate::vip::site::{A_WHILE, Mover, Site, random};
+use crate::vip::outages::env_number;
+use crate::vip::site::{Failover, OBSERVATION_TIME, Site, random};
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
@@ -11,8 +11,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Maximum size of a node's data directory, in bytes.
-const DATA: u64 = 64 << 20;
-const MEMORY: u64 = 256 << 20;
+const MAX_DATA_DIR_BYTES: u64 = 64 << 20;
+const MAX_RESIDENT_BYTES: u64 = 256 << 20;
 
 #[test]
 #[ignore = "takes minutes; `just soak` runs it"]
@@ -31,10 +31,10 @@ fn below(limit: u32) -> u32 {
 }
 
 fn soak(name: &str, hosts: usize) {
-    let length = Duration::from_secs(setting("LB_VIP_SECONDS").unwrap_or(60) as u64);
-    let lb = Mover::Lb { patient: false, arguments: &[], more: "", front: "" };
-    let Some(mut site) = Site::start_some(name, lb, hosts) else { return };
-    let faults: Vec<Fault> = ALL.into_iter().filter(|fault| fault.missing().is_none()).collect();
+    let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(60) as u64);
+    let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
+    let Some(mut site) = Site::start_with_hosts(name, lb, hosts) else { return };
+    let faults: Vec<Fault> = ALL.into_iter().filter(|fault| fault.skip_reason().is_none()).collect();
     let begun = Instant::now();
     let (mut suffered, mut sizes) = (0, Vec::new());
     while begun.elapsed() < length {
@@ -45,13 +45,13 @@ fn soak(name: &str, hosts: usize) {
             // Usually target the holder, where a fault has the most effect.
             let holder = site.holder();
             let host = if below(3) == 0 { below(u32::try_from(hosts).unwrap()) as usize } else { holder };
-            fault.begin(&mut site, host, suffered);
+            fault.inject(&mut site, host, suffered);
             sleep(Duration::from_millis(below(3000).into()));
             if below(4) == 0 {
                 // Simulate an operator's step-down in the middle of a fault.
                 let _ = site.command(below(u32::try_from(hosts).unwrap()) as usize, "cluster step-down");
             }
-            fault.end(&mut site, host);
+            fault.heal(&mut site, host);
             suffered += 1;
             sleep(Duration::from_millis(below(1500).into()));
         }
@@ -59,36 +59,36 @@ fn soak(name: &str, hosts: usize) {
         let healed = Instant::now();
         site.holder();
         let back = healed.elapsed();
-        sleep(A_WHILE);
+        sleep(OBSERVATION_TIME);
         let seen = client.stop();
-        assert_eq!(seen.claims.dual(), Duration::ZERO, "{}", site.all_said());
-        let size = (0..hosts).map(|host| data(&site, host)).max().unwrap_or(0);
+        assert_eq!(seen.claims.overlap(), Duration::ZERO, "{}", site.all_logs());
+        let size = (0..hosts).map(|host| data_dir_size(&site, host)).max().unwrap_or(0);
         let memory = (0..hosts).filter_map(|host| memory(site.process(host)?)).max().unwrap_or(0);
         println!(
             "{suffered} faults, {:?}: back after {back:?}, data-dir {size}, memory {memory}",
             begun.elapsed()
         );
-        assert!(size < DATA && memory < MEMORY);
+        assert!(size < MAX_DATA_DIR_BYTES && memory < MAX_RESIDENT_BYTES);
         sizes.push((size, memory));
     }
-    assert_terms(&site.all_said());
+    assert_terms(&site.all_logs());
     println!("{hosts} nodes, {suffered} faults in {:?}: {sizes:?}", begun.elapsed());
 }
 
 /// Asserts that no two nodes held the VIPs in the same term.
-fn assert_terms(said: &str) {
+fn assert_terms(logs: &str) {
     let mut holders: HashMap<&str, usize> = HashMap::new();
-    for line in said.lines().filter(|line| line.contains("this node holds the virtual addresses, term ")) {
+    for line in logs.lines().filter(|line| line.contains("this node holds the virtual addresses, term ")) {
         let process = line.split(['(', ')']).nth(1).unwrap_or_default();
         let term = line.rsplit("term ").next().unwrap_or_default();
         let holder: usize = process.parse().unwrap();
-        assert_eq!(*holders.entry(term).or_insert(holder), holder, "term {term}\n{said}");
+        assert_eq!(*holders.entry(term).or_insert(holder), holder, "term {term}\n{logs}");
     }
     assert!(!holders.is_empty());
 }
 
 /// Returns the size of a node's data directory, in bytes.
-fn data(site: &Site, host: usize) -> u64 {
+fn data_dir_size(site: &Site, host: usize) -> u64 {
     size(&site.world.path(&format!("{}.data", Site::name(host))))
 }
 

@@ -1,8 +1,8 @@
 //! CPU starvation must not cause a failover.
 
 use crate::vip::margin::Counts;
-use crate::vip::outages::setting;
-use crate::vip::site::{Mover, Site};
+use crate::vip::outages::env_number;
+use crate::vip::site::{Failover, Site};
 use lb_harness::debian;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -12,16 +12,16 @@ use std::thread::{available_parallelism, sleep};
 use std::time::{Duration, Instant};
 
 /// Interval between reloads.
-const RELOAD: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 #[test]
 #[ignore = "takes minutes and all cores; `just starve` runs it"]
-fn starved_nodes_keep_the_address() {
+fn cpu_starved_nodes_keep_the_vip() {
     if debian::WRK.require().is_none() {
         return;
     }
-    let length = Duration::from_secs(setting("LB_VIP_SECONDS").unwrap_or(60) as u64);
-    let lb = Mover::Lb { patient: false, arguments: &[], more: "", front: "" };
+    let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(60) as u64);
+    let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
     let Some(site) = Site::start("s", lb) else { return };
     let holder = site.holder();
     sleep(Duration::from_secs(2));
@@ -30,16 +30,16 @@ fn starved_nodes_keep_the_address() {
     let loads: Vec<Load> = (0..2).map(|_| Load::start(&site, length)).collect();
     let begun = Instant::now();
     while begun.elapsed() < length {
-        sleep(RELOAD.min(length.saturating_sub(begun.elapsed())));
+        sleep(RELOAD_INTERVAL.min(length.saturating_sub(begun.elapsed())));
         for host in 0..site.world.hosts {
             let process = i32::try_from(site.process(host).unwrap()).unwrap();
             kill(Pid::from_raw(process), Signal::SIGUSR2).unwrap();
         }
     }
     for mut load in loads {
-        let said = load.end();
-        println!("{said}");
-        assert!(said.contains("Requests/sec"), "no load");
+        let report = load.end();
+        println!("{report}");
+        assert!(report.contains("Requests/sec"), "no load");
     }
     let after = Counts::all(&site);
     for (host, (after, before)) in after.iter().zip(&before).enumerate() {
@@ -49,10 +49,10 @@ fn starved_nodes_keep_the_address() {
     for (after, before) in after.iter().zip(&before) {
         let since = after.since(*before);
         let moves = (since.leader_changes, since.acquired, since.released);
-        assert_eq!(moves, (0.0, 0.0, 0.0), "{}", site.all_said());
+        assert_eq!(moves, (0.0, 0.0, 0.0), "{}", site.all_logs());
     }
     after[holder].since(before[holder]).assert_margin();
-    assert!((0..3).all(|host| site.said(host).contains("Loading success.")), "{}", site.all_said());
+    assert!((0..3).all(|host| site.log(host).contains("Loading success.")), "{}", site.all_logs());
 }
 
 /// A wrk process that sends requests through the VIP at full speed. Killed on drop.
@@ -70,10 +70,10 @@ impl Load {
 
     /// Waits for wrk to finish and returns its report.
     fn end(&mut self) -> String {
-        let mut said = String::new();
-        self.0.stdout.take().unwrap().read_to_string(&mut said).unwrap();
-        assert!(self.0.wait().unwrap().success(), "{said}");
-        said
+        let mut report = String::new();
+        self.0.stdout.take().unwrap().read_to_string(&mut report).unwrap();
+        assert!(self.0.wait().unwrap().success(), "{report}");
+        report
     }
 }
 

@@ -2,8 +2,8 @@
 //! transport's own tests cover rejecting each kind of unauthenticated peer.
 
 use crate::vip::margin::Counts;
-use crate::vip::outages::setting;
-use crate::vip::site::{Mover, Site};
+use crate::vip::outages::env_number;
+use crate::vip::site::{Failover, Site};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Number of flooding threads. `RATE` is their combined handshakes per second.
-const STRANGERS: u32 = 8;
+const FLOOD_THREADS: u32 = 8;
 const RATE: u32 = 5000;
 
 /// Returns a TLS record containing a ClientHello filled with garbage.
@@ -24,9 +24,9 @@ fn hello(noise: u64) -> Vec<u8> {
 
 #[test]
 #[ignore = "takes a minute and a core; `just stranger` runs it"]
-fn thousands_of_handshakes_a_second_cost_no_lease() {
-    let length = Duration::from_secs(setting("LB_VIP_SECONDS").unwrap_or(20) as u64);
-    let lb = Mover::Lb { patient: false, arguments: &[], more: "", front: "" };
+fn handshake_flood_does_not_affect_the_lease() {
+    let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(20) as u64);
+    let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
     let Some(site) = Site::start("x", lb) else { return };
     let holder = site.holder();
     // Half of the connections come from an unknown address and half from a cluster member's host.
@@ -36,11 +36,11 @@ fn thousands_of_handshakes_a_second_cost_no_lease() {
     let to: SocketAddr = format!("10.78.0.{}:7000", holder + 1).parse().unwrap();
     let before = Counts::all(&site);
     let (done, made) = (CancellationToken::new(), Arc::new(AtomicU64::new(0)));
-    let strangers: Vec<_> = (0..STRANGERS)
+    let strangers: Vec<_> = (0..FLOOD_THREADS)
         .map(|number| {
             let (done, made) = (done.clone(), Arc::clone(&made));
             let from = if number % 2 == 0 { &net } else { &member };
-            crate::vip::world::World::within(from, move || knock(to, &done, &made))
+            crate::vip::world::World::within(from, move || flood(to, &done, &made))
         })
         .collect();
     let end = done.drop_guard();
@@ -54,14 +54,14 @@ fn thousands_of_handshakes_a_second_cost_no_lease() {
     let all: Vec<_> =
         Counts::all(&site).into_iter().zip(before).map(|(after, before)| after.since(before)).collect();
     println!("{:?}", all[holder]);
-    assert_eq!(site.holder(), holder, "{}", site.all_said());
+    assert_eq!(site.holder(), holder, "{}", site.all_logs());
     assert!(all.iter().all(|one| one.leader_changes == 0.0 && one.acquired == 0.0), "{all:?}");
     all[holder].assert_margin();
 }
 
 /// Sends bogus handshakes at a fixed rate until cancelled.
-fn knock(to: SocketAddr, done: &CancellationToken, made: &AtomicU64) {
-    let each = Duration::from_secs(1) * STRANGERS / RATE;
+fn flood(to: SocketAddr, done: &CancellationToken, made: &AtomicU64) {
+    let each = Duration::from_secs(1) * FLOOD_THREADS / RATE;
     let mut next = Instant::now();
     while !done.is_cancelled() {
         next += each;
@@ -70,10 +70,10 @@ fn knock(to: SocketAddr, done: &CancellationToken, made: &AtomicU64) {
         let number = made.fetch_add(1, Ordering::Relaxed);
         let _ = stream.write_all(&hello(number));
         let _ = stream.set_read_timeout(Some(Duration::from_millis(20)));
-        let mut said = [0; 16];
+        let mut reply = [0; 16];
         // The only acceptable reply is a TLS alert.
-        if let Ok(length @ 1..) = stream.read(&mut said) {
-            assert_eq!(said[0], 0x15, "{:?}", &said[..length]);
+        if let Ok(length @ 1..) = stream.read(&mut reply) {
+            assert_eq!(reply[0], 0x15, "{:?}", &reply[..length]);
         }
     }
 }

@@ -4,10 +4,10 @@
 use nix::sys::socket::{LinkAddr, SockaddrLike};
 
 /// `ETH_P_ALL`, which matches frames of every protocol.
-pub(crate) const ALL: u16 = 3;
+pub(crate) const ETH_P_ALL: u16 = 3;
 
 /// Returns the link-layer broadcast address for `protocol` on the interface `index`.
-pub(crate) fn frames_on(index: u32, protocol: u16) -> LinkAddr {
+pub(crate) fn broadcast_address(index: u32, protocol: u16) -> LinkAddr {
     let address = libc::sockaddr_ll {
         sll_family: libc::AF_PACKET as u16,
         sll_protocol: protocol.to_be(),

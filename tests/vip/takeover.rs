@@ -1,7 +1,7 @@
 //! Releasing the VIP: cleanup of addresses and nftables rules, and connections that survive a
 //! handover.
 
-use crate::vip::site::{A_WHILE, LB, LIMIT, Mover, Site};
+use crate::vip::site::{Failover, LB, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::World;
 use nix::sys::signal::{Signal, kill};
 use std::io::{Read, Write};
@@ -25,14 +25,14 @@ fn has_address(site: &Site, host: usize) -> bool {
 fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is() {
-        assert!(begun.elapsed() < LIMIT, "{what}");
+        assert!(begun.elapsed() < TIMEOUT, "{what}");
         sleep(Duration::from_millis(2));
     }
 }
 
 #[test]
-fn a_worker_that_is_killed_takes_the_address_with_it() {
-    let monitored = Mover::Lb { patient: true, arguments: &["-W"], more: "", front: "" };
+fn vip_is_removed_when_the_worker_is_killed() {
+    let monitored = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front: "" };
     let Some(mut site) = Site::start("w", monitored) else { return };
     let first = site.holder();
     assert!((0..3).all(|host| has_address(&site, host) == (host == first)));
@@ -49,18 +49,18 @@ fn a_worker_that_is_killed_takes_the_address_with_it() {
 }
 
 #[test]
-fn a_holder_whose_guard_is_flushed_lets_go_and_takes_it_again() {
+fn holder_releases_and_reacquires_after_its_guard_is_flushed() {
     let Some(site) = Site::start("f", LB) else { return };
     let holder = site.holder();
     site.world.sh(&format!("ip netns exec {} nft flush ruleset", site.world.host(holder)));
-    eventually("the loss is not told", || site.said(holder).contains("the guard was lost"));
+    eventually("the loss is not told", || site.log(holder).contains("the guard was lost"));
     site.holder();
     let tables = format!("ip netns exec {} nft list tables | grep -q lb_edge", site.world.host(holder));
     site.world.sh(&tables);
 }
 
 #[test]
-fn another_claim_is_told_and_answered() {
+fn address_conflict_is_logged() {
     for (name, address, tells) in [
         ("c", "10.77.0.100/24", "ipv4/conf/eth0/arp_notify"),
         ("e", "fd77::100/64 nodad", "ipv6/conf/eth0/ndisc_notify"),
@@ -72,16 +72,16 @@ fn another_claim_is_told_and_answered() {
             "ip netns exec {client} sh -c 'echo 1 >/proc/sys/net/{tells}'\nip -n {client} addr add {address} dev eth0
              ip -n {client} link set eth0 address 02:4c:42:00:00:98"
         ));
-        eventually("the claim is not told", || site.said(holder).contains("another machine claims"));
+        eventually("the claim is not told", || site.log(holder).contains("another machine claims"));
     }
 }
 
 #[test]
-fn connections_to_the_address_end_with_it_where_all_addresses_are_listened_on() {
+fn losing_the_vip_closes_its_connections_on_wildcard_binds() {
     let everywhere = "frontend all\n bind *:81\n bind :::81 v6only\n \
                       http-request return status 200 content-type text/plain string all\n";
     let Some(site) =
-        Site::start("a", Mover::Lb { patient: true, arguments: &[], more: "", front: everywhere })
+        Site::start("a", Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: everywhere })
     else {
         return;
     };
@@ -94,13 +94,13 @@ fn connections_to_the_address_end_with_it_where_all_addresses_are_listened_on() 
     // The connections must be closed without any packet from the client.
     eventually("connections outlive the address", || connections(&site, holder) == "1");
     wire("up");
-    assert!(answers(&mut kept[0]));
+    assert!(responds(&mut kept[0]));
     site.holder_among(|host| host != holder);
 }
 
 /// Setup with a TCP frontend on the VIPs that forwards to a local server on each host.
-const SESSIONS: Mover = Mover::Lb {
-    patient: true,
+const SESSIONS: Failover = Failover::Lb {
+    long_timeouts: true,
     arguments: &["-W"],
     more: "",
     front: "frontend sessions\n mode tcp\n bind 10.77.0.100:82\n bind fd77::100:82\n default_backend inner\n\
@@ -109,11 +109,11 @@ const SESSIONS: Mover = Mover::Lb {
 
 /// Starts a cluster with a TCP frontend on the VIPs.
 pub(crate) fn site_with_sessions(name: &str) -> Option<Site> {
-    site_before_servers(name, SESSIONS)
+    site_with_local_servers(name, SESSIONS)
 }
 
 /// Starts a cluster with a server on each host at 127.0.0.1:83.
-pub(crate) fn site_before_servers(name: &str, mover: Mover) -> Option<Site> {
+pub(crate) fn site_with_local_servers(name: &str, mover: Failover) -> Option<Site> {
     let world = World::new(name, 3)?;
     for host in 0..world.hosts {
         // The server thread runs until the test process exits.
@@ -145,10 +145,10 @@ pub(crate) fn sessions(site: &Site, count: usize) -> Vec<TcpStream> {
 /// Opens a connection to `at` and checks it with a request.
 pub(crate) fn session(site: &Site, at: &str) -> TcpStream {
     let at: std::net::SocketAddr = at.parse().unwrap();
-    let connect = site.world.on_client(move || TcpStream::connect_timeout(&at, LIMIT));
+    let connect = site.world.on_client(move || TcpStream::connect_timeout(&at, TIMEOUT));
     let mut stream = connect.join().unwrap().unwrap();
-    stream.set_read_timeout(Some(LIMIT)).unwrap();
-    assert!(answers(&mut stream));
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    assert!(responds(&mut stream));
     stream
 }
 
@@ -167,22 +167,22 @@ fn connections_outlive_a_step_down() {
     let second = site.step_down(first);
     let begun = Instant::now();
     // Continue past the point at which the new holder learns which node owns each connection.
-    while begun.elapsed() < 4 * A_WHILE {
+    while begun.elapsed() < 4 * OBSERVATION_TIME {
         for stream in &mut kept {
-            assert!(answers(stream), "{}", site.all_said());
+            assert!(responds(stream), "{}", site.all_logs());
         }
     }
     let mut new = sessions(&site, 2);
-    assert!(kept.iter_mut().chain(&mut new).all(answers), "{}", site.all_said());
+    assert!(kept.iter_mut().chain(&mut new).all(responds), "{}", site.all_logs());
     assert_eq!(site.holder(), second);
     assert!(relays(&site, second));
     drop(kept);
     eventually("the address stays", || !has_address(&site, first) && !relays(&site, second));
-    assert!(new.iter_mut().all(answers));
+    assert!(new.iter_mut().all(responds));
 }
 
 #[test]
-fn no_new_connection_is_refused_while_the_address_moves() {
+fn no_new_connection_is_refused_during_a_handover() {
     let Some(site) = site_with_sessions("n") else { return };
     for _ in 0..5 {
         let holder = site.holder();
@@ -190,7 +190,7 @@ fn no_new_connection_is_refused_while_the_address_moves() {
             let (begun, mut made) = (Instant::now(), 0);
             while begun.elapsed() < Duration::from_millis(600) {
                 let at = "10.77.0.100:82".parse().unwrap();
-                TcpStream::connect_timeout(&at, LIMIT).unwrap();
+                TcpStream::connect_timeout(&at, TIMEOUT).unwrap();
                 made += 1;
             }
             made
@@ -204,7 +204,7 @@ fn no_new_connection_is_refused_while_the_address_moves() {
 
 /// After several handovers, a packet may have to be relayed through several nodes.
 #[test]
-fn connections_outlive_one_move_after_another() {
+fn connections_outlive_consecutive_handovers() {
     let Some(site) = site_with_sessions("r") else { return };
     let mut kept = Vec::new();
     for _ in 0..5 {
@@ -212,21 +212,21 @@ fn connections_outlive_one_move_after_another() {
         kept.extend(sessions(&site, 2));
         site.step_down(holder);
         for _ in 0..10 {
-            assert!(kept.iter_mut().all(answers), "{}", site.all_said());
-            sleep(A_WHILE / 10);
+            assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+            sleep(OBSERVATION_TIME / 10);
         }
     }
 }
 
 #[test]
-fn a_holder_that_is_ended_waits_for_its_connections() {
+fn terminated_holder_drains_its_connections() {
     let Some(mut site) = site_with_sessions("t") else { return };
     let first = site.holder();
     let mut kept = sessions(&site, 4);
     site.signal(first, Signal::SIGTERM);
     let second = site.holder_among(|host| host != first);
-    sleep(2 * A_WHILE);
-    assert!(kept.iter_mut().all(answers), "{}", site.all_said());
+    sleep(2 * OBSERVATION_TIME);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     drop(kept);
     site.reap(first);
     eventually("packets are sent on to nobody", || !relays(&site, second));
@@ -240,7 +240,7 @@ fn connections(site: &Site, host: usize) -> String {
 }
 
 /// Sends a request on a keep-alive connection and returns whether it got a 200 response.
-pub(crate) fn answers(stream: &mut TcpStream) -> bool {
+pub(crate) fn responds(stream: &mut TcpStream) -> bool {
     let asked = stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n");
     let mut buffer = [0; 1024];
     asked.is_ok()
@@ -248,11 +248,11 @@ pub(crate) fn answers(stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn an_address_that_is_taken_off_is_put_back() {
+fn externally_removed_vip_is_restored() {
     let Some(site) = Site::start("d", LB) else { return };
     let holder = site.holder();
     site.world.sh(&format!("ip -n {} addr del 10.77.0.100/32 dev eth0", site.world.host(holder)));
     eventually("it stays away", || has_address(&site, holder));
-    sleep(A_WHILE);
+    sleep(OBSERVATION_TIME);
     assert_eq!(site.holder(), holder);
 }

@@ -1,7 +1,7 @@
 //! Rolling upgrade under load from version 0.1 to the current build.
 
 use crate::vip::load::Load;
-use crate::vip::site::{A_WHILE, LIMIT, Mover, Site};
+use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::VIP;
 use lb_harness::command;
 use nix::sys::signal::Signal;
@@ -12,44 +12,45 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Client timeout, long enough for TCP's retransmission after one second.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time within which a node releases the VIP after a step-down command.
-const RELEASE: Duration = Duration::from_millis(20);
+const RELEASE_WINDOW: Duration = Duration::from_millis(20);
 
 /// A backend with one server, whose weight the test changes at runtime.
 const FRONT: &str = "backend b\n server s 10.77.0.99:1\n";
 
 /// Builds version 0.1 and returns the path of its binary.
-fn earlier() -> PathBuf {
+fn build_previous_version() -> PathBuf {
     let built = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/earlier")).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     String::from_utf8(built.stdout).unwrap().trim().into()
 }
 
 /// Waits until a node's response to the command `line` contains `text`.
-fn shows(site: &Site, index: usize, line: &str, text: &str) {
+fn wait_for_output(site: &Site, index: usize, line: &str, text: &str) {
     let begun = Instant::now();
     while !site.command(index, line).contains(text) {
-        assert!(begun.elapsed() < LIMIT, "{text:?} is not in\n{}", site.command(index, line));
+        assert!(begun.elapsed() < TIMEOUT, "{text:?} is not in\n{}", site.command(index, line));
         sleep(Duration::from_millis(50));
     }
 }
 
 #[test]
 #[ignore = "builds version 0.1, which takes minutes; `just versions` runs it"]
-fn nodes_of_the_first_version_are_replaced_one_by_one_and_no_request_fails() {
-    let patient = Mover::Lb { patient: true, arguments: &["-W"], more: "", front: FRONT };
-    let Some(mut site) = Site::start_as("u", patient, &earlier()) else { return };
+fn rolling_upgrade_from_0_1_fails_no_request() {
+    let patient = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front: FRONT };
+    let Some(mut site) = Site::start_with_binary("u", patient, &build_previous_version()) else { return };
     let first = site.holder();
     // Create state that exists only in the nodes' data directories.
     assert_eq!(site.command(first, "set weight b/s 77"), "\n");
-    let load = Load::waiting(&site.world, (VIP, 80).into(), PATIENCE);
+    let load = Load::with_timeout(&site.world, (VIP, 80).into(), CLIENT_TIMEOUT);
     let begun = Instant::now();
     let step = |what: &str| println!("{:?}: {what}", begun.elapsed());
-    sleep(A_WHILE * 2);
+    sleep(OBSERVATION_TIME * 2);
     site.program = crate::lb().into();
-    site.mover = Mover::Lb { patient: true, arguments: &["-W"], more: " shared-config on\n", front: FRONT };
+    site.failover =
+        Failover::Lb { long_timeouts: true, arguments: &["-W"], more: " shared-config on\n", front: FRONT };
     let mut stepped = begun;
     let others: Vec<_> = (0..3).filter(|index| *index != first).collect();
     for index in others.iter().copied().chain([first]) {
@@ -58,31 +59,31 @@ fn nodes_of_the_first_version_are_replaced_one_by_one_and_no_request_fails() {
             let file =
                 fs::read_to_string(site.world.path(&format!("{}.cfg", Site::name(others[0])))).unwrap();
             let socket = site.world.path(&format!("{}.sock", Site::name(others[0])));
-            let told = command(&socket, &format!("cluster config push <<E\n{file}E"), LIMIT).unwrap();
+            let response = command(&socket, &format!("cluster config push <<E\n{file}E"), TIMEOUT).unwrap();
             let old = format!("{} is of a version of lb that knows no pushes", Site::name(first));
-            assert!(told.contains(&old) && told.contains("Nothing was changed."), "{told}");
+            assert!(response.contains(&old) && response.contains("Nothing was changed."), "{response}");
         }
         step(&format!("{} ends", Site::name(index)));
         if index == first {
             stepped = Instant::now();
             site.step_down(first);
-            sleep(A_WHILE);
+            sleep(OBSERVATION_TIME);
             step("another holds");
         }
         site.signal(index, Signal::SIGTERM);
         site.reap(index);
         step("it has ended");
         site.start_host(index);
-        shows(&site, index, "show cluster", " follower, term ");
-        shows(&site, index, "show cluster", "quorum: yes");
-        shows(&site, index, "get weight b/s", "77 (initial 1)");
-        sleep(A_WHILE * 4);
+        wait_for_output(&site, index, "show cluster", " follower, term ");
+        wait_for_output(&site, index, "show cluster", "quorum: yes");
+        wait_for_output(&site, index, "get weight b/s", "77 (initial 1)");
+        sleep(OBSERVATION_TIME * 4);
     }
     assert_ne!(site.holder(), first);
     let all = load.stop();
     // Version 0.1 resets requests in flight when it releases the VIP; only later versions keep
     // them.
-    let runs_on_it = |from: Instant| from < stepped + RELEASE && stepped < from + RELEASE;
+    let runs_on_it = |from: Instant| from < stepped + RELEASE_WINDOW && stepped < from + RELEASE_WINDOW;
     let (reset, failed): (Vec<_>, Vec<_>) =
         all.iter().filter(|(.., by)| by.is_none()).partition(|(from, ..)| runs_on_it(*from));
     let longest = all.iter().map(|(begun, ended, _)| *ended - *begun).max().unwrap_or_default();
@@ -93,5 +94,5 @@ fn nodes_of_the_first_version_are_replaced_one_by_one_and_no_request_fails() {
         reset.len()
     );
     let at: Vec<_> = failed.iter().map(|(from, to, _)| (*from - begun, *to - begun)).collect();
-    assert!(at.is_empty(), "{at:?}\n{}", site.all_said());
+    assert!(at.is_empty(), "{at:?}\n{}", site.all_logs());
 }

@@ -14,14 +14,14 @@ use lb_harness::suite::{self, Options, Outcomes};
 use lb_harness::vtest::{self, Outcome, Vtest};
 
 /// Directory of the `.vtc` files.
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vtc");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vtc");
 
 /// Time limit per file. It is generous because the machine may be busy.
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Attempts per file on HAProxy, which has races of its own, such as which thread takes over a
 /// connection. One pass is enough to validate the file. lb gets a single attempt.
-const ORACLE_ATTEMPTS: usize = 3;
+const HAPROXY_ATTEMPTS: usize = 3;
 
 /// Files that lb does not pass yet, one per line. They run, and a failure counts as skipped.
 const PENDING: &str = include_str!("pending.txt");
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
 /// Lists or runs the selected tests. Returns false if one failed.
 fn run() -> Result<bool, Box<dyn Error>> {
     let options = Options::parse("vtc")?;
-    let files = if options.only_ignored { Vec::new() } else { vtest::files_below(Path::new(FOLDER))? };
+    let files = if options.only_ignored { Vec::new() } else { vtest::files_below(Path::new(DIRECTORY))? };
     let sides: &[&str] = if options.program.is_some() { &["other"] } else { &["haproxy", "lb"] };
     let mut outcomes = Outcomes::new();
     for &side in sides {
@@ -58,7 +58,7 @@ fn run() -> Result<bool, Box<dyn Error>> {
         };
         let (Some(vtest), Some(proxy)) = (debian::VTEST.require(), proxy) else { continue };
         let mut results = run_files(&vtest, &proxy, files, options.jobs.unwrap_or(2))?;
-        for _ in 1..if side == "haproxy" { ORACLE_ATTEMPTS } else { 1 } {
+        for _ in 1..if side == "haproxy" { HAPROXY_ATTEMPTS } else { 1 } {
             let failed = results.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Failed(_)));
             let failed: Vec<String> = failed.map(|(file, _)| file.clone()).collect();
             results.extend(run_files(&vtest, &proxy, failed, 1)?);
@@ -92,13 +92,13 @@ fn run_files(program: &Path, proxy: &Path, files: Vec<String>, jobs: usize) -> i
         proxy: proxy.into(),
         // Make warnings fatal, since these files should cause none.
         proxy_arguments: |_| "-dM -dI -dW",
-        folder: FOLDER.into(),
-        limit: LIMIT,
+        base_dir: DIRECTORY.into(),
+        timeout: TIMEOUT,
     };
     let mut outcomes = Outcomes::new();
     let mut applicable = Vec::new();
     for file in files {
-        let text = fs::read_to_string(Path::new(FOLDER).join(&file))?;
+        let text = fs::read_to_string(Path::new(DIRECTORY).join(&file))?;
         match Requirements::parse(&text).skip_reason(&build) {
             Some(reason) => drop(outcomes.insert(file, Outcome::Skipped(reason))),
             None => applicable.push(file),

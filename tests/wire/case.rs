@@ -17,13 +17,13 @@ pub(crate) struct Case {
     /// Name of the configuration, as in `configs/NAME.cfg`.
     pub(crate) config: String,
     /// The client's actions, in order.
-    pub(crate) client: Vec<Act>,
+    pub(crate) client: Vec<ClientAction>,
     /// The server's actions for each request. If empty, it sends the default response.
-    pub(crate) server: Vec<Vec<Play>>,
+    pub(crate) server: Vec<Vec<ServerAction>>,
     /// The recorded outcome, labelled with the program and version that produced it.
     pub(crate) record: Option<(String, Outcome)>,
     /// lb's expected outcome if it deliberately differs, labelled with the reason.
-    pub(crate) ours: Option<(String, Outcome)>,
+    pub(crate) lb_outcome: Option<(String, Outcome)>,
 }
 
 /// The proxy that a case runs against.
@@ -38,7 +38,7 @@ pub(crate) enum Side {
 impl Case {
     /// Returns the expected outcome on the given proxy.
     pub(crate) fn expected(&self, side: Side) -> Option<&Outcome> {
-        let ours = self.ours.as_ref().filter(|_| side == Side::Lb);
+        let ours = self.lb_outcome.as_ref().filter(|_| side == Side::Lb);
         ours.or(self.record.as_ref()).map(|(_, outcome)| outcome)
     }
 }
@@ -54,7 +54,7 @@ pub(crate) struct Block {
 
 /// One client action.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum ClientAction {
     /// Sends the bytes in one write.
     Send(Block),
     /// Sends the bytes one at a time.
@@ -73,21 +73,21 @@ pub(crate) enum Act {
 
 /// One server action, as written in the record file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Play {
+pub(crate) struct ServerAction {
     /// The action's keyword.
-    pub(crate) word: &'static str,
+    pub(crate) keyword: &'static str,
     /// The data for a `send` action.
     pub(crate) block: Block,
 }
 
-impl Play {
+impl ServerAction {
     /// Keywords of all server actions.
-    pub(crate) const WORDS: [&'static str; 8] =
+    pub(crate) const KEYWORDS: [&'static str; 8] =
         ["head", "request", "end", "send", "pause", "half-close", "close", "reset"];
 
     /// Converts the action to a step of the scripted server.
     pub(crate) fn step(&self) -> Step {
-        match self.word {
+        match self.keyword {
             "head" => Step::Head,
             "request" => Step::Request,
             "end" => Step::End,

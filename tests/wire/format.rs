@@ -29,7 +29,7 @@
 //! and `reset`. The server can wait for a request's `head`, the whole `request` or the client's
 //! `end`, and can `send`, `pause`, `half-close`, `close` or `reset`. `server next` starts the
 //! actions for the next request; the last group is repeated for all further requests. Without
-//! server actions, each request gets the default response ([`ORDINARY`]). A line that starts with
+//! server actions, each request gets the default response ([`DEFAULT_RESPONSE`]). A line that starts with
 //! `|` holds bytes, escaped as in [`lb_harness::escape`]; its own line ending is not part of them.
 //!
 //! `--` starts the recorded outcome: the state of the client's connection once idle (`open`,
@@ -42,17 +42,17 @@
 //! `tests/versions.md`). It is edited manually and preserved when the case is re-recorded.
 
 use crate::wire::{
-    case::{Act, Block, Case, Play},
-    outcome::{End, Heard, Log, Outcome},
+    case::{Block, Case, ClientAction, ServerAction},
+    outcome::{End, Log, Outcome, Received},
 };
 use lb_harness::escape;
 use std::path::PathBuf;
 
 /// Response of a server that has no scripted actions.
-pub(crate) const ORDINARY: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+pub(crate) const DEFAULT_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 /// Title prefix of an outcome that applies only to lb.
-const OURS: &str = "lb: ";
+const LB_TITLE_PREFIX: &str = "lb: ";
 
 /// A parsed record file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -76,11 +76,11 @@ pub(crate) fn render(file: &File) -> String {
                 lines.push("server next".into());
             }
             for play in exchange {
-                lines.push(format!("server {}", play.word));
+                lines.push(format!("server {}", play.keyword));
                 render_block(&play.block, &mut lines);
             }
         }
-        for (title, outcome) in case.record.iter().chain(&case.ours) {
+        for (title, outcome) in case.record.iter().chain(&case.lb_outcome) {
             lines.push(format!("-- {title}"));
             lines.extend(outcome.lines());
         }
@@ -89,15 +89,15 @@ pub(crate) fn render(file: &File) -> String {
     lines.join("\n")
 }
 
-fn render_act(act: &Act, lines: &mut Vec<String>) {
+fn render_act(act: &ClientAction, lines: &mut Vec<String>) {
     let (word, block) = match act {
-        Act::Send(block) => ("send", Some(block)),
-        Act::Drip(block) => ("drip", Some(block)),
-        Act::Await(text) => return lines.push(format!("client await {text}")),
-        Act::Pause => ("pause", None),
-        Act::HalfClose => ("half-close", None),
-        Act::Close => ("close", None),
-        Act::Reset => ("reset", None),
+        ClientAction::Send(block) => ("send", Some(block)),
+        ClientAction::Drip(block) => ("drip", Some(block)),
+        ClientAction::Await(text) => return lines.push(format!("client await {text}")),
+        ClientAction::Pause => ("pause", None),
+        ClientAction::HalfClose => ("half-close", None),
+        ClientAction::Close => ("close", None),
+        ClientAction::Reset => ("reset", None),
     };
     lines.push(format!("client {word}"));
     if let Some(block) = block {
@@ -169,48 +169,51 @@ fn parse_line(line: &str, case: &mut Case, lines: &mut Lines<'_>) -> Result<(), 
         "client" => case.client.push(parse_act(rest, lines)?),
         "server" if rest == "next" => case.server.push(Vec::new()),
         "server" => {
-            let word = Play::WORDS.into_iter().find(|w| *w == rest).ok_or("a server can't do that")?;
+            let keyword =
+                ServerAction::KEYWORDS.into_iter().find(|w| *w == rest).ok_or("a server can't do that")?;
             if case.server.is_empty() {
                 case.server.push(Vec::new());
             }
             let block = lines.block()?;
-            case.server.iter_mut().last().ok_or("no exchange")?.push(Play { word, block });
+            case.server.iter_mut().last().ok_or("no exchange")?.push(ServerAction { keyword, block });
         }
-        "--" if rest.starts_with(OURS) => case.ours = Some((rest.into(), Outcome::default())),
+        "--" if rest.starts_with(LB_TITLE_PREFIX) => {
+            case.lb_outcome = Some((rest.into(), Outcome::default()))
+        }
         "--" => case.record = Some((rest.into(), Outcome::default())),
         _ => return Err(format!("`{first}` is none of # config client server --")),
     }
     Ok(())
 }
 
-fn parse_act(text: &str, lines: &mut Lines<'_>) -> Result<Act, String> {
+fn parse_act(text: &str, lines: &mut Lines<'_>) -> Result<ClientAction, String> {
     if let Some(text) = text.strip_prefix("await ") {
         escape::decode(text)?;
-        return Ok(Act::Await(text.into()));
+        return Ok(ClientAction::Await(text.into()));
     }
     Ok(match text {
-        "send" => Act::Send(lines.block()?),
-        "drip" => Act::Drip(lines.block()?),
-        "pause" => Act::Pause,
-        "half-close" => Act::HalfClose,
-        "close" => Act::Close,
-        "reset" => Act::Reset,
+        "send" => ClientAction::Send(lines.block()?),
+        "drip" => ClientAction::Drip(lines.block()?),
+        "pause" => ClientAction::Pause,
+        "half-close" => ClientAction::HalfClose,
+        "close" => ClientAction::Close,
+        "reset" => ClientAction::Reset,
         _ => return Err("a client can't do that".into()),
     })
 }
 
 fn parse_record(first: &str, rest: &str, case: &mut Case, lines: &mut Lines<'_>) -> Result<(), String> {
-    let Some((_, outcome)) = case.ours.as_mut().or(case.record.as_mut()) else {
+    let Some((_, outcome)) = case.lb_outcome.as_mut().or(case.record.as_mut()) else {
         return Err("no record begun".into());
     };
-    let mut heard = || -> Result<Heard, String> {
+    let mut heard = || -> Result<Received, String> {
         let end = match rest {
             "open" => End::Open,
             "closed" => End::Closed,
             "reset" => End::Reset,
             _ => return Err(format!("`{rest}` is none of open closed reset")),
         };
-        Ok(Heard { end, bytes: lines.block()?.bytes })
+        Ok(Received { end, bytes: lines.block()?.bytes })
     };
     match first {
         "" => {}

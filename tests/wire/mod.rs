@@ -23,18 +23,18 @@ mod format;
 mod mutants;
 mod outcome;
 mod pending;
-mod play;
 mod records;
+mod replay;
 mod report;
 
 use case::Side;
 use lb_harness::debian;
-use play::Program;
 use records::Records;
+use replay::Program;
 use std::{collections::HashSet, env, path::PathBuf};
 
 /// Returns the path of HAProxy 3.2, or the binary named by `HAPROXY_PROGRAM`.
-fn oracle() -> Option<PathBuf> {
+fn haproxy_path() -> Option<PathBuf> {
     env::var_os("HAPROXY_PROGRAM").map(PathBuf::from).or_else(|| debian::HAPROXY.require())
 }
 
@@ -45,30 +45,30 @@ fn lb() -> PathBuf {
 
 /// Cases with two possible outcomes on HAProxy, depending on how much of the request its first read
 /// returns. Only one is recorded.
-const RACES: [&str; 3] = ["client-resets-in-body", "limit-chunk-extension", "limit-trailers"];
+const RACY_CASES: [&str; 3] = ["client-resets-in-body", "limit-chunk-extension", "limit-trailers"];
 
 /// Maximum number of retries for HAProxy to match the recording.
-const ROUNDS: usize = 5;
+const HAPROXY_RETRIES: usize = 5;
 
-fn switch(name: &str) -> bool {
+fn env_flag(name: &str) -> bool {
     env::var(name).is_ok_and(|value| !value.is_empty() && value != "0")
 }
 
 #[test]
-fn lb_does_what_the_record_says() {
-    if switch("LB_WIRE_RECORD") {
+fn lb_matches_the_recording() {
+    if env_flag("LB_WIRE_RECORD") {
         return lb_harness::skip::because("the record is being rewritten");
     }
     let records = Records::load();
     let pending = pending::Pending::load(&records);
     let program = lb();
-    let lb = Program { side: Side::Lb, path: &program, quiet: play::RECORD_QUIET };
-    let results = lb.play(&records, &records.chosen(), &|name| pending.contains(name));
-    let report = report::Report::new(Side::Lb, records.cases(), &results, !pending.log_bytes());
+    let lb = Program { side: Side::Lb, path: &program, quiet: replay::RECORD_QUIET };
+    let results = lb.play(&records, &records.selected(), &|name| pending.contains(name));
+    let report = report::Report::new(Side::Lb, records.cases(), &results, !pending.ignores_log_bytes());
     if let Some(path) = env::var_os("LB_WIRE_DIFFS") {
         std::fs::write(path, report.text(|_| true)).expect("writing the file that LB_WIRE_DIFFS names");
     }
-    let listed = |name: &str| pending.contains(name) && !switch("LB_WIRE_CASE");
+    let listed = |name: &str| pending.contains(name) && !env_flag("LB_WIRE_CASE");
     println!("{}", report.summary());
     for name in report.matching().filter(|name| pending.contains(name)) {
         println!("hint: {name} matches now: take it out of tests/wire/pending.txt");
@@ -78,25 +78,25 @@ fn lb_does_what_the_record_says() {
 }
 
 #[test]
-fn haproxy_still_gives_the_record() {
-    let record = switch("LB_WIRE_RECORD");
-    let Some(program) = oracle() else { return };
+fn haproxy_matches_the_recording() {
+    let record = env_flag("LB_WIRE_RECORD");
+    let Some(program) = haproxy_path() else { return };
     let version =
-        play::haproxy_version(&program).expect("haproxy must be there to check or write the record");
+        replay::haproxy_version(&program).expect("haproxy must be there to check or write the record");
     let mut records = Records::load();
     if record && env::var("LB_WIRE_RECORD").as_deref() != Ok("new") {
-        records.forget();
+        records.clear_recordings();
     }
-    let chosen = records.chosen().into_iter().filter(|case| !record || case.record.is_none());
+    let chosen = records.selected().into_iter().filter(|case| !record || case.record.is_none());
     let chosen: Vec<&case::Case> = chosen.collect();
-    let haproxy = Program { side: Side::Oracle, path: &program, quiet: play::RECORD_QUIET };
+    let haproxy = Program { side: Side::Oracle, path: &program, quiet: replay::RECORD_QUIET };
     let mut results = haproxy.play(&records, &chosen, &|_| false);
     if record {
         records.write(&results, &version);
         return;
     }
     // Retry the mismatches, because HAProxy handles simultaneous events in either order.
-    for _ in 0..ROUNDS {
+    for _ in 0..HAPROXY_RETRIES {
         let report = report::Report::new(Side::Oracle, records.cases(), &results, true);
         let matching: HashSet<&str> = report.matching().collect();
         let unlike: Vec<_> = chosen.iter().copied().filter(|case| !matching.contains(&*case.name)).collect();
@@ -107,31 +107,31 @@ fn haproxy_still_gives_the_record() {
     }
     let report = report::Report::new(Side::Oracle, records.cases(), &results, true);
     println!("haproxy {version}: {}", report.summary());
-    let failed = report.text(|name| !RACES.contains(&name));
+    let failed = report.text(|name| !RACY_CASES.contains(&name));
     assert!(failed.is_empty(), "haproxy {version} does not do what the record says\n{failed}");
 }
 
 #[test]
 #[ignore = "a campaign with a new seed each time"]
 fn lb_and_haproxy_agree_on_mutants() {
-    let Some(oracle) = oracle() else { return };
+    let Some(oracle) = haproxy_path() else { return };
     let number = env::var("LB_WIRE_MUTANTS").map_or(500, |text| text.parse().unwrap());
     let differences = mutants::differences(&Records::load(), &oracle, &lb(), number, mutants::seed());
     assert!(differences.is_empty(), "\n{differences}");
 }
 
 #[test]
-fn the_record_has_no_gaps() {
+fn every_case_has_a_recording_description_and_config() {
     let records = Records::load();
     for case in records.cases() {
-        assert!(switch("LB_WIRE_RECORD") || case.record.is_some(), "{} has no record", case.name);
+        assert!(env_flag("LB_WIRE_RECORD") || case.record.is_some(), "{} has no record", case.name);
         assert!(!case.doc.is_empty(), "{} has no line that says what it is about", case.name);
         assert!(records.config(&case.config).is_some(), "{}: no configs/{}.cfg", case.name, case.config);
     }
 }
 
 #[test]
-fn the_record_is_written_as_it_is_read() {
+fn record_files_round_trip() {
     for file in Records::load().files() {
         let text = std::fs::read_to_string(&file.path).unwrap();
         assert_eq!(format::render(file), text, "{}", file.path.display());

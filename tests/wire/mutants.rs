@@ -5,12 +5,12 @@
 //! reproducible is discarded.
 
 use crate::wire::{
-    case::{Act, Block, Case, Side},
+    case::{Block, Case, ClientAction, Side},
     format::{self, File},
     outcome::Outcome,
     pending::Pending,
-    play::{Program, Results},
     records::Records,
+    replay::{Program, Results},
     report::Report,
 };
 use lb_harness::escape;
@@ -23,7 +23,7 @@ use std::{
 /// Number of cases per proxy process. Each needs a listener and a server.
 const BATCH: usize = 200;
 /// Idle time after which a case is considered finished.
-const QUIET: Duration = Duration::from_millis(400);
+const QUIET_PERIOD: Duration = Duration::from_millis(400);
 
 /// Byte sequences that mutations insert.
 const PIECES: [&[u8]; 42] = [
@@ -81,16 +81,15 @@ pub(crate) fn seed() -> u64 {
 /// differ.
 pub(crate) fn differences(records: &Records, haproxy: &Path, lb: &Path, number: usize, seed: u64) -> String {
     println!("LB_WIRE_SEED={seed}");
-    let simple = |case: &&Case| case.config == "plain" && matches!(case.client[..], [Act::Send(_)]);
+    let simple = |case: &&Case| case.config == "plain" && matches!(case.client[..], [ClientAction::Send(_)]);
     let stock: Vec<&Case> = records.cases().filter(simple).collect();
-    let log_bytes = !Pending::load(records).log_bytes();
-    let mut chance = Chance(seed | 1);
+    let log_bytes = !Pending::load(records).ignores_log_bytes();
+    let mut rng = XorShift(seed | 1);
     let mut text = String::new();
-    let oracle = Program { side: Side::Oracle, path: haproxy, quiet: QUIET };
-    let lb = Program { side: Side::Lb, path: lb, quiet: QUIET };
+    let oracle = Program { side: Side::Oracle, path: haproxy, quiet: QUIET_PERIOD };
+    let lb = Program { side: Side::Lb, path: lb, quiet: QUIET_PERIOD };
     for batch in 0..number.div_ceil(BATCH) {
-        let mut cases: Vec<Case> =
-            (0..BATCH).map(|i| mutant(&mut chance, &stock, batch * BATCH + i)).collect();
+        let mut cases: Vec<Case> = (0..BATCH).map(|i| mutant(&mut rng, &stock, batch * BATCH + i)).collect();
         let played = oracle.play(records, &cases.iter().collect::<Vec<_>>(), &|_| false);
         record(&mut cases, &played);
         let played = lb.play(records, &cases.iter().collect::<Vec<_>>(), &|_| true);
@@ -125,20 +124,20 @@ fn keep(cases: &mut Vec<Case>, wanted: impl Fn(&str, &Outcome) -> bool) {
 
 /// Returns a random case from `stock` with one to three mutations to the client's or the server's
 /// data.
-fn mutant(chance: &mut Chance, stock: &[&Case], number: usize) -> Case {
-    let mut case = (*stock[chance.below(stock.len())]).clone();
+fn mutant(rng: &mut XorShift, stock: &[&Case], number: usize) -> Case {
+    let mut case = (*stock[rng.below(stock.len())]).clone();
     case.doc = vec![format!("Made of {}.", case.name)];
-    (case.name, case.record, case.ours) = (format!("mutant-{number}"), None, None);
+    (case.name, case.record, case.lb_outcome) = (format!("mutant-{number}"), None, None);
     let server =
         case.server.iter_mut().flatten().map(|play| &mut play.block).find(|block| !block.bytes.is_empty());
     let client = match &mut case.client[0] {
-        Act::Send(block) => Some(block),
+        ClientAction::Send(block) => Some(block),
         _ => None,
     };
-    let block = if chance.below(2) == 0 { server.or(client) } else { client };
+    let block = if rng.below(2) == 0 { server.or(client) } else { client };
     if let Some(block) = block {
-        for _ in 0..=chance.below(3) {
-            change(chance, &mut block.bytes);
+        for _ in 0..=rng.below(3) {
+            mutate(rng, &mut block.bytes);
         }
         *block = Block { lines: escape::encode_lines(&block.bytes), bytes: std::mem::take(&mut block.bytes) };
     }
@@ -146,12 +145,12 @@ fn mutant(chance: &mut Chance, stock: &[&Case], number: usize) -> Case {
 }
 
 /// Applies one random deletion, replacement, duplication or insertion.
-fn change(chance: &mut Chance, bytes: &mut Vec<u8>) {
-    let at = chance.below(bytes.len() + 1);
-    let piece = PIECES[chance.below(PIECES.len())];
-    let end = (at + 1 + chance.below(4)).min(bytes.len());
+fn mutate(rng: &mut XorShift, bytes: &mut Vec<u8>) {
+    let at = rng.below(bytes.len() + 1);
+    let piece = PIECES[rng.below(PIECES.len())];
+    let end = (at + 1 + rng.below(4)).min(bytes.len());
     let line = bytes.iter().skip(at).position(|&b| b == b'\n').map_or(bytes.len(), |n| at + n + 1);
-    match chance.below(6) {
+    match rng.below(6) {
         0 => drop(bytes.drain(at..end)),
         1 => drop(bytes.splice(at..end, piece.iter().copied())),
         2 => drop(bytes.splice(line..line, piece.iter().copied())),
@@ -164,9 +163,9 @@ fn change(chance: &mut Chance, bytes: &mut Vec<u8>) {
 }
 
 /// A seeded xorshift pseudo-random number generator.
-struct Chance(u64);
+struct XorShift(u64);
 
-impl Chance {
+impl XorShift {
     fn below(&mut self, limit: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

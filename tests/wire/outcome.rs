@@ -3,15 +3,15 @@
 use lb_harness::{HttpLog, escape};
 use std::fmt;
 
-pub(crate) use lb_harness::{End, Heard};
+pub(crate) use lb_harness::{End, Received};
 
 /// Everything that is compared for one case.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Outcome {
     /// Data received by the client.
-    pub(crate) client: Heard,
+    pub(crate) client: Received,
     /// Data received by the server on each connection, in accept order.
-    pub(crate) servers: Vec<Heard>,
+    pub(crate) servers: Vec<Received>,
     /// One entry for each request that was logged.
     pub(crate) log: Vec<Log>,
 }
@@ -56,16 +56,16 @@ impl Outcome {
     /// Formats the outcome as lines of a record file.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        heard("client", &self.client, &mut lines);
+        push_received("client", &self.client, &mut lines);
         for server in &self.servers {
-            heard("server", server, &mut lines);
+            push_received("server", server, &mut lines);
         }
         lines.extend(self.log.iter().map(Log::to_string));
         lines
     }
 }
 
-fn heard(who: &str, heard: &Heard, lines: &mut Vec<String>) {
+fn push_received(who: &str, heard: &Received, lines: &mut Vec<String>) {
     let end = match heard.end {
         End::Open => "open",
         End::Closed => "closed",

@@ -25,7 +25,7 @@ impl Pending {
     }
 
     /// Returns whether the byte counts in log lines are excluded from the comparison.
-    pub(crate) fn log_bytes(&self) -> bool {
+    pub(crate) fn ignores_log_bytes(&self) -> bool {
         self.contains(LOG_BYTES)
     }
 

@@ -3,7 +3,7 @@
 use crate::wire::{
     case::Case,
     format::{self, File},
-    play::Results,
+    replay::Results,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,7 @@ pub(crate) fn path(name: &str) -> PathBuf {
 impl Records {
     /// Loads all record files and configurations.
     pub(crate) fn load() -> Self {
-        let files: Vec<File> = listed("records", "txt")
+        let files: Vec<File> = read_files("records", "txt")
             .map(|(path, text)| format::parse(path, &text).unwrap_or_else(|why| panic!("{why}")))
             .collect();
         let mut names = BTreeSet::new();
@@ -33,7 +33,7 @@ impl Records {
             assert!(names.insert(&case.name), "two cases are named {}", case.name);
         }
         let stem = |path: &Path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let configs = listed("configs", "cfg").map(|(path, text)| (stem(&path), text)).collect();
+        let configs = read_files("configs", "cfg").map(|(path, text)| (stem(&path), text)).collect();
         Self { files, configs }
     }
 
@@ -48,7 +48,7 @@ impl Records {
     }
 
     /// Returns the cases selected by `LB_WIRE_CASE`, or all of them if it is unset.
-    pub(crate) fn chosen(&self) -> Vec<&Case> {
+    pub(crate) fn selected(&self) -> Vec<&Case> {
         let text = env::var("LB_WIRE_CASE").unwrap_or_default();
         self.cases().filter(|case| case.name.contains(&text)).collect()
     }
@@ -59,7 +59,7 @@ impl Records {
     }
 
     /// Discards the recorded outcomes of the selected cases.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear_recordings(&mut self) {
         let text = env::var("LB_WIRE_CASE").unwrap_or_default();
         for case in self.files.iter_mut().flat_map(|file| &mut file.cases) {
             if case.name.contains(&text) {
@@ -85,7 +85,7 @@ impl Records {
 
 /// Returns the path and contents of each file in a directory with the given extension, sorted by
 /// name.
-fn listed(folder: &str, ending: &str) -> impl Iterator<Item = (PathBuf, String)> {
+fn read_files(folder: &str, ending: &str) -> impl Iterator<Item = (PathBuf, String)> {
     let folder = fs::read_dir(path(folder)).expect("the folders of tests/wire");
     let mut paths: Vec<PathBuf> = folder.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|e| e == ending));

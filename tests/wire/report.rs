@@ -3,7 +3,7 @@
 use crate::wire::{
     case::{Case, Side},
     outcome::Outcome,
-    play::Results,
+    replay::Results,
 };
 use std::fmt::Write;
 
@@ -78,12 +78,12 @@ fn difference(expect: &Outcome, got: &Outcome) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lb_harness::{End, Heard};
+    use lb_harness::{End, Received};
 
     #[test]
     fn only_the_lines_that_differ_are_shown() {
         let outcome = |text: &str| Outcome {
-            client: Heard { bytes: text.into(), end: End::Open },
+            client: Received { bytes: text.into(), end: End::Open },
             ..Outcome::default()
         };
         assert_eq!(difference(&outcome("a\nb\nc\n"), &outcome("a\nx\nc\n")), "- | b\\n\n+ | x\\n\n");

@@ -19,11 +19,11 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 /// Maximum size of a request body, in bytes.
-const REQUEST_LIMIT: usize = 64 << 10;
+const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Maximum time to handle one request.
-const TIME_LIMIT: Duration = Duration::from_secs(8);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// Timeout for the database query behind `/ready`.
-const READY_LIMIT: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
@@ -45,18 +45,18 @@ pub fn routes(app: App) -> Router {
         .route("/api/notes/{id}", get(read).put(update).delete(delete))
         .route("/ready", get(ready))
         .fallback(async || Problem::NotFound)
-        .layer(DefaultBodyLimit::max(REQUEST_LIMIT))
-        .layer(from_fn(within_limits))
+        .layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES))
+        .layer(from_fn(request_id_and_timeout))
         .with_state(app)
 }
 
 /// Middleware that propagates or generates `X-Request-ID` and enforces the request timeout.
-async fn within_limits(request: Request<Body>, next: Next) -> Response {
+async fn request_id_and_timeout(request: Request<Body>, next: Next) -> Response {
     let given = request.headers().get(REQUEST_ID).cloned();
     let fresh = || HeaderValue::from_str(&Uuid::now_v7().to_string());
     let id = given.map_or_else(fresh, Ok);
     let late = || Problem::Unavailable("it did not answer in time".into()).into_response();
-    let mut response = timeout(TIME_LIMIT, next.run(request)).await.unwrap_or_else(|_| late());
+    let mut response = timeout(REQUEST_TIMEOUT, next.run(request)).await.unwrap_or_else(|_| late());
     if let Ok(id) = id {
         response.headers_mut().insert(REQUEST_ID, id);
     }
@@ -77,12 +77,12 @@ impl App {
 
 /// Reports whether a request that needs the database would succeed.
 async fn ready(State(app): State<App>) -> Response {
-    let ask = async {
+    let ping = async {
         let database = app.writes().await?;
         database.simple_query("SELECT 1").await?;
         Ok::<_, Problem>(())
     };
-    let database = matches!(timeout(READY_LIMIT, ask).await, Ok(Ok(())));
+    let database = matches!(timeout(READY_TIMEOUT, ping).await, Ok(Ok(())));
     let draining = app.draining.get();
     let status = if database && !draining { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = json!({"database": if database { "up" } else { "down" }, "draining": draining});
@@ -120,12 +120,12 @@ async fn create(
     let Json(draft) = draft?;
     draft.check()?;
     let note = notes::create(&app.writes().await?, &draft).await?;
-    let place = format!("/api/notes/{}", note.id);
-    Ok((StatusCode::CREATED, [(header::LOCATION, place)], Json(note)).into_response())
+    let location = format!("/api/notes/{}", note.id);
+    Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(note)).into_response())
 }
 
 async fn read(State(app): State<App>, Path(id): Path<String>) -> Result<Json<Note>, Problem> {
-    let id = known(id)?;
+    let id = validate_id(id)?;
     Ok(Json(notes::read(&app.reads().await?, &id).await?))
 }
 
@@ -144,18 +144,18 @@ async fn update(
 ) -> Result<Json<Note>, Problem> {
     let Json(edit) = edit?;
     edit.draft.check()?;
-    let id = known(id)?;
+    let id = validate_id(id)?;
     Ok(Json(notes::update(&app.writes().await?, &id, &edit.draft, edit.version).await?))
 }
 
 async fn delete(State(app): State<App>, Path(id): Path<String>) -> Result<StatusCode, Problem> {
-    let id = known(id)?;
+    let id = validate_id(id)?;
     notes::delete(&app.writes().await?, &id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Validates a note ID, mapping a malformed one to 404.
-fn known(id: String) -> Result<String, Problem> {
+fn validate_id(id: String) -> Result<String, Problem> {
     if is_id(&id) { Ok(id) } else { Err(Problem::NotFound) }
 }
 

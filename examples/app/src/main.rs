@@ -39,7 +39,7 @@ usage: lb-example-app [OPTION...]
 The database's password is DB_PASSWORD of the environment, if it is not in the URL.";
 
 /// Timeout for connecting to the database, and for waiting for a pooled connection.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Options {
     service: Service,
@@ -113,7 +113,7 @@ fn pool(mut database: Config, size: usize, name: &str) -> Result<Pool, deadpool_
     if let (None, Ok(password)) = (database.get_password(), std::env::var("DB_PASSWORD")) {
         database.password(password);
     }
-    database.connect_timeout(CONNECT_LIMIT);
+    database.connect_timeout(CONNECT_TIMEOUT);
     database.application_name(name);
     // `Fast` only checks whether the connection is closed; a test query on each use would double
     // the round trips.
@@ -121,8 +121,8 @@ fn pool(mut database: Config, size: usize, name: &str) -> Result<Pool, deadpool_
     Pool::builder(Manager::from_config(database, NoTls, recycle))
         .max_size(size)
         .runtime(Runtime::Tokio1)
-        .wait_timeout(Some(CONNECT_LIMIT))
-        .create_timeout(Some(CONNECT_LIMIT))
+        .wait_timeout(Some(CONNECT_TIMEOUT))
+        .create_timeout(Some(CONNECT_TIMEOUT))
         .build()
 }
 

@@ -12,11 +12,11 @@ use tokio_postgres::types::Type;
 use uuid::Uuid;
 
 /// Maximum length of a title, in characters.
-const TITLE_LIMIT: usize = 200;
+const MAX_TITLE_CHARS: usize = 200;
 /// Maximum length of a note's body, in characters.
-const BODY_LIMIT: usize = 10_000;
+const MAX_BODY_CHARS: usize = 10_000;
 
-/// Column list of a note, in the order that `note` reads them.
+/// Column list of a note, in the order that `note_from_row` reads them.
 macro_rules! columns {
     () => {
         "id, title, body, version, created, updated"
@@ -62,11 +62,11 @@ impl Draft {
     /// # Errors
     /// `Problem::Invalid` if a field has an invalid length or contains NUL.
     pub fn check(&self) -> Result<(), Problem> {
-        if self.title.trim().is_empty() || self.title.chars().count() > TITLE_LIMIT {
-            return Err(Problem::Invalid(format!("title: 1 to {TITLE_LIMIT} characters")));
+        if self.title.trim().is_empty() || self.title.chars().count() > MAX_TITLE_CHARS {
+            return Err(Problem::Invalid(format!("title: 1 to {MAX_TITLE_CHARS} characters")));
         }
-        if self.body.chars().count() > BODY_LIMIT {
-            return Err(Problem::Invalid(format!("body: at most {BODY_LIMIT} characters")));
+        if self.body.chars().count() > MAX_BODY_CHARS {
+            return Err(Problem::Invalid(format!("body: at most {MAX_BODY_CHARS} characters")));
         }
         // PostgreSQL text values cannot contain NUL.
         if self.title.contains('\0') || self.body.contains('\0') {
@@ -91,7 +91,10 @@ pub async fn create(database: &Client, draft: &Draft) -> Result<Note, Problem> {
         (&time as _, Type::INT8),
     ];
     let rows = database.query_typed(sql, &values).await?;
-    rows.first().map(note).transpose()?.ok_or_else(|| Problem::Broken("a new note did not come back".into()))
+    rows.first()
+        .map(note_from_row)
+        .transpose()?
+        .ok_or_else(|| Problem::Broken("a new note did not come back".into()))
 }
 
 /// Returns up to `limit` notes that are older than `after` and contain `search`, newest first.
@@ -107,12 +110,12 @@ pub async fn list(database: &Client, after: Option<&str>, search: &str, limit: u
     );
     // "g" sorts after every ID, because IDs are hexadecimal.
     let after = after.unwrap_or("g");
-    let (pattern, limit) = (pattern(search), usize::from(limit));
+    let (pattern, limit) = (like_pattern(search), usize::from(limit));
     // Fetch one extra row to detect whether there is a next page.
     let count = i64::try_from(limit + 1).unwrap_or(i64::MAX);
     let values = [(&after as _, Type::TEXT), (&pattern as _, Type::TEXT), (&count as _, Type::INT8)];
     let rows = database.query_typed(sql, &values).await?;
-    let mut notes = rows.iter().map(note).collect::<Result<Vec<_>, _>>()?;
+    let mut notes = rows.iter().map(note_from_row).collect::<Result<Vec<_>, _>>()?;
     let more = notes.len() > limit;
     notes.truncate(limit);
     let next = notes.last().filter(|_| more).map(|note| note.id.clone());
@@ -126,7 +129,7 @@ pub async fn list(database: &Client, after: Option<&str>, search: &str, limit: u
 pub async fn read(database: &Client, id: &str) -> Result<Note, Problem> {
     let sql = concat!("SELECT ", columns!(), " FROM notes WHERE id = $1");
     let rows = database.query_typed(sql, &[(&id, Type::TEXT)]).await?;
-    rows.first().map(note).transpose()?.ok_or(Problem::NotFound)
+    rows.first().map(note_from_row).transpose()?.ok_or(Problem::NotFound)
 }
 
 /// Updates a note if its current version is `version`.
@@ -148,7 +151,7 @@ pub async fn update(database: &Client, id: &str, draft: &Draft, version: i64) ->
     ];
     let rows = database.query_typed(sql, &values).await?;
     match rows.first() {
-        Some(row) => note(row),
+        Some(row) => note_from_row(row),
         None => Err(Problem::Conflict(read(database, id).await?.version)),
     }
 }
@@ -163,7 +166,7 @@ pub async fn delete(database: &Client, id: &str) -> Result<(), Problem> {
     if rows.is_empty() { Err(Problem::NotFound) } else { Ok(()) }
 }
 
-fn note(row: &Row) -> Result<Note, Problem> {
+fn note_from_row(row: &Row) -> Result<Note, Problem> {
     Ok(Note {
         id: row.try_get(0)?,
         title: row.try_get(1)?,
@@ -175,7 +178,7 @@ fn note(row: &Row) -> Result<Note, Problem> {
 }
 
 /// Builds a lowercase `LIKE` pattern that matches `search` as a literal substring.
-fn pattern(search: &str) -> String {
+fn like_pattern(search: &str) -> String {
     let mut pattern = String::from("%");
     for character in search.to_lowercase().chars() {
         if matches!(character, '%' | '_' | '\\') {
@@ -197,9 +200,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_like_treats_specially_is_searched_for_as_it_is() {
-        assert_eq!(pattern(""), "%%");
-        assert_eq!(pattern(r"50%_\ Ä"), r"%50\%\_\\ ä%");
+    fn like_wildcards_are_escaped() {
+        assert_eq!(like_pattern(""), "%%");
+        assert_eq!(like_pattern(r"50%_\ Ä"), r"%50\%\_\\ ä%");
     }
 
     #[test]

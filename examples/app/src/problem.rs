@@ -68,11 +68,11 @@ impl From<tokio_postgres::Error> for Problem {
     /// classes 08, 53, 57 and 58 (server state), and transaction conflicts.
     fn from(error: tokio_postgres::Error) -> Self {
         let text = error.as_db_error().map_or_else(|| error.to_string(), ToString::to_string);
-        let passes = |state: &SqlState| {
+        let is_transient = |state: &SqlState| {
             ["08", "53", "57", "58"].iter().any(|class| state.code().starts_with(class))
                 || *state == SqlState::LOCK_NOT_AVAILABLE
                 || *state == SqlState::T_R_SERIALIZATION_FAILURE
         };
-        if error.code().is_none_or(passes) { Self::Unavailable(text) } else { Self::Broken(text) }
+        if error.code().is_none_or(is_transient) { Self::Unavailable(text) } else { Self::Broken(text) }
     }
 }

@@ -15,7 +15,7 @@ pub struct Account {
     password: Password,
     /// Random hash used for unknown users, so that neither timing nor the error reveals whether a
     /// user exists.
-    nobody: Password,
+    dummy_password: Password,
 }
 
 impl fmt::Debug for Account {
@@ -30,14 +30,14 @@ impl Account {
     /// # Errors
     /// Fails if the system's random number generator is unavailable.
     pub fn new(user: &str, password: &str) -> Result<Self, getrandom::Error> {
-        let (mut salt, mut nobody) = ([0; 16], [0; 32]);
+        let (mut salt, mut dummy_hash) = ([0; 16], [0; 32]);
         getrandom::fill(&mut salt)?;
-        getrandom::fill(&mut nobody)?;
+        getrandom::fill(&mut dummy_hash)?;
         let hash = gen_salted_password(password, &salt, SCRAM_ITERATIONS);
         Ok(Self {
             user: user.into(),
             password: Password::new(Some(salt.into()), hash),
-            nobody: Password::new(Some(salt.into()), nobody.into()),
+            dummy_password: Password::new(Some(salt.into()), dummy_hash.into()),
         })
     }
 
@@ -53,6 +53,6 @@ impl Account {
 #[async_trait]
 impl AuthSource for Account {
     async fn get_password(&self, login: &LoginInfo) -> PgWireResult<Password> {
-        Ok(if login.user() == Some(&*self.user) { &self.password } else { &self.nobody }.clone())
+        Ok(if login.user() == Some(&*self.user) { &self.password } else { &self.dummy_password }.clone())
     }
 }

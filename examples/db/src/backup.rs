@@ -8,9 +8,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Maximum time that a backup or restore waits for writers to release the database.
-const WRITER_WAIT: Duration = Duration::from_secs(10);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between restore attempts while the database is locked.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Writes a consistent snapshot of the database to `to`. An existing backup is replaced only once
 /// the new one is complete.
@@ -51,16 +51,16 @@ pub fn restore(from: &Path, database: &Path) -> Result<(), String> {
     let begin = Instant::now();
     // `step(-1)` copies everything in one transaction, which locks out writers.
     while copy.step(-1).map_err(|error| fail(database, &error))? != StepResult::Done {
-        if begin.elapsed() > WRITER_WAIT {
+        if begin.elapsed() > BUSY_TIMEOUT {
             return Err(fail(database, &"somebody writes without a pause"));
         }
-        sleep(PAUSE);
+        sleep(RETRY_INTERVAL);
     }
     Ok(())
 }
 
 fn open(file: &Path, flags: OpenFlags) -> Result<Connection, String> {
     let opened = Connection::open_with_flags(file, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX);
-    let opened = opened.and_then(|database| database.busy_timeout(WRITER_WAIT).map(|()| database));
+    let opened = opened.and_then(|database| database.busy_timeout(BUSY_TIMEOUT).map(|()| database));
     opened.map_err(|error| format!("{}: {error}", file.display()))
 }

@@ -12,34 +12,37 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Registry of the connections whose statements can be cancelled.
 #[derive(Default)]
-pub struct Cancels {
+pub struct CancelRegistry {
     next: AtomicI32,
     running: Mutex<HashMap<i32, (i32, InterruptHandle)>>,
 }
 
 /// A connection's entry in the cancellation registry, removed on drop.
-pub struct Ticket {
-    cancels: Arc<Cancels>,
+pub struct CancelRegistration {
+    cancels: Arc<CancelRegistry>,
     number: i32,
     secret: i32,
 }
 
-impl Cancels {
+impl CancelRegistry {
     /// Registers a connection under a new process ID and a random secret key.
     ///
     /// # Errors
     /// Fails if the system's random number generator is unavailable.
-    pub fn register(self: &Arc<Self>, handle: InterruptHandle) -> Result<Ticket, getrandom::Error> {
+    pub fn register(
+        self: &Arc<Self>,
+        handle: InterruptHandle,
+    ) -> Result<CancelRegistration, getrandom::Error> {
         let number = self.next.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         let mut secret = [0; 4];
         getrandom::fill(&mut secret)?;
         let secret = i32::from_ne_bytes(secret);
         self.running.lock().unwrap_or_else(PoisonError::into_inner).insert(number, (secret, handle));
-        Ok(Ticket { cancels: Arc::clone(self), number, secret })
+        Ok(CancelRegistration { cancels: Arc::clone(self), number, secret })
     }
 }
 
-impl Ticket {
+impl CancelRegistration {
     /// Returns the process ID and secret key to send to the client in `BackendKeyData`.
     pub fn key(&self) -> (i32, SecretKey) {
         (self.number, SecretKey::I32(self.secret))
@@ -55,14 +58,14 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for CancelRegistration {
     fn drop(&mut self) {
         self.cancels.running.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
     }
 }
 
 #[async_trait]
-impl CancelHandler for Cancels {
+impl CancelHandler for CancelRegistry {
     async fn on_cancel_request(&self, request: CancelRequest) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((secret, handle)) = running.get(&request.pid)

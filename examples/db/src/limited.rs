@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum size of a client message, in bytes.
-const MESSAGE_LIMIT: usize = 2 << 20;
+const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
 /// A stream that yields at most 2 MiB until its limit is [reset](Self::allow).
 ///
@@ -21,12 +21,12 @@ pub struct Limited<S> {
 impl<S> Limited<S> {
     /// Wraps `stream`.
     pub fn new(stream: S) -> Self {
-        Self { stream, left: MESSAGE_LIMIT }
+        Self { stream, left: MAX_MESSAGE_BYTES }
     }
 
     /// Resets the read limit for the next message.
     pub fn allow(&mut self) {
-        self.left = MESSAGE_LIMIT;
+        self.left = MAX_MESSAGE_BYTES;
     }
 }
 
@@ -38,7 +38,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.left == 0 {
-            let text = format!("a message of more than {MESSAGE_LIMIT} bytes");
+            let text = format!("a message of more than {MAX_MESSAGE_BYTES} bytes");
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
         }
         let before = buffer.filled().len();

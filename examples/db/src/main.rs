@@ -46,10 +46,10 @@ struct Options {
     user: String,
     max_connections: usize,
     /// Backup or restore job to run instead of the server.
-    copy: Option<Copy>,
+    job: Option<Job>,
 }
 
-enum Copy {
+enum Job {
     /// Write the database to this file.
     Backup(PathBuf),
     /// Restore the database from this file.
@@ -63,7 +63,7 @@ fn options() -> Result<Option<Options>, lexopt::Error> {
         file: "notes.db".into(),
         user: "app".into(),
         max_connections: 100,
-        copy: None,
+        job: None,
     };
     let mut arguments = lexopt::Parser::from_env();
     while let Some(argument) = arguments.next()? {
@@ -72,8 +72,8 @@ fn options() -> Result<Option<Options>, lexopt::Error> {
             Long("file") => options.file = arguments.value()?.into(),
             Long("user") => options.user = arguments.value()?.string()?,
             Long("max-connections") => options.max_connections = arguments.value()?.parse()?,
-            Long("backup") => options.copy = Some(Copy::Backup(arguments.value()?.into())),
-            Long("restore") => options.copy = Some(Copy::Restore(arguments.value()?.into())),
+            Long("backup") => options.job = Some(Job::Backup(arguments.value()?.into())),
+            Long("restore") => options.job = Some(Job::Restore(arguments.value()?.into())),
             Long("help") | Short('h') => return Ok(None),
             other => return Err(other.unexpected()),
         }
@@ -94,10 +94,10 @@ async fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let done = match &options.copy {
+    let done = match &options.job {
         None => run(options).await,
-        Some(Copy::Backup(to)) => backup::take(&options.file, to).map_err(Into::into),
-        Some(Copy::Restore(from)) => backup::restore(from, &options.file).map_err(Into::into),
+        Some(Job::Backup(to)) => backup::take(&options.file, to).map_err(Into::into),
+        Some(Job::Restore(from)) => backup::restore(from, &options.file).map_err(Into::into),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

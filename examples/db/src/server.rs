@@ -1,11 +1,11 @@
 //! Connection handling: the connection limit, startup, termination and graceful shutdown.
 
 use crate::auth::Account;
-use crate::cancel::{Cancels, Ticket};
+use crate::cancel::{CancelRegistration, CancelRegistry};
 use crate::limited::Limited;
 use crate::session::{Prepared, Session};
 use crate::sqlstate::fatal;
-use crate::wire::Queries;
+use crate::wire::QueryHandler;
 use futures_util::{SinkExt as _, StreamExt as _};
 use pgwire::api::auth::StartupHandler;
 use pgwire::api::{
@@ -26,14 +26,14 @@ use tokio::time::{sleep, timeout};
 use tokio_util::codec::Framed;
 
 /// Maximum time from accepting a connection until it is ready for its first query.
-const STARTUP_LIMIT: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum idle time inside a transaction, which blocks all other writers.
-const IDLE_TRANSACTION_LIMIT: Duration = Duration::from_secs(10);
+const IDLE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that open transactions get to finish after shutdown begins.
-const DRAIN_LIMIT: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections accepted beyond the limit only to be refused with "too many clients". Further ones
 /// wait in the listen backlog.
-const REFUSED_AT_ONCE: usize = 32;
+const MAX_EXCESS_CONNECTIONS: usize = 32;
 
 /// Server settings.
 #[derive(Debug)]
@@ -51,36 +51,36 @@ type Socket = Framed<Limited<TcpStream>, PgWireMessageServerCodec<Prepared>>;
 /// State shared by all connections.
 struct Server {
     settings: Settings,
-    cancels: Arc<Cancels>,
-    places: Arc<Semaphore>,
+    cancels: Arc<CancelRegistry>,
+    slots: Arc<Semaphore>,
     stopping: watch::Receiver<bool>,
 }
 
 /// Serves clients until `stopping` is set, then waits up to five seconds for open transactions to
 /// end.
 pub async fn serve(listener: TcpListener, settings: Settings, stopping: watch::Receiver<bool>) {
-    let accepted = Arc::new(Semaphore::new(settings.max_connections + REFUSED_AT_ONCE));
-    let places = Arc::new(Semaphore::new(settings.max_connections));
-    let server = Arc::new(Server { settings, cancels: Arc::default(), places, stopping: stopping.clone() });
+    let accepted = Arc::new(Semaphore::new(settings.max_connections + MAX_EXCESS_CONNECTIONS));
+    let slots = Arc::new(Semaphore::new(settings.max_connections));
+    let server = Arc::new(Server { settings, cancels: Arc::default(), slots, stopping: stopping.clone() });
     let mut connections = JoinSet::new();
     let mut stop = stopping;
     loop {
         let accept = async {
-            let place = Arc::clone(&accepted).acquire_owned().await;
-            (place, listener.accept().await)
+            let slot = Arc::clone(&accepted).acquire_owned().await;
+            (slot, listener.accept().await)
         };
         tokio::select! {
             biased;
             () = stopped(&mut stop) => break,
             Some(_) = connections.join_next() => {}
-            (place, connection) = accept => match connection {
+            (slot, connection) = accept => match connection {
                 Ok((stream, _)) => {
                     let server = Arc::clone(&server);
                     connections.spawn(async move {
                         // An error means that the client disconnected, so there is nothing left to
                         // send.
                         let _ = server.connection(stream).await;
-                        drop(place);
+                        drop(slot);
                     });
                 }
                 // Probably out of file descriptors: wait for a connection to close.
@@ -90,7 +90,7 @@ pub async fn serve(listener: TcpListener, settings: Settings, stopping: watch::R
     }
     drop(listener);
     let all = async { while connections.join_next().await.is_some() {} };
-    if timeout(DRAIN_LIMIT, all).await.is_err() {
+    if timeout(DRAIN_TIMEOUT, all).await.is_err() {
         connections.shutdown().await;
     }
 }
@@ -100,7 +100,7 @@ impl Server {
         stream.set_nodelay(true)?;
         let client = DefaultClient::new(stream.peer_addr()?, false);
         let mut socket = Framed::new(Limited::new(stream), PgWireMessageServerCodec::new(client));
-        let started = timeout(STARTUP_LIMIT, self.start(&mut socket)).await;
+        let started = timeout(STARTUP_TIMEOUT, self.start(&mut socket)).await;
         let Ok(Ok(Some(connection))) = started else { return Ok(()) };
         connection.run(&mut socket, self.stopping.clone()).await
     }
@@ -114,7 +114,7 @@ impl Server {
             let message = match next(socket).await {
                 Some(Ok(message)) => message,
                 Some(Err(error)) => {
-                    farewell(socket, error).await?;
+                    close_with_error(socket, error).await?;
                     return Ok(None);
                 }
                 None => return Ok(None),
@@ -142,13 +142,13 @@ impl Server {
                                 connection = Some(admitted);
                             }
                             Err(error) => {
-                                farewell(socket, error).await?;
+                                close_with_error(socket, error).await?;
                                 return Ok(None);
                             }
                         }
                     }
                     if let Err(error) = startup.on_startup(socket, message).await {
-                        farewell(socket, error).await?;
+                        close_with_error(socket, error).await?;
                         return Ok(None);
                     }
                     if matches!(socket.state(), State::ReadyForQuery) {
@@ -161,8 +161,8 @@ impl Server {
 
     /// Reserves a connection slot, if one is free, and opens a session.
     async fn admit(&self) -> Result<Connected, PgWireError> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| fatal("53300", "sorry, too many clients already"))?;
+        let slot = Arc::clone(&self.slots).try_acquire_owned();
+        let slot = slot.map_err(|_| fatal("53300", "sorry, too many clients already"))?;
         let file = self.settings.file.clone();
         let session = tokio::task::spawn_blocking(move || Session::open(&file)).await;
         let session = session.map_err(|panic| fatal("XX000", panic.to_string()))?;
@@ -170,20 +170,20 @@ impl Server {
         let ticket = self.cancels.register(session.interrupt_handle());
         let ticket = ticket.map_err(|error| fatal("58000", error.to_string()))?;
         Ok(Connected {
-            queries: Queries::new(session),
+            queries: QueryHandler::new(session),
             ticket,
             cancels: Arc::clone(&self.cancels),
-            _place: place,
+            _slot: slot,
         })
     }
 }
 
 /// An admitted client, holding a connection slot and a session.
 struct Connected {
-    queries: Queries,
-    ticket: Ticket,
-    cancels: Arc<Cancels>,
-    _place: tokio::sync::OwnedSemaphorePermit,
+    queries: QueryHandler,
+    ticket: CancelRegistration,
+    cancels: Arc<CancelRegistry>,
+    _slot: tokio::sync::OwnedSemaphorePermit,
 }
 
 impl Drop for Connected {
@@ -198,12 +198,12 @@ impl Connected {
         let queries = Arc::new(self.queries.clone());
         // True between the client's `Parse` and `Sync` messages, while it is waiting for a
         // response.
-        let mut asking = false;
+        let mut awaiting_sync = false;
         loop {
             let in_transaction = self.queries.in_transaction();
             let idle = async {
                 if in_transaction {
-                    sleep(IDLE_TRANSACTION_LIMIT).await
+                    sleep(IDLE_TRANSACTION_TIMEOUT).await
                 } else {
                     std::future::pending().await
                 }
@@ -211,22 +211,22 @@ impl Connected {
             let message = tokio::select! {
                 biased;
                 message = next(socket) => message,
-                () = stopped(&mut stopping), if !in_transaction && !asking => {
+                () = stopped(&mut stopping), if !in_transaction && !awaiting_sync => {
                     let error = fatal("57P01", "terminating connection due to administrator command");
-                    return farewell(socket, error).await;
+                    return close_with_error(socket, error).await;
                 }
                 () = idle => {
                     let error = fatal("25P03", "terminating connection due to idle-in-transaction timeout");
-                    return farewell(socket, error).await;
+                    return close_with_error(socket, error).await;
                 }
             };
             let message = match message {
                 None | Some(Ok(PgWireFrontendMessage::Terminate(_))) => return Ok(()),
-                Some(Err(error)) => return farewell(socket, error).await,
+                Some(Err(error)) => return close_with_error(socket, error).await,
                 Some(Ok(message)) => message,
             };
             let extended = message.is_extended_query();
-            asking = extended && !matches!(message, PgWireFrontendMessage::Sync(_));
+            awaiting_sync = extended && !matches!(message, PgWireFrontendMessage::Sync(_));
             let processed = process_message(
                 message,
                 socket,
@@ -264,7 +264,7 @@ async fn next(socket: &mut Socket) -> Option<Result<PgWireFrontendMessage, PgWir
 }
 
 /// Sends `error` to the client as `FATAL` and closes the connection.
-async fn farewell(socket: &mut Socket, error: PgWireError) -> io::Result<()> {
+async fn close_with_error(socket: &mut Socket, error: PgWireError) -> io::Result<()> {
     let mut info = ErrorInfo::from(error);
     "FATAL".clone_into(&mut info.severity);
     socket.send(PgWireBackendMessage::ErrorResponse(info.into())).await?;

@@ -1,7 +1,7 @@
 //! Per-client session: SQLite connection, transaction state and limits. Every call blocks.
 
 use crate::sqlstate::{error, from_sqlite};
-use crate::statement::{self, Kind};
+use crate::statement::{self, StatementKind};
 use crate::value::{self, Column};
 use pgwire::api::portal::Format;
 use pgwire::api::results::{DataRowEncoder, FieldInfo};
@@ -16,21 +16,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Maximum time that a writer waits for the write lock.
-const WRITER_WAIT: Duration = Duration::from_secs(5);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum run time of one statement.
-const STATEMENT_LIMIT: Duration = Duration::from_secs(30);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a value, in bytes.
-const VALUE_LIMIT: i32 = 1 << 20;
+const MAX_VALUE_BYTES: i32 = 1 << 20;
 /// Maximum size of a result set, in bytes.
-const RESULT_LIMIT: usize = 8 << 20;
+const MAX_RESULT_BYTES: usize = 8 << 20;
 /// Number of SQLite VM instructions between checks of the statement deadline.
-const STEPS: i32 = 10_000;
+const DEADLINE_CHECK_STEPS: i32 = 10_000;
 
 /// A statement that SQLite has parsed successfully.
 #[derive(Clone, Debug)]
 pub struct Prepared {
     pub sql: Arc<str>,
-    pub kind: Kind,
+    pub kind: StatementKind,
     /// Columns of the result set.
     pub columns: Vec<Column>,
     /// Number of bind parameters.
@@ -91,13 +91,16 @@ impl Session {
         database.pragma_update(None, "journal_mode", "WAL")?;
         database.pragma_update(None, "synchronous", "FULL")?;
         database.pragma_update(None, "foreign_keys", true)?;
-        database.busy_timeout(WRITER_WAIT)?;
-        database.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_LIMIT)?;
+        database.busy_timeout(BUSY_TIMEOUT)?;
+        database.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
         database.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
         let start = Instant::now();
         let deadline = Arc::new(AtomicU64::new(u64::MAX));
         let limit = Arc::clone(&deadline);
-        database.progress_handler(STEPS, Some(move || milliseconds(start) > limit.load(Ordering::Relaxed)));
+        database.progress_handler(
+            DEADLINE_CHECK_STEPS,
+            Some(move || milliseconds(start) > limit.load(Ordering::Relaxed)),
+        );
         Ok(Self { database, transaction: Transaction::None, deadline, start })
     }
 
@@ -171,7 +174,7 @@ impl Session {
         let kind = kind(sql)?;
         self.refuse_if_failed(kind)?;
         let (mut columns, mut parameters) = (Vec::new(), 0);
-        if matches!(kind, Kind::Select | Kind::Change(_) | Kind::Define(_)) {
+        if matches!(kind, StatementKind::Select | StatementKind::Change(_) | StatementKind::Define(_)) {
             let statement = self.database.prepare_cached(sql).map_err(|error| from_sqlite(&error))?;
             columns = self::columns(&statement);
             parameters = statement.parameter_count();
@@ -219,9 +222,9 @@ impl Session {
     }
 
     /// Rejects every statement except `COMMIT` and `ROLLBACK` while the transaction is aborted.
-    fn refuse_if_failed(&self, kind: Kind) -> PgWireResult<()> {
+    fn refuse_if_failed(&self, kind: StatementKind) -> PgWireResult<()> {
         if self.transaction == Transaction::Failed
-            && !matches!(kind, Kind::Commit | Kind::Rollback | Kind::Empty)
+            && !matches!(kind, StatementKind::Commit | StatementKind::Rollback | StatementKind::Empty)
         {
             let message = "current transaction is aborted, commands ignored until end of transaction block";
             return Err(error("25P02", message));
@@ -231,23 +234,23 @@ impl Session {
 
     fn run(
         &mut self,
-        kind: Kind,
+        kind: StatementKind,
         sql: &str,
         values: &[Value],
         described: Option<(&[Column], &Format)>,
     ) -> PgWireResult<Outcome> {
         match kind {
-            Kind::Select => self.query("SELECT", sql, values, described),
-            Kind::Change(tag) => {
+            StatementKind::Select => self.query("SELECT", sql, values, described),
+            StatementKind::Change(tag) => {
                 self.begin_implicitly()?;
                 self.query(tag, sql, values, described)
             }
-            Kind::Define(tag) => {
+            StatementKind::Define(tag) => {
                 self.begin_implicitly()?;
                 self.statement(sql)?;
                 Ok(Outcome::Done(tag))
             }
-            Kind::Begin { read_only } => {
+            StatementKind::Begin { read_only } => {
                 if self.transaction == Transaction::None {
                     // Take the write lock up front, so that the transaction waits for other writers
                     // instead of failing on a conflict later.
@@ -260,21 +263,21 @@ impl Session {
                 }
                 Ok(Outcome::Begun)
             }
-            Kind::Commit if self.transaction != Transaction::Failed => {
+            StatementKind::Commit if self.transaction != Transaction::Failed => {
                 if self.transaction != Transaction::None {
                     self.set_read_only(false)?;
                     self.commit()?;
                 }
                 Ok(Outcome::Ended("COMMIT"))
             }
-            Kind::Commit | Kind::Rollback => {
+            StatementKind::Commit | StatementKind::Rollback => {
                 self.roll_back();
                 self.transaction = Transaction::None;
                 self.set_read_only(false)?;
                 Ok(Outcome::Ended("ROLLBACK"))
             }
-            Kind::Set => Ok(Outcome::Done("SET")),
-            Kind::Empty => Ok(Outcome::Nothing),
+            StatementKind::Set => Ok(Outcome::Done("SET")),
+            StatementKind::Empty => Ok(Outcome::Nothing),
         }
     }
 
@@ -293,7 +296,7 @@ impl Session {
     }
 
     fn statement(&self, sql: &str) -> PgWireResult<()> {
-        self.limit_time();
+        self.reset_deadline();
         self.database.execute(sql, ()).map_err(|error| from_sqlite(&error))?;
         Ok(())
     }
@@ -306,7 +309,7 @@ impl Session {
         described: Option<(&[Column], &Format)>,
     ) -> PgWireResult<Outcome> {
         let sqlite = |error: rusqlite::Error| from_sqlite(&error);
-        self.limit_time();
+        self.reset_deadline();
         let mut statement = self.database.prepare_cached(sql).map_err(sqlite)?;
         if statement.parameter_count() != values.len() {
             let (wanted, given) = (statement.parameter_count(), values.len());
@@ -337,21 +340,22 @@ impl Session {
             }
             let row = encoder.finish()?;
             size += row.data.len() + size_of::<DataRow>();
-            if size > RESULT_LIMIT {
-                return Err(error("54000", format!("the result is larger than {RESULT_LIMIT} bytes")));
+            if size > MAX_RESULT_BYTES {
+                return Err(error("54000", format!("the result is larger than {MAX_RESULT_BYTES} bytes")));
             }
             rows.push(row);
         }
         Ok(Outcome::Rows(tag, fields, rows))
     }
 
-    fn limit_time(&self) {
-        let limit = milliseconds(self.start) + u64::try_from(STATEMENT_LIMIT.as_millis()).unwrap_or(u64::MAX);
+    fn reset_deadline(&self) {
+        let limit =
+            milliseconds(self.start) + u64::try_from(STATEMENT_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
         self.deadline.store(limit, Ordering::Relaxed);
     }
 }
 
-fn kind(sql: &str) -> PgWireResult<Kind> {
+fn kind(sql: &str) -> PgWireResult<StatementKind> {
     statement::kind(sql).map_err(|words| -> PgWireError {
         error("0A000", format!("\"{words}\" is not supported by this server"))
     })

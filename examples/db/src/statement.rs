@@ -5,7 +5,7 @@ use std::ops::Range;
 
 /// Class of a SQL statement, with its command tag where the class does not determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum StatementKind {
     /// Returns rows: `SELECT`, `VALUES`.
     Select,
     /// Changes rows: `INSERT`, `UPDATE`, `DELETE`, perhaps with `RETURNING`.
@@ -39,7 +39,7 @@ pub fn split(sql: &str) -> Vec<&str> {
         }
     }
     parts.push(sql.get(start..).unwrap_or_default());
-    parts.retain(|part| !matches!(kind(part), Ok(Kind::Empty)));
+    parts.retain(|part| !matches!(kind(part), Ok(StatementKind::Empty)));
     parts
 }
 
@@ -48,41 +48,41 @@ pub fn split(sql: &str) -> Vec<&str> {
 /// # Errors
 /// Returns the leading keywords of an unsupported statement. Only known statements are allowed,
 /// because `ATTACH`, `PRAGMA` and `VACUUM INTO` could access other files.
-pub fn kind(sql: &str) -> Result<Kind, String> {
+pub fn kind(sql: &str) -> Result<StatementKind, String> {
     let words = top_words(sql);
     let word = |at: usize| words.get(at).map_or("", String::as_str);
     let refused = || Err([word(0), word(1)].join(" ").trim_end().to_owned());
     Ok(match (word(0), word(1)) {
-        ("", _) if tokens(sql).next().is_none() => Kind::Empty,
-        ("SELECT" | "VALUES", _) => Kind::Select,
-        ("INSERT", _) => Kind::Change("INSERT 0"),
-        ("UPDATE", _) => Kind::Change("UPDATE"),
-        ("DELETE", _) => Kind::Change("DELETE"),
+        ("", _) if tokens(sql).next().is_none() => StatementKind::Empty,
+        ("SELECT" | "VALUES", _) => StatementKind::Select,
+        ("INSERT", _) => StatementKind::Change("INSERT 0"),
+        ("UPDATE", _) => StatementKind::Change("UPDATE"),
+        ("DELETE", _) => StatementKind::Change("DELETE"),
         ("WITH", _) => {
             let main = words.iter().find_map(|word| match word.as_str() {
-                "SELECT" | "VALUES" => Some(Kind::Select),
-                "INSERT" => Some(Kind::Change("INSERT 0")),
-                "UPDATE" => Some(Kind::Change("UPDATE")),
-                "DELETE" => Some(Kind::Change("DELETE")),
+                "SELECT" | "VALUES" => Some(StatementKind::Select),
+                "INSERT" => Some(StatementKind::Change("INSERT 0")),
+                "UPDATE" => Some(StatementKind::Change("UPDATE")),
+                "DELETE" => Some(StatementKind::Change("DELETE")),
                 _ => None,
             });
             return main.map_or_else(refused, Ok);
         }
-        ("CREATE", "TABLE") => Kind::Define("CREATE TABLE"),
-        ("CREATE", "INDEX" | "UNIQUE") => Kind::Define("CREATE INDEX"),
-        ("CREATE", "VIEW") => Kind::Define("CREATE VIEW"),
-        ("ALTER", "TABLE") => Kind::Define("ALTER TABLE"),
-        ("DROP", "TABLE") => Kind::Define("DROP TABLE"),
-        ("DROP", "INDEX") => Kind::Define("DROP INDEX"),
-        ("DROP", "VIEW") => Kind::Define("DROP VIEW"),
+        ("CREATE", "TABLE") => StatementKind::Define("CREATE TABLE"),
+        ("CREATE", "INDEX" | "UNIQUE") => StatementKind::Define("CREATE INDEX"),
+        ("CREATE", "VIEW") => StatementKind::Define("CREATE VIEW"),
+        ("ALTER", "TABLE") => StatementKind::Define("ALTER TABLE"),
+        ("DROP", "TABLE") => StatementKind::Define("DROP TABLE"),
+        ("DROP", "INDEX") => StatementKind::Define("DROP INDEX"),
+        ("DROP", "VIEW") => StatementKind::Define("DROP VIEW"),
         ("BEGIN", _) | ("START", "TRANSACTION") => {
-            Kind::Begin { read_only: words.windows(2).any(|pair| pair == ["READ", "ONLY"]) }
+            StatementKind::Begin { read_only: words.windows(2).any(|pair| pair == ["READ", "ONLY"]) }
         }
-        ("COMMIT" | "END", second) if second != "PREPARED" => Kind::Commit,
+        ("COMMIT" | "END", second) if second != "PREPARED" => StatementKind::Commit,
         ("ROLLBACK" | "ABORT", second) if second != "PREPARED" && !words.iter().any(|word| word == "TO") => {
-            Kind::Rollback
+            StatementKind::Rollback
         }
-        ("SET", "APPLICATION_NAME" | "CLIENT_ENCODING" | "EXTRA_FLOAT_DIGITS") => Kind::Set,
+        ("SET", "APPLICATION_NAME" | "CLIENT_ENCODING" | "EXTRA_FLOAT_DIGITS") => StatementKind::Set,
         _ => return refused(),
     })
 }
@@ -169,19 +169,19 @@ mod tests {
     }
 
     #[test]
-    fn kinds_are_told_by_their_words() {
+    fn statements_are_classified_by_keyword() {
         for (sql, expected) in [
-            ("select 1", Kind::Select),
-            ("/* hint */ Insert INTO t VALUES (1)", Kind::Change("INSERT 0")),
-            ("WITH a AS (SELECT 1) DELETE FROM t", Kind::Change("DELETE")),
-            ("WITH a AS (DELETE FROM t) SELECT * FROM a", Kind::Select),
-            ("create unique index i on t (a)", Kind::Define("CREATE INDEX")),
-            ("START TRANSACTION READ ONLY", Kind::Begin { read_only: true }),
-            ("begin work", Kind::Begin { read_only: false }),
-            ("END", Kind::Commit),
-            ("abort", Kind::Rollback),
-            ("SET client_encoding TO 'UTF8'", Kind::Set),
-            ("", Kind::Empty),
+            ("select 1", StatementKind::Select),
+            ("/* hint */ Insert INTO t VALUES (1)", StatementKind::Change("INSERT 0")),
+            ("WITH a AS (SELECT 1) DELETE FROM t", StatementKind::Change("DELETE")),
+            ("WITH a AS (DELETE FROM t) SELECT * FROM a", StatementKind::Select),
+            ("create unique index i on t (a)", StatementKind::Define("CREATE INDEX")),
+            ("START TRANSACTION READ ONLY", StatementKind::Begin { read_only: true }),
+            ("begin work", StatementKind::Begin { read_only: false }),
+            ("END", StatementKind::Commit),
+            ("abort", StatementKind::Rollback),
+            ("SET client_encoding TO 'UTF8'", StatementKind::Set),
+            ("", StatementKind::Empty),
         ] {
             let found = kind(sql);
             assert_eq!(found, Ok(expected), "{sql}");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_reaches_other_files_is_refused() {
+    fn statements_that_access_other_files_are_rejected() {
         for sql in [
             "ATTACH '/etc/passwd' AS p",
             "PRAGMA journal_mode = off",

@@ -31,25 +31,25 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Maximum number of named statements, and separately of named portals, per connection.
-const KEPT_LIMIT: usize = 64;
+const MAX_NAMED_OBJECTS: usize = 64;
 
 /// Query handler for one client connection.
 #[derive(Clone, Debug)]
-pub struct Queries {
+pub struct QueryHandler {
     session: Arc<Mutex<Session>>,
-    kept: Arc<Mutex<Kept>>,
+    named: Arc<Mutex<NamedObjects>>,
 }
 
 /// Names of the client's prepared statements and portals.
 #[derive(Debug, Default)]
-struct Kept {
+struct NamedObjects {
     statements: HashSet<String>,
     portals: HashSet<String>,
 }
 
-impl Queries {
+impl QueryHandler {
     pub fn new(session: Session) -> Self {
-        Self { session: Arc::new(Mutex::new(session)), kept: Arc::default() }
+        Self { session: Arc::new(Mutex::new(session)), named: Arc::default() }
     }
 
     /// Returns whether a transaction is open.
@@ -81,12 +81,16 @@ impl Queries {
     }
 
     /// Registers a statement or portal name, failing if the per-connection limit is reached.
-    fn keep(&self, names: fn(&mut Kept) -> &mut HashSet<String>, name: Option<&String>) -> PgWireResult<()> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+    fn register_name(
+        &self,
+        names: fn(&mut NamedObjects) -> &mut HashSet<String>,
+        name: Option<&String>,
+    ) -> PgWireResult<()> {
+        let mut kept = self.named.lock().unwrap_or_else(PoisonError::into_inner);
         let names = names(&mut kept);
         if let Some(name) = name {
-            if names.len() >= KEPT_LIMIT && !names.contains(name) {
-                let message = format!("more than {KEPT_LIMIT} statements or portals; close some");
+            if names.len() >= MAX_NAMED_OBJECTS && !names.contains(name) {
+                let message = format!("more than {MAX_NAMED_OBJECTS} statements or portals; close some");
                 return Err(error("54000", message));
             }
             names.insert(name.clone());
@@ -95,7 +99,7 @@ impl Queries {
     }
 }
 
-impl ErrorHandler for Queries {
+impl ErrorHandler for QueryHandler {
     /// Aborts the transaction on protocol-level errors too, which do not pass through the session.
     fn on_error<C: ClientInfo>(&self, _client: &C, _error: &mut PgWireError) {
         self.session.lock().unwrap_or_else(PoisonError::into_inner).fail();
@@ -103,7 +107,7 @@ impl ErrorHandler for Queries {
 }
 
 #[async_trait]
-impl SimpleQueryHandler for Queries {
+impl SimpleQueryHandler for QueryHandler {
     async fn on_query<C>(&self, client: &mut C, query: Query) -> PgWireResult<()>
     where
         C: ClientInfo + ClientPortalStore + Sink<PgWireBackendMessage> + Unpin + Send + Sync,
@@ -150,7 +154,7 @@ impl SimpleQueryHandler for Queries {
 }
 
 #[async_trait]
-impl QueryParser for Queries {
+impl QueryParser for QueryHandler {
     type Statement = Prepared;
 
     async fn parse_sql<C>(&self, _client: &C, sql: &str, _types: &[Option<Type>]) -> PgWireResult<Prepared>
@@ -163,7 +167,7 @@ impl QueryParser for Queries {
 }
 
 #[async_trait]
-impl ExtendedQueryHandler for Queries {
+impl ExtendedQueryHandler for QueryHandler {
     type Statement = Prepared;
     type QueryParser = Self;
 
@@ -178,7 +182,7 @@ impl ExtendedQueryHandler for Queries {
         C::Error: Debug,
         PgWireError: From<C::Error>,
     {
-        self.keep(|kept| &mut kept.statements, message.name.as_ref())?;
+        self.register_name(|kept| &mut kept.statements, message.name.as_ref())?;
         let types: Vec<_> = message.type_oids.iter().map(|oid| Type::from_oid(*oid)).collect();
         let prepared = self.parse_sql(client, &message.query, &types).await?;
         let name = message.name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
@@ -205,7 +209,7 @@ impl ExtendedQueryHandler for Queries {
         {
             return Err(error("08P01", "bind message has another number of formats than of values"));
         }
-        self.keep(|kept| &mut kept.portals, message.portal_name.as_ref())?;
+        self.register_name(|kept| &mut kept.portals, message.portal_name.as_ref())?;
         client.portal_store().put_portal(Arc::new(Portal::try_new(&message, statement)?));
         client.feed(PgWireBackendMessage::BindComplete(BindComplete::new())).await?;
         Ok(())
@@ -246,7 +250,7 @@ impl ExtendedQueryHandler for Queries {
     {
         let name = message.name.as_deref().unwrap_or(DEFAULT_NAME);
         {
-            let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut kept = self.named.lock().unwrap_or_else(PoisonError::into_inner);
             if message.target_type == TARGET_TYPE_BYTE_STATEMENT {
                 kept.statements.remove(name);
                 client.portal_store().rm_statement(name);

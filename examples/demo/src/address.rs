@@ -32,16 +32,16 @@ impl FromStr for Network {
 
 /// Host part of a listen address.
 #[derive(Clone, Copy)]
-enum On {
+enum Host {
     /// The VIP, or host 1 if there is a single load balancer.
     Balancer,
     /// The given host number. Host 1 also runs all services that are not per node.
     Node(u8),
 }
-use On::{Balancer, Node};
+use Host::{Balancer, Node};
 
 /// Address variables of `examples/haproxy.cfg`, with their default ports.
-const SITE: &[(&str, On, u16)] = &[
+const SITE: &[(&str, Host, u16)] = &[
     ("SITE", Balancer, 8080),
     ("HTTPS", Balancer, 8443),
     ("ADMIN", Node(1), 8404),
@@ -55,7 +55,7 @@ const SITE: &[(&str, On, u16)] = &[
 ];
 /// Additional addresses for the three-node cluster: the statistics page on the VIP, the admin pages
 /// of nodes 2 and 3, and the peer links.
-const CLUSTER: &[(&str, On, u16)] = &[
+const CLUSTER: &[(&str, Host, u16)] = &[
     ("STATS", Balancer, 8404),
     ("ADMIN2", Node(2), 8404),
     ("ADMIN3", Node(3), 8404),
@@ -65,7 +65,7 @@ const CLUSTER: &[(&str, On, u16)] = &[
 ];
 
 /// Additional addresses for PostgreSQL with a standby.
-const POSTGRES: &[(&str, On, u16)] =
+const POSTGRES: &[(&str, Host, u16)] =
     &[("DB2", Node(1), 8434), ("PAGE1", Node(1), 8435), ("PAGE2", Node(1), 8436), ("READS", Balancer, 8431)];
 
 /// Picks a free address for each variable.
@@ -78,7 +78,7 @@ pub fn choose(
     postgres: bool,
 ) -> io::Result<Vec<(&'static str, SocketAddr)>> {
     // Keep every listener open until all ports are chosen, so that none is picked twice.
-    let hold = |&(name, on, port): &(&'static str, On, u16)| {
+    let hold = |&(name, on, port): &(&'static str, Host, u16)| {
         let host = match on {
             Balancer if cluster => network.virtual_address(),
             Balancer => network.host(1),

@@ -14,11 +14,11 @@ use std::time::Duration;
 /// File name of the control socket in the data directory.
 const SOCKET: &str = "control.sock";
 /// Read and write timeout on the control socket.
-const LIMIT: Duration = Duration::from_secs(2);
+const IO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Prefix of the response to a request that failed.
 const FAILED: &str = "failed: ";
 /// Maximum size of a request, in bytes.
-const REQUEST_LIMIT: u64 = 100;
+const MAX_REQUEST_BYTES: u64 = 100;
 
 /// The listening control socket, whose file is removed on drop.
 #[derive(Debug)]
@@ -40,17 +40,17 @@ impl Control {
     }
 
     /// Handles all pending requests and returns the events to show to the user.
-    pub fn answer(&self, tiers: &mut [Tier]) -> Vec<String> {
+    pub fn handle_requests(&self, tiers: &mut [Tier]) -> Vec<String> {
         let mut events = Vec::new();
         while let Ok((mut stream, _)) = self.0.accept() {
             let mut request = String::new();
             let _ = stream.set_nonblocking(false);
-            let _ = stream.set_read_timeout(Some(LIMIT));
-            let _ = stream.set_write_timeout(Some(LIMIT));
-            if io::Read::by_ref(&mut stream).take(REQUEST_LIMIT).read_to_string(&mut request).is_err() {
+            let _ = stream.set_read_timeout(Some(IO_TIMEOUT));
+            let _ = stream.set_write_timeout(Some(IO_TIMEOUT));
+            if io::Read::by_ref(&mut stream).take(MAX_REQUEST_BYTES).read_to_string(&mut request).is_err() {
                 continue;
             }
-            let answer = act(&request, tiers);
+            let answer = execute(&request, tiers);
             let reply = answer.clone().unwrap_or_else(|why| format!("{FAILED}{why}"));
             let _ = stream.write_all(reply.as_bytes()); // the client may have disconnected
             events.extend(answer);
@@ -65,7 +65,7 @@ impl Drop for Control {
     }
 }
 
-fn act(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
+fn execute(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
     let (word, name) = request.trim().split_once(' ').unwrap_or_default();
     let signal = match word {
         "kill" => Signal::SIGKILL,
@@ -86,11 +86,11 @@ fn act(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
 ///
 /// # Errors
 /// Fails if no demo is running there or the demo rejects the request.
-pub fn ask(folder: &Path, word: &str, name: &str) -> Result<String, Box<dyn Error>> {
+pub fn send_request(folder: &Path, word: &str, name: &str) -> Result<String, Box<dyn Error>> {
     let none = |error| format!("no demo runs in {}: {error}", folder.display());
     std::env::set_current_dir(folder).map_err(none)?;
     let mut stream = UnixStream::connect(SOCKET).map_err(none)?;
-    stream.set_read_timeout(Some(LIMIT))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
     write!(stream, "{word} {name}")?;
     stream.shutdown(Shutdown::Write)?;
     let mut answer = String::new();

@@ -28,13 +28,13 @@ use std::time::{Duration, Instant};
 use tier::Tier;
 
 /// Maximum time for the whole stack to become healthy.
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Sleep between iterations of the main loop.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Directory of the CA that signs the site's certificate.
-const AUTHORITY: &str = "tls";
+const CA_DIR: &str = "tls";
 /// Interval between updates of the live status line.
-const REFRESH: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     let options = match options::parse() {
@@ -50,8 +50,8 @@ fn main() -> ExitCode {
     };
     let done = match &options.command {
         Command::Run => run(&options),
-        Command::Ask(word, name) => {
-            control::ask(&options.data, word, name).map(|answer| println!("{answer}"))
+        Command::Signal(word, name) => {
+            control::send_request(&options.data, word, name).map(|answer| println!("{answer}"))
         }
         Command::Copy(how, file) => backup::copy(&options.data, how, file),
     };
@@ -100,10 +100,10 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let result = serve(options, &stop, &control, &mut tiers, &addresses);
     // Stop the load balancers first, so that no request is routed to a tier that is shutting down.
     for tier in tiers.iter_mut().rev() {
-        tier.tell_to_end();
+        tier.terminate();
     }
     for tier in &mut tiers {
-        tier.wait_for_end();
+        tier.wait_for_exit();
     }
     for name in tier::balancers(options) {
         let _ = fs::remove_file(tier::socket_of(name)); // the load balancer may have removed it already
@@ -129,25 +129,25 @@ fn serve(
         tier.start()?;
     }
     let begin = Instant::now();
-    while !http::is_good(site, "/") || !http::is_good(site, "/api/notes") {
+    while !http::returns_200(site, "/") || !http::returns_200(site, "/api/notes") {
         for tier in tiers.iter_mut() {
-            if let Some(how) = tier.ended() {
-                let output = tier.last_words();
+            if let Some(how) = tier.try_wait() {
+                let output = tier.log_tail();
                 return Err(format!("{} has ended ({how}) before all was up:\n{output}", tier.name).into());
             }
         }
         if stop.load(Ordering::Relaxed) {
             return Ok(());
         }
-        if begin.elapsed() > START_LIMIT {
-            let seconds = START_LIMIT.as_secs();
+        if begin.elapsed() > START_TIMEOUT {
+            let seconds = START_TIMEOUT.as_secs();
             return Err(format!(
                 "not well after {seconds} seconds; see the .log files in {}",
                 options.data.display()
             )
             .into());
         }
-        sleep(PAUSE);
+        sleep(POLL_INTERVAL);
     }
     let mut holder = holder(options);
     print!("{}", show::table(options, holder.as_deref(), [site, https, admin, database], begin.elapsed()));
@@ -157,11 +157,11 @@ fn serve(
     let mut view = View::default();
     let mut next = Instant::now();
     while !stop.load(Ordering::Relaxed) {
-        for event in control.answer(tiers) {
+        for event in control.handle_requests(tiers) {
             show::event(live, &event);
         }
         for tier in tiers.iter_mut() {
-            if let Some(how) = tier.ended() {
+            if let Some(how) = tier.try_wait() {
                 show::event(
                     live,
                     &format!(
@@ -178,7 +178,7 @@ fn serve(
             }
         }
         if next <= Instant::now() {
-            next = Instant::now() + REFRESH;
+            next = Instant::now() + REFRESH_INTERVAL;
             let now = self::holder(options);
             if let Some(name) = now.as_ref().filter(|_| now != holder) {
                 show::event(live, &format!("{name} holds {} now", options.network.virtual_address()));
@@ -188,11 +188,11 @@ fn serve(
                 let balancer =
                     holder.as_deref().or(tier::balancers(options).first().copied()).unwrap_or_default();
                 let statistics = http::command(&tier::socket_of(balancer), "show stat").unwrap_or_default();
-                print!("\r\x1b[K{balancer}: {}", view.line(&statistics, REFRESH));
+                print!("\r\x1b[K{balancer}: {}", view.line(&statistics, REFRESH_INTERVAL));
                 std::io::stdout().flush()?;
             }
         }
-        sleep(PAUSE);
+        sleep(POLL_INTERVAL);
     }
     show::event(live, "stopping");
     Ok(())
@@ -200,12 +200,12 @@ fn serve(
 
 /// Returns the VIP holder, as reported by the load balancers' `show cluster`.
 fn holder(options: &Options) -> Option<String> {
-    let said = |name: &&str| http::command(&tier::socket_of(name), "show cluster").ok();
-    let named = |answer: String| {
+    let show_cluster = |name: &&str| http::command(&tier::socket_of(name), "show cluster").ok();
+    let parse_holder = |answer: String| {
         let line = answer.lines().find_map(|line| line.strip_prefix("holder: "))?;
         (line != "none").then(|| line.to_owned())
     };
-    tier::balancers(options).iter().filter_map(said).find_map(named)
+    tier::balancers(options).iter().filter_map(show_cluster).find_map(parse_holder)
 }
 
 /// Creates a CA for this run and issues the site's certificate. Returns the certificate's path.
@@ -213,14 +213,14 @@ fn certificate(addresses: &[(&'static str, SocketAddr)]) -> Result<String, Box<d
     let site =
         addresses.iter().find(|(name, _)| *name == "HTTPS").ok_or("the table of addresses has no HTTPS")?;
     let host = site.1.ip().to_string();
-    let _ = fs::remove_dir_all(AUTHORITY); // CA of the previous run
+    let _ = fs::remove_dir_all(CA_DIR); // CA of the previous run
     let program = std::env::current_exe()?.with_file_name("lb");
-    let made = std::process::Command::new(&program).args(["cluster", "keygen", AUTHORITY, &host]).output();
+    let made = std::process::Command::new(&program).args(["cluster", "keygen", CA_DIR, &host]).output();
     let made = made.map_err(|error| format!("{}: {error}", program.display()))?;
     if !made.status.success() {
         return Err(String::from_utf8_lossy(&made.stderr).into_owned().into());
     }
-    Ok(format!("{AUTHORITY}/{host}.pem"))
+    Ok(format!("{CA_DIR}/{host}.pem"))
 }
 
 /// Reads the secret stored in `file`, generating a random one on first use.

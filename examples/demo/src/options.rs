@@ -25,7 +25,7 @@ pub enum Command {
     /// Start the whole demo.
     Run,
     /// Send a request (`kill` or `stop`) for the named tier to the running demo.
-    Ask(&'static str, String),
+    Signal(&'static str, String),
     /// Write the running demo's database to this file (`--backup`), or restore it from the file
     /// (`--restore`).
     Copy(&'static str, PathBuf),
@@ -81,8 +81,8 @@ pub fn parse() -> Result<Option<Options>, lexopt::Error> {
             Long("postgres") => options.postgres = true,
             Long("backup") => options.command = Command::Copy("--backup", arguments.value()?.into()),
             Long("restore") => options.command = Command::Copy("--restore", arguments.value()?.into()),
-            Long("kill") => options.command = Command::Ask("kill", arguments.value()?.string()?),
-            Long("stop") => options.command = Command::Ask("stop", arguments.value()?.string()?),
+            Long("kill") => options.command = Command::Signal("kill", arguments.value()?.string()?),
+            Long("stop") => options.command = Command::Signal("stop", arguments.value()?.string()?),
             Long("help") | Short('h') => return Ok(None),
             other => return Err(other.unexpected()),
         }

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_standby_it_says_where_writes_go() {
+    fn status_line_names_the_primary_when_there_is_a_standby() {
         let statistics = "# pxname,svname,status,req_tot\nsite,FRONTEND,OPEN,7\ndb,FRONTEND,OPEN,\ndb,db1,DOWN,\n\
             db,db2,UP,\ndb,BACKEND,UP,\nreads,db1,UP,\nreads,db2,UP,\nreads,BACKEND,UP,\n\n";
         let line = View::default().line(statistics, Duration::from_secs(1));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn without_statistics_it_says_so() {
+    fn status_line_reports_missing_statistics() {
         assert_eq!(View::default().line("", Duration::from_secs(1)), "the load balancer does not answer");
     }
 }

@@ -14,14 +14,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Time that a process gets to exit before it is killed.
-const END_LIMIT: Duration = Duration::from_secs(8);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Number of log lines shown when a process fails.
-const LAST_WORDS: usize = 10;
+const LOG_TAIL_LINES: usize = 10;
 
 /// Names of the load balancers in cluster mode.
 const NODES: [&str; 3] = ["lb1", "lb2", "lb3"];
 /// Name of the single load balancer started with `--proxy`.
-const ALONE: &str = "lb";
+const SINGLE_PROXY: &str = "lb";
 
 /// Environment variable with the PostgreSQL superuser password, passed only to
 /// `lb-example-postgres`.
@@ -97,7 +97,7 @@ pub fn all(
             let places =
                 ["--name", name, "--listen", own, "--peer", peer, "--page", page, "--folder", "postgres"];
             Ok::<_, Box<dyn Error>>(
-                tier(name, &postgres, &[&places, more].concat())?.with(SUPERUSER, &value(SUPERUSER)),
+                tier(name, &postgres, &[&places, more].concat())?.with_env(SUPERUSER, &value(SUPERUSER)),
             )
         };
         vec![
@@ -115,20 +115,23 @@ pub fn all(
         tier("web2", &web, &["--listen", &value("WEB2"), "--name", "web2", "--api", &value("APP")])?,
     ]);
     if let Some(proxy) = &options.proxy {
-        tiers.push(tier(ALONE, proxy, &["-db", "-f", &configuration])?.with("SOCKET", &socket(ALONE)));
+        tiers.push(
+            tier(SINGLE_PROXY, proxy, &["-db", "-f", &configuration])?
+                .with_env("SOCKET", &socket(SINGLE_PROXY)),
+        );
         return Ok(tiers);
     }
     for (name, admin) in NODES.into_iter().zip(["ADMIN", "ADMIN2", "ADMIN3"]) {
         let arguments = ["-db", "-L", name, "-f", &configuration, "-f", &cluster];
-        let node = tier(name, &folder.join("lb"), &arguments)?.with("NODE", name);
-        tiers.push(node.with("ADMIN", &value(admin)).with("SOCKET", &socket(name)));
+        let node = tier(name, &folder.join("lb"), &arguments)?.with_env("NODE", name);
+        tiers.push(node.with_env("ADMIN", &value(admin)).with_env("SOCKET", &socket(name)));
     }
     Ok(tiers)
 }
 
 /// Returns the names of the load balancers that this run uses.
 pub fn balancers(options: &Options) -> &'static [&'static str] {
-    if options.proxy.is_some() { &[ALONE] } else { &NODES }
+    if options.proxy.is_some() { &[SINGLE_PROXY] } else { &NODES }
 }
 
 /// Returns the path of a load balancer's runtime API socket, relative to the data directory.
@@ -142,7 +145,7 @@ fn socket(balancer: &str) -> String {
 
 impl Tier {
     /// Sets or overrides an environment variable.
-    fn with(mut self, name: &str, value: &str) -> Self {
+    fn with_env(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
@@ -164,7 +167,7 @@ impl Tier {
             // Use a separate process group, so that Ctrl-C reaches only the demo, which stops the
             // tiers in order.
             .process_group(0);
-        sys::end_with_us(&mut command);
+        sys::kill_on_parent_exit(&mut command);
         let child = command.spawn();
         let program = self.program.display();
         self.child =
@@ -173,7 +176,7 @@ impl Tier {
     }
 
     /// Reaps the process if it has exited. Returns the exit status only once.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn try_wait(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         Some(status)
@@ -191,21 +194,21 @@ impl Tier {
     }
 
     /// Sends SIGTERM without waiting for the process to exit.
-    pub fn tell_to_end(&mut self) {
+    pub fn terminate(&mut self) {
         let _ = self.signal(Signal::SIGTERM); // the process may have exited already
     }
 
-    /// Waits for the process to exit, killing it after `END_LIMIT`.
-    pub fn wait_for_end(&mut self) {
+    /// Waits for the process to exit, killing it after `EXIT_TIMEOUT`.
+    pub fn wait_for_exit(&mut self) {
         let begin = Instant::now();
         let mut repeated = false;
-        while self.child.is_some() && self.ended().is_none() {
+        while self.child.is_some() && self.try_wait().is_none() {
             // A second SIGTERM makes the tier skip its drain period.
             if !repeated && begin.elapsed() > Duration::from_millis(200) {
                 repeated = true;
-                self.tell_to_end();
+                self.terminate();
             }
-            if begin.elapsed() > END_LIMIT {
+            if begin.elapsed() > EXIT_TIMEOUT {
                 let _ = self.signal(Signal::SIGKILL);
             }
             sleep(Duration::from_millis(20));
@@ -213,10 +216,10 @@ impl Tier {
     }
 
     /// Returns the last lines of the process's log.
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let text = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
-        lines.get(lines.len().saturating_sub(LAST_WORDS)..).unwrap_or_default().join("\n")
+        lines.get(lines.len().saturating_sub(LOG_TAIL_LINES)..).unwrap_or_default().join("\n")
     }
 
     fn log(&self) -> String {

@@ -1,7 +1,7 @@
 //! Online backup and restore of the notebook database, using `pg_dump` and `pg_restore` through the
 //! load balancer.
 
-use crate::installation::programs;
+use crate::installation::bin_dir;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -36,7 +36,7 @@ fn run(
     arguments: impl FnOnce(&mut Command) -> &mut Command,
 ) -> Result<(), String> {
     let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
-    let mut command = Command::new(programs()?.join(program));
+    let mut command = Command::new(bin_dir()?.join(program));
     command.args(["-h", &database.ip().to_string(), "-p", &database.port().to_string(), "-U", "app", "-w"]);
     // Normal requests never hold a table lock for 10 seconds, so fail rather than wait longer.
     command.env("PGPASSWORD", password).env("PGOPTIONS", "-c lock_timeout=10s");

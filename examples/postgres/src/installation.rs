@@ -18,7 +18,7 @@ const USER: &str = "postgres";
 /// An installed version of PostgreSQL.
 #[derive(Debug)]
 pub struct Installation {
-    programs: PathBuf,
+    bin_dir: PathBuf,
     /// User to switch to when running as root, which PostgreSQL refuses.
     user: Option<(Uid, Gid)>,
 }
@@ -47,16 +47,16 @@ impl Installation {
         } else {
             None
         };
-        Ok(Self { programs: programs()?, user })
+        Ok(Self { bin_dir: bin_dir()?, user })
     }
 
     /// Builds a command for a PostgreSQL binary. The child is killed when this process exits.
     pub fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(self.programs.join(program));
+        let mut command = Command::new(self.bin_dir.join(program));
         if let Some((uid, gid)) = self.user {
             command.uid(uid.as_raw()).gid(gid.as_raw());
         }
-        sys::end_with_us(&mut command);
+        sys::kill_on_parent_exit(&mut command);
         command.stdin(Stdio::null()).process_group(0);
         command
     }
@@ -65,7 +65,7 @@ impl Installation {
     ///
     /// # Errors
     /// Returns the error from `chown`.
-    pub fn give(&self, path: &Path) -> std::io::Result<()> {
+    pub fn chown(&self, path: &Path) -> std::io::Result<()> {
         self.user.map_or(Ok(()), |(uid, gid)| Ok(chown(path, Some(uid), Some(gid))?))
     }
 }
@@ -75,7 +75,7 @@ impl Installation {
 ///
 /// # Errors
 /// Fails if PostgreSQL is not installed.
-pub fn programs() -> Result<PathBuf, String> {
+pub fn bin_dir() -> Result<PathBuf, String> {
     let versions = fs::read_dir(VERSIONS).into_iter().flatten().flatten();
     let version = |folder: &PathBuf| folder.file_name()?.to_str()?.parse::<u32>().ok();
     let newest = versions
@@ -89,9 +89,9 @@ pub fn programs() -> Result<PathBuf, String> {
 
 /// A child process that is killed on drop.
 #[derive(Debug)]
-pub struct Running(Child);
+pub struct Process(Child);
 
-impl Running {
+impl Process {
     /// Spawns `command`.
     ///
     /// # Errors
@@ -101,14 +101,14 @@ impl Running {
     }
 
     /// Returns the exit status if the process has exited.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn try_wait(&mut self) -> Option<ExitStatus> {
         self.0.try_wait().ok().flatten()
     }
 
     /// Waits for the process to exit.
-    pub async fn end(&mut self) -> ExitStatus {
+    pub async fn wait(&mut self) -> ExitStatus {
         loop {
-            match self.ended() {
+            match self.try_wait() {
                 Some(status) => return status,
                 None => sleep(Duration::from_millis(20)).await,
             }
@@ -117,7 +117,7 @@ impl Running {
 
     /// Requests a PostgreSQL "fast shutdown": close all sessions, send the remaining WAL to the
     /// standby, and exit.
-    pub fn tell_to_end(&self) {
+    pub fn request_shutdown(&self) {
         if let Ok(pid) = i32::try_from(self.0.id()) {
             // The process may have exited, but it has not been reaped, so its PID cannot have been
             // reused.
@@ -126,9 +126,9 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for Process {
     fn drop(&mut self) {
-        if self.ended().is_none() {
+        if self.try_wait().is_none() {
             let _ = self.0.kill();
             let _ = self.0.wait();
         }

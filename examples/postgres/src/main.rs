@@ -13,11 +13,11 @@ mod installation;
 mod node;
 mod page;
 mod roster;
-mod synchrony;
+mod sync_state;
 mod sys;
 
 use node::{Node, Settings};
-use page::Page;
+use page::HealthPage;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ PGPASSWORD.";
 
 enum Task {
     /// Supervise a server and serve its health endpoints on this address.
-    Keep(Settings, SocketAddr),
+    Supervise(Settings, SocketAddr),
     /// Dump a database to a file.
     Backup(SocketAddr, PathBuf),
     /// Restore a database from a file.
@@ -53,17 +53,17 @@ fn task() -> Result<Option<Task>, lexopt::Error> {
     let (mut name, mut peer) = (None, None);
     let mut listen = SocketAddr::from(([127, 0, 0, 1], 5432));
     let mut page = SocketAddr::from(([127, 0, 0, 1], 8008));
-    let (mut folder, mut found) = (PathBuf::from("postgres"), false);
+    let (mut folder, mut bootstrap) = (PathBuf::from("postgres"), false);
     let (mut backup, mut restore) = (None, None);
     let mut arguments = lexopt::Parser::from_env();
     while let Some(argument) = arguments.next()? {
         match argument {
-            Long("name") => name = Some(arguments.value()?.parse_with(word)?),
+            Long("name") => name = Some(arguments.value()?.parse_with(parse_name)?),
             Long("peer") => peer = Some(arguments.value()?.parse_with(self::peer)?),
             Long("listen") => listen = arguments.value()?.parse()?,
             Long("page") => page = arguments.value()?.parse()?,
             Long("folder") => folder = arguments.value()?.into(),
-            Long("found") => found = true,
+            Long("found") => bootstrap = true,
             Long("backup") => backup = Some(arguments.value()?.into()),
             Long("restore") => restore = Some(arguments.value()?.into()),
             Long("help") | Short('h') => return Ok(None),
@@ -79,12 +79,12 @@ fn task() -> Result<Option<Task>, lexopt::Error> {
     let (Some(name), Some((peer, peer_address))) = (name, peer) else {
         return Err("--name and --peer are needed".into());
     };
-    let settings = Settings { name, peer, peer_address, listen, folder, found };
-    Ok(Some(Task::Keep(settings, page)))
+    let settings = Settings { name, peer, peer_address, listen, folder, bootstrap };
+    Ok(Some(Task::Supervise(settings, page)))
 }
 
 /// Validates a server name, which must not need quoting in SQL or elsewhere.
-fn word(text: &str) -> Result<String, &'static str> {
+fn parse_name(text: &str) -> Result<String, &'static str> {
     let fits =
         !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     if fits { Ok(text.to_owned()) } else { Err("a name has small letters and digits only") }
@@ -92,7 +92,7 @@ fn word(text: &str) -> Result<String, &'static str> {
 
 fn peer(text: &str) -> Result<(String, SocketAddr), &'static str> {
     let (name, address) = text.split_once('=').ok_or("NAME=ADDRESS is expected")?;
-    Ok((word(name)?, address.parse().map_err(|_| "its address is not IP:PORT")?))
+    Ok((parse_name(name)?, address.parse().map_err(|_| "its address is not IP:PORT")?))
 }
 
 // Single-threaded, because the parent-death signal kills a child when the thread that spawned it
@@ -111,7 +111,7 @@ async fn main() -> ExitCode {
         }
     };
     let done = match task {
-        Task::Keep(settings, page) => keep(settings, page).await,
+        Task::Supervise(settings, page) => supervise(settings, page).await,
         Task::Backup(database, to) => backup::take(database, &to).map_err(Into::into),
         Task::Restore(from, database) => backup::restore(&from, database).map_err(Into::into),
     };
@@ -124,9 +124,9 @@ async fn main() -> ExitCode {
     }
 }
 
-async fn keep(settings: Settings, address: SocketAddr) -> Result<(), Box<dyn Error>> {
+async fn supervise(settings: Settings, address: SocketAddr) -> Result<(), Box<dyn Error>> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let page = Page::default();
+    let page = HealthPage::default();
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
     tokio::spawn(axum::serve(listener, page.routes()).into_future());

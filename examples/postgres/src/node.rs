@@ -1,10 +1,10 @@
 //! Lifecycle of one server: it runs as primary, or clones the primary, runs as standby and takes
 //! over when eligible.
 
-use crate::installation::{Installation, Running};
-use crate::page::{Page, Role};
+use crate::installation::{Installation, Process};
+use crate::page::{HealthPage, Role};
 use crate::roster::{Claim, Roster};
-use crate::synchrony::{Act, Seen, Synchrony};
+use crate::sync_state::{StandbyStatus, SyncAction, SyncState};
 use std::error::Error;
 use std::fs;
 use std::io::Write as _;
@@ -19,11 +19,11 @@ use tokio_postgres::{Client, Config, NoTls};
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// Interval between iterations of the supervision loop.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for connecting to PostgreSQL and for each query.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for startup or promotion, either of which may have a lot of WAL to replay.
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Name of the PostgreSQL superuser.
 const ADMIN: &str = "admin";
 
@@ -41,15 +41,15 @@ pub struct Settings {
     /// Directory shared by both servers.
     pub folder: PathBuf,
     /// Whether this server may initialise the database if none exists.
-    pub found: bool,
+    pub bootstrap: bool,
 }
 
 #[derive(Debug)]
-enum Place {
+enum NodeState {
     /// PostgreSQL is not running.
-    Outside,
+    Stopped,
     Standby,
-    Primary(Synchrony),
+    Primary(SyncState),
 }
 
 /// Supervisor of one PostgreSQL server.
@@ -57,16 +57,16 @@ pub struct Node {
     settings: Settings,
     installation: Installation,
     roster: Roster,
-    page: Page,
+    page: HealthPage,
     /// The superuser's password.
     password: String,
     data: PathBuf,
     start: Instant,
-    place: Place,
-    server: Option<Running>,
+    state: NodeState,
+    server: Option<Process>,
     client: Option<Client>,
     /// Last error logged, stored so that it is not repeated.
-    trouble: String,
+    last_error: String,
 }
 
 impl Node {
@@ -74,7 +74,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if `PGPASSWORD` is unset, PostgreSQL is not installed or the directory is unusable.
-    pub fn new(settings: Settings, page: Page) -> Outcome<Self> {
+    pub fn new(settings: Settings, page: HealthPage) -> Outcome<Self> {
         let password = std::env::var("PGPASSWORD").map_err(|_| "PGPASSWORD is not in the environment")?;
         let installation = Installation::find(&settings.folder)?;
         // Use an absolute path, because PostgreSQL changes into its data directory.
@@ -87,10 +87,10 @@ impl Node {
             page,
             password,
             start: Instant::now(),
-            place: Place::Outside,
+            state: NodeState::Stopped,
             server: None,
             client: None,
-            trouble: String::new(),
+            last_error: String::new(),
         })
     }
 
@@ -100,18 +100,18 @@ impl Node {
     /// Returns PostgreSQL's exit status, or the error that prevents it from starting.
     pub async fn run(&mut self) -> Outcome {
         loop {
-            if let Some(how) = self.server.as_mut().and_then(Running::ended) {
+            if let Some(how) = self.server.as_mut().and_then(Process::try_wait) {
                 return Err(format!("PostgreSQL has ended ({how})").into());
             }
-            match self.place {
-                Place::Outside => self.enter().await?,
-                Place::Standby => self.follow().await?,
-                Place::Primary(synchrony) => {
+            match self.state {
+                NodeState::Stopped => self.try_start().await?,
+                NodeState::Standby => self.follow().await?,
+                NodeState::Primary(synchrony) => {
                     let looked = self.lead(synchrony).await;
-                    self.tell(looked);
+                    self.log_outcome(looked);
                 }
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -119,32 +119,32 @@ impl Node {
     pub async fn stop(&mut self) {
         self.client = None;
         if let Some(mut server) = self.server.take() {
-            server.tell_to_end();
-            server.end().await;
+            server.request_shutdown();
+            server.wait().await;
         }
     }
 
     /// Starts PostgreSQL as primary or standby, if the roster currently allows either.
-    async fn enter(&mut self) -> Outcome {
+    async fn try_start(&mut self) -> Outcome {
         match self.roster.claim(&self.settings.name)? {
             Claim::Ours => self.take_over().await,
-            Claim::New if self.settings.found => {
-                self.make().await?;
+            Claim::New if self.settings.bootstrap => {
+                self.init_db().await?;
                 self.roster.write(&[&self.settings.name])?;
                 self.take_over().await
             }
             Claim::New | Claim::Incomplete => Ok(self.roster.release()?),
             // While this server is listed as in sync, its data is the only copy should the primary
             // die. Wait until it is delisted before overwriting it.
-            Claim::Taken if self.is_complete()? => Ok(()),
+            Claim::Taken if self.is_in_sync()? => Ok(()),
             Claim::Taken => {
-                let copied = self.copy().await;
+                let copied = self.clone_primary().await;
                 if copied.is_ok() {
                     self.start_server().await?;
-                    self.place = Place::Standby;
+                    self.state = NodeState::Standby;
                     eprintln!("{} follows {}", self.settings.name, self.settings.peer);
                 }
-                self.tell(copied);
+                self.log_outcome(copied);
                 Ok(())
             }
         }
@@ -156,11 +156,11 @@ impl Node {
             Claim::Taken => {}
             Claim::New | Claim::Incomplete => self.roster.release()?,
         }
-        let asked = self.ask("SELECT 1").await;
+        let asked = self.execute("SELECT 1").await;
         if asked.is_ok() {
-            self.page.set(Role::Standby { complete: self.is_complete()? });
+            self.page.set(Role::Standby { complete: self.is_in_sync()? });
         }
-        self.tell(asked);
+        self.log_outcome(asked);
         Ok(())
     }
 
@@ -173,94 +173,98 @@ impl Node {
             self.start_server().await?;
         }
         self.wait_for(false).await?;
-        self.ask("ALTER SYSTEM SET synchronous_standby_names = ''").await?;
-        self.ask("SELECT pg_reload_conf()").await?;
-        if self.recovers().await? {
-            self.ask("SELECT pg_promote(false)").await?;
+        self.execute("ALTER SYSTEM SET synchronous_standby_names = ''").await?;
+        self.execute("SELECT pg_reload_conf()").await?;
+        if self.is_in_recovery().await? {
+            self.execute("SELECT pg_promote(false)").await?;
             self.wait_for(true).await?;
         }
-        self.place = Place::Primary(Synchrony::default());
+        self.state = NodeState::Primary(SyncState::default());
         self.page.set(Role::Primary);
         eprintln!("{} leads", self.settings.name);
-        self.make_account().await
+        self.create_account().await
     }
 
     /// Runs one step as primary: checks that PostgreSQL responds and updates synchronous
     /// replication to match the standby's state.
-    async fn lead(&mut self, mut synchrony: Synchrony) -> Outcome {
+    async fn lead(&mut self, mut synchrony: SyncState) -> Outcome {
         let sql = "SELECT sync_state = 'sync', pg_wal_lsn_diff(replay_lsn, '0/0')::int8, \
                    pg_wal_lsn_diff(pg_current_wal_lsn(), '0/0')::int8 \
                    FROM pg_stat_replication WHERE application_name = $1 AND state = 'streaming' AND replay_lsn IS NOT NULL";
         let peer = self.settings.peer.clone();
         let client = self.client().await?;
-        let rows = timeout(ANSWER_LIMIT, client.query_typed(sql, &[(&peer, Type::TEXT)])).await??;
+        let rows = timeout(QUERY_TIMEOUT, client.query_typed(sql, &[(&peer, Type::TEXT)])).await??;
         self.page.set(Role::Primary);
-        let seen = rows.first().map(|row| -> Outcome<Seen> {
-            Ok(Seen { awaited: row.try_get(0)?, shown: row.try_get(1)?, written: row.try_get(2)? })
+        let seen = rows.first().map(|row| -> Outcome<StandbyStatus> {
+            Ok(StandbyStatus {
+                synchronous: row.try_get(0)?,
+                replayed: row.try_get(1)?,
+                written: row.try_get(2)?,
+            })
         });
-        let acts = synchrony.look(self.start.elapsed(), seen.transpose()?);
+        let acts = synchrony.step(self.start.elapsed(), seen.transpose()?);
         for act in acts {
             match act {
-                Act::List { standby: true } => {
+                SyncAction::List { standby: true } => {
                     self.roster.write(&[&self.settings.name, &peer])?;
                     eprintln!("{peer} has all, and may lead");
                 }
-                Act::List { standby: false } => {
+                SyncAction::List { standby: false } => {
                     self.roster.write(&[&self.settings.name])?;
                     // Record the state in case the next action fails: commits still wait for the
                     // standby, which is listed again if it returns.
-                    self.place = Place::Primary(Synchrony::Settling(self.start.elapsed()));
+                    self.state = NodeState::Primary(SyncState::Settling(self.start.elapsed()));
                     eprintln!("{peer} is away: nobody waits for it, and it may not lead");
                 }
-                Act::Await(standby) => {
+                SyncAction::Await(standby) => {
                     let names = if *standby { &*peer } else { "" };
-                    self.ask(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'")).await?;
-                    self.ask("SELECT pg_reload_conf()").await?;
+                    self.execute(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'")).await?;
+                    self.execute("SELECT pg_reload_conf()").await?;
                 }
             }
         }
-        self.place = Place::Primary(synchrony);
+        self.state = NodeState::Primary(synchrony);
         Ok(())
     }
 
-    fn is_complete(&self) -> Outcome<bool> {
-        let names = self.roster.complete()?.unwrap_or_default();
+    fn is_in_sync(&self) -> Outcome<bool> {
+        let names = self.roster.in_sync()?.unwrap_or_default();
         Ok(names.contains(&self.settings.name))
     }
 
     /// Creates an empty database with `initdb`, discarding any incomplete earlier attempt.
-    async fn make(&self) -> Outcome {
-        let (part, word) = (self.data.with_extension("part"), self.data.with_extension("word"));
+    async fn init_db(&self) -> Outcome {
+        let (part, password_file) = (self.data.with_extension("part"), self.data.with_extension("word"));
         remove(&part)?;
         let mut file = {
             use std::os::unix::fs::OpenOptionsExt as _;
-            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&word)?
+            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&password_file)?
         };
         writeln!(file, "{}", self.password)?;
-        self.installation.give(&word)?;
+        self.installation.chown(&password_file)?;
         let mut command = self.installation.command("initdb");
         command.args(["-A", "scram-sha-256", "-E", "UTF8", "--locale", "C.UTF-8", "-U", ADMIN, "--pwfile"]);
-        let made = Running::start(command.arg(&word).arg("-D").arg(&part))?.end().await;
-        fs::remove_file(&word)?;
-        self.put(&part, made.success(), "initdb has failed")
+        let made = Process::start(command.arg(&password_file).arg("-D").arg(&part))?.wait().await;
+        fs::remove_file(&password_file)?;
+        self.install_data(&part, made.success(), "initdb has failed")
     }
 
     /// Replaces the local data directory with a base backup of the primary.
-    async fn copy(&self) -> Outcome {
+    async fn clone_primary(&self) -> Outcome {
         let peer = self.settings.peer_address;
         // Probe the port first: the primary may still be starting, and `pg_basebackup` would log an
         // error on every attempt.
-        drop(timeout(ANSWER_LIMIT, TcpStream::connect(peer)).await??);
+        drop(timeout(QUERY_TIMEOUT, TcpStream::connect(peer)).await??);
         let part = self.data.with_extension("part");
         remove(&part)?;
         let mut command = self.installation.command("pg_basebackup");
         command.args(["-h", &peer.ip().to_string(), "-p", &peer.port().to_string(), "-U", ADMIN]);
-        let copied = Running::start(command.args(["-w", "-R", "-c", "fast", "-D"]).arg(&part))?.end().await;
-        self.put(&part, copied.success(), "the primary cannot be copied yet")
+        let copied = Process::start(command.args(["-w", "-R", "-c", "fast", "-D"]).arg(&part))?.wait().await;
+        self.install_data(&part, copied.success(), "the primary cannot be copied yet")
     }
 
     /// Replaces the data directory with `part` if `good`, and fails with `otherwise` if not.
-    fn put(&self, part: &Path, good: bool, otherwise: &'static str) -> Outcome {
+    fn install_data(&self, part: &Path, good: bool, otherwise: &'static str) -> Outcome {
         if !good {
             return Err(otherwise.into());
         }
@@ -290,7 +294,7 @@ impl Node {
         }
         // Every PostgreSQL process inherits the lock file as stdin and so keeps the lock held.
         command.stdin(self.roster.share()?);
-        self.server = Some(Running::start(&mut command)?);
+        self.server = Some(Process::start(&mut command)?);
         self.wait_for(false).await
     }
 
@@ -298,14 +302,14 @@ impl Node {
     async fn wait_for(&mut self, primary: bool) -> Outcome {
         let begin = Instant::now();
         loop {
-            let answer = self.recovers().await;
+            let answer = self.is_in_recovery().await;
             if answer.as_ref().is_ok_and(|recovers| !primary || !recovers) {
                 return Ok(());
             }
-            if let Some(how) = self.server.as_mut().and_then(Running::ended) {
+            if let Some(how) = self.server.as_mut().and_then(Process::try_wait) {
                 return Err(format!("PostgreSQL has ended ({how})").into());
             }
-            if begin.elapsed() > START_LIMIT {
+            if begin.elapsed() > START_TIMEOUT {
                 return Err(answer.err().unwrap_or_else(|| "PostgreSQL does not take over".into()));
             }
             sleep(Duration::from_millis(20)).await;
@@ -313,21 +317,21 @@ impl Node {
     }
 
     /// Returns whether the server is in recovery, that is, a standby.
-    async fn recovers(&mut self) -> Outcome<bool> {
+    async fn is_in_recovery(&mut self) -> Outcome<bool> {
         let client = self.client().await?;
-        let rows = timeout(ANSWER_LIMIT, client.query_typed("SELECT pg_is_in_recovery()", &[])).await??;
+        let rows = timeout(QUERY_TIMEOUT, client.query_typed("SELECT pg_is_in_recovery()", &[])).await??;
         Ok(rows.first().ok_or("no answer")?.try_get(0)?)
     }
 
     /// Creates the application's role and database if they do not exist.
-    async fn make_account(&mut self) -> Outcome {
+    async fn create_account(&mut self) -> Outcome {
         let rows =
             self.client().await?.query_typed("SELECT 1 FROM pg_roles WHERE rolname = 'app'", &[]).await?;
         if rows.is_empty() {
             let password =
                 std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
             let sql = format!("CREATE ROLE app LOGIN PASSWORD '{}'", password.replace('\'', "''"));
-            timeout(START_LIMIT, self.client().await?.simple_query(&sql)).await??;
+            timeout(START_TIMEOUT, self.client().await?.simple_query(&sql)).await??;
         }
         let rows = self
             .client()
@@ -336,15 +340,15 @@ impl Node {
             .await?;
         if rows.is_empty() {
             // Use the long timeout, because copying the template database waits for the disk.
-            timeout(START_LIMIT, self.client().await?.simple_query("CREATE DATABASE notes OWNER app"))
+            timeout(START_TIMEOUT, self.client().await?.simple_query("CREATE DATABASE notes OWNER app"))
                 .await??;
         }
         Ok(())
     }
 
-    async fn ask(&mut self, sql: &str) -> Outcome {
+    async fn execute(&mut self, sql: &str) -> Outcome {
         let client = self.client().await?;
-        timeout(ANSWER_LIMIT, client.simple_query(sql)).await??;
+        timeout(QUERY_TIMEOUT, client.simple_query(sql)).await??;
         Ok(())
     }
 
@@ -354,7 +358,7 @@ impl Node {
             let mut config = Config::new();
             let (host, port) = (self.settings.listen.ip().to_string(), self.settings.listen.port());
             config.host(host).port(port).user(ADMIN).password(&self.password).dbname("postgres");
-            let (client, connection) = timeout(ANSWER_LIMIT, config.connect(NoTls)).await??;
+            let (client, connection) = timeout(QUERY_TIMEOUT, config.connect(NoTls)).await??;
             tokio::spawn(connection);
             self.client = Some(client);
         }
@@ -362,15 +366,15 @@ impl Node {
     }
 
     /// Logs an error when it first occurs, and logs the recovery from it.
-    fn tell(&mut self, done: Outcome) {
+    fn log_outcome(&mut self, done: Outcome) {
         let trouble = done.err().map(|error| error.to_string()).unwrap_or_default();
-        if trouble != self.trouble {
+        if trouble != self.last_error {
             eprintln!(
                 "{}: {}",
                 self.settings.name,
                 if trouble.is_empty() { "all is well again" } else { &trouble }
             );
-            self.trouble = trouble;
+            self.last_error = trouble;
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Time after which an unconfirmed role expires and the server is reported as stopped.
-const FRESH: Duration = Duration::from_secs(3);
+const ROLE_TTL: Duration = Duration::from_secs(3);
 
 /// The role of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,9 +24,9 @@ pub enum Role {
 
 /// The last observed role and the time of the observation.
 #[derive(Clone, Debug, Default)]
-pub struct Page(Arc<Mutex<Option<(Role, Instant)>>>);
+pub struct HealthPage(Arc<Mutex<Option<(Role, Instant)>>>);
 
-impl Page {
+impl HealthPage {
     /// Records the role that PostgreSQL has just confirmed.
     pub fn set(&self, role: Role) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((role, Instant::now()));
@@ -35,12 +35,12 @@ impl Page {
     /// Builds the router. Only the path matters; any method is accepted.
     pub fn routes(&self) -> Router {
         let page = self.clone();
-        Router::new().fallback(async move |uri: Uri| page.answer(uri.path()))
+        Router::new().fallback(async move |uri: Uri| page.respond(uri.path()))
     }
 
-    fn answer(&self, path: &str) -> impl IntoResponse + use<> {
+    fn respond(&self, path: &str) -> impl IntoResponse + use<> {
         let known = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let role = known.filter(|(_, time)| time.elapsed() < FRESH).map(|(role, _)| role);
+        let role = known.filter(|(_, time)| time.elapsed() < ROLE_TTL).map(|(role, _)| role);
         let body = match role {
             Some(Role::Primary) => r#"{"state":"running","role":"primary"}"#,
             Some(Role::Standby { .. }) => r#"{"state":"running","role":"replica"}"#,
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_path_finds_its_servers() {
+    fn each_path_returns_200_only_for_matching_roles() {
         let late = Role::Standby { complete: false };
         let all = [Some(Role::Primary), Some(Role::Standby { complete: true }), Some(late), None];
         for (path, expected) in [

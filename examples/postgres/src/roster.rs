@@ -56,7 +56,7 @@ impl Roster {
             Err(TryLockError::WouldBlock) => return Ok(Claim::Taken),
             Err(TryLockError::Error(error)) => return Err(error),
         }
-        Ok(match self.complete()? {
+        Ok(match self.in_sync()? {
             None => Claim::New,
             Some(names) if names.iter().any(|known| known == name) => Claim::Ours,
             Some(_) => Claim::Incomplete,
@@ -76,7 +76,7 @@ impl Roster {
     ///
     /// # Errors
     /// Returns any I/O error.
-    pub fn complete(&self) -> io::Result<Option<Vec<String>>> {
+    pub fn in_sync(&self) -> io::Result<Option<Vec<String>>> {
         match fs::read_to_string(&self.list) {
             Ok(text) => Ok(Some(text.split_whitespace().map(str::to_owned).collect())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_leads_and_only_who_has_all() {
+    fn only_one_in_sync_server_can_lead() {
         let folder = tempfile::tempdir().unwrap();
         let (one, two) = (Roster::open(folder.path()).unwrap(), Roster::open(folder.path()).unwrap());
         assert_eq!(one.claim("one").unwrap(), Claim::New);

@@ -8,7 +8,7 @@ fn run(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn what_is_missing_or_wrong_is_said_with_the_usage() {
+fn invalid_arguments_print_an_error_and_the_usage() {
     let help = run(&["--help"]);
     assert!(help.status.success() && help.stdout.starts_with(b"usage: lb-example-postgres --name NAME"));
     for (arguments, why) in [
@@ -17,7 +17,7 @@ fn what_is_missing_or_wrong_is_said_with_the_usage() {
         (&["--backup", "a", "--restore", "b"], "not both"),
     ] {
         let refused = run(arguments);
-        let said = String::from_utf8(refused.stderr).unwrap();
-        assert!(refused.status.code() == Some(2) && said.contains(why), "{arguments:?}: {said}");
+        let stderr = String::from_utf8(refused.stderr).unwrap();
+        assert!(refused.status.code() == Some(2) && stderr.contains(why), "{arguments:?}: {stderr}");
     }
 }

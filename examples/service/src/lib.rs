@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 /// Time that in-flight requests get to finish after the listener has closed.
-const LAST_REQUESTS: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Shared flag that is set when graceful shutdown begins.
 #[derive(Clone, Debug, Default)]
@@ -61,7 +61,7 @@ impl Service {
         let name = HeaderValue::from_str(&self.name).map_err(io::Error::other)?;
         let (header, draining) = (self.header, self.draining.clone());
         let health = draining.clone();
-        let sign = move |mut response: Response| {
+        let add_headers = move |mut response: Response| {
             response.headers_mut().insert(header.clone(), name.clone());
             if draining.get() {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -69,8 +69,8 @@ impl Service {
             std::future::ready(response)
         };
         let routes = routes
-            .route("/health", get(move || std::future::ready(answer(&health))))
-            .layer(map_response(sign));
+            .route("/health", get(move || std::future::ready(health_response(&health))))
+            .layer(map_response(add_headers));
 
         let listener = TcpListener::bind(&self.listen).await;
         let listener = listener.map_err(|error| {
@@ -93,19 +93,19 @@ impl Service {
             tokio::select! { () = sleep(self.drain) => {}, _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
             let _ = closing.send(()); // the receiver is gone if the server has already stopped
         };
-        let patience = async move {
+        let shutdown_timeout = async move {
             match closed.await {
-                Ok(()) => sleep(LAST_REQUESTS).await,
+                Ok(()) => sleep(SHUTDOWN_TIMEOUT).await,
                 Err(_) => std::future::pending().await,
             }
         };
         tokio::select! {
             ended = async { axum::serve(listener, routes).with_graceful_shutdown(end).await } => ended,
-            () = patience => Ok(()),
+            () = shutdown_timeout => Ok(()),
         }
     }
 }
 
-fn answer(draining: &Draining) -> (StatusCode, &'static str) {
+fn health_response(draining: &Draining) -> (StatusCode, &'static str) {
     if draining.get() { (StatusCode::SERVICE_UNAVAILABLE, "draining\n") } else { (StatusCode::OK, "up\n") }
 }

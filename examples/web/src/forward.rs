@@ -12,13 +12,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Timeout for connecting to the application tier.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Response timeout, longer than the application's own request timeout.
-const ANSWER_LIMIT: Duration = Duration::from_secs(12);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Idle timeout of pooled connections, shorter than the load balancer's `timeout http-keep-alive`.
-const IDLE_LIMIT: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of idle pooled connections.
-const IDLE_CONNECTIONS: usize = 64;
+const MAX_IDLE_CONNECTIONS: usize = 64;
 
 /// Hop-by-hop headers, which must not be forwarded (RFC 9110, section 7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] = [
@@ -41,11 +41,11 @@ impl Forward {
     /// Creates a client for `address`, given as `HOST:PORT`.
     pub fn new(address: String) -> Self {
         let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(CONNECT_LIMIT));
+        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         connector.set_nodelay(true);
         let client = Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE_LIMIT)
-            .pool_max_idle_per_host(IDLE_CONNECTIONS)
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
             .pool_timer(TokioTimer::new())
             .build(connector);
         Self { address, client }
@@ -53,7 +53,7 @@ impl Forward {
 
     /// Forwards a request and returns the response. End-to-end headers, such as client and request
     /// IDs, are preserved.
-    pub async fn ask(&self, mut request: Request) -> Response {
+    pub async fn send(&self, mut request: Request) -> Response {
         let path = request.uri().path_and_query().cloned();
         let Some(target) = self.target(path) else {
             return problem(StatusCode::BAD_GATEWAY, "bad_gateway", "the application's address is wrong");
@@ -61,7 +61,7 @@ impl Forward {
         *request.uri_mut() = target;
         *request.version_mut() = Version::HTTP_11;
         remove_hop_by_hop(request.headers_mut());
-        match timeout(ANSWER_LIMIT, self.client.request(request)).await {
+        match timeout(RESPONSE_TIMEOUT, self.client.request(request)).await {
             Ok(Ok(mut response)) => {
                 remove_hop_by_hop(response.headers_mut());
                 response.map(Body::new)
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_concerns_one_connection_is_removed() {
+    fn hop_by_hop_headers_are_removed() {
         let mut headers = HeaderMap::new();
         for (name, value) in
             [("connection", "X-Mine, close"), ("x-mine", "1"), ("te", "trailers"), ("x-request-id", "7")]
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_path_and_the_query_stay() {
+    fn path_and_query_are_preserved() {
         let forward = Forward::new("127.0.0.1:8090".into());
         let target = forward.target(Some(PathAndQuery::from_static("/api/notes?q=a%20b"))).unwrap();
         assert_eq!(target.to_string(), "http://127.0.0.1:8090/api/notes?q=a%20b");

@@ -93,6 +93,6 @@ fn routes(name: String, site: PathBuf, forward: Forward) -> Router {
         .route("/whoami", get(async move || name + "\n"))
         .fallback_service(ServeDir::new(site).precompressed_gzip())
         .layer(map_response(fresh));
-    let api = any(move |request| async move { forward.ask(request).await });
+    let api = any(move |request| async move { forward.send(request).await });
     Router::new().route("/api/{*path}", api).fallback_service(files)
 }

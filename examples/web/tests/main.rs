@@ -1,7 +1,7 @@
 //! Black-box tests of the web tier: static files and API forwarding.
 #![allow(clippy::unwrap_used)]
 
-use lb_harness::{Answer, Launch, Proxy, Script, Server, ask, loopback};
+use lb_harness::{HttpResponse, Launch, Proxy, Script, Server, http_request, loopback};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -14,12 +14,12 @@ fn start(api: SocketAddr) -> (Proxy, SocketAddr) {
     (launch.start().unwrap(), addr)
 }
 
-fn get(addr: SocketAddr, path: &str, headers: &[&str]) -> Answer {
-    ask(addr, &format!("GET {path}"), headers, "").unwrap()
+fn get(addr: SocketAddr, path: &str, headers: &[&str]) -> HttpResponse {
+    http_request(addr, &format!("GET {path}"), headers, "").unwrap()
 }
 
 #[test]
-fn files_come_typed_in_parts_compressed_and_only_when_changed() {
+fn static_files_support_types_ranges_gzip_and_revalidation() {
     let (_web, addr) = start(loopback::free_port().unwrap());
     let page = get(addr, "/", &[]);
     assert_eq!(
@@ -49,7 +49,7 @@ fn files_come_typed_in_parts_compressed_and_only_when_changed() {
 }
 
 #[test]
-fn the_compressed_files_are_those_beside_them() {
+fn precompressed_files_match_their_sources() {
     let site = Path::new(env!("CARGO_MANIFEST_DIR")).join("site");
     for name in ["notebook.js", "style.css"] {
         let Ok(unpacked) = Command::new("gzip").arg("-dc").arg(site.join(format!("{name}.gz"))).output()
@@ -65,19 +65,19 @@ fn the_compressed_files_are_those_beside_them() {
 }
 
 #[test]
-fn the_api_is_asked_elsewhere_and_its_answer_passes_through() {
+fn api_requests_are_forwarded() {
     let answer =
         b"HTTP/1.1 409 Conflict\r\nX-App: a\r\nConnection: X-Hop\r\nX-Hop: 1\r\nContent-Length: 2\r\n\r\n{}";
     let api = Server::start(Script::answer(answer)).unwrap();
     let (_web, addr) = start(api.addr());
     let headers = ["X-Request-ID: 7", "Connection: X-Mine", "X-Mine: 1"];
-    let answer = ask(addr, "PUT /api/notes/1?a=b%20c", &headers, "body").unwrap();
+    let answer = http_request(addr, "PUT /api/notes/1?a=b%20c", &headers, "body").unwrap();
     assert_eq!((answer.status, answer.text()), (409, "{}".into()));
     assert_eq!(
         (answer.header("x-app"), answer.header("x-web"), answer.header("x-hop")),
         (Some("a"), Some("w"), None)
     );
-    let request = String::from_utf8_lossy(&api.heard()[0].bytes).into_owned();
+    let request = String::from_utf8_lossy(&api.received()[0].bytes).into_owned();
     assert!(
         request.starts_with("PUT /api/notes/1?a=b%20c HTTP/1.1\r\n") && request.ends_with("\r\n\r\nbody"),
         "{request}"
@@ -86,7 +86,7 @@ fn the_api_is_asked_elsewhere_and_its_answer_passes_through() {
 }
 
 #[test]
-fn without_the_application_the_answer_says_so() {
+fn unreachable_application_returns_503() {
     let (_web, addr) = start(loopback::free_port().unwrap());
     let answer = get(addr, "/api/notes", &[]);
     assert_eq!((answer.status, answer.header("retry-after")), (503, Some("1")));

@@ -8,28 +8,37 @@ use std::collections::HashMap;
 
 /// Reports servers whose host name does not resolve.
 pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut asked: HashMap<&str, bool> = HashMap::new();
-    let mut findings = Vec::new();
+    let mut resolved: HashMap<&str, bool> = HashMap::new();
+    let mut diagnostics = Vec::new();
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {
         for server in &proxy.servers {
             let Address::Inet { host: Host::Name(host), .. } = &server.address else { continue };
             // SRV names are only resolved at run time, through the `resolvers` section.
             let service = host.starts_with('_') && server.resolve.resolvers.is_some();
-            if service || may_wait(server) || *asked.entry(host).or_insert_with(|| cx.resolves(host)) {
+            if service
+                || has_init_addr_fallback(server)
+                || *resolved.entry(host).or_insert_with(|| cx.resolves(host))
+            {
                 continue;
             }
-            findings.push(unresolved(proxy, server, host));
+            diagnostics.push(unresolved(proxy, server, host));
         }
     }
-    if !findings.is_empty() {
+    if !diagnostics.is_empty() {
         let message = "Failed to initialize server(s) addr.".to_owned();
-        findings.push(Diagnostic { severity: Severity::Alert, place: None, span: None, message, help: None });
+        diagnostics.push(Diagnostic {
+            severity: Severity::Alert,
+            place: None,
+            span: None,
+            message,
+            help: None,
+        });
     }
-    findings
+    diagnostics
 }
 
 /// Returns true if `init-addr` lists a fallback that needs no DNS lookup (`none` or an IP address).
-fn may_wait(server: &ServerLine) -> bool {
+fn has_init_addr_fallback(server: &ServerLine) -> bool {
     let methods = server.init_addr.as_deref().unwrap_or_default();
     methods.split(',').any(|method| !matches!(method, "" | "libc" | "last"))
 }

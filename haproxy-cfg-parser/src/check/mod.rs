@@ -20,17 +20,17 @@ use crate::section::{acme, cache, fcgi_app, log_forward, mailers, peers, program
 pub(crate) fn check(cx: &mut Cx<'_>) {
     // Cache and ring errors count as parse errors (with the `config : ` prefix), because HAProxy
     // reports them at the end of the section.
-    for finding in cache::check(cx).into_iter().chain(ring::check(cx)) {
-        cx.push(finding);
+    for diagnostic in cache::check(cx).into_iter().chain(ring::check(cx)) {
+        cx.push(diagnostic);
     }
-    cx.reading = false;
-    let findings = [
+    cx.parsing = false;
+    let diagnostics = [
         proxies::check(cx),
         peers::check(cx),
-        of_servers(cx),
+        check_server_references(cx),
         resolvers::check(cx),
         fcgi_app::check(cx),
-        after_all(cx),
+        check_ports_and_error_pages(cx),
         users::check(cx),
         hosts::check(cx),
         log_forward::check(cx),
@@ -39,29 +39,29 @@ pub(crate) fn check(cx: &mut Cx<'_>) {
         program::check(cx),
         acme::check(cx),
     ];
-    for finding in findings.into_iter().flatten() {
-        cx.push(finding);
+    for diagnostic in diagnostics.into_iter().flatten() {
+        cx.push(diagnostic);
     }
 }
 
 /// Checks the `resolvers` and `track` options of all servers.
-fn of_servers(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
+fn check_server_references(cx: &Cx<'_>) -> Vec<Diagnostic> {
+    let mut diagnostics = Vec::new();
     let proxies = cx.config.proxies.iter().filter(|proxy| !proxy.disabled);
-    proxies.clone().for_each(|proxy| names::resolvers(cx, proxy, &mut findings));
+    proxies.clone().for_each(|proxy| names::resolvers(cx, proxy, &mut diagnostics));
     let backends: Vec<_> = proxies.filter(|proxy| proxy.kind.is_backend()).collect();
-    servers::tracking(&backends, &mut findings);
-    findings
+    servers::tracking(&backends, &mut diagnostics);
+    diagnostics
 }
 
 /// Checks health check ports and error page references.
-fn after_all(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
+fn check_ports_and_error_pages(cx: &Cx<'_>) -> Vec<Diagnostic> {
+    let mut diagnostics = Vec::new();
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {
         for server in proxy.servers.iter().filter(|_| proxy.kind.is_backend()) {
-            servers::ports(proxy, server, &mut findings);
+            servers::ports(proxy, server, &mut diagnostics);
         }
-        names::error_pages(cx, proxy, &mut findings);
+        names::error_pages(cx, proxy, &mut diagnostics);
     }
-    findings
+    diagnostics
 }

@@ -1,7 +1,7 @@
 //! Reports settings that are incompatible with a proxy's `mode`.
 
 use super::names::{self, Backends, alert};
-use super::proxies::{finding, title};
+use super::proxies::{proxy_diagnostic, title};
 use crate::model::{Mode, Options, Proxy};
 use crate::section::keywords::{BE, BOTH, FE};
 use crate::{Diagnostic, Severity};
@@ -11,35 +11,39 @@ type IsOn = fn(&Options) -> bool;
 
 /// HTTP-only options in HAProxy's order, as (name, frontend/backend mask, predicate).
 const HTTP_OPTIONS: &[(&str, u8, IsOn)] = &[
-    ("checkcache", BE, |options| kept(options, "option checkcache")),
+    ("checkcache", BE, |options| has_untyped_option(options, "option checkcache")),
     ("http-buffer-request", BOTH, |options| options.http_buffer_request),
-    ("http-drop-request-trailers", BE, |options| kept(options, "option http-drop-request-trailers")),
-    ("http-drop-response-trailers", FE, |options| kept(options, "option http-drop-response-trailers")),
+    ("http-drop-request-trailers", BE, |options| {
+        has_untyped_option(options, "option http-drop-request-trailers")
+    }),
+    ("http-drop-response-trailers", FE, |options| {
+        has_untyped_option(options, "option http-drop-response-trailers")
+    }),
     ("http-ignore-probes", FE, |options| options.http_ignore_probes),
-    ("idle-close-on-response", FE, |options| kept(options, "option idle-close-on-response")),
+    ("idle-close-on-response", FE, |options| has_untyped_option(options, "option idle-close-on-response")),
     ("prefer-last-server", BE, |options| options.prefer_last_server),
     ("accept-unsafe-violations-in-http-request", FE, |options| options.accept_invalid_request),
     ("accept-unsafe-violations-in-http-response", BE, |options| options.accept_invalid_response),
     ("http-use-proxy-header", FE, |options| options.http_use_proxy_header),
     ("http-pretend-keepalive", BE, |options| options.http_pretend_keepalive),
     ("http-no-delay", BOTH, |options| options.http_no_delay),
-    ("disable-h2-upgrade", FE, |options| kept(options, "option disable-h2-upgrade")),
+    ("disable-h2-upgrade", FE, |options| has_untyped_option(options, "option disable-h2-upgrade")),
 ];
 
 /// Returns true if the option is in `others`, the list of options that have no field of their own.
-fn kept(options: &Options, name: &str) -> bool {
+fn has_untyped_option(options: &Options, name: &str) -> bool {
     options.others.iter().any(|other| other.0 == name)
 }
 
 /// Adds a warning for each message whose flag is true.
-fn warn<const N: usize>(proxy: &Proxy, texts: [(bool, String); N], findings: &mut Vec<Diagnostic>) {
+fn warn<const N: usize>(proxy: &Proxy, texts: [(bool, String); N], diagnostics: &mut Vec<Diagnostic>) {
     for (_, text) in texts.into_iter().filter(|(met, _)| *met) {
-        findings.push(finding(Severity::Warning, proxy, text, Some("add `mode http`")));
+        diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, Some("add `mode http`")));
     }
 }
 
 /// Warns that `cookie` and layer 7 `balance` algorithms are ignored in a non-HTTP proxy.
-pub(super) fn ignored(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(super) fn check_cookie_and_balance(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.mode == Mode::Http {
         return;
     }
@@ -54,16 +58,20 @@ pub(super) fn ignored(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
             format!("Layer 7 hash not possible for {title} {needs} Falling back to round robin."),
         ),
     ];
-    warn(proxy, texts, findings);
+    warn(proxy, texts, diagnostics);
 }
 
 /// Warns about HTTP rules, HTTP options and server cookies in a non-HTTP proxy.
-pub(super) fn unfit(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
+pub(super) fn check_http_only_settings(
+    proxy: &Proxy,
+    backends: &Backends<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
     if proxy.mode == Mode::Http {
         return;
     }
-    if !names::upgrades(proxy, backends) {
-        rules_and_options(proxy, findings);
+    if !names::may_upgrade_to_http(proxy, backends) {
+        rules_and_options(proxy, diagnostics);
     }
     let back = proxy.kind.is_backend();
     for server in proxy.servers.iter().filter(|server| back && server.cookie.is_some()) {
@@ -72,11 +80,11 @@ pub(super) fn unfit(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<D
             title(proxy),
             server.name
         );
-        warn(proxy, [(true, text)], findings);
+        warn(proxy, [(true, text)], diagnostics);
     }
 }
 
-fn rules_and_options(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn rules_and_options(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let title = title(proxy);
     let (front, back) = (proxy.kind.is_frontend(), proxy.kind.is_backend());
     let requires = "as it requires HTTP mode.";
@@ -98,17 +106,21 @@ fn rules_and_options(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
         rules("http-after-response", &proxy.http_after_response),
         rules("redirect", &proxy.redirects),
     ];
-    warn(proxy, texts, findings);
+    warn(proxy, texts, diagnostics);
     for (name, sides, is_on) in HTTP_OPTIONS {
         let acts = front && sides & FE != 0 || back && sides & BE != 0;
         let text = format!("'option {name}' ignored for {title} {requires}");
-        warn(proxy, [(acts && is_on(&proxy.options), text)], findings);
+        warn(proxy, [(acts && is_on(&proxy.options), text)], diagnostics);
     }
 }
 
 /// Warns about `option forwarded`, `forwardfor` and `originalto` in a non-HTTP proxy.
-pub(super) fn addresses(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
-    if proxy.mode == Mode::Http || names::upgrades(proxy, backends) {
+pub(super) fn check_forwarding_options(
+    proxy: &Proxy,
+    backends: &Backends<'_>,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
+    if proxy.mode == Mode::Http || names::may_upgrade_to_http(proxy, backends) {
         return;
     }
     let text = |name: &str| format!("'option {name}' ignored for {} as it requires HTTP mode.", title(proxy));
@@ -118,11 +130,11 @@ pub(super) fn addresses(proxy: &Proxy, backends: &Backends<'_>, findings: &mut V
         (options.forwardfor.is_some(), text("forwardfor")),
         (options.originalto.is_some(), text("originalto")),
     ];
-    warn(proxy, texts, findings);
+    warn(proxy, texts, diagnostics);
 }
 
 /// Checks that the `proto` of each `bind` and `server` line is usable in the proxy's mode.
-pub(super) fn protocols(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(super) fn check_mux_protocols(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let usable = |name: &str, listens: bool| match proxy.mode {
         Mode::Http => matches!(name, "h1" | "h2" | "quic") || name == "fcgi" && !listens || name == "spop",
         Mode::Tcp => name == "none",
@@ -140,7 +152,7 @@ pub(super) fn protocols(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
                 "{title} : MUX protocol '{name}' is not usable for 'bind {text}' at [{}].",
                 bind.place
             );
-            findings.push(alert(&bind.place, text));
+            diagnostics.push(alert(&bind.place, text));
         }
     }
     for server in proxy.servers.iter().filter(|_| proxy.kind.is_backend()) {
@@ -149,7 +161,7 @@ pub(super) fn protocols(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
                 "{title} : MUX protocol '{name}' is not usable for server '{}' at [{}].",
                 server.name, server.place
             );
-            findings.push(alert(&server.place, text));
+            diagnostics.push(alert(&server.place, text));
         }
     }
 }

@@ -19,33 +19,33 @@ pub(super) fn backends<'c>(cx: &'c Cx<'_>) -> Backends<'c> {
 }
 
 /// Reports undefined or unusable references in a proxy's rules.
-pub(super) fn check(cx: &Cx<'_>, proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
+pub(super) fn check(cx: &Cx<'_>, proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.kind.is_frontend() {
-        targets(proxy, backends, findings);
-        idle_servers(proxy, backends, findings);
+        check_backend_targets(proxy, backends, diagnostics);
+        check_unused_servers(proxy, backends, diagnostics);
     }
-    servers(proxy, findings);
-    tables(cx, proxy, findings);
-    resolvers_of_rules(cx, proxy, findings);
-    captures(proxy, findings);
-    stranded(proxy, findings);
+    servers(proxy, diagnostics);
+    tables(cx, proxy, diagnostics);
+    resolvers_of_rules(cx, proxy, diagnostics);
+    captures(proxy, diagnostics);
+    check_upgrade_without_backend(proxy, diagnostics);
 }
 
 pub(super) fn alert(place: &Place, message: String) -> Diagnostic {
     Diagnostic { severity: Severity::Alert, place: Some(place.clone()), span: None, message, help: None }
 }
 
-fn targets(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
+fn check_backend_targets(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     let mut target = |name: &str, keyword: &str, place: &Place| match backends.get(name) {
         None => {
             let message = format!("Proxy '{}': unable to find required {keyword}: '{name}'.", proxy.name);
-            findings.push(alert(place, message));
+            diagnostics.push(alert(place, message));
         }
         Some(backend) if std::ptr::eq(*backend, proxy) => {
             let message = format!("Proxy '{name}': loop detected for {keyword}: '{name}'.");
-            findings.push(alert(place, message));
+            diagnostics.push(alert(place, message));
         }
-        Some(backend) if !fits(proxy, backend) && !proxy.disabled => {
+        Some(backend) if !modes_compatible(proxy, backend) && !proxy.disabled => {
             let mode = |mode| match mode {
                 crate::model::Mode::Tcp => "tcp",
                 crate::model::Mode::Http => "http",
@@ -67,7 +67,7 @@ fn targets(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic
                 backend.name,
                 backend.place
             );
-            findings.push(alert(place, message));
+            diagnostics.push(alert(place, message));
         }
         Some(_) => {}
     };
@@ -75,22 +75,22 @@ fn targets(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic
         target(name, "default_backend", place);
     }
     for rule in &proxy.use_backend {
-        if let Some(name) = fixed(&rule.target) {
+        if let Some(name) = constant_text(&rule.target) {
             target(&name, "use_backend", &rule.place);
         }
     }
 }
 
 /// Returns the text of a log format that consists only of literals, or `None` if it is dynamic.
-fn fixed(format: &LogFormat) -> Option<String> {
+fn constant_text(format: &LogFormat) -> Option<String> {
     let text = |part: &FormatPart| if let FormatPart::Text(text) = part { Some(text.clone()) } else { None };
     format.parts.iter().map(text).collect()
 }
 
 /// Warns if a proxy's own servers are never used because `default_backend` takes precedence.
-fn idle_servers(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
+fn check_unused_servers(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     let Some((name, place)) = &proxy.default_backend else { return };
-    let other = |backend: &&Proxy| !std::ptr::eq(*backend, proxy) && fits(proxy, backend);
+    let other = |backend: &&Proxy| !std::ptr::eq(*backend, proxy) && modes_compatible(proxy, backend);
     if proxy.servers.is_empty() || !backends.get(name.as_str()).is_some_and(other) {
         return;
     }
@@ -99,29 +99,32 @@ fn idle_servers(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagn
         proxy.kind.title(),
         proxy.name
     );
-    findings.push(Diagnostic { severity: Severity::Warning, ..alert(place, text) });
+    diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(place, text) });
 }
 
 /// Returns true if `proxy` may route to `backend`: their modes match, or a TCP proxy routes to an
 /// HTTP backend.
-fn fits(proxy: &Proxy, backend: &Proxy) -> bool {
+fn modes_compatible(proxy: &Proxy, backend: &Proxy) -> bool {
     proxy.mode == backend.mode || (proxy.mode, backend.mode) == (Mode::Tcp, Mode::Http)
 }
 
 /// Returns true if a TCP frontend may upgrade connections to HTTP, through an HTTP backend or a
 /// `switch-mode` rule.
-pub(super) fn upgrades(proxy: &Proxy, backends: &Backends<'_>) -> bool {
+pub(super) fn may_upgrade_to_http(proxy: &Proxy, backends: &Backends<'_>) -> bool {
     let is_http = |name: &str| backends.get(name).is_some_and(|backend| backend.mode == Mode::Http);
     proxy.kind.is_frontend()
         && proxy.mode == Mode::Tcp
-        && (leads_to(proxy, is_http) || switches(proxy).is_some())
+        && (may_route_to(proxy, is_http) || switch_mode_rule(proxy).is_some())
 }
 
 /// Returns true if the proxy may route to a backend whose name satisfies the predicate. A dynamic
 /// `use_backend` always counts.
-fn leads_to(proxy: &Proxy, is_such: impl Fn(&str) -> bool) -> bool {
-    proxy.default_backend.as_ref().is_some_and(|(name, _)| is_such(name))
-        || proxy.use_backend.iter().any(|rule| fixed(&rule.target).is_none_or(|name| is_such(&name)))
+fn may_route_to(proxy: &Proxy, predicate: impl Fn(&str) -> bool) -> bool {
+    proxy.default_backend.as_ref().is_some_and(|(name, _)| predicate(name))
+        || proxy
+            .use_backend
+            .iter()
+            .any(|rule| constant_text(&rule.target).is_none_or(|name| predicate(&name)))
 }
 
 /// Returns true if a proxy may process HTTP requests: it is in HTTP mode, or its connections may be
@@ -132,38 +135,38 @@ pub fn may_serve_http(proxy: &Proxy, config: &Config) -> bool {
     };
     proxy.mode == Mode::Http
         || proxy.tcp_request_content.iter().any(|rule| rule.action.name == "switch-mode")
-        || proxy.kind.is_frontend() && proxy.mode == Mode::Tcp && leads_to(proxy, is_http)
+        || proxy.kind.is_frontend() && proxy.mode == Mode::Tcp && may_route_to(proxy, is_http)
 }
 
 /// Returns the proxy's first `switch-mode` rule, ignoring rules inherited from a `defaults`
 /// section.
-fn switches(proxy: &Proxy) -> Option<&Rule> {
+fn switch_mode_rule(proxy: &Proxy) -> Option<&Rule> {
     let own = |rule: &&Rule| rule.place.file == proxy.place.file && rule.place.line > proxy.place.line;
     proxy.tcp_request_content.iter().filter(own).find(|rule| rule.action.name == "switch-mode")
 }
 
 /// Warns about `switch-mode http` in a proxy that can only route to its own TCP servers.
-fn stranded(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn check_upgrade_without_backend(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let elsewhere = proxy.default_backend.is_some() || !proxy.use_backend.is_empty();
     if proxy.mode != Mode::Tcp || proxy.servers.is_empty() || elsewhere || !proxy.kind.is_frontend() {
         return;
     }
-    if let Some(rule) = switches(proxy) {
+    if let Some(rule) = switch_mode_rule(proxy) {
         let text = format!(
             "Proxy '{}' : 'switch-mode http' configured for a tcp proxy with no backend. Incoming connections upgraded to HTTP cannot be routed to TCP servers",
             proxy.name
         );
-        findings.push(Diagnostic { severity: Severity::Warning, ..alert(&rule.place, text) });
+        diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(&rule.place, text) });
     }
 }
 
 /// Checks that the servers named by `use-server` rules exist.
-fn servers(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn servers(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for rule in &proxy.use_server {
         let [FormatPart::Text(name)] = &rule.target.parts[..] else { continue };
         if !has_server(proxy, name) {
             let title = format!("{} '{}'", proxy.kind.title(), proxy.name);
-            findings.push(alert(
+            diagnostics.push(alert(
                 &rule.place,
                 format!("{title} : unable to find server '{name}' referenced in a 'use-server' rule."),
             ));
@@ -184,7 +187,7 @@ pub(super) fn has_server(proxy: &Proxy, name: &str) -> bool {
 }
 
 /// Checks that the `resolvers` sections referenced by servers exist.
-pub(super) fn resolvers(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(super) fn resolvers(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for server in &proxy.servers {
         let Some(name) = &server.resolve.resolvers else { continue };
         if name == "default" || cx.named.contains(&("resolvers", name.clone())) {
@@ -194,13 +197,13 @@ pub(super) fn resolvers(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnosti
         for server_name in server.names() {
             let message =
                 format!("{title}, server '{server_name}': unable to find required resolvers '{name}'");
-            findings.push(alert(&server.place, message));
+            diagnostics.push(alert(&server.place, message));
         }
     }
 }
 
 /// Checks that the `resolvers` sections referenced by `do-resolve` actions exist.
-fn resolvers_of_rules(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn resolvers_of_rules(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let rules = proxy.tcp_request_content.iter().chain(&proxy.http_request);
     for rule in rules.filter(|rule| rule.action.name == "do-resolve") {
         let Some(ActionArg::Str(name)) = rule.action.args.get(1) else { continue };
@@ -208,13 +211,13 @@ fn resolvers_of_rules(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>
             let owner = &proxy.name;
             let text =
                 format!("Proxy '{owner}': Can't find resolvers section '{name}' for do-resolve action.");
-            findings.push(alert(&rule.place, text));
+            diagnostics.push(alert(&rule.place, text));
         }
     }
 }
 
 /// Checks that the servers referenced by `track` exist.
-pub(super) fn tracked(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
+pub(super) fn tracked(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut Vec<Diagnostic>) {
     for server in &proxy.servers {
         let Some(name) = &server.check.track else { continue };
         let (owner, tracked) = match name.split_once('/') {
@@ -233,29 +236,29 @@ pub(super) fn tracked(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec
         };
         let title = format!("[{}] : 'server {}/{}'", server.place, proxy.name, server.name);
         let text = format!("{title} : unable to find required {what} for tracking.");
-        findings.push(alert(&server.place, text));
+        diagnostics.push(alert(&server.place, text));
     }
 }
 
 /// Checks the stick tables referenced by rules in `defaults` sections. A rule without a table name
 /// refers to the section's own table, which cannot exist.
-pub(super) fn defaults_tables(cx: &Cx<'_>, findings: &mut Vec<Diagnostic>) {
+pub(super) fn defaults_tables(cx: &Cx<'_>, diagnostics: &mut Vec<Diagnostic>) {
     for section in &cx.config.defaults {
         let named = Proxy { name: section.name.clone(), ..Proxy::clone(&section.base) };
-        tables(cx, &named, findings);
+        tables(cx, &named, diagnostics);
     }
 }
 
 /// Checks that the tables referenced by `stick` and `track-sc` rules, and the `peers` section of
 /// `stick-table`, exist.
-fn tables(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn tables(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let exists = |table: &str| cx.named.contains(&("table", table.to_owned()));
     let owner = &proxy.name;
     for (_, words, place) in proxy.others.iter().filter(|(keyword, ..)| keyword.starts_with("stick ")) {
         let table = word_after(words, "table").unwrap_or(owner);
         if !exists(table) {
             let text = format!("Proxy '{owner}': unable to find stick-table '{table}'.");
-            findings.push(alert(place, text));
+            diagnostics.push(alert(place, text));
         }
     }
     let lists = [
@@ -274,14 +277,14 @@ fn tables(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
         if !exists(table) {
             let text =
                 format!("Proxy '{owner}': unable to find table '{table}' referenced by track-sc{number}.");
-            findings.push(alert(&rule.place, text));
+            diagnostics.push(alert(&rule.place, text));
         }
     }
     for (_, words, place) in proxy.others.iter().filter(|(keyword, ..)| *keyword == "stick-table") {
         let Some(peers) = word_after(words, "peers") else { continue };
         if !cx.named.contains(&("peers", peers.to_owned())) {
             let text = format!("Proxy '{owner}': unable to find sync peers '{peers}'.");
-            findings.push(alert(place, text));
+            diagnostics.push(alert(place, text));
         }
     }
 }
@@ -298,7 +301,7 @@ fn keyed<'r>(rule: &'r Rule, key: &str) -> Option<&'r ActionArg> {
 }
 
 /// Checks that the slots referenced by `capture ... id` rules are declared.
-fn captures(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn captures(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if !proxy.kind.is_frontend() {
         return;
     }
@@ -314,14 +317,14 @@ fn captures(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
                 let text = format!(
                     "Proxy '{name}': unable to find capture id '{id}' referenced by {keyword} capture rule."
                 );
-                findings.push(alert(&rule.place, text));
+                diagnostics.push(alert(&rule.place, text));
             }
         }
     }
 }
 
 /// Checks that referenced `http-errors` sections exist and define the required status codes.
-pub(super) fn error_pages(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(super) fn error_pages(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let owner = &proxy.name;
     let set = |name: &str| cx.config.http_errors.iter().find(|set| set.name == name);
     let has = |set: &HttpErrors, status: i64| set.files.iter().any(|file| i64::from(file.status) == status);
@@ -329,14 +332,14 @@ pub(super) fn error_pages(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnos
         let ErrorPage::Section { name, statuses, place } = page else { continue };
         let Some(set) = set(name) else {
             let text = format!("proxy '{owner}': unknown http-errors section '{name}' (at {place}).");
-            findings.push(alert(place, text));
+            diagnostics.push(alert(place, text));
             continue;
         };
         for status in statuses.iter().filter(|status| !has(set, i64::from(**status))) {
             let text = format!(
                 "config: proxy '{owner}' : status '{status}' not declared in http-errors section '{name}' (at {place})."
             );
-            findings.push(Diagnostic { severity: Severity::Warning, ..alert(place, text) });
+            diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(place, text) });
         }
     }
     let rules = proxy.http_request.iter().chain(&proxy.http_response).chain(&proxy.http_after_response);
@@ -346,7 +349,7 @@ pub(super) fn error_pages(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnos
             let text = format!(
                 "Proxy '{owner}': unknown http-errors section '{name}' referenced by an http reply ."
             );
-            findings.push(alert(&rule.place, text));
+            diagnostics.push(alert(&rule.place, text));
             continue;
         };
         let usual = match rule.action.name {
@@ -363,20 +366,20 @@ pub(super) fn error_pages(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnos
             let text = format!(
                 "Proxy '{owner}': status '{status}' referenced by an http reply not declared in http-errors section '{name}'."
             );
-            findings.push(Diagnostic { severity: Severity::Warning, ..alert(&rule.place, text) });
+            diagnostics.push(Diagnostic { severity: Severity::Warning, ..alert(&rule.place, text) });
         }
     }
 }
 
 /// Checks that the caches referenced by `cache-use`, `cache-store` and `filter cache` exist.
-pub(super) fn caches(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(super) fn caches(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let title = format!("{} '{}'", proxy.kind.title(), proxy.name);
     let mut named = |name: &str, place: &Place| {
         if !cx.named.contains(&("cache", name.to_owned())) {
             let text = format!(
                 "config: {title}: unable to find the cache '{name}' referenced by the filter 'cache'."
             );
-            findings.push(alert(place, text));
+            diagnostics.push(alert(place, text));
         }
     };
     for rule in proxy.http_request.iter().chain(&proxy.http_response) {

@@ -1,7 +1,7 @@
 //! Per-proxy checks, such as missing `bind` lines, timeouts and log targets.
 
 use super::{modes, names, references, servers, tls};
-use crate::context::{Cx, FORMATS, Turn};
+use crate::context::{Cx, FORMATS, ReportPhase};
 use crate::model::{Capture, Mode, Proxy};
 use crate::section::fcgi_app;
 use crate::section::proxy::timeout;
@@ -12,58 +12,63 @@ use std::time::Duration;
 /// Reports each proxy's missing settings, mode conflicts and undefined references, in the same
 /// order as HAProxy.
 pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
+    let mut diagnostics = Vec::new();
     let backends = names::backends(cx);
-    names::defaults_tables(cx, &mut findings);
+    names::defaults_tables(cx, &mut diagnostics);
     let mut references = references::check(cx);
-    findings.extend(references.remove("").into_iter().flatten());
-    let mut late: HashMap<(usize, Turn), Vec<&Diagnostic>> = HashMap::new();
-    for (of, turn, finding) in &cx.late {
+    diagnostics.extend(references.remove("").into_iter().flatten());
+    let mut late: HashMap<(usize, ReportPhase), Vec<&Diagnostic>> = HashMap::new();
+    for (of, turn, finding) in &cx.deferred {
         late.entry((*of, *turn)).or_default().push(finding);
     }
     for (index, proxy) in cx.config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
-        let mut turn = |turn, findings: &mut Vec<Diagnostic>| {
-            findings.extend(late.remove(&(index, turn)).unwrap_or_default().into_iter().cloned());
+        let mut turn = |turn, diagnostics: &mut Vec<Diagnostic>| {
+            diagnostics.extend(late.remove(&(index, turn)).unwrap_or_default().into_iter().cloned());
         };
-        modes::ignored(proxy, &mut findings);
-        turn(Turn::LogOption, &mut findings);
-        let whole = !cx.broken.contains(&proxy.place);
-        if whole && !cx.unbound.contains(&proxy.name) {
-            listening(proxy, &mut findings);
+        modes::check_cookie_and_balance(proxy, &mut diagnostics);
+        turn(ReportPhase::LogOption, &mut diagnostics);
+        let parsed_ok = !cx.invalid_sections.contains(&proxy.place);
+        if parsed_ok && !cx.invalid_bind_proxies.contains(&proxy.name) {
+            check_has_bind(proxy, &mut diagnostics);
         }
-        dispatch(proxy, &mut findings);
-        turn(Turn::HttpCheck, &mut findings);
-        names::check(cx, proxy, &backends, &mut findings);
-        servers::mailers(cx, proxy, whole, &mut findings);
+        dispatch(proxy, &mut diagnostics);
+        turn(ReportPhase::HttpCheck, &mut diagnostics);
+        names::check(cx, proxy, &backends, &mut diagnostics);
+        servers::mailers(cx, proxy, parsed_ok, &mut diagnostics);
         for (_, format) in FORMATS {
-            turn(format, &mut findings);
+            turn(format, &mut diagnostics);
         }
-        findings.extend(references.remove(proxy.name.as_str()).into_iter().flatten());
-        captured(cx, proxy, &mut findings);
-        if whole {
-            timeouts(proxy, &mut findings);
+        diagnostics.extend(references.remove(proxy.name.as_str()).into_iter().flatten());
+        check_cookie_capture_length(cx, proxy, &mut diagnostics);
+        if parsed_ok {
+            timeouts(proxy, &mut diagnostics);
         }
-        turn(Turn::TcpCheck, &mut findings);
-        saved_states(cx, proxy, &mut findings);
-        turn(Turn::Servers, &mut findings);
-        names::tracked(proxy, &backends, &mut findings);
-        logs(cx, proxy, &mut findings);
-        modes::unfit(proxy, &backends, &mut findings);
-        fcgi_app::unknown(cx, proxy, &mut findings);
-        names::caches(cx, proxy, &mut findings);
-        modes::protocols(proxy, &mut findings);
-        tls::check(proxy, &mut findings);
-        turn(Turn::Certificates, &mut findings);
+        turn(ReportPhase::TcpCheck, &mut diagnostics);
+        check_server_state_file(cx, proxy, &mut diagnostics);
+        turn(ReportPhase::Servers, &mut diagnostics);
+        names::tracked(proxy, &backends, &mut diagnostics);
+        logs(cx, proxy, &mut diagnostics);
+        modes::check_http_only_settings(proxy, &backends, &mut diagnostics);
+        fcgi_app::check_app_reference(cx, proxy, &mut diagnostics);
+        names::caches(cx, proxy, &mut diagnostics);
+        modes::check_mux_protocols(proxy, &mut diagnostics);
+        tls::check(proxy, &mut diagnostics);
+        turn(ReportPhase::Certificates, &mut diagnostics);
     }
     for (index, proxy) in cx.config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
-        findings.extend(late.remove(&(index, Turn::Forwarded)).into_iter().flatten().cloned());
-        servers::cookies(proxy, &mut findings);
-        modes::addresses(proxy, &backends, &mut findings);
+        diagnostics.extend(late.remove(&(index, ReportPhase::Forwarded)).into_iter().flatten().cloned());
+        servers::cookies(proxy, &mut diagnostics);
+        modes::check_forwarding_options(proxy, &backends, &mut diagnostics);
     }
-    findings
+    diagnostics
 }
 
-pub(super) fn finding(severity: Severity, proxy: &Proxy, message: String, help: Option<&str>) -> Diagnostic {
+pub(super) fn proxy_diagnostic(
+    severity: Severity,
+    proxy: &Proxy,
+    message: String,
+    help: Option<&str>,
+) -> Diagnostic {
     Diagnostic {
         severity,
         place: Some(proxy.place.clone()),
@@ -78,16 +83,16 @@ pub(super) fn title(proxy: &Proxy) -> String {
     format!("{} '{}'", proxy.kind.title(), proxy.name)
 }
 
-fn listening(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn check_has_bind(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.kind.is_frontend() && proxy.binds.is_empty() {
         let title = title(proxy);
         let text =
             format!("{title} has no 'bind' directive. Please declare it as a backend if this was intended.");
-        findings.push(finding(Severity::Warning, proxy, text, None));
+        diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, None));
     }
 }
 
-fn timeouts(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn timeouts(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let timeouts = &proxy.timeouts;
     // A zero timeout counts as unset.
     let given = |time: Option<Duration>| time.filter(|time| !time.is_zero());
@@ -99,8 +104,8 @@ fn timeouts(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
         && !proxy.servers.is_empty()
         && (given(timeouts.connect).is_none() || server.is_none());
     if client || server {
-        let message = timeout::missing(proxy.kind.title(), &proxy.name);
-        findings.push(finding(
+        let message = timeout::missing_timeouts_warning(proxy.kind.title(), &proxy.name);
+        diagnostics.push(proxy_diagnostic(
             Severity::Warning,
             proxy,
             message,
@@ -110,25 +115,30 @@ fn timeouts(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
 }
 
 /// Warns if the `capture cookie` length exceeds `tune.http.cookielen`.
-fn captured(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
-    let most = cx.config.global.tune.http_cookielen.unwrap_or(63);
-    let longer = |capture: &Capture| u64::from(capture.len) > most as u64;
+fn check_cookie_capture_length(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
+    let max_len = cx.config.global.tune.http_cookielen.unwrap_or(63);
+    let longer = |capture: &Capture| u64::from(capture.len) > max_len as u64;
     if proxy.kind.is_frontend() && proxy.capture_cookie.as_ref().is_some_and(longer) {
-        let text = format!("truncating capture length to {most} bytes for {}.", title(proxy));
-        findings.push(finding(Severity::Warning, proxy, text, Some("raise `tune.http.cookielen`")));
+        let text = format!("truncating capture length to {max_len} bytes for {}.", title(proxy));
+        diagnostics.push(proxy_diagnostic(
+            Severity::Warning,
+            proxy,
+            text,
+            Some("raise `tune.http.cookielen`"),
+        ));
     }
 }
 
 /// Warns that `dispatch` is ignored if `balance` is also set.
-fn dispatch(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn dispatch(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     if proxy.kind.is_backend() && proxy.dispatch.is_some() && proxy.balance.is_some() {
         let text = format!("dispatch address of {} will be ignored in balance mode.", title(proxy));
-        findings.push(finding(Severity::Warning, proxy, text, None));
+        diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, None));
     }
 }
 
 /// Warns about `load-server-state-from-file global` without a global `server-state-file`.
-fn saved_states(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn check_server_state_file(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let global = proxy.load_server_state.as_deref() == Some("global");
     if proxy.kind.is_backend() && global && cx.config.global.server_state_file.is_none() {
         // HAProxy's message uses the word "backend" even for a `listen` section.
@@ -136,12 +146,12 @@ fn saved_states(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
             "backend '{}' configured to load server state file from global section 'server-state-file' directive. Unfortunately, 'server-state-file' is not set!",
             proxy.name
         );
-        findings.push(finding(Severity::Warning, proxy, text, None));
+        diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, None));
     }
 }
 
 /// Warns if a frontend has a log format but no log target.
-fn logs(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+fn logs(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     // `log global` refers to the targets of the `global` section, which may have none.
     let nowhere =
         proxy.logs.iter().all(|target| target.address.is_none() && cx.config.global.logs.is_empty());
@@ -150,6 +160,6 @@ fn logs(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
         proxy.log_format.is_some() || options.httplog.is_some() || options.tcplog || options.httpslog;
     if proxy.kind.is_frontend() && format && nowhere {
         let text = format!("log format ignored for {} since it has no log address.", title(proxy));
-        findings.push(finding(Severity::Warning, proxy, text, Some("add `log global`")));
+        diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, Some("add `log global`")));
     }
 }

@@ -15,20 +15,20 @@ pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Diagnostic>> {
     for proxy in &cx.config.proxies {
         proxies.entry(proxy.name.as_str()).or_default().push(proxy);
     }
-    let mut findings: HashMap<&str, Vec<Diagnostic>> = HashMap::new();
+    let mut diagnostics: HashMap<&str, Vec<Diagnostic>> = HashMap::new();
     for reference in &cx.references {
         if let Some(finding) = missing(cx, reference, &proxies) {
             let owner = if reference.in_defaults { "" } else { &reference.proxy };
-            findings.entry(owner).or_default().push(finding);
+            diagnostics.entry(owner).or_default().push(finding);
         }
     }
-    findings
+    diagnostics
 }
 
 fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Proxy>>) -> Option<Diagnostic> {
     // A `defaults` section takes its frontend/backend capabilities from the proxies that inherit
     // from it. An unused one is not checked.
-    let heirs = cx.heirs.get(&reference.proxy).filter(|_| reference.in_defaults);
+    let heirs = cx.inheritors.get(&reference.proxy).filter(|_| reference.in_defaults);
     if reference.in_defaults && heirs.is_none() {
         return None;
     }
@@ -45,16 +45,16 @@ fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Prox
         _ => None,
     };
     if let Some(what) = unnamed {
-        return Some(finding(reference, format!("{what} name must be set in arg {number} of")));
+        return Some(reference_error(reference, format!("{what} name must be set in arg {number} of")));
     }
     let what = match reference.param {
         Param::Backend if implied && heirs.is_some_and(|heirs| heirs.backend) => return None,
         Param::Frontend if implied && heirs.is_some_and(|heirs| heirs.frontend) => return None,
         Param::Backend if implied && side(name, |proxy| proxy.kind.is_backend()).is_none() => {
-            return Some(incapable(reference, "backend"));
+            return Some(missing_capability(reference, "backend"));
         }
         Param::Frontend if implied && side(name, |proxy| proxy.kind.is_frontend()).is_none() => {
-            return Some(incapable(reference, "frontend"));
+            return Some(missing_capability(reference, "frontend"));
         }
         Param::Backend if side(name, |proxy| proxy.kind.is_backend()).is_none() => {
             format!("backend '{name}'")
@@ -64,7 +64,7 @@ fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Prox
         }
         Param::Table if !cx.named.contains(&("table", name.to_owned())) => format!("table '{name}'"),
         Param::Userlist if reference.name.is_empty() => {
-            return Some(finding(reference, format!("missing userlist name in arg {number} of")));
+            return Some(reference_error(reference, format!("missing userlist name in arg {number} of")));
         }
         Param::Userlist if !cx.named_at.contains_key(&("userlist", name.to_owned())) => {
             format!("userlist '{name}'")
@@ -84,29 +84,30 @@ fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Prox
         }
         _ => return None,
     };
-    Some(finding(reference, format!("unable to find {what}{comma} referenced in arg {number} of")))
+    Some(reference_error(reference, format!("unable to find {what}{comma} referenced in arg {number} of")))
 }
 
 /// Builds the error for an implicit reference to the current proxy when that proxy lacks the
 /// required frontend or backend capability.
-fn incapable(reference: &Reference, side: &str) -> Diagnostic {
+fn missing_capability(reference: &Reference, side: &str) -> Diagnostic {
     let Reference { proxy, index, .. } = reference;
-    let mut finding = finding(reference, format!("proxy '{proxy}', referenced in arg {} of", index + 1));
+    let mut finding =
+        reference_error(reference, format!("proxy '{proxy}', referenced in arg {} of", index + 1));
     finding.message.pop();
     finding.message.push_str(&format!(", has not {side} capability."));
     finding
 }
 
-fn finding(reference: &Reference, text: String) -> Diagnostic {
-    let Reference { place, keyword, fetch, setting, proxy, .. } = reference;
-    let (kind, setting) = match *setting {
+fn reference_error(reference: &Reference, text: String) -> Diagnostic {
+    let Reference { place, keyword, fetch, expression_context, proxy, .. } = reference;
+    let (kind, expression_context) = match *expression_context {
         "" => ("ACL keyword", String::new()),
-        setting => ("sample fetch keyword", format!(" in {setting}")),
+        expression_context => ("sample fetch keyword", format!(" in {expression_context}")),
     };
     let whose = match fetch {
         Some(fetch) => format!("conversion keyword '{keyword}' for {kind} '{fetch}'"),
         None => format!("{kind} '{keyword}'"),
     };
-    let message = format!("parsing [{place}]: {text} {whose}{setting} in proxy '{proxy}'.");
+    let message = format!("parsing [{place}]: {text} {whose}{expression_context} in proxy '{proxy}'.");
     Diagnostic { severity: Severity::Alert, place: Some(place.clone()), span: None, message, help: None }
 }

@@ -17,7 +17,7 @@ fn has_port(address: &Address) -> bool {
 
 /// Returns true for an unspecified (wildcard) address. HAProxy does not require a check port for
 /// such a server.
-fn is_anywhere(address: &Address) -> bool {
+fn is_unspecified(address: &Address) -> bool {
     match address {
         Address::Inet { host: Host::Ip(ip), .. } => ip.is_unspecified(),
         Address::Inet { host: Host::Any | Host::AnyV4 | Host::AnyV6, .. } => true,
@@ -27,7 +27,7 @@ fn is_anywhere(address: &Address) -> bool {
 
 /// Reports a health-checked server that has no port on its address, in its check options or on
 /// every `connect` rule.
-pub(super) fn ports(proxy: &Proxy, server: &ServerLine, findings: &mut Vec<Diagnostic>) {
+pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Diagnostic>) {
     let check = &server.check;
     let own = check.port.is_some_and(|port| port != 0) || check.addr.as_ref().is_some_and(has_port);
     // An SRV record supplies the port.
@@ -37,7 +37,7 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, findings: &mut Vec<Diagn
         || own
         || service
         || has_port(&server.address)
-        || is_anywhere(&server.address)
+        || is_unspecified(&server.address)
     {
         return;
     }
@@ -64,14 +64,14 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, findings: &mut Vec<Diagn
     let rule = if scripted { " nor tcp_check rule 'connect' with port information" } else { "" };
     let (title, name) = (format!("{} '{}'", proxy.kind.title(), proxy.name), &server.name);
     let text = format!("config: {title}: server '{name}' has neither service port nor check port{rule}.");
-    findings.push(Diagnostic {
+    diagnostics.push(Diagnostic {
         help: Some("give the server a port, or `port` for its checks".to_owned()),
         ..alert(&server.place, text)
     });
 }
 
 /// Reports servers that reuse the cookie value of an earlier non-backup server.
-pub(super) fn cookies(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(super) fn cookies(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let mut known = HashSet::new();
     for server in proxy.servers.iter().filter(|_| proxy.kind.is_backend()) {
         let Some(cookie) = &server.cookie else { continue };
@@ -80,7 +80,7 @@ pub(super) fn cookies(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
                 "parsing [{}] : 'server {}' : same cookie value is set for a previous non-backup server in the same backend, it may break connection persistence",
                 server.place, server.name
             );
-            findings.push(Diagnostic { severity: Severity::Diag, ..alert(&server.place, text) });
+            diagnostics.push(Diagnostic { severity: Severity::Diag, ..alert(&server.place, text) });
         }
         if !server.backup {
             known.insert(cookie);
@@ -90,7 +90,7 @@ pub(super) fn cookies(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
 
 /// Checks that each `track` target has a health check, an agent check or its own `track`, and that
 /// tracking chains do not loop.
-pub(super) fn tracking(proxies: &[&Proxy], findings: &mut Vec<Diagnostic>) {
+pub(super) fn tracking(proxies: &[&Proxy], diagnostics: &mut Vec<Diagnostic>) {
     type Key<'a> = (&'a str, &'a str);
     let mut servers: HashMap<Key<'_>, &ServerLine> = HashMap::new();
     for proxy in proxies {
@@ -129,28 +129,28 @@ pub(super) fn tracking(proxies: &[&Proxy], findings: &mut Vec<Diagnostic>) {
                 follows.insert(own, target);
                 continue;
             };
-            findings.push(alert(&server.place, format!("{} : {reason}", title(proxy, server))));
+            diagnostics.push(alert(&server.place, format!("{} : {reason}", title(proxy, server))));
         }
     }
 }
 
 /// Checks that `email-alert` is fully configured and that its `mailers` section exists. Incomplete
 /// settings are only reported if the section had no parse errors.
-pub(super) fn mailers(cx: &Cx<'_>, proxy: &Proxy, whole: bool, findings: &mut Vec<Diagnostic>) {
+pub(super) fn mailers(cx: &Cx<'_>, proxy: &Proxy, parsed_ok: bool, diagnostics: &mut Vec<Diagnostic>) {
     let mail = &proxy.email_alert;
     let (Some((name, place)), true, true) = (&mail.mailers, mail.from.is_some(), mail.to.is_some()) else {
         let named = mail.mailers.is_some() || mail.from.is_some() || mail.to.is_some();
-        if whole && (named || mail.level.is_some() || mail.myhostname.is_some()) {
+        if parsed_ok && (named || mail.level.is_some() || mail.myhostname.is_some()) {
             let title = format!("{} '{}'", proxy.kind.title(), proxy.name);
             let text = format!(
                 "'email-alert' will be ignored for {title} (the presence any of 'email-alert from', 'email-alert level' 'email-alert mailers', 'email-alert myhostname', or 'email-alert to' requires each of 'email-alert from', 'email-alert mailers' and 'email-alert to' to be present)."
             );
-            findings.push(warning(&proxy.place, text));
+            diagnostics.push(warning(&proxy.place, text));
         }
         return;
     };
     if !cx.named.contains(&("mailers", name.clone())) {
-        findings.push(alert(place, format!("Proxy '{}': unable to find mailers '{name}'.", proxy.name)));
+        diagnostics.push(alert(place, format!("Proxy '{}': unable to find mailers '{name}'.", proxy.name)));
     }
 }
 

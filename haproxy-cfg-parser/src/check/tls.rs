@@ -6,27 +6,27 @@ use crate::model::{Bind, Proxy};
 use crate::{Diagnostic, Severity};
 
 /// `bind` options that provide a certificate.
-const SOURCES: [&str; 4] = ["crt", "crt-list", "default-crt", "generate-certificates"];
+const CERTIFICATE_OPTIONS: [&str; 4] = ["crt", "crt-list", "default-crt", "generate-certificates"];
 
 /// Reports TLS `bind` lines that have no certificate or list unknown `curves`.
-pub(super) fn check(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let elsewhere = proxy.others.iter().any(|other| other.0 == "ssl-f-use");
     for bind in proxy.binds.iter().filter(|bind| bind.options.ssl) {
         let others = &bind.options.others;
-        if !elsewhere && !others.iter().any(|other| SOURCES.contains(&other.0)) {
+        if !elsewhere && !others.iter().any(|other| CERTIFICATE_OPTIONS.contains(&other.0)) {
             // With `strict-sni` this is only a warning: no default certificate is needed, and the
             // runtime API can add certificates later.
             let is_strict = others.iter().any(|other| other.0 == "strict-sni");
             let end = if is_strict { ", ssl connections will fail" } else { "" };
             let text = format!("no SSL certificate specified for {}{end} (use 'crt')", title(bind));
-            let finding = alert(&bind.place, format!("Proxy '{}': {text}.", proxy.name));
-            let severity = if is_strict { Severity::Warning } else { finding.severity };
-            findings.push(Diagnostic { severity, ..finding });
+            let diagnostic = alert(&bind.place, format!("Proxy '{}': {text}.", proxy.name));
+            let severity = if is_strict { Severity::Warning } else { diagnostic.severity };
+            diagnostics.push(Diagnostic { severity, ..diagnostic });
         }
         let curves = others.iter().filter(|other| other.0 == "curves").filter_map(|other| other.1.first());
-        for list in curves.filter(|list| !group::is_list(list)) {
+        for list in curves.filter(|list| !group::is_valid_list(list)) {
             let text = format!("unable to set SSL curves list to '{list}' for {}", title(bind));
-            findings.push(Diagnostic {
+            diagnostics.push(Diagnostic {
                 help: Some("name groups that OpenSSL has, e.g. `X25519:P-256`".to_owned()),
                 ..alert(&bind.place, format!("Proxy '{}': {text}.", proxy.name))
             });

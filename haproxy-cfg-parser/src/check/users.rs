@@ -7,11 +7,11 @@ use crate::{Diagnostic, Severity};
 
 /// Reports references to users and groups that the userlist does not define.
 pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
+    let mut diagnostics = Vec::new();
     for list in &cx.config.userlists {
-        let mut say = |text: String| {
+        let mut report = |text: String| {
             let place = Some(list.place.clone());
-            findings.push(Diagnostic {
+            diagnostics.push(Diagnostic {
                 severity: Severity::Alert,
                 place,
                 span: None,
@@ -22,19 +22,22 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
         let name = &list.name;
         for user in &list.users {
             for group in user.groups.iter().filter(|group| !has_group(list, group)) {
-                say(format!("userlist '{name}': no such group '{group}' specified in user '{}'", user.name));
+                report(format!(
+                    "userlist '{name}': no such group '{group}' specified in user '{}'",
+                    user.name
+                ));
             }
         }
         for (group, users) in &list.groups {
             for user in users.iter().filter(|user| !list.users.iter().any(|known| known.name == **user)) {
-                say(format!("userlist '{name}': no such user '{user}' specified in group '{group}'"));
+                report(format!("userlist '{name}': no such user '{user}' specified in group '{group}'"));
             }
         }
     }
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {
-        groups(cx, proxy, &mut findings);
+        groups(cx, proxy, &mut diagnostics);
     }
-    findings
+    diagnostics
 }
 
 fn has_group(list: &Userlist, name: &str) -> bool {
@@ -42,8 +45,8 @@ fn has_group(list: &Userlist, name: &str) -> bool {
 }
 
 /// Reports `http_auth_group` ACLs that list no group or an undefined one.
-fn groups(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
-    let mut look = |name: &str, test: &AclTest| {
+fn groups(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
+    let mut check_acl = |name: &str, test: &AclTest| {
         let ("http_auth_group", Some(Arg::Str(list))) = (test.expr.fetch.name, test.expr.fetch.args.first())
         else {
             return;
@@ -52,22 +55,34 @@ fn groups(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
         if test.patterns.is_empty() && test.files.is_empty() {
             let message = format!("proxy {}: acl {name} http_auth_group(): no groups specified.", proxy.name);
             let place = Some(test.expr.place.clone());
-            findings.push(Diagnostic { severity: Severity::Alert, place, span: None, message, help: None });
+            diagnostics.push(Diagnostic {
+                severity: Severity::Alert,
+                place,
+                span: None,
+                message,
+                help: None,
+            });
         }
         for group in test.patterns.iter().filter(|group| !has_group(list, group)) {
             let message =
                 format!("proxy {}: acl {name} http_auth_group(): invalid group '{group}'.", proxy.name);
             let place = Some(test.expr.place.clone());
-            findings.push(Diagnostic { severity: Severity::Alert, place, span: None, message, help: None });
+            diagnostics.push(Diagnostic {
+                severity: Severity::Alert,
+                place,
+                span: None,
+                message,
+                help: None,
+            });
         }
     };
     for acl in &proxy.acls {
-        look(&acl.name, &acl.test);
+        check_acl(&acl.name, &acl.test);
     }
     for rule in &proxy.http_request {
         for term in rule.condition.iter().flat_map(|condition| condition.any_of.iter().flatten()) {
             if let Test::Anonymous(test) = &term.test {
-                look("", test);
+                check_acl("", test);
             }
         }
     }

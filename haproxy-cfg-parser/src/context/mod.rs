@@ -1,20 +1,20 @@
 //! Parser state carried from line to line: the environment, the diagnostics and the configuration
 //! built so far.
 
+mod acl_fetch;
 mod acls;
 mod edit;
-mod named;
 pub(crate) mod references;
-mod turn;
+mod report_phase;
 mod words;
 
+pub(crate) use acl_fetch::NamedAcls;
 pub(crate) use acls::{Acls, KnownAcl};
 pub(crate) use edit::Edit;
-pub(crate) use named::NamedAcls;
-pub(crate) use turn::{FORMATS, Turn};
+pub(crate) use report_phase::{FORMATS, ReportPhase};
 pub(crate) use words::Args;
 
-use crate::diagnostic::{Diagnostic, READING, Severity};
+use crate::diagnostic::{Diagnostic, PARSING_PREFIX, Severity};
 use crate::environment::Environment;
 use crate::model::{Class, Config, Place, ProxyKind, Word};
 use crate::{Source, World, lex, value};
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 /// Capabilities (frontend, backend) of the proxies that inherit from a `defaults` section.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Heirs {
+pub(crate) struct Inheritors {
     pub(crate) frontend: bool,
     pub(crate) backend: bool,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Cx<'w> {
     pub(crate) env: Environment,
     pub(crate) config: Config,
     /// Number of servers that `server-template` lines have declared so far.
-    pub(crate) templated: u32,
+    pub(crate) template_server_count: u32,
     /// Bytes that environment variables have added to lines so far.
     pub(crate) expanded: usize,
     /// The mode and the argument of the last `default-path` line.
@@ -58,30 +58,30 @@ pub(crate) struct Cx<'w> {
     pub(crate) proxies: HashMap<String, Vec<(ProxyKind, Place)>>,
     /// Diagnostics deferred until all lines are parsed, as (proxy index, reporting phase,
     /// diagnostic).
-    pub(crate) late: Vec<(usize, Turn, Diagnostic)>,
+    pub(crate) deferred: Vec<(usize, ReportPhase, Diagnostic)>,
     /// Context that error messages give for expressions on the current line; see
-    /// [`references::setting`].
-    pub(crate) setting: &'static str,
+    /// [`references::expression_context`].
+    pub(crate) expression_context: &'static str,
     /// Name of the proxy being parsed; empty in `defaults` and other sections.
     pub(crate) proxy: String,
     /// Name of the `defaults` section being parsed; empty if it is anonymous.
     pub(crate) defaults: String,
     /// Capabilities of the proxies that inherit from each `defaults` section, by section name.
     /// Filled in after the last line.
-    pub(crate) heirs: HashMap<String, Heirs>,
+    pub(crate) inheritors: HashMap<String, Inheritors>,
     /// Location of the first declaration of each (kind, name) pair.
     pub(crate) named_at: HashMap<(&'static str, String), Place>,
     /// Name of the section being parsed, if it is not a proxy.
-    pub(crate) part: String,
+    pub(crate) section_name: String,
     /// ACLs declared so far in the current `fcgi-app` section.
     pub(crate) acls: Acls,
     /// ACLs of the current section that the `acl()` fetch may reference.
     pub(crate) named_acls: NamedAcls,
     /// Start locations of sections that contain an invalid line. Missing settings are not reported
     /// for these sections.
-    pub(crate) broken: HashSet<Place>,
+    pub(crate) invalid_sections: HashSet<Place>,
     /// Names of proxies that have an invalid `bind` line.
-    pub(crate) unbound: HashSet<String>,
+    pub(crate) invalid_bind_proxies: HashSet<String>,
     /// Objects named in fetch and converter arguments, resolved after parsing.
     pub(crate) references: Vec<Reference>,
     /// Process count from `nbproc`, which is translated to a thread count.
@@ -94,9 +94,9 @@ pub(crate) struct Cx<'w> {
     pub(crate) words: Option<Vec<(Place, String)>>,
     /// Edits that replace obsolete syntax, applied by `modernise`.
     pub(crate) edits: Vec<(Place, Edit)>,
-    /// True while lines are being parsed; diagnostics get the [`READING`] prefix only during that
+    /// True while lines are being parsed; diagnostics get the [`PARSING_PREFIX`] prefix only during that
     /// time.
-    pub(crate) reading: bool,
+    pub(crate) parsing: bool,
     diagnostics: Vec<Diagnostic>,
     /// Number of diagnostics with severity `Alert`.
     errors: usize,
@@ -120,31 +120,31 @@ impl<'w> Cx<'w> {
             config: Config::default(),
             place: Place { file: "".into(), line: 0 },
             after_global: false,
-            templated: 0,
+            template_server_count: 0,
             default_path: None,
             expanded: 0,
             section: "",
             lua: false,
             named: HashSet::new(),
             proxies: HashMap::new(),
-            late: Vec::new(),
-            setting: "",
+            deferred: Vec::new(),
+            expression_context: "",
             proxy: String::new(),
             defaults: String::new(),
-            heirs: HashMap::new(),
+            inheritors: HashMap::new(),
             named_at: HashMap::new(),
-            part: String::new(),
+            section_name: String::new(),
             acls: Acls::default(),
             named_acls: NamedAcls::default(),
-            broken: HashSet::new(),
-            unbound: HashSet::new(),
+            invalid_sections: HashSet::new(),
+            invalid_bind_proxies: HashSet::new(),
             references: Vec::new(),
             processes: 1,
             stick_counters: 3,
             server_verify_off: false,
             words: None,
             edits: Vec::new(),
-            reading: true,
+            parsing: true,
             diagnostics: Vec::new(),
             errors: 0,
         }
@@ -163,12 +163,12 @@ impl<'w> Cx<'w> {
     }
 
     /// Returns the number of diagnostics so far.
-    pub(crate) fn findings(&self) -> usize {
+    pub(crate) fn diagnostic_count(&self) -> usize {
         self.diagnostics.len()
     }
 
     /// Moves the diagnostics from index `from` onwards to index `to`, ahead of those in between.
-    pub(crate) fn bring_forward(&mut self, from: usize, to: usize) {
+    pub(crate) fn move_diagnostics(&mut self, from: usize, to: usize) {
         let count = self.diagnostics.len().saturating_sub(from);
         if let Some(findings) = self.diagnostics.get_mut(to..) {
             findings.rotate_right(count);
@@ -186,7 +186,7 @@ impl<'w> Cx<'w> {
     }
 
     /// Returns `parsing [file:line]`, the prefix of most messages.
-    pub(crate) fn here(&self) -> String {
+    pub(crate) fn location_prefix(&self) -> String {
         format!("parsing [{}]", self.place)
     }
 
@@ -196,8 +196,8 @@ impl<'w> Cx<'w> {
     }
 
     pub(crate) fn push(&mut self, mut diagnostic: Diagnostic) {
-        if self.reading {
-            diagnostic.message.insert_str(0, READING);
+        if self.parsing {
+            diagnostic.message.insert_str(0, PARSING_PREFIX);
         }
         self.errors += usize::from(diagnostic.severity == Severity::Alert);
         self.diagnostics.push(diagnostic);
@@ -218,14 +218,14 @@ impl<'w> Cx<'w> {
     }
 
     /// Reports an error on word `index` as `parsing [file:line] : TEXT`.
-    pub(crate) fn wrong(&mut self, args: &Args<'_>, index: usize, text: impl AsRef<str>) {
-        let message = format!("{} : {}", self.here(), text.as_ref());
+    pub(crate) fn error(&mut self, args: &Args<'_>, index: usize, text: impl AsRef<str>) {
+        let message = format!("{} : {}", self.location_prefix(), text.as_ref());
         self.report(Severity::Alert, args.span(index).or_else(|| args.span(0)), message);
     }
 
     /// Reports a warning on word `index` as `parsing [file:line] : TEXT`.
     pub(crate) fn warn(&mut self, args: &Args<'_>, index: usize, text: impl AsRef<str>) {
-        let message = format!("{} : {}", self.here(), text.as_ref());
+        let message = format!("{} : {}", self.location_prefix(), text.as_ref());
         self.report(Severity::Warning, args.span(index), message);
     }
 
@@ -242,7 +242,8 @@ impl<'w> Cx<'w> {
 
     /// Warns about obsolete syntax and suggests `modern` as the replacement.
     pub(crate) fn outdated_line(&mut self, args: &Args<'_>, text: impl AsRef<str>, modern: &str) {
-        let message = format!("{} : {}; please write '{modern}' instead.", self.here(), text.as_ref());
+        let message =
+            format!("{} : {}; please write '{modern}' instead.", self.location_prefix(), text.as_ref());
         self.push(Diagnostic {
             severity: Severity::Warning,
             place: Some(self.place.clone()),
@@ -253,7 +254,7 @@ impl<'w> Cx<'w> {
     }
 
     /// Records an edit that comments out the current line, which has no effect.
-    pub(crate) fn obsolete(&mut self) {
+    pub(crate) fn comment_out_line(&mut self) {
         self.edits.push((self.place.clone(), Edit::Comment));
     }
 
@@ -266,7 +267,7 @@ impl<'w> Cx<'w> {
 
     /// Returns the location of an earlier declaration of this kind and name. If there is none,
     /// records the current line as the first.
-    pub(crate) fn named_before(&mut self, kind: &'static str, name: &str) -> Option<Place> {
+    pub(crate) fn previous_declaration(&mut self, kind: &'static str, name: &str) -> Option<Place> {
         match self.named_at.entry((kind, name.to_owned())) {
             Entry::Occupied(first) => Some(first.get().clone()),
             Entry::Vacant(new) => {
@@ -286,7 +287,7 @@ impl<'w> Cx<'w> {
     }
 
     /// Records that the current line uses a keyword, fetch, converter or other language element.
-    pub(crate) fn uses(&mut self, class: Class, name: &'static str) {
+    pub(crate) fn record_use(&mut self, class: Class, name: &'static str) {
         self.config.uses.add(Word { class, name, section: self.section }, &self.place);
     }
 
@@ -303,7 +304,7 @@ impl<'w> Cx<'w> {
         }
         let words: Vec<&str> = (0..named).map(|index| args.get(index)).collect();
         let (name, word) = (words.join(" "), args.get(last + 1));
-        self.wrong(args, last + 1, format!("'{name}' cannot handle unexpected argument '{word}'."));
+        self.error(args, last + 1, format!("'{name}' cannot handle unexpected argument '{word}'."));
         true
     }
 
@@ -328,11 +329,11 @@ impl<'w> Cx<'w> {
                 Some(time)
             }
             Err(value::TimeError::Unexpected(c)) => {
-                self.wrong(args, index, format!("unexpected character '{c}' in {what}"));
+                self.error(args, index, format!("unexpected character '{c}' in {what}"));
                 None
             }
             Err(value::TimeError::Overflow) => {
-                self.wrong(args, index, format!("timer overflow in argument <{text}> to {what}"));
+                self.error(args, index, format!("timer overflow in argument <{text}> to {what}"));
                 None
             }
         }

@@ -16,7 +16,7 @@ pub(crate) struct Reference {
     /// For a converter argument, the fetch that starts the expression; `None` for a fetch argument.
     pub(crate) fetch: Option<&'static str>,
     /// Context of the expression for error messages, e.g. `log-format string`; empty for an ACL.
-    pub(crate) setting: &'static str,
+    pub(crate) expression_context: &'static str,
     /// Name of the proxy or `defaults` section that contains the reference.
     pub(crate) proxy: String,
     pub(crate) in_defaults: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Reference {
 
 /// Returns HAProxy's description of the context of expressions on this line, or an empty string
 /// where HAProxy reports them as ACL expressions.
-pub(crate) fn setting(keyword: &str, args: &Args<'_>) -> &'static str {
+pub(crate) fn expression_context(keyword: &str, args: &Args<'_>) -> &'static str {
     let words = keyword.split(' ').count();
     let action = args.get(words);
     match keyword {
@@ -57,19 +57,21 @@ pub(crate) fn setting(keyword: &str, args: &Args<'_>) -> &'static str {
 
 /// Records the arguments of a call that name other objects. For a converter, `fetch` is the fetch
 /// that starts the expression.
-pub(crate) fn note(
+pub(crate) fn record(
     cx: &mut Cx<'_>,
-    setting: &'static str,
+    expression_context: &'static str,
     fetch: Option<&'static str>,
     keyword: &'static str,
     signature: &Signature,
     args: &[Arg],
 ) {
-    let is_rule = |setting: &str| setting.starts_with("http-re") || setting.starts_with("tcp-re");
+    let is_rule = |expression_context: &str| {
+        expression_context.starts_with("http-re") || expression_context.starts_with("tcp-re")
+    };
     let in_defaults = !cx.defaults.is_empty();
     // Of a `defaults` section, only rules are checked here; its other settings are resolved in the
     // inheriting proxy. `global` has no proxy to resolve against.
-    if cx.proxy.is_empty() && !(in_defaults && is_rule(cx.setting)) {
+    if cx.proxy.is_empty() && !(in_defaults && is_rule(cx.expression_context)) {
         return;
     }
     for (index, param) in signature.params.iter().enumerate() {
@@ -88,7 +90,8 @@ pub(crate) fn note(
         let proxy = if in_defaults { &cx.defaults } else { &cx.proxy }.clone();
         let place = cx.place.clone();
         let param = *param;
-        let reference = Reference { param, name, index, keyword, fetch, setting, proxy, in_defaults, place };
+        let reference =
+            Reference { param, name, index, keyword, fetch, expression_context, proxy, in_defaults, place };
         cx.references.push(reference);
     }
 }

@@ -40,8 +40,8 @@ pub(crate) fn evaluate(text: &str, world: &dyn World, env: &Environment) -> Resu
     let error = |rest: &str, reason: String| ConditionError { reason, at: text.len() - rest.len() };
     let unparsable = |rest: &str| error(rest, format!("unparsable conditional expression '{rest}'"));
     let start = text.trim_start();
-    let (rest, tree) = any(start, 0).map_err(|stuck| match stuck {
-        nom::Err::Error(stuck) | nom::Err::Failure(stuck) => unparsable(stuck.input),
+    let (rest, tree) = any(start, 0).map_err(|failure| match failure {
+        nom::Err::Error(failure) | nom::Err::Failure(failure) => unparsable(failure.input),
         nom::Err::Incomplete(_) => unparsable(start),
     })?;
     if !rest.trim().is_empty() {
@@ -50,7 +50,7 @@ pub(crate) fn evaluate(text: &str, world: &dyn World, env: &Environment) -> Resu
         let reason = format!("unexpected character '{odd}' at the end of conditional expression '{text}'");
         return Err(error(rest, reason));
     }
-    tree.holds(&Asked { text, world, env })
+    tree.evaluate(&EvalContext { text, world, env })
 }
 
 enum Tree<'a> {
@@ -153,7 +153,7 @@ fn term(input: &str, depth: usize) -> Parsed<'_, Tree<'_>> {
     Ok((after.unwrap_or_default(), Tree::Call { name, args, closed: after.is_some() }))
 }
 
-struct Asked<'a> {
+struct EvalContext<'a> {
     text: &'a str,
     world: &'a dyn World,
     env: &'a Environment,
@@ -176,24 +176,26 @@ fn unquote(text: &str) -> String {
 }
 
 impl Tree<'_> {
-    fn holds(&self, asked: &Asked<'_>) -> Result<bool, ConditionError> {
+    fn evaluate(&self, context: &EvalContext<'_>) -> Result<bool, ConditionError> {
         match self {
-            Self::Any(terms) => terms.iter().try_fold(false, |sum, term| Ok(sum | term.holds(asked)?)),
-            Self::All(terms) => terms.iter().try_fold(true, |product, term| Ok(product & term.holds(asked)?)),
-            Self::Not(tree) => Ok(!tree.holds(asked)?),
+            Self::Any(terms) => terms.iter().try_fold(false, |sum, term| Ok(sum | term.evaluate(context)?)),
+            Self::All(terms) => {
+                terms.iter().try_fold(true, |product, term| Ok(product & term.evaluate(context)?))
+            }
+            Self::Not(tree) => Ok(!tree.evaluate(context)?),
             Self::Number(number) => Ok(*number != 0),
-            Self::Call { name, args, closed } => call(name, args, *closed, asked),
+            Self::Call { name, args, closed } => call(name, args, *closed, context),
             Self::Unclosed(from) => Err(ConditionError {
                 reason: format!("expected ')' after conditional expression '{from}'"),
-                at: asked.text.len() - from.len(),
+                at: context.text.len() - from.len(),
             }),
         }
     }
 }
 
-fn call(name: &str, args: &[&str], closed: bool, asked: &Asked<'_>) -> Result<bool, ConditionError> {
+fn call(name: &str, args: &[&str], closed: bool, context: &EvalContext<'_>) -> Result<bool, ConditionError> {
     // Error offsets are relative to the first occurrence of the predicate name.
-    let at = asked.text.find(name).unwrap_or(0);
+    let at = context.text.find(name).unwrap_or(0);
     let wanted = match name {
         "fips_mode" => 0,
         "streq" | "strneq" | "strstr" => 2,
@@ -208,7 +210,7 @@ fn call(name: &str, args: &[&str], closed: bool, asked: &Asked<'_>) -> Result<bo
         | "awslc_api_atleast"
         | "awslc_api_before" => 1,
         _ => {
-            let rest = asked.text.get(at..).unwrap_or_default();
+            let rest = context.text.get(at..).unwrap_or_default();
             return Err(ConditionError { reason: format!("unparsable conditional expression '{rest}'"), at });
         }
     };
@@ -234,18 +236,18 @@ fn call(name: &str, args: &[&str], closed: bool, asked: &Asked<'_>) -> Result<bo
     if !closed {
         let reason =
             format!("expected ')' in argument 1 of predicate '{name}' used in conditional expression");
-        return Err(ConditionError { reason, at: asked.text.len() });
+        return Err(ConditionError { reason, at: context.text.len() });
     }
     let args: Vec<String> = args.iter().map(|arg| unquote(arg)).collect();
     let first = args.first().map(String::as_str).unwrap_or_default();
     let second = args.get(1).map(String::as_str).unwrap_or_default();
-    let world = asked.world;
+    let world = context.world;
     let tls = || world.tls_library();
     Ok(match name {
         "streq" => first == second,
         "strneq" => first != second,
         "strstr" => first.contains(second),
-        "defined" => asked.env.get(first).is_some(),
+        "defined" => context.env.get(first).is_some(),
         "feature" => world.feature(first),
         "enabled" => world.enabled(first),
         "version_atleast" => version::compare(&world.version(), first) != Ordering::Less,
@@ -293,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses() {
+    fn rejects_invalid_conditions() {
         for text in ["foo(", "foo(a)", "streq(a)", "defined(A", "1 1", "(1", "streq(a,b,c)", "&& 1"] {
             assert!(check(text).is_err(), "{text}");
         }

@@ -41,7 +41,7 @@ mod tests {
     use std::cmp::Ordering::*;
 
     #[test]
-    fn orders() {
+    fn orders_versions() {
         for (left, right, order) in [
             ("3.5.0", "2.4-dev0", Greater),
             ("3.5.0", "3.5", Equal),

@@ -17,7 +17,7 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
     let keyword = acl::keyword(sample::name(text));
     // Only ACL expressions allow a trailing comma after the converter list.
     let list = text.strip_suffix(',').filter(|list| !list.is_empty()).unwrap_or(text);
-    let typed = sample::starting_with(cx, list, keyword.map(|row| row.0), "").map_err(|error| {
+    let typed = sample::sample_with_alias(cx, list, keyword.map(|row| row.0), "").map_err(|error| {
         let name = sample::name(text);
         match error {
             ExprError::Fetch(_, reason) | ExprError::Converter(reason) if keyword.is_some() => {
@@ -47,7 +47,7 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
                 "'{flag}' is not a valid ACL option. Please use '--' before any pattern beginning with a '-'"
             ));
         };
-        cx.uses(Class::Matcher, name);
+        cx.record_use(Class::Matcher, name);
         let value = || rest.get(index + 1).copied().unwrap_or_default();
         match *name {
             "-i" => test.ignore_case = true,
@@ -79,9 +79,9 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
     }
     test.patterns = rest.get(index..).unwrap_or_default().iter().map(|word| (*word).to_owned()).collect();
     if let Some(matcher) = test.matcher {
-        cx.uses(Class::Matcher, matcher);
+        cx.record_use(Class::Matcher, matcher);
     }
-    if test.matcher.is_none() && !has_usual_matcher(typed.output, test.expr.fetch.name) {
+    if test.matcher.is_none() && !has_default_matcher(typed.output, test.expr.fetch.name) {
         return Err(format!(
             "matching method must be specified first (using '-m') when using a sample fetch of this type ('{}')",
             test.expr.fetch.name
@@ -112,7 +112,7 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
 
 /// Returns true if the sample has a default match method: booleans, integers, strings, addresses
 /// and the `method` fetch do.
-fn has_usual_matcher(output: Type, fetch: &str) -> bool {
+fn has_default_matcher(output: Type, fetch: &str) -> bool {
     let plain = [Type::Bool, Type::Sint, Type::Str, Type::Addr, Type::Ipv4, Type::Ipv6];
     plain.contains(&output) || fetch == "method"
 }
@@ -221,7 +221,7 @@ mod tests {
     use crate::{Source, SystemWorld, parse};
 
     #[test]
-    fn converters_undo_the_matcher_of_the_keyword() {
+    fn converters_disable_the_keywords_implicit_matcher() {
         for (test, matcher) in [
             ("path_beg /a", Some("beg")),
             ("path_beg,url_dec /a", None),

@@ -42,7 +42,7 @@ pub(super) fn split(text: &str) -> Result<(Option<Vec<String>>, &str), Vec<Strin
 }
 
 /// An invalid fetch or converter argument.
-pub(super) enum Wrong {
+pub(super) enum ArgError {
     /// Position of the invalid argument (starting at 1) and the reason.
     Argument(usize, String),
     /// An invalid variable name and the reason.
@@ -52,7 +52,7 @@ pub(super) enum Wrong {
 }
 
 /// Converts argument strings to the types that `signature` requires.
-pub(super) fn typed(signature: &Signature, texts: &[String]) -> Result<Vec<Arg>, Wrong> {
+pub(super) fn typed(signature: &Signature, texts: &[String]) -> Result<Vec<Arg>, ArgError> {
     let nothing = [String::new()];
     let texts = if texts.is_empty() && signature.required > 0 { &nothing[..] } else { texts };
     let mut args = Vec::with_capacity(texts.len());
@@ -60,24 +60,26 @@ pub(super) fn typed(signature: &Signature, texts: &[String]) -> Result<Vec<Arg>,
         let Some(param) = signature.params.get(index) else {
             let extra = texts.get(index..).unwrap_or_default().join(",");
             let rest = if index == 0 { extra } else { format!(",{extra}") };
-            return Err(Wrong::Argument(index.max(1), format!("expected ')' before '{rest})'")));
+            return Err(ArgError::Argument(index.max(1), format!("expected ')' before '{rest})'")));
         };
         args.push(match param {
             Param::Variable => match VarName::parse(text) {
                 Ok(name) => Arg::Var(name),
-                Err(reason) => return Err(Wrong::Variable(text.clone(), reason)),
+                Err(reason) => return Err(ArgError::Variable(text.clone(), reason)),
             },
             Param::NumberOrVariable if !text.is_empty() => match (text.parse(), VarName::parse(text)) {
                 (Ok(number), _) => Arg::Int(number),
                 (_, Ok(name)) => Arg::Var(name),
-                _ => return Err(Wrong::NumberOrVariable),
+                _ => return Err(ArgError::NumberOrVariable),
             },
-            param => one(*param, text, index).map_err(|reason| Wrong::Argument(index + 1, reason))?,
+            param => {
+                parse_arg(*param, text, index).map_err(|reason| ArgError::Argument(index + 1, reason))?
+            }
         });
     }
     let missing = signature.params.get(args.len()).filter(|param| !param.is_implied());
     match missing {
-        Some(param) if args.len() < signature.required => Err(Wrong::Argument(
+        Some(param) if args.len() < signature.required => Err(ArgError::Argument(
             args.len() + 1,
             format!(
                 "missing arguments (got {}/{}), type '{}' expected",
@@ -90,7 +92,7 @@ pub(super) fn typed(signature: &Signature, texts: &[String]) -> Result<Vec<Arg>,
     }
 }
 
-fn one(param: Param, text: &str, index: usize) -> Result<Arg, String> {
+fn parse_arg(param: Param, text: &str, index: usize) -> Result<Arg, String> {
     let invalid = || format!("failed to parse '{text}' as type '{}' at position {}", param.name(), index + 1);
     if text.is_empty() && !matches!(param, Param::Str | Param::Regex) {
         if param.is_implied() || index > 0 {

@@ -1,13 +1,13 @@
 //! Log-format strings (manual 8.2.6).
 
-use super::Site;
-use super::sample::{check_reach, sample};
+use super::ExprContext;
+use super::sample::{check_availability, sample};
 use crate::context::Cx;
 use crate::language::format;
 use crate::model::{FormatFlags, FormatPart, LogFormat};
 
 /// Parses a log-format string.
-pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: Site) -> Result<LogFormat, String> {
+pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: ExprContext) -> Result<LogFormat, String> {
     let mut parts = Vec::new();
     let mut literal = String::new();
     let mut defaults = FormatFlags::default();
@@ -25,7 +25,7 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: Site) -> Result<LogF
         let mut arg = None;
         let mut named = None;
         if let Some(inside) = after.strip_prefix('(') {
-            let (name, tail) = own_name(inside, text)?;
+            let (name, tail) = split_custom_name(inside, text)?;
             named = Some(name.to_owned()).filter(|name| !name.is_empty());
             after = tail;
         }
@@ -40,14 +40,14 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: Site) -> Result<LogF
         }
         arg = named.or(arg);
         if after.starts_with('[') {
-            let (body, tail) = bracket(after)
+            let (body, tail) = split_bracketed(after)
                 .ok_or_else(|| format!("missing ']' after '{}'", after.get(1..).unwrap_or_default()))?;
             flush(&mut literal, &mut parts, site);
             let typed = sample(cx, body).map_err(|error| {
                 // HAProxy's message includes the rest of the format string.
                 format!("failed to parse sample expression <{body}]{tail}> : {}", error.into_text())
             })?;
-            check_reach(&typed, site)?;
+            check_availability(&typed, site)?;
             if arg.as_ref().is_some_and(|_| flags.json || flags.cbor) {
                 parts.push(FormatPart::Alias { name: "o".into(), flags, arg });
             }
@@ -95,7 +95,7 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: Site) -> Result<LogF
     Ok(LogFormat { parts, text: text.into() })
 }
 
-fn flush(literal: &mut String, parts: &mut Vec<FormatPart>, site: Site) {
+fn flush(literal: &mut String, parts: &mut Vec<FormatPart>, site: ExprContext) {
     if literal.is_empty() {
         return;
     }
@@ -119,7 +119,7 @@ fn flush(literal: &mut String, parts: &mut Vec<FormatPart>, site: Site) {
 
 /// Splits a custom item name, `name)` or `name:type)`, off `inside`. `text` is the whole format
 /// string, for error messages.
-fn own_name<'a>(inside: &'a str, text: &str) -> Result<(&'a str, &'a str), String> {
+fn split_custom_name<'a>(inside: &'a str, text: &str) -> Result<(&'a str, &'a str), String> {
     let part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let end = inside.find(|c| !part(c)).unwrap_or(inside.len());
     let (_, rest) = inside.split_at(end);
@@ -172,7 +172,7 @@ fn read_flags(words: &str, flags: &mut FormatFlags) -> Option<String> {
 
 /// Splits a leading `[expression]` off `text`. A `]` inside parentheses or quotes does not end the
 /// expression.
-fn bracket(text: &str) -> Option<(&str, &str)> {
+fn split_bracketed(text: &str) -> Option<(&str, &str)> {
     let mut quote = None;
     let mut depth = 0_u32;
     let mut escaped = false;

@@ -9,11 +9,11 @@ mod sample;
 pub(crate) use acl::acl_test;
 pub(crate) use condition::condition;
 pub(crate) use format::log_format;
-pub(crate) use sample::{CONDITIONS, ExprError, sample, source_name};
+pub(crate) use sample::{ExprError, SET_VAR_CONDITIONS, sample, source_name};
 
 /// Context in which an expression is used: the stages that evaluate it, and how spaces are treated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Site {
+pub(crate) struct ExprContext {
     /// Bit mask of [`crate::language::reach::Stage`]; the fetch must be available in at least one
     /// of these stages.
     pub(crate) stages: u32,
@@ -21,7 +21,7 @@ pub(crate) struct Site {
     pub(crate) merge_blanks: bool,
 }
 
-impl Site {
+impl ExprContext {
     pub(crate) const fn new(stages: u32) -> Self {
         Self { stages, merge_blanks: false }
     }

@@ -1,13 +1,13 @@
 //! Parses sample expressions: `fetch(args),converter(args),...` (manual 7.3).
 
-use super::Site;
-use super::args::{self, Wrong};
+use super::ExprContext;
+use super::args::{self, ArgError};
 use crate::context::{Cx, references};
 use crate::language::{Signature, Type, converter, fetch};
 use crate::model::{Arg, Call, Class, Expr, VarName};
 
 /// Conditions that may follow the variable name in `set-var`.
-pub(crate) const CONDITIONS: [&str; 8] =
+pub(crate) const SET_VAR_CONDITIONS: [&str; 8] =
     ["ifexists", "ifnotexists", "ifempty", "ifnotempty", "ifset", "ifnotset", "ifgt", "iflt"];
 
 /// Error from parsing a sample expression.
@@ -40,7 +40,7 @@ impl ExprError {
 
 /// A parsed expression with its output type and the mask of stages in which its fetch is available.
 #[derive(Clone, Debug)]
-pub(crate) struct Typed {
+pub(crate) struct TypedExpr {
     pub(crate) expr: Expr,
     pub(crate) output: Type,
     pub(crate) reach: u32,
@@ -53,31 +53,31 @@ pub(super) fn name(text: &str) -> &str {
     text.get(..end).unwrap_or(text)
 }
 
-/// Parses a sample expression. Use [`check_reach`] to check that its fetch is available where it is
+/// Parses a sample expression. Use [`check_availability`] to check that its fetch is available where it is
 /// used.
-pub(crate) fn sample(cx: &mut Cx<'_>, text: &str) -> Result<Typed, ExprError> {
-    let setting = cx.setting;
-    starting_with(cx, text, None, setting)
+pub(crate) fn sample(cx: &mut Cx<'_>, text: &str) -> Result<TypedExpr, ExprError> {
+    let setting = cx.expression_context;
+    sample_with_alias(cx, text, None, setting)
 }
 
-/// Parses a sample expression in the context `setting` (see [`references::setting`]). If `alias` is
+/// Parses a sample expression in the context `setting` (see [`references::expression_context`]). If `alias` is
 /// set, that fetch is used instead of the one named in `text`.
-pub(super) fn starting_with(
+pub(super) fn sample_with_alias(
     cx: &mut Cx<'_>,
     text: &str,
     alias: Option<&'static str>,
     setting: &'static str,
-) -> Result<Typed, ExprError> {
+) -> Result<TypedExpr, ExprError> {
     let name = name(text);
     let Some(row) = fetch::find(alias.unwrap_or(name)) else {
         return Err(if name.is_empty() { ExprError::Missing } else { ExprError::UnknownFetch(name.into()) });
     };
-    cx.uses(Class::Fetch, row.name);
+    cx.record_use(Class::Fetch, row.name);
     let after = text.get(name.len()..).unwrap_or_default();
     let (call, rest) = call(row.name, row.args, after).map_err(|wrong| match wrong {
-        Wrong::Argument(_, reason) => ExprError::Fetch(name.into(), reason),
-        Wrong::Variable(_, reason) => ExprError::Refused(name.into(), reason),
-        Wrong::NumberOrVariable => ExprError::Refused(name.into(), NEITHER.into()),
+        ArgError::Argument(_, reason) => ExprError::Fetch(name.into(), reason),
+        ArgError::Variable(_, reason) => ExprError::Refused(name.into(), reason),
+        ArgError::NumberOrVariable => ExprError::Refused(name.into(), EXPECTS_INT_OR_VAR.into()),
     })?;
     if let ("bool", Some(Arg::Str(text))) = (call.name, call.args.first())
         && !matches!(text.as_str(), "true" | "false" | "0" | "1")
@@ -85,10 +85,10 @@ pub(super) fn starting_with(
         return Err(ExprError::Refused(name.into(), "Expects 'true', 'false', '0' or '1'".into()));
     }
     cx.named_acls.check(&call).map_err(|reason| ExprError::Refused(name.into(), reason))?;
-    references::note(cx, setting, None, row.name, &Signature::parse(row.args), &call.args);
+    references::record(cx, setting, None, row.name, &Signature::parse(row.args), &call.args);
     let mut expr = Expr { fetch: call, converters: Vec::new(), text: text.into(), place: cx.place.clone() };
     let output = converters(cx, rest, row.output, &mut expr, setting)?;
-    Ok(Typed { expr, output, reach: row.reach })
+    Ok(TypedExpr { expr, output, reach: row.reach })
 }
 
 /// Parses the `,converter(args)...` chain to the end of `text` and returns the final output type.
@@ -121,13 +121,13 @@ fn converters(
         let Some(row) = converter::find(name) else {
             return Err(ExprError::Converter(format!("unknown converter '{name}'")));
         };
-        cx.uses(Class::Converter, row.name);
+        cx.record_use(Class::Converter, row.name);
         if !current.casts_to(row.input) {
             return Err(ExprError::Converter(format!("converter '{name}' cannot be applied")));
         }
         let (call, tail) = call(row.name, row.args, after.get(name.len()..).unwrap_or_default())
-            .map_err(|wrong| ExprError::Converter(refused(name, wrong)))?;
-        references::note(
+            .map_err(|wrong| ExprError::Converter(converter_arg_error(name, wrong)))?;
+        references::record(
             cx,
             setting,
             Some(expr.fetch.name),
@@ -149,18 +149,18 @@ fn converters(
 }
 
 /// Error message for an argument that is neither an integer nor a variable name.
-const NEITHER: &str = "expects an integer or a variable name";
+const EXPECTS_INT_OR_VAR: &str = "expects an integer or a variable name";
 
 /// Formats the error message for an invalid converter argument.
-fn refused(converter: &str, wrong: Wrong) -> String {
+fn converter_arg_error(converter: &str, wrong: ArgError) -> String {
     let reason = match wrong {
-        Wrong::Argument(index, reason) => {
+        ArgError::Argument(index, reason) => {
             return format!("invalid arg {index} in converter '{converter}' : {reason}");
         }
-        Wrong::NumberOrVariable => NEITHER.into(),
-        Wrong::Variable(_, reason) if matches!(converter, "set-var" | "unset-var") => reason,
-        Wrong::Variable(text, _) if text.is_empty() => "missing variable name".into(),
-        Wrong::Variable(text, _) => format!("failed to register variable name '{text}'"),
+        ArgError::NumberOrVariable => EXPECTS_INT_OR_VAR.into(),
+        ArgError::Variable(_, reason) if matches!(converter, "set-var" | "unset-var") => reason,
+        ArgError::Variable(text, _) if text.is_empty() => "missing variable name".into(),
+        ArgError::Variable(text, _) => format!("failed to register variable name '{text}'"),
     };
     format!("invalid args in converter '{converter}' : {reason}")
 }
@@ -169,7 +169,9 @@ fn refused(converter: &str, wrong: Wrong) -> String {
 fn concat_variable(call: &Call) -> Result<(), String> {
     let ("concat", Some(Arg::Str(text))) = (call.name, call.args.get(1)) else { return Ok(()) };
     match VarName::parse(text) {
-        Err(reason) if !text.is_empty() => Err(refused("concat", Wrong::Variable(text.clone(), reason))),
+        Err(reason) if !text.is_empty() => {
+            Err(converter_arg_error("concat", ArgError::Variable(text.clone(), reason)))
+        }
         _ => Ok(()),
     }
 }
@@ -179,7 +181,7 @@ fn variable_conditions(call: &Call) -> Result<(), String> {
     let conditions = call.args.iter().skip(1).filter(|_| call.name == "set-var");
     for condition in conditions {
         if let Arg::Str(text) = condition
-            && !CONDITIONS.contains(&text.as_str())
+            && !SET_VAR_CONDITIONS.contains(&text.as_str())
         {
             return Err(format!("invalid args in converter 'set-var' : unknown condition \"{text}\""));
         }
@@ -212,13 +214,13 @@ fn map_file(cx: &Cx<'_>, call: &Call) -> Result<(), String> {
     cx.read(path).map(drop).map_err(missing)
 }
 
-fn call<'t>(name: &'static str, signature: &str, text: &'t str) -> Result<(Call, &'t str), Wrong> {
+fn call<'t>(name: &'static str, signature: &str, text: &'t str) -> Result<(Call, &'t str), ArgError> {
     let signature = Signature::parse(signature);
     let (texts, rest) = match args::split(text) {
         Ok(found) => found,
         Err(texts) => {
             args::typed(&signature, &texts)?;
-            return Err(Wrong::Argument(texts.len() + 1, "expected ')'".to_owned()));
+            return Err(ArgError::Argument(texts.len() + 1, "expected ')'".to_owned()));
         }
     };
     let args = args::typed(&signature, &texts.unwrap_or_default())?;
@@ -226,7 +228,7 @@ fn call<'t>(name: &'static str, signature: &str, text: &'t str) -> Result<(Call,
 }
 
 /// Returns an error if the fetch is unavailable in all the stages of `site`.
-pub(crate) fn check_reach(typed: &Typed, site: Site) -> Result<(), String> {
+pub(crate) fn check_availability(typed: &TypedExpr, site: ExprContext) -> Result<(), String> {
     if typed.reach & site.stages != 0 {
         return Ok(());
     }

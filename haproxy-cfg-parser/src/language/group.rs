@@ -23,7 +23,7 @@ const CURVES: &[&str] = &[
 
 /// Returns true if OpenSSL accepts the group list: names separated by colons or slashes, each
 /// optionally prefixed with `?`, `*` or `-`.
-pub(crate) fn is_list(text: &str) -> bool {
+pub(crate) fn is_valid_list(text: &str) -> bool {
     text.split([':', '/']).all(|name| {
         let name = name.trim_start_matches(['?', '*', '-']);
         CURVES.contains(&name) || GROUPS.iter().any(|group| group.eq_ignore_ascii_case(name))
@@ -32,17 +32,17 @@ pub(crate) fn is_list(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_list;
+    use super::is_valid_list;
 
     #[test]
-    fn lists_of_known_names() {
+    fn accepts_only_known_group_names() {
         for good in
             ["X25519", "x25519:P-256", "secp384r1:prime256v1:ffdhe2048", "?X25519MLKEM768:*X25519/P-256"]
         {
-            assert!(is_list(good), "{good}");
+            assert!(is_valid_list(good), "{good}");
         }
         for bad in ["", "p384_frodo976shake:kyber768", "P-256:", "p-256", "P-256,P-384", "ED25519"] {
-            assert!(!is_list(bad), "{bad}");
+            assert!(!is_valid_list(bad), "{bad}");
         }
     }
 }

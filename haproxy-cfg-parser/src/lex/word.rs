@@ -64,9 +64,9 @@ enum Piece<'a> {
 
 /// Error type of the nom grammar: the `LexError` constructor, if any, and the length of the
 /// remaining input.
-struct Stuck(Option<fn(usize) -> LexError>, usize);
+struct GrammarError(Option<fn(usize) -> LexError>, usize);
 
-impl ParseError<&str> for Stuck {
+impl ParseError<&str> for GrammarError {
     fn from_error_kind(input: &str, _: ErrorKind) -> Self {
         Self(None, input.len())
     }
@@ -75,10 +75,10 @@ impl ParseError<&str> for Stuck {
     }
 }
 
-type Parsed<'a, T> = nom::IResult<&'a str, T, Stuck>;
+type Parsed<'a, T> = nom::IResult<&'a str, T, GrammarError>;
 
 fn fail<'a, T>(at: &'a str, why: fn(usize) -> LexError) -> Parsed<'a, T> {
-    Err(nom::Err::Failure(Stuck(Some(why), at.len())))
+    Err(nom::Err::Failure(GrammarError(Some(why), at.len())))
 }
 
 fn is_blank(c: char) -> bool {
@@ -124,7 +124,7 @@ pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, L
         match word(rest) {
             Ok((after, pieces)) => {
                 let end = line.len() - after.len();
-                let gives_way = match pieces.last() {
+                let skippable = match pieces.last() {
                     Some(Piece::Variable { name, default: None, .. }) => env.get(name).is_none(),
                     _ => false,
                 };
@@ -132,7 +132,7 @@ pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, L
                 resolve(pieces, (start as u32, end as u32), env, &mut words);
                 match words.iter().skip(known).position(|word| word.text.is_empty()) {
                     None => open = None,
-                    Some(0) if gives_way => {
+                    Some(0) if skippable => {
                         words.truncate(known);
                         open.get_or_insert(start);
                     }
@@ -143,7 +143,7 @@ pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, L
                 }
                 rest = after;
             }
-            Err(nom::Err::Error(Stuck(why, left)) | nom::Err::Failure(Stuck(why, left))) => {
+            Err(nom::Err::Error(GrammarError(why, left)) | nom::Err::Failure(GrammarError(why, left))) => {
                 return Err(why.unwrap_or(LexError::Quote)(line.len() - left));
             }
             Err(nom::Err::Incomplete(_)) => return Err(LexError::Quote(line.len())),
@@ -213,8 +213,9 @@ fn variable(input: &str) -> Parsed<'_, Piece<'_>> {
     let (rest, _) = tag("$").parse(input)?;
     let (rest, brace) = opt(tag("{")).parse(rest)?;
     let starts = |c: &str| c.starts_with(|c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '.'));
-    let name =
-        |input| take_while::<_, &str, Stuck>(|c: char| c.is_ascii_alphanumeric() || c == '_').parse(input);
+    let name = |input| {
+        take_while::<_, &str, GrammarError>(|c: char| c.is_ascii_alphanumeric() || c == '_').parse(input)
+    };
     let Ok((_, _)) = verify(take(1usize), starts).parse(rest) as Parsed<'_, &str> else {
         return fail(rest, LexError::VariableName);
     };
@@ -327,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_kept() {
+    fn non_utf8_bytes_are_preserved() {
         let found = texts(r"a\xE0b \xC3\xA9").unwrap();
         assert_eq!(*raw::bytes(&found[0]), *b"a\xE0b");
         assert_eq!(found[1], "\u{e9}");

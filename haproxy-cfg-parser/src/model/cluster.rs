@@ -98,14 +98,15 @@ impl Cluster {
             };
             return Some(all).filter(|all| !all.addresses.is_empty()).into_iter().collect();
         }
-        let carriers: Vec<_> =
+        let candidates: Vec<_> =
             self.nodes.iter().filter(|node| !node.witness).map(|node| &node.name).collect();
         let heads = self.addresses.iter().filter(|address| address.with.is_none());
         let group = |(index, head): (usize, &'_ VirtualAddress)| {
-            let turned = carriers.iter().cycle().skip(index % carriers.len().max(1)).take(carriers.len());
-            let preferred = [&head.preferred, &self.preferred].into_iter().find(|said| !said.is_empty());
+            let rotated =
+                candidates.iter().cycle().skip(index % candidates.len().max(1)).take(candidates.len());
+            let preferred = [&head.preferred, &self.preferred].into_iter().find(|nodes| !nodes.is_empty());
             let preferred =
-                preferred.cloned().unwrap_or_else(|| turned.map(|name| (*name).clone()).collect());
+                preferred.cloned().unwrap_or_else(|| rotated.map(|name| (*name).clone()).collect());
             (head.ip, preferred)
         };
         let together = |ip| {

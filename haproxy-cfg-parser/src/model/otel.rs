@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_event_is_in_its_place() {
+    fn event_table_is_indexed_by_discriminant() {
         for (index, row) in EVENTS.iter().enumerate() {
             assert_eq!(row.0 as usize, index, "{}", row.1);
         }

@@ -58,11 +58,11 @@ pub struct Uses {
     /// which are faster to hash than their content.
     numbers: HashMap<(Class, usize, usize), u32>,
     files: Vec<Arc<str>>,
-    uses: Vec<Numbers>,
+    uses: Vec<PackedUse>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Numbers {
+struct PackedUse {
     word: u32,
     file: u32,
     line: u32,
@@ -80,7 +80,7 @@ impl Uses {
         if self.files.last().is_none_or(|file| *file != place.file) {
             self.files.push(Arc::clone(&place.file));
         }
-        let used = Numbers { word: number, file: self.files.len() as u32 - 1, line: place.line };
+        let used = PackedUse { word: number, file: self.files.len() as u32 - 1, line: place.line };
         let mut of_line = self.uses.iter().rev();
         let known = of_line
             .by_ref()

@@ -62,7 +62,7 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
     cx.place = Place { file: Arc::clone(&source.name), line: 1 };
     cx.apply_default_path();
     if source.bytes.len() > MAX_FILE_SIZE {
-        let (here, limit) = (cx.here(), MAX_FILE_SIZE >> 20);
+        let (here, limit) = (cx.location_prefix(), MAX_FILE_SIZE >> 20);
         return cx.alert(format!(
             "{here}: the file is larger than {limit} MiB; move long lists to map or ACL files."
         ));
@@ -76,13 +76,13 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
         let line = RawLine { body, ..*line };
         let text = line.text();
         if let Some(at) = line.body.iter().position(|byte| *byte == 0) {
-            let here = cx.here();
+            let here = cx.location_prefix();
             cx.alert(format!("{here}: Stray NUL character at position {}.", at + 1));
             continue;
         }
         let expansion = cx.env.expansion(&text);
         if expansion > MAX_LINE_EXPANSION || cx.expanded + expansion > MAX_FILE_SIZE {
-            let (here, line, total) = (cx.here(), MAX_LINE_EXPANSION >> 20, MAX_FILE_SIZE >> 20);
+            let (here, line, total) = (cx.location_prefix(), MAX_LINE_EXPANSION >> 20, MAX_FILE_SIZE >> 20);
             cx.alert(format!("{here}: environment variables expand to more than {line} MiB in this line or {total} MiB in total."));
             continue;
         }
@@ -90,10 +90,10 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
         let words = match lex::words(&text, &cx.env) {
             Ok(Words { mut words, empty }) => {
                 if let Some(at) = empty {
-                    ends_early(cx, &text, words.len(), at);
+                    warn_empty_argument(cx, &text, words.len(), at);
                 }
                 if let Cow::Owned(text) = &text {
-                    let written = |at: u32| as_written(text, at as usize) as u32;
+                    let written = |at: u32| original_offset(text, at as usize) as u32;
                     words
                         .iter_mut()
                         .for_each(|word| word.span = (written(word.span.0), written(word.span.1)));
@@ -106,14 +106,14 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
             }
         };
         if line.ending.is_empty() {
-            let here = cx.here();
+            let here = cx.location_prefix();
             let end = line.body.len() + 1;
             cx.alert(format!(
                 "{here}: Missing LF on last line, file might have been truncated at position {end}."
             ));
         }
         if words.len() > MAX_WORDS {
-            let place = cx.here();
+            let place = cx.location_prefix();
             let indent = words.first().map_or(0, |word| word.span.0);
             if let Some(word) = words.get(MAX_WORDS - 1) {
                 cx.alert_span(
@@ -132,7 +132,7 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
             lines.push((cx.place.clone(), line));
         }
         let Some(first) = words.first() else { continue };
-        if first.text.starts_with('.') && dot(cx, &mut blocks, &words) {
+        if first.text.starts_with('.') && preprocessor_directive(cx, &mut blocks, &words) {
             continue;
         }
         if blocks.active() {
@@ -140,16 +140,16 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
         }
     }
     if blocks.is_open() {
-        let here = cx.here();
+        let here = cx.location_prefix();
         cx.alert(format!("{here}: non-terminated '.if' block."));
     }
 }
 
 /// Warns that an empty argument ends the line and that the remaining words are ignored.
-fn ends_early(cx: &mut Cx<'_>, text: &str, number: usize, at: usize) {
-    let here = cx.here();
+fn warn_empty_argument(cx: &mut Cx<'_>, text: &str, number: usize, at: usize) {
+    let here = cx.location_prefix();
     let (shown, column) = excerpt(text, at);
-    let (at, caret) = (as_written(text, at), " ".repeat(column));
+    let (at, caret) = (original_offset(text, at), " ".repeat(column));
     let message = format!(
         "{here}: argument number {number} at position {} is empty and marks the end of the argument list; all subsequent \
          arguments will be ignored:\n  {shown}\n  {caret}^",
@@ -159,9 +159,9 @@ fn ends_early(cx: &mut Cx<'_>, text: &str, number: usize, at: usize) {
 }
 
 fn lexing_error(cx: &mut Cx<'_>, text: &str, error: LexError) {
-    let here = cx.here();
+    let here = cx.location_prefix();
     let (shown, column) = excerpt(text, error.position());
-    let at = as_written(text, error.position());
+    let at = original_offset(text, error.position());
     cx.alert_span(
         (at as u32, at as u32 + 1),
         format!("{here}: {error} at position {}:\n  {shown}\n  {}^", at + 1, " ".repeat(column)),
@@ -169,7 +169,7 @@ fn lexing_error(cx: &mut Cx<'_>, text: &str, error: LexError) {
 }
 
 /// Converts an offset in the encoded text of a line to an offset in its original bytes.
-fn as_written(text: &str, at: usize) -> usize {
+fn original_offset(text: &str, at: usize) -> usize {
     raw::bytes(text.get(..at).unwrap_or(text)).len()
 }
 
@@ -192,11 +192,11 @@ fn excerpt(text: &str, at: usize) -> (String, usize) {
 }
 
 /// Processes a preprocessor directive such as `.if`. Returns true if the line was consumed.
-fn dot(cx: &mut Cx<'_>, blocks: &mut Blocks, words: &[Word<'_>]) -> bool {
+fn preprocessor_directive(cx: &mut Cx<'_>, blocks: &mut Blocks, words: &[Word<'_>]) -> bool {
     let args = Args::new(words);
     let name = args.get(0);
     let rest = args.rest(1).join(" ");
-    let here = cx.here();
+    let here = cx.location_prefix();
     if matches!(name, ".else" | ".endif") && args.has(1) {
         let text = format!("{here}: Unexpected argument '{}' for '{name}'.", args.get(1));
         cx.alert_word(&args, 1, text);
@@ -208,7 +208,7 @@ fn dot(cx: &mut Cx<'_>, blocks: &mut Blocks, words: &[Word<'_>]) -> bool {
                 cx.alert(format!("{here}: too many nested '.if', max is {}.", directive::MAX_DEPTH));
             }
             let branch = match blocks.active() {
-                true if test(cx, name, &rest) => Branch::Taken,
+                true if evaluate_if(cx, name, &rest) => Branch::Taken,
                 true => Branch::Waiting,
                 false => Branch::Done,
             };
@@ -220,7 +220,7 @@ fn dot(cx: &mut Cx<'_>, blocks: &mut Blocks, words: &[Word<'_>]) -> bool {
             Some((branch @ Branch::Taken, _)) => *branch = Branch::Done,
             Some((Branch::Done, _)) => {}
             Some((branch, _)) => {
-                if test(cx, name, &rest) {
+                if evaluate_if(cx, name, &rest) {
                     *branch = Branch::Taken;
                 }
             }
@@ -261,11 +261,11 @@ fn dot(cx: &mut Cx<'_>, blocks: &mut Blocks, words: &[Word<'_>]) -> bool {
     true
 }
 
-fn test(cx: &mut Cx<'_>, name: &str, text: &str) -> bool {
+fn evaluate_if(cx: &mut Cx<'_>, name: &str, text: &str) -> bool {
     match directive::evaluate(text, cx.world, &cx.env) {
         Ok(answer) => answer,
         Err(error) => {
-            let here = cx.here();
+            let here = cx.location_prefix();
             let column = error.at + name.len() + 1;
             cx.alert(format!(
                 "{here}: {} in '{name}' at position {}:\n  {name} {text}\n  {}^",

@@ -21,17 +21,17 @@ pub(crate) fn track(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-fn counters(r: &Reader<'_, '_, '_>, most: usize) -> Result<Vec<ActionArg>, String> {
-    let expects = if most == 2 { "<GPC ID>,<Track ID>" } else { "<Track ID>" };
+fn counters(r: &Reader<'_, '_, '_>, count: usize) -> Result<Vec<ActionArg>, String> {
+    let expects = if count == 2 { "<GPC ID>,<Track ID>" } else { "<Track ID>" };
     let error = || format!("invalid stick table track ID. Expects {}({expects})", r.word);
     let text = match r.paren {
         Some(text) => text,
-        None if most == 1 => "0",
+        None if count == 1 => "0",
         None => return Err(error()),
     };
     let numbers = text.split(',').map(|part| part.trim().parse().map(ActionArg::Int));
     let numbers: Vec<ActionArg> = numbers.collect::<Result<_, _>>().map_err(|_| error())?;
-    if numbers.len() == most { Ok(numbers) } else { Err(error()) }
+    if numbers.len() == count { Ok(numbers) } else { Err(error()) }
 }
 
 /// Parses the `(IDX,SC)` arguments of `sc-inc-gpc`.

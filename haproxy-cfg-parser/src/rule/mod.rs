@@ -23,20 +23,20 @@ mod parsers {
     pub(crate) use super::header::{add_header, bin_headers, del_header, replace_header};
     pub(crate) use super::message::{format, map_key, map_key_value, replace_message, set_status};
     pub(crate) use super::redirect::{redirect, redirect_line};
-    pub(crate) use super::reply::{deny, give_back};
+    pub(crate) use super::reply::{deny, return_reply};
     pub(crate) use super::simple::*;
     pub(crate) use super::variable::{set_var, set_var_fmt, unset_var};
 }
 
 use crate::context::{Acls, Args, Cx};
-use crate::expr::{Site, condition};
+use crate::expr::{ExprContext, condition};
 use crate::language::reach::Stage;
 use crate::model::{Action, ActionArg, Class, Condition, ProxyKind, Rule};
 use action::Ruleset;
 
 /// The rule set and the section in which a rule appears.
 #[derive(Clone, Copy)]
-pub(crate) struct Position<'a> {
+pub(crate) struct RuleContext<'a> {
     pub(crate) ruleset: Ruleset,
     pub(crate) kind: ProxyKind,
     /// The section as diagnostics refer to it, e.g. `frontend 'x'`.
@@ -44,7 +44,7 @@ pub(crate) struct Position<'a> {
     pub(crate) acls: &'a Acls,
 }
 
-impl Position<'_> {
+impl RuleContext<'_> {
     /// Returns the stages in which the rule may be evaluated.
     pub(crate) fn stages(&self) -> Vec<Stage> {
         stages(self.ruleset, self.kind)
@@ -69,7 +69,7 @@ pub(crate) fn stages(ruleset: Ruleset, kind: ProxyKind) -> Vec<Stage> {
 }
 
 /// Parses a rule's action, which starts at word `at`, with its arguments and condition.
-pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: Position<'_>) -> Option<Rule> {
+pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: RuleContext<'_>) -> Option<Rule> {
     let keyword = position.ruleset.keyword();
     let word = args.get(at);
     let found = action::find(position.ruleset, word).filter(|(row, _)| row.name != "lua" || cx.lua);
@@ -78,26 +78,26 @@ pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: Positi
         return None;
     };
     if matches!(row.name, "normalize-uri" | "attach-srv") && !cx.experimental() {
-        cx.wrong(args, at, format!("'{word}' action is experimental, must be allowed via a global 'expose-experimental-directives'"));
+        cx.error(args, at, format!("'{word}' action is experimental, must be allowed via a global 'expose-experimental-directives'"));
         return None;
     }
-    cx.uses(Class::Action, row.full_name);
+    cx.record_use(Class::Action, row.full_name);
     let label = format!("{keyword} {word}");
     let stages = position.stages();
-    let site = Site::new(stages.iter().fold(0, |mask, stage| mask | stage.bit()));
+    let site = ExprContext::new(stages.iter().fold(0, |mask, stage| mask | stage.bit()));
     let mut reader = Reader::new(cx, *args, at + 1, site, paren, word);
     let result = (row.parse)(&mut reader);
     let next = reader.position();
-    let parsed = result.and_then(|arguments| fits(row.name, arguments, position));
+    let parsed = result.and_then(|arguments| check_capability(row.name, arguments, position));
     match parsed {
         Ok(arguments) => {
-            let condition = tail(cx, args, next, &label, position, &stages)?;
+            let condition = optional_condition(cx, args, next, &label, position, &stages)?;
             let action = Action { name: row.name, args: arguments };
             Some(Rule { action, condition, place: cx.place.clone() })
         }
         Err(reason) => {
             let section = position.section;
-            cx.wrong(
+            cx.error(
                 args,
                 at,
                 format!("error detected in {section} while parsing '{label}' rule : {reason}."),
@@ -109,7 +109,11 @@ pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: Positi
 
 /// Checks that the proxy has the frontend or backend capability that a `set-timeout` action
 /// requires.
-fn fits(name: &str, arguments: Vec<ActionArg>, position: Position<'_>) -> Result<Vec<ActionArg>, String> {
+fn check_capability(
+    name: &str,
+    arguments: Vec<ActionArg>,
+    position: RuleContext<'_>,
+) -> Result<Vec<ActionArg>, String> {
     let side = match arguments.first() {
         Some(ActionArg::Keyed("server" | "tunnel" | "connect" | "queue", _)) => "backend",
         Some(ActionArg::Keyed("client", _)) => "frontend",
@@ -125,12 +129,12 @@ fn fits(name: &str, arguments: Vec<ActionArg>, position: Position<'_>) -> Result
 
 /// Parses the optional condition from word `at` to the end of the line. Returns `None` after
 /// reporting an error.
-fn tail(
+fn optional_condition(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
     at: usize,
     label: &str,
-    position: Position<'_>,
+    position: RuleContext<'_>,
     stages: &[Stage],
 ) -> Option<Option<Condition>> {
     let tcp = label.starts_with("tcp");
@@ -147,7 +151,7 @@ fn tail(
                 } else {
                     format!("error detected while parsing an '{label}' condition : {reason}.")
                 };
-                cx.wrong(args, at, text);
+                cx.error(args, at, text);
                 None
             }
         },
@@ -155,11 +159,11 @@ fn tail(
         other if tcp => {
             let section = position.section;
             let text = format!("'{label}' only accepts 'if' or 'unless', in {section} (got '{other}')");
-            cx.wrong(args, at, text);
+            cx.error(args, at, text);
             None
         }
         other => {
-            let here = cx.here();
+            let here = cx.location_prefix();
             let expects = "expects either 'if' or 'unless' followed by a condition but found";
             cx.alert_word(args, at, format!("{here}: '{label}' {expects} '{other}'."));
             None
@@ -167,7 +171,7 @@ fn tail(
     }
 }
 
-fn unknown_action(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: Position<'_>) {
+fn unknown_action(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: RuleContext<'_>) {
     let ruleset = position.ruleset;
     let names: Vec<String> = action::of(ruleset)
         .filter(|row| row.name != "lua")
@@ -179,7 +183,7 @@ fn unknown_action(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: Positio
         .collect();
     let word = args.get(at);
     let missing = if args.has(at) { "" } else { " (missing argument)" };
-    let here = cx.here();
+    let here = cx.location_prefix();
     let keyword = ruleset.keyword();
     let names = names.join(", ");
     let text = match ruleset {

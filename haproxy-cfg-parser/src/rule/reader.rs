@@ -1,7 +1,7 @@
 //! Cursor used to parse the arguments of an action.
 
 use crate::context::{Args, Cx};
-use crate::expr::{self, Site};
+use crate::expr::{self, ExprContext};
 use crate::language::converter;
 use crate::model::{ActionArg, Expr, LogFormat};
 
@@ -10,7 +10,7 @@ pub(crate) struct Reader<'a, 'c, 'w> {
     pub(crate) cx: &'c mut Cx<'w>,
     words: Args<'a>,
     next: usize,
-    site: Site,
+    site: ExprContext,
     /// Text in parentheses after the action's name, e.g. `txn.a` in `set-var(txn.a)`.
     pub(crate) paren: Option<&'a str>,
     /// The whole action word, including any parentheses.
@@ -25,7 +25,7 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
         cx: &'c mut Cx<'w>,
         words: Args<'a>,
         next: usize,
-        site: Site,
+        site: ExprContext,
         paren: Option<&'a str>,
         word: &'a str,
     ) -> Self {

@@ -23,9 +23,9 @@ pub(crate) fn redirect_line(r: &mut Reader<'_, '_, '_>) -> Parsed {
 }
 
 /// Parser for the text of a redirect target.
-type Target = fn(&mut Reader<'_, '_, '_>, &str) -> Result<LogFormat, String>;
+type TargetParser = fn(&mut Reader<'_, '_, '_>, &str) -> Result<LogFormat, String>;
 
-fn parse(r: &mut Reader<'_, '_, '_>, target_of: Target) -> Parsed {
+fn parse(r: &mut Reader<'_, '_, '_>, target_of: TargetParser) -> Parsed {
     let mut target = None;
     let mut options = Vec::new();
     while !r.at_end() {

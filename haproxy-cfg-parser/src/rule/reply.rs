@@ -10,7 +10,7 @@ pub(crate) fn deny(r: &mut Reader<'_, '_, '_>) -> Parsed {
 }
 
 /// Parses the arguments of `return`, whose default status is 200.
-pub(crate) fn give_back(r: &mut Reader<'_, '_, '_>) -> Parsed {
+pub(crate) fn return_reply(r: &mut Reader<'_, '_, '_>) -> Parsed {
     reply(r, false)
 }
 

@@ -2,7 +2,7 @@
 
 use super::Reader;
 use super::reader::Parsed;
-use crate::expr::CONDITIONS;
+use crate::expr::SET_VAR_CONDITIONS;
 use crate::model::{ActionArg, VarName};
 
 fn name(r: &Reader<'_, '_, '_>) -> Result<(VarName, Vec<ActionArg>), String> {
@@ -17,7 +17,7 @@ fn name(r: &Reader<'_, '_, '_>) -> Result<(VarName, Vec<ActionArg>), String> {
     let name = VarName::parse(parts.next().unwrap_or_default())?;
     let mut conditions = Vec::new();
     for part in parts {
-        let known = CONDITIONS.into_iter().find(|known| *known == part);
+        let known = SET_VAR_CONDITIONS.into_iter().find(|known| *known == part);
         let known = known.ok_or_else(|| format!("unknown condition \"{part}\""))?;
         conditions.push(ActionArg::Keyed(known, None));
     }

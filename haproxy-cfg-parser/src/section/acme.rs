@@ -1,7 +1,7 @@
 //! `acme` sections (manual 3.13).
 
 use super::modifier::Modifier;
-use super::other::expects;
+use super::other::require_argument;
 use crate::context::{Args, Cx};
 use crate::model::Acme;
 use crate::{Diagnostic, Severity};
@@ -24,7 +24,7 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut Acme)) {
 /// Returns the line's single argument, or reports an error if there is not exactly one.
 fn word<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<&'a str> {
     let name = args.get(0);
-    let good = expects(cx, args, &format!("'{name}' expects an argument.")) && !cx.too_many(args, 1);
+    let good = require_argument(cx, args, &format!("'{name}' expects an argument.")) && !cx.too_many(args, 1);
     good.then(|| args.get(1))
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 }
 
 /// Stores a single-argument setting without interpreting it.
-pub(crate) fn passed(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
+pub(crate) fn store_verbatim(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let section = crate::section::keywords::other::section("acme");
     let row = section.and_then(|section| section.keywords.iter().find(|row| row.name == args.get(0)));
     if let (Some(text), Some(row)) = (word(cx, args).map(str::to_owned), row) {
@@ -57,7 +57,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     };
     let Some(text) = word(cx, args) else { return };
     match known.iter().find(|kind| kind.eq_ignore_ascii_case(text)) {
-        None => cx.wrong(args, 1, format!("'{name}' expects one of {}; not '{text}'.", known.join(", "))),
+        None => cx.error(args, 1, format!("'{name}' expects one of {}; not '{text}'.", known.join(", "))),
         found => change(cx, |acme| match name {
             "challenge" => acme.challenge = found.copied(),
             "eab-mac-alg" => acme.eab_mac_alg = found.copied(),
@@ -71,7 +71,7 @@ pub(crate) fn bits(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let Some(text) = word(cx, args) else { return };
     match text.parse::<u32>() {
         Ok(bits) if bits >= 1024 => change(cx, |acme| acme.bits = Some(bits)),
-        _ => cx.wrong(args, 1, format!("'bits' expects a number of bits of at least 1024; not '{text}'.")),
+        _ => cx.error(args, 1, format!("'bits' expects a number of bits of at least 1024; not '{text}'.")),
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn bits(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 pub(crate) fn reuse_key(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     match word(cx, args) {
         Some(text @ ("on" | "off")) => change(cx, |acme| acme.reuse_key = Some(text == "on")),
-        Some(text) => cx.wrong(args, 1, format!("'reuse-key' expects 'on' or 'off'; not '{text}'.")),
+        Some(text) => cx.error(args, 1, format!("'reuse-key' expects 'on' or 'off'; not '{text}'.")),
         None => {}
     }
 }
@@ -99,14 +99,15 @@ pub(crate) fn time(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 
 /// Reports `acme` sections that have no `directory` URL.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let silent = cx.config.acmes.iter();
-    let silent = silent.filter(|acme| acme.directory.is_none() && !cx.broken.contains(&acme.place));
-    let finding = |acme: &Acme| Diagnostic {
+    let incomplete = cx.config.acmes.iter();
+    let incomplete =
+        incomplete.filter(|acme| acme.directory.is_none() && !cx.invalid_sections.contains(&acme.place));
+    let diagnostic = |acme: &Acme| Diagnostic {
         severity: Severity::Alert,
         place: Some(acme.place.clone()),
         span: None,
         message: format!("acme: No 'directory' keyword in section '{}'.", acme.name),
         help: Some("add `directory URL`".to_owned()),
     };
-    silent.map(finding).collect()
+    incomplete.map(diagnostic).collect()
 }

@@ -6,7 +6,7 @@ use crate::model::Cache;
 use crate::{Diagnostic, Severity, value};
 
 /// Maximum value of `total-max-size`, in megabytes.
-const LARGEST: u64 = 4095;
+const MAX_SIZE_MB: u64 = 4095;
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let (refused, place) = (name.is_empty(), cx.place.clone());
@@ -17,14 +17,14 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
 pub(crate) fn line(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (word, text) = (args.get(0), args.get(1));
     if cx.too_many(args, 1) {
-        refuse(cx);
+        mark_invalid(cx);
         return;
     }
-    let here = cx.here();
+    let here = cx.location_prefix();
     let number = text.parse::<u64>().ok();
     let wrong = match word {
-        "total-max-size" if number.is_some_and(|number| number > LARGEST) => {
-            format!("\"total-max-size\" ({text}) must not be greater than {LARGEST}")
+        "total-max-size" if number.is_some_and(|number| number > MAX_SIZE_MB) => {
+            format!("\"total-max-size\" ({text}) must not be greater than {MAX_SIZE_MB}")
         }
         "max-age" if text.is_empty() => "'max-age' expects an age parameter in seconds.".into(),
         "process-vary" if !matches!(text, "on" | "off") => {
@@ -45,12 +45,12 @@ pub(crate) fn line(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let severity = if fatal { Severity::Alert } else { Severity::Warning };
     cx.report(severity, args.span(1), format!("{here}: {wrong}"));
     if fatal {
-        refuse(cx);
+        mark_invalid(cx);
     }
 }
 
 /// Marks the current cache as invalid, which suppresses follow-up errors about its size.
-fn refuse(cx: &mut Cx<'_>) {
+fn mark_invalid(cx: &mut Cx<'_>) {
     if let Some(cache) = cx.config.caches.last_mut() {
         cache.refused = true;
     }
@@ -68,7 +68,7 @@ fn set(cache: &mut Cache, word: &str, number: u64, text: &str) {
 
 /// Reports caches that have no size, or whose `max-object-size` exceeds half of their size.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
+    let mut diagnostics = Vec::new();
     for cache in cx.config.caches.iter().filter(|cache| !cache.refused) {
         let message = match (cache.total_max_size, cache.max_object_size) {
             (None, _) => format!("Size not specified for cache '{}'", cache.name),
@@ -78,7 +78,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
             _ => continue,
         };
         let place = Some(cache.place.clone());
-        findings.push(Diagnostic { severity: Severity::Alert, place, span: None, message, help: None });
+        diagnostics.push(Diagnostic { severity: Severity::Alert, place, span: None, message, help: None });
     }
-    findings
+    diagnostics
 }

@@ -1,7 +1,7 @@
 //! `crt-store` sections (manual 3.12).
 
 use super::modifier::Modifier;
-use super::other::expects;
+use super::other::require_argument;
 use crate::context::{Args, Cx};
 use crate::model::{CrtLoad, CrtStore};
 use crate::suggest;
@@ -29,9 +29,9 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
 }
 
 /// Parses `crt-base DIR` and `key-base DIR`.
-pub(crate) fn folder(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
+pub(crate) fn base_directory(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(0);
-    if !expects(cx, args, &format!("'{word}' requires a <path> argument.")) || cx.too_many(args, 1) {
+    if !require_argument(cx, args, &format!("'{word}' requires a <path> argument.")) || cx.too_many(args, 1) {
         return;
     }
     let path = Some(args.get(1).to_owned());
@@ -50,7 +50,7 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     while args.has(index) {
         let (word, text) = (args.get(index), args.get(index + 1));
         let Some(name) = OPTIONS.into_iter().find(|name| *name == word) else {
-            cx.wrong(args, index, format!("unknown keyword '{word}' on a 'load' line."));
+            cx.error(args, index, format!("unknown keyword '{word}' on a 'load' line."));
             if let Some(best) = suggest::closest(word, OPTIONS) {
                 cx.help(format!("did you mean `{best}`?"));
             }
@@ -59,7 +59,7 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         let switch = matches!(name, "generate-dummy" | "ocsp-update");
         if text.is_empty() || switch && !matches!(text, "on" | "off") {
             let what = if switch { "'on' or 'off'" } else { "an argument" };
-            cx.wrong(args, index, format!("'load' : '{word}' expects {what}."));
+            cx.error(args, index, format!("'load' : '{word}' expects {what}."));
             return;
         }
         match name {
@@ -70,7 +70,7 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         index += 2;
     }
     if load.crt.is_empty() {
-        cx.wrong(args, 0, "'load' requires a 'crt' with its file.");
+        cx.error(args, 0, "'load' requires a 'crt' with its file.");
     } else if let Some(store) = cx.config.crt_stores.last_mut() {
         store.loads.push(load);
     }

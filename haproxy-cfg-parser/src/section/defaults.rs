@@ -1,32 +1,32 @@
 //! Tracks `defaults` sections and checks which proxies may inherit from them (manual 4).
 
 use super::draft::Draft;
-use crate::context::{Args, Cx, Heirs};
+use crate::context::{Args, Cx, Inheritors};
 use crate::model::{NamedDefaults, Place, Proxy, ProxyKind};
 use std::collections::HashMap;
 
 /// The `defaults` sections parsed so far.
 #[derive(Default)]
 pub(crate) struct Defaults {
-    all: Vec<Base>,
+    all: Vec<DefaultsEntry>,
     /// Index in `all` of the most recent section, which proxies without `from` inherit from.
     latest: Option<usize>,
     named: HashMap<String, usize>,
 }
 
 /// A `defaults` section and a record of how it is inherited.
-struct Base {
+struct DefaultsEntry {
     draft: Draft,
     /// Whether a section inherits from this one by name, with `from`.
     explicit: bool,
     /// Whether a proxy inherits from this section implicitly, because it was the most recent one.
     implicit: bool,
-    heirs: Heirs,
+    inheritors: Inheritors,
 }
 
 /// A section that is about to inherit from a `defaults` section.
 #[derive(Clone, Copy)]
-pub(super) struct Heir {
+pub(super) struct Inheritor {
     pub(super) kind: ProxyKind,
     pub(super) is_defaults: bool,
     /// Whether the section names its `defaults` with `from`.
@@ -41,24 +41,29 @@ impl Defaults {
             self.named.insert(draft.proxy.name.clone(), index);
         }
         self.latest = Some(index);
-        self.all.push(Base { draft, explicit: false, implicit: false, heirs: Heirs::default() });
+        self.all.push(DefaultsEntry {
+            draft,
+            explicit: false,
+            implicit: false,
+            inheritors: Inheritors::default(),
+        });
     }
 
     /// Returns the frontend/backend capabilities of the inheriting proxies, by `defaults` section
     /// name.
-    pub(super) fn heirs(&self) -> HashMap<String, Heirs> {
-        let used = self.all.iter().filter(|base| base.heirs.frontend || base.heirs.backend);
-        used.map(|base| (base.draft.proxy.name.clone(), base.heirs)).collect()
+    pub(super) fn inheritors(&self) -> HashMap<String, Inheritors> {
+        let used = self.all.iter().filter(|base| base.inheritors.frontend || base.inheritors.backend);
+        used.map(|base| (base.draft.proxy.name.clone(), base.inheritors)).collect()
     }
 
     /// Returns the named `defaults` sections, in configuration order.
     pub(super) fn finish(self) -> Vec<NamedDefaults> {
         let named = self.all.into_iter().filter(|base| !base.draft.proxy.name.is_empty());
-        let keep = |Base { draft, heirs, .. }: Base| NamedDefaults {
+        let keep = |DefaultsEntry { draft, inheritors, .. }: DefaultsEntry| NamedDefaults {
             name: draft.proxy.name.clone(),
             place: draft.proxy.place.clone(),
             base: Box::new(draft.proxy),
-            frontend: heirs.frontend,
+            frontend: inheritors.frontend,
         };
         named.map(keep).collect()
     }
@@ -78,19 +83,19 @@ impl Defaults {
         self.all.get(index).filter(|base| base.explicit).map(|base| &base.draft.proxy.place)
     }
 
-    /// Records that `heir` inherits from the section at `index` and returns that section. Reports a
+    /// Records that `inheritor` inherits from the section at `index` and returns that section. Reports a
     /// diagnostic if the inheritance is ambiguous or not allowed.
-    pub(super) fn bequeath(
+    pub(super) fn inherit_from(
         &mut self,
         index: usize,
-        heir: Heir,
+        inheritor: Inheritor,
         cx: &mut Cx<'_>,
         args: &Args<'_>,
     ) -> Option<&Draft> {
         let base = self.all.get_mut(index)?;
-        base.note(heir);
-        let Base { draft, explicit: true, implicit: true, .. } = &*base else {
-            base.judge(heir, cx, args);
+        base.record_inheritor(inheritor);
+        let DefaultsEntry { draft, explicit: true, implicit: true, .. } = &*base else {
+            base.check_inheritance(inheritor, cx, args);
             return Some(&base.draft);
         };
         // HAProxy labels this an alert but continues, so report it as a warning.
@@ -101,43 +106,43 @@ impl Defaults {
             draft.proxy.name, draft.proxy.place
         );
         cx.warn(args, 0, text);
-        base.judge(heir, cx, args);
+        base.check_inheritance(inheritor, cx, args);
         Some(&base.draft)
     }
 }
 
-impl Base {
-    fn note(&mut self, heir: Heir) {
-        self.explicit |= heir.explicit;
-        self.implicit |= !heir.explicit;
-        if !heir.is_defaults {
-            self.heirs.frontend |= heir.kind.is_frontend();
-            self.heirs.backend |= heir.kind.is_backend();
+impl DefaultsEntry {
+    fn record_inheritor(&mut self, inheritor: Inheritor) {
+        self.explicit |= inheritor.explicit;
+        self.implicit |= !inheritor.explicit;
+        if !inheritor.is_defaults {
+            self.inheritors.frontend |= inheritor.kind.is_frontend();
+            self.inheritors.backend |= inheritor.kind.is_backend();
         }
     }
 
-    /// Reports an error if `heir` would inherit rules or captures that it cannot use.
-    fn judge(&self, heir: Heir, cx: &mut Cx<'_>, args: &Args<'_>) {
+    /// Reports an error if `inheritor` would inherit rules or captures that it cannot use.
+    fn check_inheritance(&self, inheritor: Inheritor, cx: &mut Cx<'_>, args: &Args<'_>) {
         let proxy = &self.draft.proxy;
         let mut refuse = |text: &str, at: Option<&Place>| {
             let at = at.map(|place| format!(" (defaults section at {place})")).unwrap_or_default();
-            let here = cx.here();
+            let here = cx.location_prefix();
             cx.alert_word(args, 0, format!("{here}: {text}{at}."));
         };
         let place = Some(&proxy.place);
-        let is_backend = !heir.is_defaults && heir.kind == ProxyKind::Backend;
+        let is_backend = !inheritor.is_defaults && inheritor.kind == ProxyKind::Backend;
         if proxy.has_rules() {
-            if heir.is_defaults {
+            if inheritor.is_defaults {
                 refuse(
                     "a defaults section cannot inherit from a defaults section defining TCP/HTTP rules",
                     place,
                 );
-            } else if heir.kind == ProxyKind::Listen {
+            } else if inheritor.kind == ProxyKind::Listen {
                 refuse(
                     "a listen section cannot inherit from a defaults section defining TCP/HTTP rules",
                     None,
                 );
-            } else if self.heirs.frontend && self.heirs.backend {
+            } else if self.inheritors.frontend && self.inheritors.backend {
                 refuse(
                     "frontends and backends cannot inherit from the same defaults section if it defines TCP/HTTP rules",
                     place,
@@ -150,14 +155,14 @@ impl Base {
                      'tcp-request session' rules",
                     place,
                 );
-            } else if heir.kind == ProxyKind::Frontend && !proxy.tcp_response_content.is_empty() {
+            } else if inheritor.kind == ProxyKind::Frontend && !proxy.tcp_response_content.is_empty() {
                 refuse(
                     "a frontend section cannot inherit from a defaults section defining 'tcp-response content' rules",
                     place,
                 );
             }
         }
-        if (heir.is_defaults || is_backend)
+        if (inheritor.is_defaults || is_backend)
             && !(proxy.request_slots.is_empty() && proxy.response_slots.is_empty())
         {
             // The misspelling "capptures" matches HAProxy's message.

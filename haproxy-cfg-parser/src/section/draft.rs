@@ -2,7 +2,7 @@
 
 use crate::context::{Acls, Args, Cx, NamedAcls};
 use crate::model::{Place, Proxy, ProxyKind, ServerLine};
-use crate::section::defaults::{Defaults, Heir};
+use crate::section::defaults::{Defaults, Inheritor};
 use crate::section::inherit::inherit;
 use crate::{Severity, value};
 use std::collections::HashMap;
@@ -49,14 +49,14 @@ impl Draft {
 
     /// Creates a scratch copy of the section, used to validate lines that must have no effect. The
     /// ACLs move to the copy, and the caller must move them back.
-    pub(crate) fn aside(&mut self, cx: &Cx<'_>) -> Self {
-        let mut aside = Self::new(self.proxy.kind, cx);
-        aside.proxy.name.clone_from(&self.proxy.name);
-        aside.proxy.place = self.proxy.place.clone();
-        aside.proxy.mode = self.proxy.mode;
-        aside.acls = std::mem::take(&mut self.acls);
-        aside.order = self.order.clone();
-        aside
+    pub(crate) fn scratch_copy(&mut self, cx: &Cx<'_>) -> Self {
+        let mut scratch = Self::new(self.proxy.kind, cx);
+        scratch.proxy.name.clone_from(&self.proxy.name);
+        scratch.proxy.place = self.proxy.place.clone();
+        scratch.proxy.mode = self.proxy.mode;
+        scratch.acls = std::mem::take(&mut self.acls);
+        scratch.order = self.order.clone();
+        scratch
     }
 
     fn new(kind: ProxyKind, cx: &Cx<'_>) -> Self {
@@ -92,12 +92,12 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
     let anonymous = is_defaults && (name.is_empty() || name == "from");
     cx.defaults = if is_defaults && !anonymous { name.to_owned() } else { String::new() };
     if !is_defaults && name.is_empty() {
-        cx.wrong(args, 0, format!("'{section}' expects an <id> argument"));
+        cx.error(args, 0, format!("'{section}' expects an <id> argument"));
         return None;
     }
     // HAProxy allows any character in the name of a `defaults` section.
-    if let Some(c) = value::not_in_name(name).filter(|_| !is_defaults) {
-        cx.wrong(args, 1, format!("character '{c}' is not permitted in '{section}' name '{name}'."));
+    if let Some(c) = value::invalid_name_char(name).filter(|_| !is_defaults) {
+        cx.error(args, 1, format!("character '{c}' is not permitted in '{section}' name '{name}'."));
         return None;
     }
     if !anonymous {
@@ -110,7 +110,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
             );
             cx.alert_word(args, 1, text);
         }
-        duplicate(cx, args, (!is_defaults).then_some(kind), name);
+        check_duplicate_name(cx, args, (!is_defaults).then_some(kind), name);
     }
     let mut next = if anonymous { 1 } else { 2 };
     let mut base = if is_defaults { None } else { defaults.latest() };
@@ -121,10 +121,10 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
             Some(found) => (base, explicit) = (Some(found), true),
             None if from.is_empty() && is_defaults => {}
             None if from.is_empty() => {
-                cx.wrong(args, next, "'from' expects the name of a 'defaults' section.")
+                cx.error(args, next, "'from' expects the name of a 'defaults' section.")
             }
             None => {
-                let here = cx.here();
+                let here = cx.location_prefix();
                 let name = if anonymous { "" } else { name };
                 let text = format!("{here} : defaults section '{from}' not found for {section} '{name}'.");
                 cx.alert_word(args, next + 1, text);
@@ -132,8 +132,8 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
         }
         next += 2;
     }
-    let heir = Heir { kind, is_defaults, explicit };
-    let mut draft = match base.and_then(|base| defaults.bequeath(base, heir, cx, args)) {
+    let inheritor = Inheritor { kind, is_defaults, explicit };
+    let mut draft = match base.and_then(|base| defaults.inherit_from(base, inheritor, cx, args)) {
         Some(base) => start_from(base, kind, is_defaults, cx.place.clone()),
         None => Draft::new(kind, cx),
     };
@@ -147,7 +147,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
             super::proxy::outdated::address_on_section(cx, &mut draft, args, next);
         } else {
             let text = format!("'{section}' cannot handle unexpected argument '{}'.", args.get(next));
-            cx.wrong(args, next, text);
+            cx.error(args, next, text);
         }
     }
     Some(draft)
@@ -155,7 +155,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
 
 /// Checks a new section's name against earlier sections: overlapping capabilities are an error, and
 /// any other clash is a warning. `kind` is `None` for `defaults`.
-fn duplicate(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind>, name: &str) {
+fn check_duplicate_name(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind>, name: &str) {
     let this = kind.map_or("defaults", ProxyKind::title);
     let covers = |other: ProxyKind| {
         kind.is_some_and(|kind| {
@@ -177,7 +177,11 @@ fn duplicate(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind>, name: &s
         cx.alert_word(args, 1, text);
     }
     if let Some((other, place)) = first {
-        cx.report(Severity::Warning, args.span(1), format!("{start} {}", dangerous(other, name, &place)));
+        cx.report(
+            Severity::Warning,
+            args.span(1),
+            format!("{start} {}", duplicate_name_warning(other, name, &place)),
+        );
     }
     match kind {
         Some(kind) => cx.declare(kind, name),
@@ -186,7 +190,7 @@ fn duplicate(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind>, name: &s
 }
 
 /// Formats the end of the warning about a duplicate section name.
-pub(super) fn dangerous(other: &str, name: &str, place: &Place) -> String {
+pub(super) fn duplicate_name_warning(other: &str, name: &str, place: &Place) -> String {
     format!(
         "{other} '{name}' declared at {place}. This is dangerous and will not be supported anymore in version 3.3."
     )

@@ -1,10 +1,10 @@
 //! `fcgi-app` sections (manual 10.1).
 
 use super::modifier::Modifier;
-use super::other::expects;
+use super::other::require_argument;
 use super::{log, proxy::acl};
 use crate::context::{Acls, Args, Cx};
-use crate::expr::{self, Site};
+use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
 use crate::model::{Condition, FcgiApp, LogTarget, Mode, Proxy};
 use crate::value;
@@ -30,12 +30,14 @@ pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         "index" => "<filename>",
         _ => "<regex>",
     };
-    if !expects(cx, args, &format!("'{word}' expects {what} as argument.")) || cx.too_many_for(args, 2, 1) {
+    if !require_argument(cx, args, &format!("'{word}' expects {what} as argument."))
+        || cx.too_many_for(args, 2, 1)
+    {
         return;
     }
     if let Some((reason, at)) = Some(text).filter(|_| word == "path-info").and_then(value::regex_problem) {
         let wrong = format!("'{text}' : regex '{text}' is invalid (error={reason}, erroffset={at}).");
-        cx.wrong(args, 1, wrong);
+        cx.error(args, 1, wrong);
         return;
     }
     let value = Some(text.to_owned());
@@ -66,7 +68,7 @@ pub(crate) fn acl(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 
 /// Parses `pass-header NAME [if|unless CONDITION]`.
 pub(crate) fn pass_header(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    if !expects(cx, args, "'pass-header' expects <name> as arguments.") {
+    if !require_argument(cx, args, "'pass-header' expects <name> as arguments.") {
         return;
     }
     let Some(condition) = condition(cx, args, 2) else { return };
@@ -77,16 +79,16 @@ pub(crate) fn pass_header(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 /// Parses `set-param NAME FORMAT [if|unless CONDITION]`.
 pub(crate) fn set_param(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 0, "'set-param' expects <name> and <value> as arguments.");
+        cx.error(args, 0, "'set-param' expects <name> and <value> as arguments.");
         return;
     }
     let Some(condition) = condition(cx, args, 3) else { return };
-    match expr::log_format(cx, args.get(2), Site::new(Stage::BackendRequest.bit())) {
+    match expr::log_format(cx, args.get(2), ExprContext::new(Stage::BackendRequest.bit())) {
         Ok(format) => {
             let name = args.get(1).to_owned();
             change(cx, |app| app.params.push((name, format, condition)));
         }
-        Err(reason) => cx.wrong(args, 2, format!("'{}' : {reason}.", args.get(1))),
+        Err(reason) => cx.error(args, 2, format!("'{}' : {reason}.", args.get(1))),
     }
 }
 
@@ -97,7 +99,7 @@ fn condition(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<Option<Condi
         return Some(None);
     }
     if !matches!(args.get(at), "if" | "unless") {
-        cx.wrong(
+        cx.error(
             args,
             at,
             format!("'{name}' : unexpected '{}', 'if' or 'unless' may stand here.", args.get(at)),
@@ -107,12 +109,12 @@ fn condition(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<Option<Condi
     let known = std::mem::take(&mut cx.acls);
     let read = expr::condition(cx, &known, &args.rest(at), &[Stage::BackendRequest]);
     cx.acls = known;
-    read.map(Some).map_err(|reason| cx.wrong(args, at, format!("'{name}' : {reason}."))).ok()
+    read.map(Some).map_err(|reason| cx.error(args, at, format!("'{name}' : {reason}."))).ok()
 }
 
 /// Parses `option NAME`.
 pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
-    let (here, on) = (cx.here(), *modifier == Modifier::Set);
+    let (here, on) = (cx.location_prefix(), *modifier == Modifier::Set);
     match args.get(1) {
         "" => cx.alert_word(args, 0, format!("{here}: 'option' expects an option name.")),
         "max-reqs" if !on => {
@@ -134,19 +136,25 @@ pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) 
         "get-values" => change(cx, |app| app.get_values = on),
         "keep-conn" => change(cx, |app| app.keep_conn = Some(on)),
         "mpxs-conns" => change(cx, |app| app.mpxs_conns = on),
-        other => cx.wrong(args, 1, format!("unknown option '{other}'.")),
+        other => cx.error(args, 1, format!("unknown option '{other}'.")),
     }
 }
 
 /// Reports a `use-fcgi-app` line that names an undefined application.
-pub(crate) fn unknown(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
+pub(crate) fn check_app_reference(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let apps = proxy.others.iter().filter(|(word, ..)| *word == "use-fcgi-app" && proxy.kind.is_backend());
     for (_, words, place) in apps {
         let app = words.first().map(String::as_str).unwrap_or_default();
         if !cx.named.contains(&("fcgi-app", app.to_owned())) {
             let message = format!("proxy '{}' : fcgi-app '{app}' not found.", proxy.name);
             let place = Some(place.clone());
-            findings.push(Diagnostic { severity: Severity::Alert, place, span: None, message, help: None });
+            diagnostics.push(Diagnostic {
+                severity: Severity::Alert,
+                place,
+                span: None,
+                message,
+                help: None,
+            });
         }
     }
 }
@@ -154,9 +162,9 @@ pub(crate) fn unknown(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>
 /// Reports applications without `docroot`, and backends that have a FastCGI application but no
 /// FastCGI server or vice versa.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
+    let mut diagnostics = Vec::new();
     let mut alert = |place, message| {
-        findings.push(Diagnostic {
+        diagnostics.push(Diagnostic {
             severity: Severity::Alert,
             place: Some(place),
             span: None,
@@ -166,25 +174,25 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     };
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled && proxy.kind.is_backend()) {
         let name = &proxy.name;
-        let speaks = |server: &crate::model::ServerLine| {
+        let uses_fcgi = |server: &crate::model::ServerLine| {
             server.others.iter().any(|(word, args)| *word == "proto" && args.iter().any(|arg| arg == "fcgi"))
         };
         let app = proxy.others.iter().find(|(word, ..)| *word == "use-fcgi-app");
         if let Some((.., place)) = app {
-            if !proxy.servers.iter().any(|server| speaks(server)) {
+            if !proxy.servers.iter().any(|server| uses_fcgi(server)) {
                 let text = format!("proxy '{name}': FCGI app configured but no FCGI server found.");
                 alert(place.clone(), text);
             }
         } else if proxy.mode != Mode::Http {
             // `proto fcgi` outside HTTP mode is reported by the mode checks.
-        } else if let Some(server) = proxy.servers.iter().find(|server| speaks(server)) {
+        } else if let Some(server) = proxy.servers.iter().find(|server| uses_fcgi(server)) {
             let text = format!("proxy '{name}': FCGI server '{}' has no FCGI app configured.", server.name);
             alert(server.place.clone(), text);
         }
     }
     let apps = cx.config.fcgi_apps.iter();
-    for app in apps.filter(|app| app.docroot.is_none() && !cx.broken.contains(&app.place)) {
+    for app in apps.filter(|app| app.docroot.is_none() && !cx.invalid_sections.contains(&app.place)) {
         alert(app.place.clone(), format!("fcgi-app '{}': no docroot configured.", app.name));
     }
-    findings
+    diagnostics
 }

@@ -10,15 +10,15 @@ use crate::value;
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
     if name.is_empty() {
-        cx.wrong(args, 0, "missing name for http-errors section.");
+        cx.error(args, 0, "missing name for http-errors section.");
         return false;
     }
-    if let Some(c) = value::not_in_name(name) {
-        cx.wrong(args, 1, format!("character '{c}' is not permitted in 'http-errors' name '{name}'."));
+    if let Some(c) = value::invalid_name_char(name) {
+        cx.error(args, 1, format!("character '{c}' is not permitted in 'http-errors' name '{name}'."));
         return false;
     }
-    if let Some(there) = cx.named_before("http-errors", name) {
-        let here = cx.here();
+    if let Some(there) = cx.previous_declaration("http-errors", name) {
+        let here = cx.location_prefix();
         let text = format!("{here}: http-errors section '{name}' already exists (declared at {there}).");
         cx.alert_word(args, 1, text);
     }
@@ -33,7 +33,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
         super::other::unknown(cx, args, "http-errors", None);
         return;
     }
-    cx.uses(Class::Keyword, "errorfile");
+    cx.record_use(Class::Keyword, "errorfile");
     if let Some(file) = error_page::file(cx, args, "errorfile: ")
         && let Some(set) = cx.config.http_errors.last_mut()
     {

@@ -11,7 +11,7 @@ impl NamedDefaults {
     /// # Errors
     /// Returns a message if `name` is invalid or the section has frontend-only rules or captures.
     pub fn backend(&self, name: &str, mode: Option<Mode>) -> Result<Proxy, String> {
-        if let Some(c) = value::not_in_name(name) {
+        if let Some(c) = value::invalid_name_char(name) {
             return Err(format!("character '{c}' is not permitted in backend name '{name}'."));
         }
         let base = &self.base;
@@ -47,7 +47,7 @@ pub(super) fn inherit(proxy: &mut Proxy, kind: ProxyKind, is_defaults: bool, pla
         proxy.acls.clear();
         return;
     }
-    seclude_acls(proxy);
+    namespace_acls(proxy);
     if !kind.is_frontend() {
         proxy.tcp_request_connection.clear();
         proxy.tcp_request_session.clear();
@@ -73,22 +73,22 @@ fn rulesets(proxy: &mut Proxy) -> [&mut Vec<Rule>; 7] {
 
 /// Renames inherited ACLs so that only the inherited rules can reference them. The new names
 /// contain spaces, so they cannot clash with the proxy's own.
-fn seclude_acls(proxy: &mut Proxy) {
+fn namespace_acls(proxy: &mut Proxy) {
     if proxy.acls.is_empty() {
         return;
     }
     let names: HashSet<String> = proxy.acls.iter().map(|acl| acl.name.clone()).collect();
     let defaults = proxy.name.clone();
-    let secluded = |name: &str| format!("defaults {defaults} {name}");
+    let qualified = |name: &str| format!("defaults {defaults} {name}");
     for Acl { name, .. } in &mut proxy.acls {
-        *name = secluded(name);
+        *name = qualified(name);
     }
     let rename = |condition: &mut Condition| {
         for term in condition.any_of.iter_mut().flatten() {
             if let Test::Named(name) = &mut term.test
                 && names.contains(name)
             {
-                *name = secluded(name);
+                *name = qualified(name);
             }
         }
     };

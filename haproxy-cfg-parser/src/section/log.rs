@@ -21,7 +21,7 @@ pub(crate) fn line(
 ) {
     if modifier == Modifier::No {
         if args.has(1) {
-            cx.wrong(args, 1, "log : 'no log' does not expect arguments");
+            cx.error(args, 1, "log : 'no log' does not expect arguments");
         }
         logs.clear();
         return;
@@ -37,7 +37,7 @@ pub(crate) fn line_of(cx: &mut Cx<'_>, name: &str, logs: &mut Vec<LogTarget>, ar
 fn read(cx: &mut Cx<'_>, name: &str, logs: &mut Vec<LogTarget>, args: &Args<'_>, global: bool) {
     match target(cx, args, global) {
         Ok(target) => logs.push(target),
-        Err((index, text)) => cx.wrong(args, index, format!("{name} : {text}")),
+        Err((index, text)) => cx.error(args, index, format!("{name} : {text}")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `log-forward` sections (manual 3.10).
 
-use super::draft::dangerous;
+use super::draft::duplicate_name_warning;
 use super::modifier::Modifier;
 use super::{bind, log};
 use crate::context::{Args, Cx};
@@ -10,10 +10,10 @@ use crate::value::{self, TimeError};
 use crate::{Diagnostic, Severity, suggest};
 
 /// Valid arguments of `option host` (manual 3.10).
-const HOSTS: [&str; 4] = ["append", "fill", "keep", "replace"];
+const HOST_MODES: [&str; 4] = ["append", "fill", "keep", "replace"];
 
 /// `bind` options that `dgram-bind` also accepts.
-const DATAGRAM: [&str; 4] = ["interface", "name", "namespace", "transparent"];
+const DGRAM_BIND_OPTIONS: [&str; 4] = ["interface", "name", "namespace", "transparent"];
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     // Duplicate `log-forward` names are reported by `other::open`.
@@ -26,7 +26,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
             );
             cx.alert(message);
         } else if let Some(place) = cx.named_at.get(&("defaults", name.to_owned())) {
-            let end = dangerous("defaults", name, place);
+            let end = duplicate_name_warning("defaults", name, place);
             let message = format!("{start} log-forward section '{name}' has the same name as {end}");
             cx.report(Severity::Warning, None, message);
         }
@@ -47,7 +47,7 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut LogForward)) {
 pub(crate) fn count(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(0);
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, format!("'{word}' expects an integer argument."));
+        cx.error(args, 0, format!("'{word}' expects an integer argument."));
     } else if !cx.too_many(args, 1) {
         let number = value::lenient_integer(args.get(1)).max(0) as u64;
         change(cx, |section| match word {
@@ -71,7 +71,7 @@ pub(crate) fn bind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 }
 
 /// Parses `dgram-bind ADDRESS OPTIONS` (UDP).
-pub(crate) fn datagrams(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
+pub(crate) fn dgram_bind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let text = args.get(1);
     if text.is_empty() {
         return;
@@ -89,22 +89,23 @@ pub(crate) fn datagrams(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
             }
             Err(error) => error.to_string(),
         };
-        cx.wrong(args, 1, format!("'dgram-bind {text}' : {wrong}"));
+        cx.error(args, 1, format!("'dgram-bind {text}' : {wrong}"));
         return;
     }
     let mut options = BindOptions::default();
     let mut index = 2;
     while args.has(index) {
         let word = args.get(index);
-        let row = table::ROWS.iter().find(|row| row.name == word && DATAGRAM.contains(&row.name));
+        let row =
+            table::OPTIONS.iter().find(|row| row.name == word && DGRAM_BIND_OPTIONS.contains(&row.name));
         let Some(row) = row else {
-            let best = suggest::closest(word, table::ROWS.iter().map(|row| row.name));
+            let best = suggest::closest(word, table::OPTIONS.iter().map(|row| row.name));
             let hint = best.map_or_else(|| ".".to_owned(), |best| format!("; did you mean '{best}' maybe ?"));
-            cx.wrong(args, index, format!("unknown keyword '{word}' in 'log-forward' section{hint}"));
+            cx.error(args, index, format!("unknown keyword '{word}' in 'log-forward' section{hint}"));
             return;
         };
         if let Err(reason) = (row.parse)(cx, &mut options, row.name, args.get(index + 1)) {
-            cx.wrong(args, index, reason);
+            cx.error(args, index, reason);
             return;
         }
         index += 1 + row.args;
@@ -117,20 +118,20 @@ pub(crate) fn datagrams(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
     if name != "client" {
-        cx.wrong(args, 1, format!("unknown keyword 'timeout {name}' in log-forward section."));
+        cx.error(args, 1, format!("unknown keyword 'timeout {name}' in log-forward section."));
         return;
     }
     if text.is_empty() {
-        cx.wrong(args, 1, "missing timeout client value.");
+        cx.error(args, 1, "missing timeout client value.");
         return;
     }
     match value::time(text, "ms") {
         Ok(time) => change(cx, |section| section.client = Some(time)),
         Err(TimeError::Overflow) => {
-            cx.wrong(args, 2, format!("timer overflow in argument '{text}' to 'timeout client'."));
+            cx.error(args, 2, format!("timer overflow in argument '{text}' to 'timeout client'."));
         }
         Err(TimeError::Unexpected(c)) => {
-            cx.wrong(args, 2, format!("unexpected character '{c}' in 'timeout client'."));
+            cx.error(args, 2, format!("unexpected character '{c}' in 'timeout client'."));
         }
     }
 }
@@ -150,26 +151,28 @@ pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) 
     match (args.get(1), args.get(2)) {
         ("dont-parse-log", "") => change(cx, |section| section.dont_parse_log = on),
         ("assume-rfc6587-ntf", "") => change(cx, |section| section.assume_rfc6587_ntf = on),
-        ("host", how) if HOSTS.contains(&how) => {
+        ("host", how) if HOST_MODES.contains(&how) => {
             let how = how.to_owned();
             change(cx, |section| section.host = on.then_some(how));
         }
         ("host", how) => {
-            cx.wrong(args, 2, format!("'option host' expects {}, not '{how}'.", HOSTS.join(", ")))
+            cx.error(args, 2, format!("'option host' expects {}, not '{how}'.", HOST_MODES.join(", ")))
         }
         ("dont-parse-log" | "assume-rfc6587-ntf", _) => {
             cx.too_many_for(args, 2, 1);
         }
-        (name, _) => cx.wrong(args, 1, format!("unknown option '{name}' in log-forward section.")),
+        (name, _) => cx.error(args, 1, format!("unknown option '{name}' in log-forward section.")),
     }
 }
 
 /// Warns about `log-forward` sections that have neither `bind` nor `dgram-bind`.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let deaf = cx.config.log_forwards.iter().filter(|section| {
-        section.binds.is_empty() && section.datagrams.is_empty() && !cx.broken.contains(&section.place)
+    let unbound = cx.config.log_forwards.iter().filter(|section| {
+        section.binds.is_empty()
+            && section.datagrams.is_empty()
+            && !cx.invalid_sections.contains(&section.place)
     });
-    let finding = |section: &LogForward| Diagnostic {
+    let diagnostic = |section: &LogForward| Diagnostic {
         severity: Severity::Warning,
         place: Some(section.place.clone()),
         span: None,
@@ -179,5 +182,5 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
         ),
         help: Some("add `bind` or `dgram-bind` with an address".to_owned()),
     };
-    deaf.map(finding).collect()
+    unbound.map(diagnostic).collect()
 }

@@ -1,9 +1,9 @@
 //! `log-profile` sections (manual 3.11).
 
 use super::modifier::Modifier;
-use super::other::expects;
+use super::other::require_argument;
 use crate::context::{Args, Cx};
-use crate::expr::{self, Site};
+use crate::expr::{self, ExprContext};
 use crate::model::{LogProfile, LogStep};
 use crate::suggest;
 
@@ -17,7 +17,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
 
 /// Parses `log-tag TEXT`.
 pub(crate) fn tag(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    if expects(cx, args, "'log-tag' expects a tag for use in syslog.") && !cx.too_many(args, 1) {
+    if require_argument(cx, args, "'log-tag' expects a tag for use in syslog.") && !cx.too_many(args, 1) {
         let tag = args.get(1).to_owned();
         if let Some(profile) = cx.config.log_profiles.last_mut() {
             profile.log_tag = Some(tag);
@@ -30,7 +30,7 @@ pub(crate) fn on(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(1);
     let Some(step) = STEPS.into_iter().find(|step| *step == word) else {
         let text = format!("'on' expects a step, one of {}; not '{word}'.", STEPS.join(", "));
-        cx.wrong(args, 1, text);
+        cx.error(args, 1, text);
         if let Some(best) = suggest::closest(word, STEPS) {
             cx.help(format!("did you mean `{best}`?"));
         }
@@ -49,7 +49,7 @@ pub(crate) fn on(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
             "format" => &mut line.format,
             "sd" => &mut line.sd,
             _ => {
-                cx.wrong(
+                cx.error(
                     args,
                     index,
                     format!("'on {step}' : unknown word '{word}', 'drop', 'format' and 'sd' may stand here."),
@@ -58,13 +58,13 @@ pub(crate) fn on(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
             }
         };
         if !args.has(index + 1) {
-            cx.wrong(args, index, format!("'on {step}' : '{word}' expects a log format as argument."));
+            cx.error(args, index, format!("'on {step}' : '{word}' expects a log format as argument."));
             return;
         }
-        match expr::log_format(cx, text, Site::new(u32::MAX)) {
+        match expr::log_format(cx, text, ExprContext::new(u32::MAX)) {
             Ok(format) => *slot = Some(format),
             Err(reason) => {
-                cx.wrong(args, index + 1, format!("'on {step}' : {reason}."));
+                cx.error(args, index + 1, format!("'on {step}' : {reason}."));
                 return;
             }
         }

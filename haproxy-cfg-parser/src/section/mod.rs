@@ -67,7 +67,7 @@ impl Sections {
         let Some((modifier, args)) = modifier::read(cx, args) else { return };
         match &mut self.current {
             Current::None => {
-                let here = cx.here();
+                let here = cx.location_prefix();
                 let text = format!("{here}: unknown keyword '{}' out of section.", args.get(0));
                 cx.alert_word(&args, 0, text);
             }
@@ -90,7 +90,7 @@ impl Sections {
                 self.close(cx);
                 if cx.after_global {
                     let text = "global section detected after a non-global one, the prevalence of their statements is unspecified";
-                    let text = format!("{} : {text}", cx.here());
+                    let text = format!("{} : {text}", cx.location_prefix());
                     cx.report(Severity::Diag, args.span(0), text);
                 }
                 cx.section = "global";
@@ -103,31 +103,31 @@ impl Sections {
             "userlist" => {
                 self.close(cx);
                 cx.section = "userlist";
-                cx.uses(Class::Section, "userlist");
+                cx.record_use(Class::Section, "userlist");
                 self.current = if userlist::open(cx, args) { Current::Userlist } else { Current::None };
             }
             "http-errors" => {
                 self.close(cx);
                 cx.section = "http-errors";
-                cx.uses(Class::Section, "http-errors");
+                cx.record_use(Class::Section, "http-errors");
                 self.current = if http_errors::open(cx, args) { Current::HttpErrors } else { Current::None };
             }
             "mailers" => {
                 self.close(cx);
                 cx.section = "mailers";
-                cx.uses(Class::Section, "mailers");
+                cx.record_use(Class::Section, "mailers");
                 self.current = if mailers::open(cx, args) { Current::Mailers } else { Current::None };
             }
             "resolvers" => {
                 self.close(cx);
                 cx.section = "resolvers";
-                cx.uses(Class::Section, "resolvers");
+                cx.record_use(Class::Section, "resolvers");
                 self.current = if resolvers::open(cx, args) { Current::Resolvers } else { Current::None };
             }
             "cluster" => {
                 self.close(cx);
                 cx.section = "cluster";
-                cx.uses(Class::Section, "cluster");
+                cx.record_use(Class::Section, "cluster");
                 self.current =
                     cluster::open(cx, args).map_or(Current::None, |draft| Current::Cluster(Box::new(draft)));
             }
@@ -142,7 +142,7 @@ impl Sections {
                 let Some(section) = keywords::other::section(name) else { return false };
                 self.close(cx);
                 cx.section = section.name;
-                cx.uses(Class::Section, section.name);
+                cx.record_use(Class::Section, section.name);
                 other::open(cx, section, args);
                 self.current = Current::Other(section);
             }
@@ -155,7 +155,7 @@ impl Sections {
         cx.proxy.clear();
         let (place, errors) = std::mem::take(&mut self.started);
         if cx.errors() > errors {
-            cx.broken.insert(place);
+            cx.invalid_sections.insert(place);
         }
         match std::mem::take(&mut self.current) {
             Current::Proxy(draft) => draft::close(cx, *draft, &mut self.defaults),
@@ -175,7 +175,7 @@ impl Sections {
     pub(crate) fn finish(&mut self, cx: &mut Cx<'_>) {
         self.close(cx);
         let defaults = std::mem::take(&mut self.defaults);
-        cx.heirs = defaults.heirs();
+        cx.inheritors = defaults.inheritors();
         cx.config.defaults = defaults.finish();
         resolvers::finish(cx);
     }

@@ -14,7 +14,7 @@ pub(crate) enum Modifier {
 }
 
 /// Keywords that accept a `no` or `default` prefix.
-const NEGATED: &[&str] = &[
+const NEGATABLE_KEYWORDS: &[&str] = &[
     "option",
     "log",
     "busy-polling",
@@ -32,10 +32,10 @@ pub(super) fn read<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<(Modifier, Ar
         "default" => Modifier::Default,
         _ => return Some((Modifier::Set, *args)),
     };
-    if NEGATED.contains(&args.get(1)) {
+    if NEGATABLE_KEYWORDS.contains(&args.get(1)) {
         return Some((modifier, args.skip(1)));
     }
-    let here = cx.here();
+    let here = cx.location_prefix();
     cx.alert_word(args, 0, format!("{here}: negation/default currently supported only for options, log, busy-polling, set-dumpable, strict-limits, insecure-fork-wanted and numa-cpu-mapping."));
     None
 }

@@ -14,21 +14,21 @@ const BUILT_IN_RINGS: [&str; 3] = ["buf0", "stdout", "stderr"];
 /// Opens a section and validates its header line.
 pub(super) fn open(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>) {
     let name = args.get(1);
-    cx.part = name.to_owned();
-    let here = cx.here();
+    cx.section_name = name.to_owned();
+    let here = cx.location_prefix();
     // Open the section even if its name is invalid, to avoid spurious errors on its lines.
     (section.open)(cx, name);
-    if let (Some(text), "") = (section.unnamed, name) {
+    if let (Some(text), "") = (section.missing_name_error, name) {
         cx.alert_word(args, 0, format!("{here}{text}"));
         return;
     }
-    if let Some(text) = forbidden(section.name, name) {
+    if let Some(text) = invalid_name_message(section.name, name) {
         cx.alert_word(args, 1, format!("{here}{text}"));
     }
     if section.name == "crt-store" && args.has(2) {
-        cx.wrong(args, 2, "'crt-store' section only supports a <name> argument.");
+        cx.error(args, 2, "'crt-store' section only supports a <name> argument.");
     }
-    if section.unnamed.is_some() && section.name != "ring" {
+    if section.missing_name_error.is_some() && section.name != "ring" {
         cx.too_many(args, 1);
     }
     let known = (section.name, name.to_owned());
@@ -57,8 +57,8 @@ pub(super) fn open(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>) {
 }
 
 /// Returns the error message if `name` contains a character that this kind of section forbids.
-fn forbidden(section: &str, name: &str) -> Option<String> {
-    let c = value::not_in_name(name)?;
+fn invalid_name_message(section: &str, name: &str) -> Option<String> {
+    let c = value::invalid_name_char(name)?;
     match section {
         "peers" | "log-forward" | "mailers" => {
             Some(format!(" : character '{c}' is not permitted in '{section}' name '{name}'."))
@@ -74,12 +74,13 @@ pub(super) fn line(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>, modifier
     let word = args.get(0);
     match section.keywords.iter().find(|row| row.name == word) {
         Some(row) => {
-            cx.uses(Class::Keyword, row.name);
+            cx.record_use(Class::Keyword, row.name);
             let mut modifier = modifier;
             (row.parse)(cx, &mut modifier, args);
         }
         None => {
-            let text = format!("{}{}", cx.here(), section.unknown.replacen("{}", word, 1));
+            let text =
+                format!("{}{}", cx.location_prefix(), section.unknown_keyword_error.replacen("{}", word, 1));
             cx.alert_word(args, 0, text);
             if let Some(best) = suggest::closest(word, section.keywords.iter().map(|row| row.name)) {
                 cx.help(format!("did you mean `{best}`?"));
@@ -89,10 +90,10 @@ pub(super) fn line(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>, modifier
 }
 
 /// Reports `text` as an error and returns false if the keyword has no argument.
-pub(super) fn expects(cx: &mut Cx<'_>, args: &Args<'_>, text: &str) -> bool {
+pub(super) fn require_argument(cx: &mut Cx<'_>, args: &Args<'_>, text: &str) -> bool {
     let good = !args.get(1).is_empty();
     if !good {
-        cx.wrong(args, 0, text);
+        cx.error(args, 0, text);
     }
     good
 }
@@ -101,7 +102,7 @@ pub(super) fn expects(cx: &mut Cx<'_>, args: &Args<'_>, text: &str) -> bool {
 pub(super) fn unknown(cx: &mut Cx<'_>, args: &Args<'_>, section: &str, best: Option<&str>) {
     let word = args.get(0);
     let hint = best.map(|best| format!("; did you mean '{best}' maybe ?")).unwrap_or_default();
-    cx.wrong(args, 0, format!("unknown keyword '{word}' in '{section}' section{hint}"));
+    cx.error(args, 0, format!("unknown keyword '{word}' in '{section}' section{hint}"));
     if let Some(best) = best {
         cx.help(format!("did you mean `{best}`?"));
     }

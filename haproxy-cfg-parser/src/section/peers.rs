@@ -48,9 +48,9 @@ pub(crate) fn shards(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let text = args.get(1);
     match text.parse::<i32>() {
         Ok(count) if count > 0 => change(cx, |peers| peers.shards = count),
-        Ok(_) => cx.wrong(args, 1, "'shards' : expects a strictly positive integer argument"),
-        Err(_) if text.is_empty() => cx.wrong(args, 0, "'shards' : missing value"),
-        Err(_) => cx.wrong(args, 1, format!("'shards' : expects an integer argument, found '{text}'")),
+        Ok(_) => cx.error(args, 1, "'shards' : expects a strictly positive integer argument"),
+        Err(_) if text.is_empty() => cx.error(args, 0, "'shards' : missing value"),
+        Err(_) => cx.error(args, 1, format!("'shards' : expects an integer argument, found '{text}'")),
     }
 }
 
@@ -63,16 +63,16 @@ pub(crate) fn log(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
 
 /// Parses `table NAME type ...`.
 pub(crate) fn table(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    let name = format!("{}/{}", cx.part, args.get(1));
+    let name = format!("{}/{}", cx.section_name, args.get(1));
     match table::table(cx, args, 2, &name) {
         Ok(table) => {
-            if let Some(place) = cx.named_before("table of peers", &name) {
+            if let Some(place) = cx.previous_declaration("table of peers", &name) {
                 let text = format!(
                     "stick-table name '{}' conflicts with table declared in peers '{}' at {place}.",
                     args.get(1),
-                    cx.part
+                    cx.section_name
                 );
-                cx.wrong(args, 1, text);
+                cx.error(args, 1, text);
             }
             cx.named.insert(("table", name));
             change(cx, |peers| {
@@ -80,7 +80,7 @@ pub(crate) fn table(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
                 peers.stick_tables.push(table);
             });
         }
-        Err((index, text)) => cx.wrong(args, index, text),
+        Err((index, text)) => cx.error(args, index, text),
     }
 }
 
@@ -99,19 +99,19 @@ pub(crate) fn bind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         (peers.peers.iter().any(|peer| peer.listens), other)
     });
     if mixed {
-        cx.wrong(args, 0, "mixing \"peer\" and \"bind\" line is forbidden");
+        cx.error(args, 0, "mixing \"peer\" and \"bind\" line is forbidden");
     } else if let Some(place) = other {
         let text = format!(
             "One listener per \"peers\" section is authorized but another is already configured at [{place}]."
         );
-        cx.wrong(args, 0, text);
+        cx.error(args, 0, text);
     } else if let Some(addresses) =
         (!text.is_empty()).then(|| bind::addresses(cx, args, &format!("'bind {text}'"), text)).flatten()
     {
         let several =
             |address: &Address| matches!(address, Address::Inet { ports, .. } if ports.0 != ports.1);
         if addresses.len() > 1 || addresses.iter().any(|(address, _)| several(address)) {
-            cx.wrong(
+            cx.error(
                 args,
                 1,
                 "Only one listener per \"peers\" section is authorized. Multiple listening addresses or port range are not supported.",
@@ -148,7 +148,7 @@ pub(crate) fn peer(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let Some(peers) = cx.config.peers.last() else { return };
     let bound = peers.bind.is_some();
     if bound && word == "peer" {
-        cx.wrong(args, 0, "mixing \"peer\" and \"bind\" line is forbidden");
+        cx.error(args, 0, "mixing \"peer\" and \"bind\" line is forbidden");
         return;
     }
     if word == "peer" && args.get(2).is_empty() {
@@ -156,10 +156,14 @@ pub(crate) fn peer(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         cx.warn(args, 0, text);
         return;
     }
-    let first = if local { cx.named_before("local peer", &format!("{}/{name}", cx.part)) } else { None };
+    let first = if local {
+        cx.previous_declaration("local peer", &format!("{}/{name}", cx.section_name))
+    } else {
+        None
+    };
     if let Some(place) = first {
         let text = format!("'{word} {name}' : local peer name already referenced at {place}. {name}");
-        cx.wrong(args, 1, text);
+        cx.error(args, 1, text);
         return;
     }
     let mut server = template(cx);
@@ -201,7 +205,7 @@ fn address(cx: &mut Cx<'_>, args: &Args<'_>, local: bool) -> Result<Option<Addre
     match value::address(text, &cx.env) {
         // Only the local peer needs a port, because it listens on this address.
         Ok(Address::Inet { ports: (0, 0), .. }) if local => {
-            cx.wrong(args, 2, format!("'{word} {name}' : missing port specification in '{text}'"));
+            cx.error(args, 2, format!("'{word} {name}' : missing port specification in '{text}'"));
         }
         Ok(Address::Inet { host: Host::Name(host), .. }) if !cx.resolves(&host) => {
             let place = cx.place.to_string();
@@ -209,7 +213,7 @@ fn address(cx: &mut Cx<'_>, args: &Args<'_>, local: bool) -> Result<Option<Addre
             cx.alert_word(args, 2, text);
         }
         Ok(address) => return Ok(Some(address)),
-        Err(error) => cx.wrong(args, 2, format!("'{word} {name}' : {error}")),
+        Err(error) => cx.error(args, 2, format!("'{word} {name}' : {error}")),
     }
     Err(())
 }
@@ -217,9 +221,9 @@ fn address(cx: &mut Cx<'_>, args: &Args<'_>, local: bool) -> Result<Option<Addre
 /// Reports sections without a local peer, duplicate peer names, TLS mismatches and ignored shards.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let Some(local) = cx.env.get("HAPROXY_LOCALPEER") else { return Vec::new() };
-    let mut findings = Vec::new();
+    let mut diagnostics = Vec::new();
     let sections =
-        cx.config.peers.iter().filter(|peers| !peers.disabled && !cx.broken.contains(&peers.place));
+        cx.config.peers.iter().filter(|peers| !peers.disabled && !cx.invalid_sections.contains(&peers.place));
     // HAProxy checks the sections in reverse order.
     for peers in sections.rev() {
         let mut names = HashMap::new();
@@ -231,7 +235,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
                     peer.name, peer.place
                 );
                 let place = Some(peer.place.clone());
-                findings.push(Diagnostic {
+                diagnostics.push(Diagnostic {
                     severity: Severity::Alert,
                     place,
                     span: None,
@@ -242,7 +246,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
         }
         let mut warn = |place: &Place, message: String, help: String| {
             let (place, help) = (Some(place.clone()), Some(help));
-            findings.push(Diagnostic { severity: Severity::Warning, place, span: None, message, help });
+            diagnostics.push(Diagnostic { severity: Severity::Warning, place, span: None, message, help });
         };
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else {
             let message =
@@ -283,5 +287,5 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
             }
         }
     }
-    findings
+    diagnostics
 }

@@ -13,7 +13,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
             "{}: The 'program' section is deprecated and will be eventually removed, it can be still allowed by setting \
              'expose-deprecated-directives' keyword in the 'global' section defined before any 'program' section. Please, \
              consider to use a process manager instead of 'program' section, such as sysvinit, systemd, supervisord or s6.",
-            cx.here()
+            cx.location_prefix()
         );
         cx.report(Severity::Warning, None, text);
     }
@@ -29,7 +29,7 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut Program)) {
 
 /// Parses `command PROGRAM ARGUMENTS`.
 pub(crate) fn command(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    if given(cx, args, "a command with optional arguments separated in words") {
+    if require_argument(cx, args, "a command with optional arguments separated in words") {
         let words = args.owned(1);
         change(cx, |program| program.command = words);
     }
@@ -38,7 +38,7 @@ pub(crate) fn command(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 /// Parses `user NAME` and `group NAME`.
 pub(crate) fn identity(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(0);
-    if cx.too_many(args, 1) || !given(cx, args, &format!("a {word} name")) {
+    if cx.too_many(args, 1) || !require_argument(cx, args, &format!("a {word} name")) {
         return;
     }
     let name = Some(args.get(1).to_owned());
@@ -57,15 +57,15 @@ pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) 
                 change(cx, |program| program.kept_on_reload = kept);
             }
         }
-        "" => drop(given(cx, args, "an option name")),
-        other => cx.wrong(args, 1, format!("unknown option '{other}'.")),
+        "" => drop(require_argument(cx, args, "an option name")),
+        other => cx.error(args, 1, format!("unknown option '{other}'.")),
     }
 }
 
-fn given(cx: &mut Cx<'_>, args: &Args<'_>, what: &str) -> bool {
+fn require_argument(cx: &mut Cx<'_>, args: &Args<'_>, what: &str) -> bool {
     let good = !args.get(1).is_empty();
     if !good {
-        let text = format!("{}: '{}' expects {what}.", cx.here(), args.get(0));
+        let text = format!("{}: '{}' expects {what}.", cx.location_prefix(), args.get(0));
         cx.alert_word(args, 0, text);
     }
     good
@@ -74,13 +74,14 @@ fn given(cx: &mut Cx<'_>, args: &Args<'_>, what: &str) -> bool {
 /// Reports `program` sections that have no `command`.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let idle = cx.config.programs.iter();
-    let idle = idle.filter(|program| program.command.is_empty() && !cx.broken.contains(&program.place));
-    let finding = |program: &Program| Diagnostic {
+    let idle =
+        idle.filter(|program| program.command.is_empty() && !cx.invalid_sections.contains(&program.place));
+    let diagnostic = |program: &Program| Diagnostic {
         severity: Severity::Alert,
         place: Some(program.place.clone()),
         span: None,
         message: format!("The program section '{}' lacks a command to launch.", program.name),
         help: None,
     };
-    idle.map(finding).collect()
+    idle.map(diagnostic).collect()
 }

@@ -12,22 +12,22 @@ use std::time::Duration;
 
 /// Name of the implicit section that uses the system's name servers, unless the configuration
 /// defines it.
-const DEFAULT: &str = "default";
+const DEFAULT_SECTION: &str = "default";
 /// File that lists the system's name servers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Maximum duration that HAProxy's timers can represent.
-const LONGEST: Duration = Duration::from_millis(i32::MAX as u64);
+const MAX_TIMEOUT: Duration = Duration::from_millis(i32::MAX as u64);
 
 /// Opens a `resolvers` section. Reports an error and returns false if its name is missing, invalid
 /// or a duplicate.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
     if name.is_empty() {
-        cx.wrong(args, 0, "missing name for resolvers section.");
+        cx.error(args, 0, "missing name for resolvers section.");
         return false;
     }
-    if let Some(c) = value::not_in_name(name) {
-        cx.wrong(args, 1, format!("character '{c}' is not permitted in 'resolvers' name '{name}'."));
+    if let Some(c) = value::invalid_name_char(name) {
+        cx.error(args, 1, format!("character '{c}' is not permitted in 'resolvers' name '{name}'."));
         return false;
     }
     if let Some(other) = cx.config.resolvers.iter().find(|known| known.name == name) {
@@ -47,13 +47,13 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
 /// Parses a line of the current `resolvers` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     let word = args.get(0);
-    match table::ROWS.iter().find(|row| row.name == word) {
+    match table::KEYWORDS.iter().find(|row| row.name == word) {
         Some(row) => {
-            cx.uses(crate::model::Class::Keyword, row.name);
+            cx.record_use(crate::model::Class::Keyword, row.name);
             (row.parse)(cx, &mut (), args);
         }
         None => {
-            let best = suggest::closest(word, table::ROWS.iter().map(|row| row.name));
+            let best = suggest::closest(word, table::KEYWORDS.iter().map(|row| row.name));
             super::other::unknown(cx, args, "resolvers", best);
         }
     }
@@ -62,21 +62,21 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
 /// Warns about `resolvers` sections that have no name servers.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     // After any error, skip the warning: the invalid line may have been a `nameserver`.
-    let sound = cx.errors() == 0;
-    let idle = cx.config.resolvers.iter().filter(|section| sound && section.nameservers.is_empty());
-    let finding = |section: &Resolvers| {
+    let no_errors = cx.errors() == 0;
+    let idle = cx.config.resolvers.iter().filter(|section| no_errors && section.nameservers.is_empty());
+    let diagnostic = |section: &Resolvers| {
         let message =
             format!("resolvers '{}' [{}] has no nameservers configured!", section.name, section.place);
         let place = Some(section.place.clone());
         Diagnostic { severity: Severity::Warning, place, span: None, message, help: None }
     };
-    idle.map(finding).collect()
+    idle.map(diagnostic).collect()
 }
 
 /// Adds the implicit `default` section after the last file, unless the configuration defines one.
 pub(super) fn finish(cx: &mut Cx<'_>) {
-    if cx.config.resolvers.iter().all(|section| section.name != DEFAULT) {
-        let mut section = Resolvers::new(DEFAULT, cx.place.clone());
+    if cx.config.resolvers.iter().all(|section| section.name != DEFAULT_SECTION) {
+        let mut section = Resolvers::new(DEFAULT_SECTION, cx.place.clone());
         // The section is implicit, so a system without name servers is not an error.
         add_system_nameservers(cx, &mut section);
         if !section.nameservers.is_empty() {
@@ -89,11 +89,11 @@ pub(super) fn finish(cx: &mut Cx<'_>) {
 pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
     if text.is_empty() {
-        cx.wrong(args, 0, "'nameserver' expects <name> and <addr>[:<port>] as arguments.");
+        cx.error(args, 0, "'nameserver' expects <name> and <addr>[:<port>] as arguments.");
         return;
     }
-    if let Some(c) = value::not_in_name(name) {
-        cx.wrong(args, 1, format!("character '{c}' is not permitted in server name '{name}'."));
+    if let Some(c) = value::invalid_name_char(name) {
+        cx.error(args, 1, format!("character '{c}' is not permitted in server name '{name}'."));
         return;
     }
     let place = cx.place.clone();
@@ -113,7 +113,7 @@ pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
                 section.nameservers.push(Nameserver { name: name.into(), address, place });
             }
         }
-        Err(reason) => cx.wrong(args, 2, format!("'nameserver {name}' : {reason}")),
+        Err(reason) => cx.error(args, 2, format!("'nameserver {name}' : {reason}")),
     }
 }
 
@@ -145,7 +145,7 @@ fn address(text: &str, cx: &Cx<'_>) -> Result<SocketAddr, String> {
 pub(crate) fn resolv_conf(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let Some(mut section) = cx.config.resolvers.pop() else { return };
     match add_system_nameservers(cx, &mut section) {
-        None => cx.wrong(args, 0, format!("failed to open {RESOLV_CONF}.")),
+        None => cx.error(args, 0, format!("failed to open {RESOLV_CONF}.")),
         Some(0) => {
             let text = format!("parsing [{RESOLV_CONF}]: no nameserver found.");
             cx.report(Severity::Warning, args.span(0), text);
@@ -188,7 +188,7 @@ fn add_system_nameservers(cx: &Cx<'_>, section: &mut Resolvers) -> Option<usize>
 /// Parses `resolve_retries N`.
 pub(crate) fn retries(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(1) {
-        cx.wrong(args, 0, "'resolve_retries' expects <nb> as argument.");
+        cx.error(args, 0, "'resolve_retries' expects <nb> as argument.");
         return;
     }
     let count = value::lenient_integer(args.get(1)).clamp(0, i64::from(u32::MAX));
@@ -200,7 +200,7 @@ pub(crate) fn retries(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Parses `accepted_payload_size N`.
 pub(crate) fn payload(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(1) {
-        cx.wrong(args, 0, "'accepted_payload_size' expects <nb> as argument.");
+        cx.error(args, 0, "'accepted_payload_size' expects <nb> as argument.");
         return;
     }
     let text = args.get(1);
@@ -213,7 +213,7 @@ pub(crate) fn payload(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         None => {
             let reason =
                 format!("'accepted_payload_size' must be between 12 and 65535 inclusive (was {text}).");
-            cx.wrong(args, 1, reason);
+            cx.error(args, 1, reason);
         }
     }
 }
@@ -221,7 +221,7 @@ pub(crate) fn payload(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Parses `hold STATUS TIME`.
 pub(crate) fn hold(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(2) {
-        cx.wrong(args, 0, "'hold' expects an <event> and a <time> as arguments.");
+        cx.error(args, 0, "'hold' expects an <event> and a <time> as arguments.");
         cx.alert("<event> can be either 'valid', 'nx', 'refused', 'timeout', or 'other'".into());
         return;
     }
@@ -238,7 +238,7 @@ pub(crate) fn hold(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
             let text = format!(
                 "'hold' unknown <event>: '{kind}', expects either 'nx', 'timeout', 'valid', 'obsolete' or 'other'."
             );
-            cx.wrong(args, 1, text);
+            cx.error(args, 1, text);
             return;
         }
     };
@@ -253,9 +253,9 @@ pub(crate) fn hold(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let kind = args.get(1);
     match kind {
-        "" => cx.wrong(args, 0, "'timeout' expects 'retry' or 'resolve' and <time> as arguments."),
+        "" => cx.error(args, 0, "'timeout' expects 'retry' or 'resolve' and <time> as arguments."),
         "resolve" | "retry" if !args.has(2) => {
-            cx.wrong(args, 1, format!("'timeout {kind}' expects <time> as argument."));
+            cx.error(args, 1, format!("'timeout {kind}' expects <time> as argument."));
         }
         "resolve" | "retry" => {
             let Some(time) = delay(cx, args, 2, kind, &format!("timeout {kind}")) else { return };
@@ -265,7 +265,7 @@ pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         _ => {
             let text =
                 format!("'timeout' expects 'retry' or 'resolve' and <time> as arguments got '{kind}'.");
-            cx.wrong(args, 1, text);
+            cx.error(args, 1, text);
         }
     }
 }
@@ -273,9 +273,9 @@ pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Parses word `index` as a time (default unit: milliseconds), reporting errors in HAProxy's
 /// wording.
 fn delay(cx: &mut Cx<'_>, args: &Args<'_>, index: usize, kind: &str, what: &str) -> Option<Duration> {
-    let here = cx.here();
+    let here = cx.location_prefix();
     match value::time(args.get(index), "ms") {
-        Ok(time) if time <= LONGEST => Some(time),
+        Ok(time) if time <= MAX_TIMEOUT => Some(time),
         Ok(_) | Err(TimeError::Overflow) => {
             let text = format!(
                 "{here}: timer overflow in argument <{kind}> to <{what}>, maximum value is 2147483647 ms (~24.8 days)."

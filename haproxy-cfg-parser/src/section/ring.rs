@@ -1,7 +1,7 @@
 //! `ring` sections (manual 3.9).
 
 use super::modifier::Modifier;
-use super::other::expects;
+use super::other::require_argument;
 use super::{log, server};
 use crate::context::{Args, Cx};
 use crate::model::{Ring, ServerLine};
@@ -10,7 +10,7 @@ use crate::{Diagnostic, Severity};
 use std::time::Duration;
 
 /// Default size of a ring in bytes, equal to the default buffer size.
-const SIZE: u64 = 16_384;
+const DEFAULT_SIZE: u64 = 16_384;
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let place = cx.place.clone();
@@ -40,7 +40,7 @@ pub(crate) fn maxlen(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 fn bytes(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<u64> {
     let size = value::size(args.get(1)).ok().filter(|size| *size > 0);
     if size.is_none() {
-        cx.wrong(args, 1, format!("invalid size '{}' for new sink buffer.", args.get(1)));
+        cx.error(args, 1, format!("invalid size '{}' for new sink buffer.", args.get(1)));
     }
     size
 }
@@ -49,13 +49,13 @@ fn bytes(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<u64> {
 pub(crate) fn format(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     match log::framing(args.get(1)) {
         Some(format) => change(cx, |ring| ring.format = Some(format)),
-        None => cx.wrong(args, 1, format!("unknown format '{}'.", args.get(1))),
+        None => cx.error(args, 1, format!("unknown format '{}'.", args.get(1))),
     }
 }
 
 /// Parses `description TEXT`.
 pub(crate) fn description(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    if expects(cx, args, "missing ring description text.") {
+    if require_argument(cx, args, "missing ring description text.") {
         let text = args.rest(1).join(" ");
         change(cx, |ring| ring.description = Some(text));
     }
@@ -63,7 +63,7 @@ pub(crate) fn description(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 
 /// Parses `backing-file FILE`.
 pub(crate) fn backing_file(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    if expects(cx, args, "'backing-file' expects a file name as argument.") {
+    if require_argument(cx, args, "'backing-file' expects a file name as argument.") {
         let file = args.get(1).to_owned();
         change(cx, |ring| ring.backing_file = Some(file));
     }
@@ -77,17 +77,17 @@ pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         return;
     }
     if text.is_empty() {
-        cx.wrong(args, 1, format!("'timeout {name}' expects <time> as argument."));
+        cx.error(args, 1, format!("'timeout {name}' expects <time> as argument."));
         return;
     }
-    let here = cx.here();
-    let most = Duration::from_millis(i32::MAX as u64);
+    let here = cx.location_prefix();
+    let max_timeout = Duration::from_millis(i32::MAX as u64);
     match value::time(text, "ms") {
         Err(TimeError::Unexpected(c)) => {
             let text = format!("{here}: unexpected character '{c}' in argument to <timeout {name}>.");
             cx.alert_word(args, 2, text);
         }
-        Ok(time) if time <= most => change(cx, |ring| match name {
+        Ok(time) if time <= max_timeout => change(cx, |ring| match name {
             "connect" => ring.connect = Some(time),
             _ => ring.server = Some(time),
         }),
@@ -111,23 +111,23 @@ pub(crate) fn server(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
     let Some(ring) = cx.config.rings.last() else { return };
     let owner = ring.name.clone();
-    if let Some(first) = cx.named_before("server of a ring", &format!("{owner}/{name}")) {
+    if let Some(first) = cx.previous_declaration("server of a ring", &format!("{owner}/{name}")) {
         let text = format!(
             "backend '{owner}', another server named '{name}' was already defined at line {}, please use distinct names.",
             first.line
         );
-        cx.wrong(args, 1, text);
+        cx.error(args, 1, text);
         return;
     }
     let template = ServerLine::blank(cx.place.clone());
-    if let Some(server) = server::at_once(cx, args, &owner, &template) {
+    if let Some(server) = server::non_proxy_server(cx, args, &owner, &template) {
         change(cx, |ring| ring.servers.push(server));
     }
 }
 
 /// Returns the maximum message length in a HAProxy ring of `size` bytes, after a fixed overhead and
 /// a length prefix of one to three bytes. Returns `None` if the ring is smaller than that overhead.
-fn longest(size: u64) -> Option<u64> {
+fn max_payload(size: u64) -> Option<u64> {
     let room = size.checked_sub(194)?;
     let length = match room {
         0..240 => 1,
@@ -137,8 +137,8 @@ fn longest(size: u64) -> Option<u64> {
     room.checked_sub(length)
 }
 
-fn whole<'c>(cx: &'c Cx<'_>) -> impl Iterator<Item = &'c Ring> {
-    cx.config.rings.iter().filter(|ring| !cx.broken.contains(&ring.place))
+fn valid_rings<'c>(cx: &'c Cx<'_>) -> impl Iterator<Item = &'c Ring> {
+    cx.config.rings.iter().filter(|ring| !cx.invalid_sections.contains(&ring.place))
 }
 
 fn warning(ring: &Ring, message: String, help: &str) -> Diagnostic {
@@ -148,28 +148,28 @@ fn warning(ring: &Ring, message: String, help: &str) -> Diagnostic {
 
 /// Warns about rings that have servers but lack `timeout connect` or `timeout server`.
 pub(crate) fn timeouts(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let endless =
+    let lacks_timeouts =
         |ring: &&Ring| !ring.servers.is_empty() && (ring.connect.is_none() || ring.server.is_none());
-    let finding = |ring: &Ring| {
-        let text = super::proxy::timeout::missing("backend", &ring.name);
+    let diagnostic = |ring: &Ring| {
+        let text = super::proxy::timeout::missing_timeouts_warning("backend", &ring.name);
         warning(ring, text, "add `timeout connect` and `timeout server`")
     };
-    whole(cx).filter(endless).map(finding).collect()
+    valid_rings(cx).filter(lacks_timeouts).map(diagnostic).collect()
 }
 
 /// Warns about rings whose `maxlen` exceeds the available payload size.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    let mut findings = Vec::new();
-    for ring in whole(cx) {
-        let longest = longest(ring.size.unwrap_or(SIZE));
-        if let Some((length, longest)) = ring.maxlen.zip(longest).filter(|(length, longest)| length > longest)
+    let mut diagnostics = Vec::new();
+    for ring in valid_rings(cx) {
+        let max_len = max_payload(ring.size.unwrap_or(DEFAULT_SIZE));
+        if let Some((length, max_len)) = ring.maxlen.zip(max_len).filter(|(length, max_len)| length > max_len)
         {
             let name = &ring.name;
             let text = format!(
-                "ring '{name}' event max length '{length}' exceeds max payload size, forced to '{longest}'."
+                "ring '{name}' event max length '{length}' exceeds max payload size, forced to '{max_len}'."
             );
-            findings.push(warning(ring, text, "raise `size`, or lower `maxlen`"));
+            diagnostics.push(warning(ring, text, "raise `size`, or lower `maxlen`"));
         }
     }
-    findings
+    diagnostics
 }

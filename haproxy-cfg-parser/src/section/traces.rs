@@ -1,7 +1,7 @@
 //! `traces` sections (manual 3.14).
 
 use super::modifier::Modifier;
-use super::other::expects;
+use super::other::require_argument;
 use crate::context::{Args, Cx};
 use crate::model::Trace;
 
@@ -10,7 +10,7 @@ pub(crate) fn open(_: &mut Cx<'_>, _: &str) {}
 
 /// Parses `trace SOURCE ARGS`, which takes the same arguments as the runtime API's `trace` command.
 pub(crate) fn trace(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
-    if expects(cx, args, "'trace' expects a source, or 'all', as argument.") {
+    if require_argument(cx, args, "'trace' expects a source, or 'all', as argument.") {
         let (source, words, place) = (args.get(1).to_owned(), args.owned(2), cx.place.clone());
         cx.config.traces.push(Trace { source, words, place });
     }

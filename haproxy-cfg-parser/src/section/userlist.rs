@@ -11,18 +11,21 @@ use crate::value;
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
     if name.is_empty() {
-        let here = cx.here();
+        let here = cx.location_prefix();
         cx.alert_word(args, 0, format!("{here}: 'userlist' expects <name> as arguments."));
         return false;
     }
-    if let Some(c) = value::not_in_name(name) {
-        let text = format!("{}: character '{c}' is not permitted in 'userlist' name '{name}'.", cx.here());
+    if let Some(c) = value::invalid_name_char(name) {
+        let text = format!(
+            "{}: character '{c}' is not permitted in 'userlist' name '{name}'.",
+            cx.location_prefix()
+        );
         cx.alert_word(args, 1, text);
         return false;
     }
     cx.too_many(args, 1);
-    if cx.named_before("userlist", name).is_some() {
-        let here = cx.here();
+    if cx.previous_declaration("userlist", name).is_some() {
+        let here = cx.location_prefix();
         let text = format!("{here}: ignoring duplicated userlist '{name}'.");
         cx.report(crate::Severity::Warning, args.span(1), text);
     }
@@ -34,15 +37,15 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
 /// Parses a line of the current `userlist` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     let word = args.get(0);
-    match table::ROWS.iter().find(|row| row.name == word) {
+    match table::KEYWORDS.iter().find(|row| row.name == word) {
         Some(row) => {
-            cx.uses(crate::model::Class::Keyword, row.name);
+            cx.record_use(crate::model::Class::Keyword, row.name);
             (row.parse)(cx, &mut (), args);
         }
         None => {
-            let text = format!("{}: unknown keyword '{word}' in 'userlist' section", cx.here());
+            let text = format!("{}: unknown keyword '{word}' in 'userlist' section", cx.location_prefix());
             cx.alert_word(args, 0, text);
-            if let Some(best) = suggest::closest(word, table::ROWS.iter().map(|row| row.name)) {
+            if let Some(best) = suggest::closest(word, table::KEYWORDS.iter().map(|row| row.name)) {
                 cx.help(format!("did you mean `{best}`?"));
             }
         }
@@ -52,7 +55,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
 /// Parses `group NAME [users A,B,...]`.
 pub(crate) fn group(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let name = args.get(1);
-    let here = cx.here();
+    let here = cx.location_prefix();
     if name.is_empty() {
         cx.alert_word(args, 0, format!("{here}: 'group' expects <name> as arguments."));
         return;
@@ -88,7 +91,7 @@ pub(crate) fn group(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Parses `user NAME [password|insecure-password TEXT] [groups A,B,...]`.
 pub(crate) fn user(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let name = args.get(1);
-    let here = cx.here();
+    let here = cx.location_prefix();
     if name.is_empty() {
         cx.alert_word(args, 0, format!("{here}: 'user' expects <name> as arguments."));
         return;

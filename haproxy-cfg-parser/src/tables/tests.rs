@@ -14,7 +14,7 @@ use std::io;
 use std::path::Path;
 
 /// Sections that the examples may reference.
-const AROUND: &str = "\
+const PRELUDE: &str = "\
 peers p
     peer a 127.0.0.1:1024
 resolvers r
@@ -35,9 +35,9 @@ backend a
 ";
 
 /// The real system plus a mock `otel.cfg`, which one example references.
-struct Example(SystemWorld);
+struct ExampleWorld(SystemWorld);
 
-impl World for Example {
+impl World for ExampleWorld {
     fn env(&self) -> Vec<(String, String)> {
         self.0.env()
     }
@@ -64,7 +64,7 @@ impl World for Example {
 /// Parses `text` and returns its error messages.
 fn errors(text: &str) -> Vec<String> {
     let source = Source::new("t.cfg", text);
-    let (_, diagnostics) = parse(&[source], &Example(SystemWorld::default()));
+    let (_, diagnostics) = parse(&[source], &ExampleWorld(SystemWorld::default()));
     let alerts = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity == Severity::Alert);
     alerts.map(|diagnostic| diagnostic.message).collect()
 }
@@ -72,12 +72,12 @@ fn errors(text: &str) -> Vec<String> {
 /// Asserts that the line parses in at least one kind of proxy section.
 fn parses_in_a_proxy(line: &str) {
     let in_section = |section: &str| {
-        errors(&format!("{AROUND}{section}\n    mode http\n    server s0 127.0.0.1:80\n    {line}\n"))
+        errors(&format!("{PRELUDE}{section}\n    mode http\n    server s0 127.0.0.1:80\n    {line}\n"))
     };
     let all = [
         in_section("listen x"),
-        errors(&format!("{AROUND}frontend x\n    mode http\n    {line}\n")),
-        errors(&format!("{AROUND}defaults x\n    {line}\n")),
+        errors(&format!("{PRELUDE}frontend x\n    mode http\n    {line}\n")),
+        errors(&format!("{PRELUDE}defaults x\n    {line}\n")),
     ];
     assert!(all.iter().any(Vec::is_empty), "{line}: {all:?}");
 }
@@ -95,9 +95,9 @@ fn names_are_unique_and_documented() {
         }
     }
     for names in [
-        global::ROWS.iter().chain(tune::ROWS).map(|row| row.name).collect::<Vec<_>>(),
-        proxy::ROWS.iter().chain(timeout::ROWS).map(|row| row.name).collect(),
-        option::ROWS.iter().map(|row| row.name).collect(),
+        global::KEYWORDS.iter().chain(tune::KEYWORDS).map(|row| row.name).collect::<Vec<_>>(),
+        proxy::KEYWORDS.iter().chain(timeout::KEYWORDS).map(|row| row.name).collect(),
+        option::OPTIONS.iter().map(|row| row.name).collect(),
     ] {
         let unique: HashSet<_> = names.iter().collect();
         assert_eq!(unique.len(), names.len());
@@ -106,20 +106,20 @@ fn names_are_unique_and_documented() {
 
 #[test]
 fn examples_of_keywords_parse() {
-    for row in proxy::ROWS.iter().chain(timeout::ROWS) {
+    for row in proxy::KEYWORDS.iter().chain(timeout::KEYWORDS) {
         parses_in_a_proxy(row.example);
         assert!(row.example.starts_with(row.name), "{}", row.name);
     }
-    for row in option::ROWS {
+    for row in option::OPTIONS {
         parses_in_a_proxy(row.example);
         assert!(row.example.starts_with(row.name), "{}", row.name);
     }
-    for row in global::ROWS.iter().chain(tune::ROWS) {
+    for row in global::KEYWORDS.iter().chain(tune::KEYWORDS) {
         let found = errors(&format!("global\n    {}\n", row.example));
         assert!(found.is_empty(), "{}: {found:?}", row.example);
         assert!(row.example.starts_with(row.name), "{}", row.name);
     }
-    for row in resolvers::ROWS {
+    for row in resolvers::KEYWORDS {
         let found = errors(&format!("resolvers r\n    {}\n", row.example));
         assert!(found.is_empty(), "{}: {found:?}", row.example);
     }
@@ -138,13 +138,13 @@ fn examples_of_keywords_parse() {
             assert!(row.example.starts_with(row.name), "{}", row.name);
         }
     }
-    for row in cluster::ROWS {
+    for row in cluster::KEYWORDS {
         let nodes = "node lb1 10.0.0.1:7000\n node lb2 10.0.0.2:7000\n node lb3 10.0.0.3:7000\n node w 10.0.0.4:7000\n";
         let address = "virtual-ip 10.0.0.99 interface eth0";
         let found = errors(&format!("cluster c\n data-dir d\n {nodes} {address}\n {}\n", row.example));
         assert!(found.is_empty(), "{}: {found:?}", row.example);
     }
-    for row in userlist::ROWS {
+    for row in userlist::KEYWORDS {
         let users = "    user a insecure-password x\n    user b insecure-password x\n";
         let found = errors(&format!("userlist u\n{users}    {}\n", row.example));
         assert!(found.is_empty(), "{}: {found:?}", row.example);
@@ -153,12 +153,12 @@ fn examples_of_keywords_parse() {
 
 #[test]
 fn examples_of_bind_and_server_options_parse() {
-    for row in bind::ROWS {
+    for row in bind::OPTIONS {
         let crt = if row.name == "ssl" { "crt f.pem" } else { "" };
         let address = if row.name == "nbconn" { "rhttp@a/b" } else { ":8080" };
         parses_in_a_proxy(&format!("bind {address} {} {} {crt}", row.name, row.example));
     }
-    for row in server::ROWS {
+    for row in server::OPTIONS {
         let verify = match row.name {
             "ssl" => "verify none",
             "agent-check" => "agent-port 81",
@@ -180,7 +180,7 @@ fn examples_of_actions_parse() {
             _ => "",
         };
         let found =
-            errors(&format!("{before}{AROUND}listen x\n    mode http\n    {line}\n    {line} if TRUE\n"));
+            errors(&format!("{before}{PRELUDE}listen x\n    mode http\n    {line}\n    {line} if TRUE\n"));
         assert!(found.is_empty(), "{line}: {found:?}");
         assert!(row.full_name.starts_with(row.ruleset.keyword()), "{}", row.full_name);
     }
@@ -225,10 +225,11 @@ fn call(name: &str, signature: &Signature, count: usize) -> String {
 /// Returns calls with the minimum and the maximum number of arguments. `regsub` and `set-var`
 /// always get the minimum, because their optional arguments only accept specific values.
 fn calls(name: &str, signature: &Signature) -> Vec<String> {
-    let most = if matches!(name, "regsub" | "set-var") { signature.required } else { signature.params.len() };
+    let max_args =
+        if matches!(name, "regsub" | "set-var") { signature.required } else { signature.params.len() };
     vec![
         call(name, signature, signature.required.max(usize::from(name == "http_auth"))),
-        call(name, signature, most),
+        call(name, signature, max_args),
     ]
 }
 
@@ -239,7 +240,7 @@ fn expressions_parse(expressions: &[String]) {
         .map(|(index, expression)| format!("    acl a{index} {expression} -m found\n"))
         .collect();
     let found = errors(&format!(
-        "{AROUND}listen x\n    mode http\n    stick-table type ip size 1k\n{}",
+        "{PRELUDE}listen x\n    mode http\n    stick-table type ip size 1k\n{}",
         lines.concat()
     ));
     assert!(found.is_empty(), "{found:#?}");

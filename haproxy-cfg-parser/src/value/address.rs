@@ -55,14 +55,14 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
         "ipv6" | "tcp6" => inet(rest, text, Family::V6),
         "ip" | "inet" | "tcp" => inet(rest, text, Family::Either),
         "udp" | "udp4" | "udp6" => inet(rest, text, Family::Either),
-        _ if STREAMS.contains(&prefix) => Ok(Address::Other(prefix.into(), rest.into())),
+        _ if OTHER_STREAM_PREFIXES.contains(&prefix) => Ok(Address::Other(prefix.into(), rest.into())),
         // An unknown prefix is treated as part of a host name, which then fails to resolve.
         _ => inet(bare, text, Family::Either),
     }
 }
 
 /// Prefixes of stream address families that were added in later HAProxy versions.
-const STREAMS: [&str; 7] = ["rhttp", "rev", "quic4", "quic6", "mptcp", "mptcp4", "mptcp6"];
+const OTHER_STREAM_PREFIXES: [&str; 7] = ["rhttp", "rev", "quic4", "quic6", "mptcp", "mptcp4", "mptcp6"];
 
 /// Returns true for a datagram address, which connection-oriented listeners and servers cannot use.
 pub(crate) fn is_datagram(text: &str) -> bool {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn forms() {
+    fn parses_address_forms() {
         let ip = |text: &str| Host::Ip(text.parse().unwrap());
         assert_eq!(parse(":80"), inet(Host::Any, 80, 80));
         assert_eq!(parse("*:80"), inet(Host::Any, 80, 80));

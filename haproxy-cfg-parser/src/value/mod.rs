@@ -23,7 +23,7 @@ pub(crate) use time::{TimeError, time, time_and_rest};
 
 /// Returns the first character of `name` that is not allowed in the name of a section, server or
 /// ACL.
-pub(crate) fn not_in_name(name: &str) -> Option<char> {
+pub(crate) fn invalid_name_char(name: &str) -> Option<char> {
     name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.' | ':'))
 }
 

@@ -80,9 +80,9 @@ fn cases(path: &Path) -> Vec<Case> {
 }
 
 /// A `World` with a fixed environment in which no host name resolves.
-struct Still(SystemWorld);
+struct FixedWorld(SystemWorld);
 
-impl World for Still {
+impl World for FixedWorld {
     fn env(&self) -> Vec<(String, String)> {
         vec![("HOME".into(), "/root".into())]
     }
@@ -107,9 +107,9 @@ impl World for Still {
 }
 
 fn by_parser(case: &Case) -> String {
-    let (_, found) = parse(&[Source::new("a.cfg", case.file())], &Still(SystemWorld::default()));
-    let shown = found.iter().filter(|finding| finding.severity > Severity::Diag);
-    shown.map(|finding| without_pid(&render(finding, 0)) + "\n").collect()
+    let (_, found) = parse(&[Source::new("a.cfg", case.file())], &FixedWorld(SystemWorld::default()));
+    let shown = found.iter().filter(|diagnostic| diagnostic.severity > Severity::Diag);
+    shown.map(|diagnostic| without_pid(&render(diagnostic, 0)) + "\n").collect()
 }
 
 fn by_haproxy(program: &Path, folder: &Path, case: &Case) -> String {
@@ -123,10 +123,10 @@ fn by_haproxy(program: &Path, folder: &Path, case: &Case) -> String {
         .unwrap();
     let closing =
         ["Error(s) found in configuration file", "Fatal errors found in", " version is ", "path to exec"];
-    let said = String::from_utf8_lossy(&done.stderr).into_owned();
+    let output = String::from_utf8_lossy(&done.stderr).into_owned();
     // Some of HAProxy's messages end with an empty line.
     let lines =
-        said.lines().filter(|line| !line.is_empty() && !closing.iter().any(|part| line.contains(part)));
+        output.lines().filter(|line| !line.is_empty() && !closing.iter().any(|part| line.contains(part)));
     lines.map(|line| without_pid(line) + "\n").collect()
 }
 
@@ -152,7 +152,7 @@ fn recording() -> bool {
 }
 
 #[test]
-fn the_parser_says_what_is_written_down() {
+fn parser_output_matches_the_recording() {
     if recording() {
         return lb_harness::skip::because("the record is being rewritten");
     }
@@ -165,11 +165,11 @@ fn the_parser_says_what_is_written_down() {
                 Some((reason, text)) => (reason.as_str(), text),
                 None => ("", &case.haproxy),
             };
-            let said = by_parser(&case);
+            let output = by_parser(&case);
             // Matching HAProxy is also accepted; the next recording then drops the stale reason.
-            let equal = said == *wanted || said == case.haproxy;
+            let equal = output == *wanted || output == case.haproxy;
             if reason == "?" || !equal {
-                writeln!(wrong, "{}: {}\n{wanted}instead\n{said}", path.display(), case.title).unwrap();
+                writeln!(wrong, "{}: {}\n{wanted}instead\n{output}", path.display(), case.title).unwrap();
             }
         }
     }
@@ -178,18 +178,18 @@ fn the_parser_says_what_is_written_down() {
 }
 
 #[test]
-fn haproxy_says_what_is_written_down() {
+fn haproxy_output_matches_the_recording() {
     let Some(program) = haproxy() else { return };
     let folder = tempfile::tempdir().unwrap();
     let mut wrong = String::new();
     for path in files() {
         let mut text = String::new();
         for mut case in cases(&path) {
-            let said = by_haproxy(&program, folder.path(), &case);
-            if said != case.haproxy {
-                writeln!(wrong, "{}: {}\n{}now\n{said}", path.display(), case.title, case.haproxy).unwrap();
+            let output = by_haproxy(&program, folder.path(), &case);
+            if output != case.haproxy {
+                writeln!(wrong, "{}: {}\n{}now\n{output}", path.display(), case.title, case.haproxy).unwrap();
             }
-            case.haproxy = said;
+            case.haproxy = output;
             let ours = by_parser(&case);
             let reason = case.lb.map_or_else(|| "?".to_owned(), |lb| lb.0);
             case.lb = (ours != case.haproxy).then_some((reason, ours));

@@ -7,7 +7,7 @@ use std::{fs, io};
 /// A configuration and the directory of the files that it references.
 pub(crate) struct Case {
     pub(crate) name: String,
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     pub(crate) text: String,
     pub(crate) environment: Vec<(String, String)>,
 }
@@ -18,18 +18,18 @@ pub(crate) fn load(corpus: &Path, scratch: &Path) -> Vec<Case> {
         fs::read_dir(corpus.join("cases")).unwrap().map(|entry| entry.unwrap().path()).collect();
     folders.sort();
     certificates(&scratch.join("_pki"));
-    folders.iter().filter_map(|from| one(from, scratch)).collect()
+    folders.iter().filter_map(|from| load_case(from, scratch)).collect()
 }
 
-fn one(from: &Path, scratch: &Path) -> Option<Case> {
+fn load_case(from: &Path, scratch: &Path) -> Option<Case> {
     let text = String::from_utf8(fs::read(from.join("haproxy.cfg")).ok()?).ok()?;
     let name = from.file_name()?.to_string_lossy().into_owned();
-    let folder = scratch.join(&name);
-    copy(from, &folder).ok()?;
+    let directory = scratch.join(&name);
+    copy(from, &directory).ok()?;
     let pairs = fs::read_to_string(from.join("env")).unwrap_or_default();
     let pairs = pairs.lines().filter_map(|line| line.split_once('='));
     let environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    Some(Case { name, folder, text, environment })
+    Some(Case { name, directory, text, environment })
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {

@@ -24,7 +24,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 /// Minimum share of verdicts that must agree, per thousand.
-const WANTED: usize = 970;
+const MIN_AGREEMENT_PER_MILLE: usize = 970;
 
 fn main() -> ExitCode {
     // Some test runners first request the list of tests; this binary has none.
@@ -45,17 +45,17 @@ fn main() -> ExitCode {
     let scratch = tempfile::tempdir().unwrap();
     let cases: Vec<Case> = case::load(Path::new(corpus), scratch.path())
         .into_iter()
-        .filter(|case| verdict::by_oracle(&oracle, case, &case.text).accepted)
+        .filter(|case| verdict::by_haproxy(&oracle, case, &case.text).accepted)
         .collect();
     assert!(!cases.is_empty(), "no case of {corpus} is accepted by haproxy");
 
-    let mut chance = mutate::Chance(seed);
+    let mut rng = mutate::SplitMix64(seed);
     let (mut equal, mut unexplained) = (0, 0);
     let mut reasons: BTreeMap<&str, usize> = BTreeMap::new();
     for index in 0..count as usize {
-        let case = &cases[chance.below(cases.len())];
-        let mutation = mutate::mutate(&case.text, index, &mut chance);
-        let theirs = verdict::by_oracle(&oracle, case, &mutation.text);
+        let case = &cases[rng.below(cases.len())];
+        let mutation = mutate::mutate(&case.text, index, &mut rng);
+        let theirs = verdict::by_haproxy(&oracle, case, &mutation.text);
         let ours = verdict::by_parser(case, &mutation.text);
         if theirs.accepted == ours.accepted {
             equal += 1;
@@ -78,5 +78,9 @@ fn main() -> ExitCode {
         equal as f64 * 100.0 / count as f64,
         count - equal
     );
-    if equal * 1000 >= count * WANTED && unexplained == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if equal * 1000 >= count * MIN_AGREEMENT_PER_MILLE && unexplained == 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }

@@ -11,9 +11,9 @@ pub(crate) struct Mutation {
 }
 
 /// SplitMix64 random number generator: small, and reproducible on every platform.
-pub(crate) struct Chance(pub(crate) u64);
+pub(crate) struct SplitMix64(pub(crate) u64);
 
-impl Chance {
+impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -30,27 +30,27 @@ impl Chance {
 
 /// Mutates one random word. `turn` cycles through the kinds of mutation: misspelt, missing, extra
 /// and misplaced.
-pub(crate) fn mutate(text: &str, turn: usize, chance: &mut Chance) -> Mutation {
+pub(crate) fn mutate(text: &str, turn: usize, rng: &mut SplitMix64) -> Mutation {
     let lines: Vec<&str> = text.split('\n').collect();
     let written: Vec<usize> = (0..lines.len())
         .filter(|index| !matches!(lines[*index].trim_start().chars().next(), None | Some('#')))
         .collect();
     loop {
-        let at = written[chance.below(written.len())];
+        let at = written[rng.below(written.len())];
         let mut words: Vec<String> = lines[at].split_whitespace().map(str::to_owned).collect();
-        let place = chance.below(words.len());
+        let place = rng.below(words.len());
         let kind = ["misspelt", "missing", "extra", "misplaced"][turn % 4];
         match kind {
-            "misspelt" => words[place] = misspell(&words[place], chance),
+            "misspelt" => words[place] = misspell(&words[place], rng),
             "missing" => drop(words.remove(place)),
             "extra" => {
-                let from = lines[written[chance.below(written.len())]];
+                let from = lines[written[rng.below(written.len())]];
                 let others: Vec<&str> = from.split_whitespace().collect();
-                words.insert(place + 1, others[chance.below(others.len())].to_owned());
+                words.insert(place + 1, others[rng.below(others.len())].to_owned());
             }
             _ => {
                 let word = words.remove(place);
-                words.insert(chance.below(words.len() + 1), word);
+                words.insert(rng.below(words.len() + 1), word);
             }
         }
         let indent: String = lines[at].chars().take_while(|c| c.is_whitespace()).collect();
@@ -65,14 +65,14 @@ pub(crate) fn mutate(text: &str, turn: usize, chance: &mut Chance) -> Mutation {
     }
 }
 
-fn misspell(word: &str, chance: &mut Chance) -> String {
+fn misspell(word: &str, rng: &mut SplitMix64) -> String {
     let mut letters: Vec<char> = word.chars().collect();
-    let at = chance.below(letters.len());
-    match chance.below(4) {
+    let at = rng.below(letters.len());
+    match rng.below(4) {
         0 if at + 1 < letters.len() => letters.swap(at, at + 1),
         1 if letters.len() > 1 => drop(letters.remove(at)),
         2 => letters.insert(at, letters[at]),
-        _ => letters[at] = char::from(b'a' + chance.below(26) as u8),
+        _ => letters[at] = char::from(b'a' + rng.below(26) as u8),
     }
     letters.into_iter().collect()
 }

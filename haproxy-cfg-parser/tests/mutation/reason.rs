@@ -4,19 +4,23 @@ use crate::verdict::Verdict;
 
 /// Known differences, as (rejecting side, substring of its first alert, explanation).
 const REASONS: &[(Side, &str, &str)] = &[
-    (Side::Oracle, "unable to stat SSL certificate", "certificates are read by the engine"),
-    (Side::Oracle, "SPOE", "files of SPOE agents are not read: lb refuses the filter"),
-    (Side::Oracle, "nbproc", "read as its modern line"),
-    (Side::Oracle, "not supported anymore", "read as its modern line"),
-    (Side::Oracle, "please use the 'bind' keyword", "read as its modern line"),
-    (Side::Oracle, "lua.", "what Lua registers is not known"),
-    (Side::Oracle, "did you mean 'dontlognull'", "haproxy refuses an option that it has just said to ignore"),
-    (Side::Oracle, "cannot find user id", "users are looked up when the process starts"),
-    (Side::Oracle, "cannot find group id", "users are looked up when the process starts"),
-    (Side::Oracle, "unknown user name", "users are looked up when the process starts"),
-    (Side::Oracle, "unknown group name", "users are looked up when the process starts"),
-    (Side::Oracle, "unknown keyword", "a keyword of a later haproxy"),
-    (Side::Oracle, "unknown converter", "a converter of a later haproxy"),
+    (Side::Haproxy, "unable to stat SSL certificate", "certificates are read by the engine"),
+    (Side::Haproxy, "SPOE", "files of SPOE agents are not read: lb refuses the filter"),
+    (Side::Haproxy, "nbproc", "read as its modern line"),
+    (Side::Haproxy, "not supported anymore", "read as its modern line"),
+    (Side::Haproxy, "please use the 'bind' keyword", "read as its modern line"),
+    (Side::Haproxy, "lua.", "what Lua registers is not known"),
+    (
+        Side::Haproxy,
+        "did you mean 'dontlognull'",
+        "haproxy refuses an option that it has just said to ignore",
+    ),
+    (Side::Haproxy, "cannot find user id", "users are looked up when the process starts"),
+    (Side::Haproxy, "cannot find group id", "users are looked up when the process starts"),
+    (Side::Haproxy, "unknown user name", "users are looked up when the process starts"),
+    (Side::Haproxy, "unknown group name", "users are looked up when the process starts"),
+    (Side::Haproxy, "unknown keyword", "a keyword of a later haproxy"),
+    (Side::Haproxy, "unknown converter", "a converter of a later haproxy"),
     (
         Side::Parser,
         "unexpected argument",
@@ -37,7 +41,7 @@ const REASONS: &[(Side, &str, &str)] = &[
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     /// HAProxy rejects the file and the parser accepts it.
-    Oracle,
+    Haproxy,
     /// The parser rejects the file and HAProxy accepts it.
     Parser,
 }
@@ -45,7 +49,7 @@ enum Side {
 /// Returns the known reason why the verdicts differ, or `None` if the difference is a bug.
 pub(crate) fn of(theirs: &Verdict, ours: &Verdict) -> Option<&'static str> {
     let (side, alerts) =
-        if ours.accepted { (Side::Oracle, &theirs.alerts) } else { (Side::Parser, &ours.alerts) };
+        if ours.accepted { (Side::Haproxy, &theirs.alerts) } else { (Side::Parser, &ours.alerts) };
     let first = alerts.first()?;
     REASONS.iter().find(|(of, part, _)| *of == side && first.contains(part)).map(|(.., reason)| *reason)
 }

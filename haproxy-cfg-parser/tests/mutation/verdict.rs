@@ -23,17 +23,17 @@ impl fmt::Display for Verdict {
 }
 
 /// Checks `text` with `haproxy -c`. A file without listeners (exit status 2) counts as accepted.
-pub(crate) fn by_oracle(program: &Path, case: &Case, text: &str) -> Verdict {
-    fs::write(case.folder.join("haproxy.cfg"), text).unwrap();
+pub(crate) fn by_haproxy(program: &Path, case: &Case, text: &str) -> Verdict {
+    fs::write(case.directory.join("haproxy.cfg"), text).unwrap();
     let done = Command::new(program)
         .args(["-c", "-f", "haproxy.cfg"])
-        .current_dir(&case.folder)
+        .current_dir(&case.directory)
         .env_clear()
         .envs(case.environment.iter().cloned())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&done.stderr).into_owned();
-    let alerts = said.lines().filter(|line| line.starts_with("[ALERT]"));
+    let stderr = String::from_utf8_lossy(&done.stderr).into_owned();
+    let alerts = stderr.lines().filter(|line| line.starts_with("[ALERT]"));
     let alerts = alerts.map(|line| line.split_once(" : ").map_or(line, |parts| parts.1).to_owned()).collect();
     Verdict { accepted: matches!(done.status.code(), Some(0 | 2)), alerts }
 }
@@ -71,14 +71,14 @@ impl World for CaseWorld<'_> {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.system.read(&self.case.folder.join(path))
+        self.system.read(&self.case.directory.join(path))
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.system.list_dir(&self.case.folder.join(path))
+        self.system.list_dir(&self.case.directory.join(path))
     }
 
     fn is_dir(&self, path: &Path) -> bool {
-        self.system.is_dir(&self.case.folder.join(path))
+        self.system.is_dir(&self.case.directory.join(path))
     }
 }

@@ -9,9 +9,9 @@ use std::{fmt, marker::PhantomData};
 /// Number of significant bits of a value, including the leading one, that select its bucket.
 const WIDTH: u32 = 3;
 /// Number of buckets per power of two.
-const GROUP: u64 = 1 << (WIDTH - 1);
+const BUCKETS_PER_POWER: u64 = 1 << (WIDTH - 1);
 /// Number of buckets needed to cover all `u64` values.
-const BUCKETS: usize = GROUP as usize * (u64::BITS - WIDTH + 2) as usize;
+const BUCKETS: usize = BUCKETS_PER_POWER as usize * (u64::BITS - WIDTH + 2) as usize;
 
 /// Histogram with logarithmic buckets. `T` is unused and exists for API compatibility.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl<T> Histogram<T> {
             below += u128::from(*count) * 1000;
             below > 0 && below >= rank
         });
-        reached.map_or(0, least)
+        reached.map_or(0, lower_bound)
     }
 
     /// Returns the percentiles from P0.1 to P99.9.
@@ -80,14 +80,14 @@ impl<T> Histogram<T> {
 /// Returns the bucket index of `value`. Values below 8 each have their own bucket.
 fn bucket(value: u64) -> usize {
     let shift = (u64::BITS - value.leading_zeros()).saturating_sub(WIDTH);
-    (u64::from(shift) * GROUP + (value >> shift)) as usize
+    (u64::from(shift) * BUCKETS_PER_POWER + (value >> shift)) as usize
 }
 
 /// Returns the smallest value that falls into `bucket`.
-fn least(bucket: usize) -> u64 {
+fn lower_bound(bucket: usize) -> u64 {
     let bucket = bucket as u64;
-    let shift = (bucket / GROUP).saturating_sub(1);
-    (bucket - shift * GROUP) << shift
+    let shift = (bucket / BUCKETS_PER_POWER).saturating_sub(1);
+    (bucket - shift * BUCKETS_PER_POWER) << shift
 }
 
 /// Percentiles returned by [`Histogram::percentile_stats`].
@@ -153,18 +153,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_follow_each_other_without_a_gap() {
+    fn buckets_are_contiguous() {
         assert_eq!(bucket(u64::MAX), BUCKETS - 1);
         for index in 0..BUCKETS {
-            assert_eq!(bucket(least(index)), index);
+            assert_eq!(bucket(lower_bound(index)), index);
             if index > 0 {
-                assert_eq!(bucket(least(index) - 1), index - 1);
+                assert_eq!(bucket(lower_bound(index) - 1), index - 1);
             }
         }
     }
 
     #[test]
-    fn quantiles_are_those_of_the_values() {
+    fn quantiles_match_recorded_values() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats().p50, 0);
         (0..90).for_each(|_| histogram.record(5));

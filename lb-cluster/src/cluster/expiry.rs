@@ -1,7 +1,7 @@
 //! Decides when to warn that this node's certificate is about to expire. No I/O.
 
 /// Warning thresholds in days before expiry, most urgent first.
-const MARKS: [i32; 4] = [0, 1, 7, 30];
+const WARNING_DAYS: [i32; 4] = [0, 1, 7, 30];
 
 /// Tracks which certificate expiry warnings have been issued.
 #[derive(Clone, Copy, Debug, Default)]
@@ -13,9 +13,9 @@ pub(super) struct Expiry {
 impl Expiry {
     /// Returns a warning if `days`, the remaining validity, has crossed a threshold since the last
     /// call. The first call never warns, because start-up has already done so.
-    pub(super) fn look(&mut self, days: Option<i32>) -> Option<String> {
+    pub(super) fn check(&mut self, days: Option<i32>) -> Option<String> {
         let days = days?;
-        let now = MARKS.iter().position(|mark| days < *mark).unwrap_or(MARKS.len());
+        let now = WARNING_DAYS.iter().position(|mark| days < *mark).unwrap_or(WARNING_DAYS.len());
         let before = self.passed.replace(now)?;
         (now < before).then(|| match days {
             ..0 => "this node's certificate has ended: no other node talks to this one.".to_owned(),
@@ -30,18 +30,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mark_is_told_once() {
+    fn each_threshold_warns_once() {
         let mut expiry = Expiry::default();
-        let told: Vec<_> = (-3..40).rev().filter(|days| expiry.look(Some(*days)).is_some()).collect();
+        let told: Vec<_> = (-3..40).rev().filter(|days| expiry.check(Some(*days)).is_some()).collect();
         assert_eq!(told, [29, 6, 0, -1]);
         // A renewed certificate resets the thresholds.
-        assert_eq!(expiry.look(Some(364)), None);
-        assert!(expiry.look(Some(29)).is_some_and(|text| text.contains("in 29 days")));
+        assert_eq!(expiry.check(Some(364)), None);
+        assert!(expiry.check(Some(29)).is_some_and(|text| text.contains("in 29 days")));
     }
 
     #[test]
-    fn without_a_certificate_and_at_the_start_nothing_is_told() {
+    fn no_warning_without_certificate_or_on_first_check() {
         let mut expiry = Expiry::default();
-        assert_eq!((expiry.look(None), expiry.look(Some(3)), expiry.look(Some(2))), (None, None, None));
+        assert_eq!((expiry.check(None), expiry.check(Some(3)), expiry.check(Some(2))), (None, None, None));
     }
 }

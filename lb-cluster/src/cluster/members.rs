@@ -8,15 +8,15 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// Weak reference to the main cluster node, set once that node has started.
-pub(super) type Known = Arc<OnceLock<Weak<Node>>>;
+pub(super) type MainNode = Arc<OnceLock<Weak<Node>>>;
 
 /// Interval between comparisons of the group's and the cluster's membership.
-const EVERY: Duration = Duration::from_secs(1);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that is reachable in the cluster but silent in the group for this long may have lost its
 /// disk.
-const SILENT: Duration = Duration::from_secs(3);
+const SILENCE_THRESHOLD: Duration = Duration::from_secs(3);
 /// Timeout for probing, through the main cluster, a node that is silent in the group.
-const LIMIT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Membership change that the VIP group needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +26,8 @@ enum Change {
 }
 
 /// Reconciles the group's membership with the cluster's whenever this node leads the group.
-pub(super) async fn follow(group: Arc<Node>, cluster: Known) {
-    let mut tick = interval(EVERY);
+pub(super) async fn reconcile(group: Arc<Node>, cluster: MainNode) {
+    let mut tick = interval(RECONCILE_INTERVAL);
     loop {
         tick.tick().await;
         let status = group.status();
@@ -38,7 +38,7 @@ pub(super) async fn follow(group: Arc<Node>, cluster: Known) {
             continue;
         };
         let due = match change(&status, &members) {
-            None => returned(&status, &members, &cluster).await,
+            None => find_rejoined(&status, &members, &cluster).await,
             due => due,
         };
         let done = match due {
@@ -64,14 +64,14 @@ fn change(group: &Status, cluster: &[Seat]) -> Option<Change> {
 
 /// Finds a member that responds in the cluster but not in the group. Such a node was re-added to
 /// the cluster after losing its disk and must be re-added to the group too.
-async fn returned(group: &Status, members: &[Seat], cluster: &Known) -> Option<Change> {
+async fn find_rejoined(group: &Status, members: &[Seat], cluster: &MainNode) -> Option<Change> {
     let is_silent = |seat: &&Seat| {
-        seat.node != group.node && group.acked.get(&seat.node).is_none_or(|at| since(*at) > SILENT)
+        seat.node != group.node && group.acked.get(&seat.node).is_none_or(|at| since(*at) > SILENCE_THRESHOLD)
     };
     let silent = group.seats.iter().find(is_silent)?;
     let known = members.iter().find(|seat| seat.member == silent.member)?;
     let mut line = cluster.get()?.upgrade()?.line(known.node, known.member.clone());
-    line.answers(LIMIT).await.then(|| Change::Admit(known.member.clone()))
+    line.is_reachable(PROBE_TIMEOUT).await.then(|| Change::Admit(known.member.clone()))
 }
 
 #[cfg(test)]
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_come_and_go_with_the_cluster() {
+    fn group_membership_follows_the_cluster() {
         let change = |of: &str, cluster: &str| change(&group(of), &seats(cluster));
         assert_eq!(change("abc", "cba"), None);
         assert_eq!(change("abc", ""), None, "the cluster is not known yet");

@@ -4,23 +4,23 @@ use super::Cluster;
 use crate::raft::{Error, Prepared, Settings};
 use crate::state::Member;
 use crate::transport::{Credentials, Identity};
-use crate::vip::Grip;
-use lb_core::listen::Permit;
+use crate::vip::DefaultVipBackend;
+use lb_core::listen::ListenLease;
 use lb_harness::loopback;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-const SOON: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Peer {
     cluster: Option<Cluster>,
-    gate: Permit,
+    gate: ListenLease,
 }
 
 fn start(home: &Path, listed: &[Member], me: &Member) -> Peer {
-    let gate = Permit::default();
+    let gate = ListenLease::default();
     let cluster = loop {
         let settings = Settings {
             cluster: "edge".into(),
@@ -40,8 +40,13 @@ fn start(home: &Path, listed: &[Member], me: &Member) -> Peer {
         };
         match Prepared::new(settings) {
             Ok(prepared) => {
-                break Cluster::start(prepared, Vec::new(), Box::new(Grip::new(gate.clone(), None)), None)
-                    .unwrap();
+                break Cluster::start(
+                    prepared,
+                    Vec::new(),
+                    Box::new(DefaultVipBackend::new(gate.clone(), None)),
+                    None,
+                )
+                .unwrap();
             }
             // The previous instance's writer thread still holds the database lock.
             Err(Error::Store(crate::store::Error::Locked { .. })) => {}
@@ -71,13 +76,13 @@ fn holder(peers: &[Peer], among: impl Fn(usize) -> bool) -> usize {
             // The scan is not atomic, so fail only if all the leases are still granted.
             _ => assert!(!open.iter().all(|index| peers[*index].gate.is_granted()), "{open:?} hold at once"),
         }
-        assert!(begun.elapsed() < SOON, "{open:?}");
+        assert!(begun.elapsed() < TEST_TIMEOUT, "{open:?}");
         sleep(Duration::from_millis(1));
     }
 }
 
 #[test]
-fn the_leader_holds_and_another_takes_over_when_it_steps_down_and_when_it_stops() {
+fn vips_move_when_the_leader_steps_down_or_stops() {
     let home = tempfile::tempdir().unwrap();
     let listed = members(9);
     let mut peers: Vec<_> = listed.iter().map(|me| start(home.path(), &listed, me)).collect();
@@ -92,7 +97,7 @@ fn the_leader_holds_and_another_takes_over_when_it_steps_down_and_when_it_stops(
         view.holder.is_some_and(|holder| holder.node == node) || holder_changed(&peers, second)
     };
     while !peers.iter().all(knows) {
-        assert!(begun.elapsed() < SOON);
+        assert!(begun.elapsed() < TEST_TIMEOUT);
         sleep(Duration::from_millis(5));
     }
     let second = holder(&peers, |_| true);
@@ -108,7 +113,7 @@ fn holder_changed(peers: &[Peer], since: usize) -> bool {
 }
 
 #[test]
-fn a_witness_never_holds() {
+fn witness_never_holds_the_vips() {
     let home = tempfile::tempdir().unwrap();
     let listed = members(0);
     let mut peers: Vec<_> = listed.iter().map(|me| start(home.path(), &listed, me)).collect();

@@ -1,11 +1,11 @@
 //! Task that runs on every node: validates pushed configurations, and installs or rolls back
 //! versions as committed.
 
-use super::clerk::{Order, Report};
-use super::desk::{Candidate, Text};
+use super::messages::{CheckResult, ConfigRequest, ConfigResponse};
 use super::register::{Digest, Register, Version};
+use super::staging::{Candidate, Text};
 use super::step::{self, Standing, Step};
-use super::talk::{Ask, Checked, Told};
+use super::writer::{Order, Report};
 use super::{Files, MAX_TEXT};
 use crate::raft::{Node, Replica};
 use crate::runtime::{now, sleep};
@@ -14,97 +14,97 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for a request to another node.
-const LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a failed step is retried.
-const AGAIN: Duration = Duration::from_secs(3);
+const STEP_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Delay before a failed fetch of the configuration is retried.
-const SOON: Duration = Duration::from_millis(100);
+const FETCH_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Debounce delay after a commit, so that one pass handles a burst of log entries.
-const TOGETHER: Duration = Duration::from_millis(20);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(20);
 
 /// Validates, installs and rolls back configurations until the future is dropped.
 pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
     let Some((replica, _)) = files.0.place.get() else { return };
     let mut places = replica.places();
     // Last message logged, to suppress repeats.
-    let mut told = None;
+    let mut last_logged = None;
     let mut settled: Option<Register> = None;
     loop {
         if let Some(candidate) = files.next_candidate() {
             let checked = check(node, files, &candidate).await;
-            files.desk().found(candidate.push, checked);
+            files.staging().set_result(candidate.push, checked);
             continue;
         }
         let register = files.register();
         let mut again = false;
         if settled.as_ref() != Some(&register) {
-            match act(node, files, me, replica, &register, &mut told).await {
-                Act::Done => settled = Some(register),
-                Act::More => continue,
-                Act::Later => again = true,
+            match reconcile(node, files, me, replica, &register, &mut last_logged).await {
+                Progress::Done => settled = Some(register),
+                Progress::More => continue,
+                Progress::RetryLater => again = true,
             }
         }
         tokio::select! {
             biased;
-            () = files.0.rung.notified() => {}
-            Ok(()) = places.changed() => sleep(TOGETHER).await,
-            () = sleep(AGAIN), if again => {}
+            () = files.0.wake.notified() => {}
+            Ok(()) = places.changed() => sleep(DEBOUNCE_DELAY).await,
+            () = sleep(STEP_RETRY_DELAY), if again => {}
         }
     }
 }
 
 /// Result of one reconciliation step.
-enum Act {
+enum Progress {
     /// Nothing more to do until the register changes.
     Done,
     /// Another step can follow immediately.
     More,
     /// The step failed and should be retried after a delay.
-    Later,
+    RetryLater,
 }
 
-async fn act(
+async fn reconcile(
     node: &Node,
     files: &Files,
     me: &str,
     replica: &Replica,
     register: &Register,
-    told: &mut Option<String>,
-) -> Act {
-    let mut tell = |severity, text: String| {
-        if told.as_ref() != Some(&text) {
+    last_logged: &mut Option<String>,
+) -> Progress {
+    let mut log_once = |severity, text: String| {
+        if last_logged.as_ref() != Some(&text) {
             files.0.events.tell(severity, text.clone());
-            *told = Some(text);
+            *last_logged = Some(text);
         }
     };
-    let standing = match look(files).await {
+    let standing = match inspect_file(files).await {
         Ok(standing) => standing,
         Err(why) => {
-            tell(Severity::Warning, format!("this node's file of configuration cannot be read: {why}."));
-            return Act::Later;
+            log_once(Severity::Warning, format!("this node's file of configuration cannot be read: {why}."));
+            return Progress::RetryLater;
         }
     };
     let (version, _) = standing.version();
     let failed = {
-        let mut desk = files.desk();
-        desk.version = version;
-        desk.failed.as_ref().map(|(number, _)| *number)
+        let mut staging = files.staging();
+        staging.version = version;
+        staging.failed.as_ref().map(|(number, _)| *number)
     };
     let step = step::next(register, me, &standing, failed);
-    if step == Step::Rest {
-        return Act::Done;
+    if step == Step::Idle {
+        return Progress::Done;
     }
     // A restarted node first replays stale log entries and must catch up before it acts.
-    if !knows_all(node, replica).await {
-        return Act::Later;
+    if !catch_up(node, replica).await {
+        return Progress::RetryLater;
     }
     if files.register() != *register {
-        return Act::More;
+        return Progress::More;
     }
     match step {
-        Step::Rest => Act::Done,
+        Step::Idle => Progress::Done,
         Step::Edited(version) => {
-            tell(
+            log_once(
                 Severity::Warning,
                 format!(
                     "{} was edited by hand on this node, which therefore does not take version {} of the configuration: push \
@@ -112,22 +112,22 @@ async fn act(
                     standing.path, version.number
                 ),
             );
-            Act::Done
+            Progress::Done
         }
         Step::Restore => {
             let why = register.undone.as_ref().map_or("", |undone| &undone.why);
-            match files.order(Order::Restore).await {
+            match files.call_writer(Order::Restore).await {
                 Ok(_) => {
-                    files.desk().before = None;
+                    files.staging().before = None;
                     let text = format!("version {version} of the configuration is taken back here: {why}");
-                    tell(Severity::Warning, text);
-                    Act::More
+                    log_once(Severity::Warning, text);
+                    Progress::More
                 }
                 Err(error) => {
                     let text =
                         format!("version {version} of the configuration cannot be taken back here: {error}.");
-                    tell(Severity::Alert, text);
-                    Act::Done
+                    log_once(Severity::Alert, text);
+                    Progress::Done
                 }
             }
         }
@@ -137,17 +137,17 @@ async fn act(
                     "no node that answers has version {} of the configuration; this one goes on without.",
                     version.number
                 );
-                tell(Severity::Warning, text);
-                return Act::Later;
+                log_once(Severity::Warning, text);
+                return Progress::RetryLater;
             };
-            let before = files.levels();
-            let installed = files.order(Order::Install(version.number, text.to_vec())).await;
-            let mut desk = files.desk();
+            let before = files.availability();
+            let installed = files.call_writer(Order::Install(version.number, text.to_vec())).await;
+            let mut staging = files.staging();
             match installed {
                 Ok(_) => {
-                    (desk.version, desk.before) = (version.number, before);
-                    drop(desk);
-                    tell(
+                    (staging.version, staging.before) = (version.number, before);
+                    drop(staging);
+                    log_once(
                         Severity::Notice,
                         format!(
                             "version {} of the configuration runs here, asked at {}.",
@@ -156,63 +156,63 @@ async fn act(
                     );
                 }
                 Err(why) => {
-                    desk.failed = Some((version.number, why.clone()));
-                    drop(desk);
+                    staging.failed = Some((version.number, why.clone()));
+                    drop(staging);
                     let text = format!(
                         "version {} of the configuration cannot be loaded here, and what ran goes on: {}",
                         version.number,
                         why.trim_end()
                     );
-                    tell(Severity::Alert, text);
+                    log_once(Severity::Alert, text);
                 }
             }
-            Act::More
+            Progress::More
         }
     }
 }
 
 /// Waits until this node has applied everything committed before the call. Returns false on timeout
 /// or without a quorum.
-async fn knows_all(node: &Node, replica: &Replica) -> bool {
-    let deadline = now() + LIMIT;
+async fn catch_up(node: &Node, replica: &Replica) -> bool {
+    let deadline = now() + REQUEST_TIMEOUT;
     let Ok(place) = node.read_place(deadline).await else { return false };
     while replica.look(|_, at| at) < place {
         if now() >= deadline {
             return false;
         }
-        sleep(TOGETHER).await;
+        sleep(DEBOUNCE_DELAY).await;
     }
     true
 }
 
-async fn look(files: &Files) -> Result<Standing, String> {
-    match files.order(Order::Look).await? {
+async fn inspect_file(files: &Files) -> Result<Standing, String> {
+    match files.call_writer(Order::Look).await? {
         Report::Standing(standing) => Ok(standing),
         _ => Err("an answer to another question".to_owned()),
     }
 }
 
 /// Fetches a pushed configuration and validates it on this node.
-async fn check(node: &Node, files: &Files, candidate: &Candidate) -> Checked {
-    let refused = |why: String| Checked { refused: Some(why), ..Checked::default() };
-    let standing = match look(files).await {
+async fn check(node: &Node, files: &Files, candidate: &Candidate) -> CheckResult {
+    let refused = |why: String| CheckResult { refused: Some(why), ..CheckResult::default() };
+    let standing = match inspect_file(files).await {
         Ok(standing) => standing,
         Err(why) => return refused(why),
     };
     let Candidate { digest, length, from, .. } = candidate;
-    let deadline = now() + LIMIT;
+    let deadline = now() + REQUEST_TIMEOUT;
     let text = loop {
         match fetch(node, files, Some(from), digest, *length).await {
             Ok(text) => break text,
             // A node that has just joined may not have received the membership yet.
-            Err(_) if now() < deadline => sleep(SOON).await,
+            Err(_) if now() < deadline => sleep(FETCH_RETRY_DELAY).await,
             Err(why) => return refused(format!("{from} does not hand over the text: {why}")),
         }
     };
     let (version, _) = standing.version();
     let edited = standing.loses(digest).then(|| standing.path.clone());
-    match files.order(Order::Check(text.to_vec())).await {
-        Ok(Report::Done(said)) => Checked { refused: None, said, version, edited },
+    match files.call_writer(Order::Check(text.to_vec())).await {
+        Ok(Report::Done(said)) => CheckResult { refused: None, said, version, edited },
         Ok(_) => refused("an answer to another question".to_owned()),
         Err(why) => refused(why),
     }
@@ -244,8 +244,11 @@ async fn fetch(
         let mut line = node.line(seat.node, seat.member);
         let mut text = Vec::new();
         while text.len() < length {
-            why = match line.file(Ask::Piece(digest.clone(), text.len()), LIMIT).await {
-                Ok(Told::Piece(Some(piece))) if !piece.is_empty() => {
+            why = match line
+                .send_config_request(ConfigRequest::Piece(digest.clone(), text.len()), REQUEST_TIMEOUT)
+                .await
+            {
+                Ok(ConfigResponse::Piece(Some(piece))) if !piece.is_empty() => {
                     text.extend_from_slice(&piece);
                     continue;
                 }
@@ -256,7 +259,7 @@ async fn fetch(
         }
         if text.len() == length && Digest::of(&text) == *digest {
             let text = Arc::new(text);
-            files.desk().hold(digest.clone(), Arc::clone(&text));
+            files.staging().cache(digest.clone(), Arc::clone(&text));
             return Ok(text);
         }
     }
@@ -265,6 +268,6 @@ async fn fetch(
 
 impl Files {
     fn next_candidate(&self) -> Option<Candidate> {
-        self.desk().next()
+        self.staging().next()
     }
 }

@@ -7,43 +7,45 @@
 //!   directly between nodes and stored in each node's file.
 //! - [`step`]: derives a node's next action from the register and its disk, so that a node catches
 //!   up after downtime.
-//! - [`shelf`] and [`clerk`]: the privileged process writes the file and triggers the reload.
-//! - [`push`] and [`judge`]: the initiating node coordinates validation and the commit; the leader
+//! - [`config_file`] and [`clerk`]: the privileged process writes the file and triggers the reload.
+//! - [`push`] and [`trial`]: the initiating node coordinates validation and the commit; the leader
 //!   evaluates the trial.
 
-pub mod clerk;
-mod desk;
+mod availability;
+pub mod config_file;
 mod follow;
-mod judge;
-mod levels;
+mod messages;
 mod push;
 mod register;
-pub mod shelf;
+mod staging;
 mod step;
-mod talk;
+mod trial;
+pub mod writer;
 
-pub(crate) use push::Wish;
+#[doc(hidden)]
+pub use crate::compat::files::*;
+pub(crate) use messages::{ConfigRequest, ConfigResponse};
+pub(crate) use push::PushRequest;
 pub use push::{DONE, MIN_UP, WATCH};
 pub use register::{Digest, Register};
 pub use step::{Mark, Standing};
-pub(crate) use talk::{Ask, Told};
 
 use crate::cluster::View;
 use crate::events::Events;
 use crate::raft::{Node, Replica};
 use crate::runtime::now;
-use clerk::{Clerk, Order, Report};
-use desk::{Candidate, Desk, Text};
-use lb_core::admin::Stage;
-use levels::Levels;
+use availability::Availability;
+use lb_core::admin::ActivePlan;
+use messages::{CHUNK_SIZE, TrialStatus};
+use staging::{Candidate, StagingArea, Text};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use talk::{Condition, PIECE};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use writer::{ConfigWriter, Order, Report};
 
 /// Maximum size of a pushed configuration, in bytes.
 pub const MAX_TEXT: usize = (4 << 20) - (64 << 10);
 /// Maximum number of push requests queued on this node.
-const WISHES: usize = 4;
+const PUSH_QUEUE_CAPACITY: usize = 4;
 
 /// Shared handle to this node's configuration push state. The default value does not take part in
 /// pushes.
@@ -53,14 +55,14 @@ pub struct Files(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     events: Events,
-    clerk: OnceLock<Arc<Clerk>>,
+    clerk: OnceLock<Arc<ConfigWriter>>,
     /// The local replica of the cluster state, and this node's name.
     place: OnceLock<(Arc<Replica>, String)>,
-    stage: OnceLock<Arc<Stage>>,
-    desk: Mutex<Desk>,
+    stage: OnceLock<Arc<ActivePlan>>,
+    staging: Mutex<StagingArea>,
     /// Wakes the [`follow`] task.
-    rung: Notify,
-    wishes: OnceLock<mpsc::Sender<Wish>>,
+    wake: Notify,
+    push_tx: OnceLock<mpsc::Sender<PushRequest>>,
 }
 
 impl Files {
@@ -69,23 +71,23 @@ impl Files {
         Self(Arc::new(Inner { events, ..Inner::default() }))
     }
 
-    /// Enables configuration pushes, using `clerk` to write the file.
-    pub fn employ(&self, clerk: Clerk) {
-        let _ = self.0.clerk.set(Arc::new(clerk));
+    /// Enables configuration pushes, using `writer` to write the file.
+    pub fn employ(&self, writer: ConfigWriter) {
+        let _ = self.0.clerk.set(Arc::new(writer));
     }
 
     /// Returns whether this node accepts configuration pushes.
-    pub(crate) fn are_open(&self) -> bool {
+    pub(crate) fn accepts_pushes(&self) -> bool {
         self.0.clerk.get().is_some()
     }
 
     /// Sets the replica and the node name. Must be called before the node starts.
-    pub(crate) fn follow(&self, replica: Arc<Replica>, name: String) {
+    pub(crate) fn attach_replica(&self, replica: Arc<Replica>, name: String) {
         let _ = self.0.place.set((replica, name));
     }
 
     /// Attaches the engine, whose server states are monitored during a trial.
-    pub(crate) fn begin(&self, stage: &Arc<Stage>) {
+    pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
         let _ = self.0.stage.set(Arc::clone(stage));
     }
 
@@ -100,100 +102,102 @@ impl Files {
 
     /// Returns the configuration version running on this node.
     pub(crate) fn version(&self) -> u64 {
-        self.desk().version
+        self.staging().version
     }
 
     /// Queues a request to push a configuration to all nodes.
     ///
     /// # Errors
     /// Fails if pushes are disabled, the node is not running, or the queue is full.
-    pub(crate) fn wish(&self, wish: Wish) -> Result<(), String> {
-        if !self.are_open() {
-            return Err(push::CLOSED.to_owned());
+    pub(crate) fn submit_push(&self, wish: PushRequest) -> Result<(), String> {
+        if !self.accepts_pushes() {
+            return Err(push::PUSH_DISABLED_MESSAGE.to_owned());
         }
-        let Some(wishes) = self.0.wishes.get() else { return Err(push::STARTING.to_owned()) };
+        let Some(wishes) = self.0.push_tx.get() else { return Err(push::NOT_JOINED_MESSAGE.to_owned()) };
         wishes.try_send(wish).map_err(|_| "This node is stopping, or has other pushes in hand.".to_owned())
     }
 
-    fn desk(&self) -> MutexGuard<'_, Desk> {
-        self.0.desk.lock().unwrap_or_else(PoisonError::into_inner)
+    fn staging(&self) -> MutexGuard<'_, StagingArea> {
+        self.0.staging.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn levels(&self) -> Option<Levels> {
-        self.0.stage.get().map(|stage| Levels::read(&stage.plan()))
+    fn availability(&self) -> Option<Availability> {
+        self.0.stage.get().map(|stage| Availability::read(&stage.plan()))
     }
 
     /// Sends `order` to the config writer on a dedicated thread. The response may take minutes, and
     /// the runtime's blocking pool would delay shutdown until then.
-    async fn order(&self, order: Order) -> Result<Report, String> {
-        let Some(clerk) = self.0.clerk.get().cloned() else { return Err(push::CLOSED.to_owned()) };
-        let (done, told) = oneshot::channel();
+    async fn call_writer(&self, order: Order) -> Result<Report, String> {
+        let Some(writer) = self.0.clerk.get().cloned() else {
+            return Err(push::PUSH_DISABLED_MESSAGE.to_owned());
+        };
+        let (done, response) = oneshot::channel();
         let work = move || {
-            let _ = done.send(clerk.ask(&order));
+            let _ = done.send(writer.ask(&order));
         };
         let started = std::thread::Builder::new().name("lb-file".into()).spawn(work);
         started.map_err(|error| format!("there can be no thread: {error}"))?;
-        told.await.unwrap_or_else(|_| Err("this node is ending".to_owned()))
+        response.await.unwrap_or_else(|_| Err("this node is ending".to_owned()))
     }
 
     /// Returns the configuration with the given digest from the cache or the local file.
     async fn text(&self, digest: &Digest) -> Option<Text> {
-        let held = self.desk().text(digest);
+        let held = self.staging().text(digest);
         if held.is_some() {
             return held;
         }
-        let Ok(Report::Text(text)) = self.order(Order::Read).await else { return None };
+        let Ok(Report::Text(text)) = self.call_writer(Order::Read).await else { return None };
         let (of, text) = (Digest::of(&text), Arc::new(text));
-        self.desk().hold(of.clone(), Arc::clone(&text));
+        self.staging().cache(of.clone(), Arc::clone(&text));
         (of == *digest).then_some(text)
     }
 
     /// Handles a push-related request from the node named `from`.
-    pub(crate) async fn hear(&self, from: &str, ask: Ask) -> Told {
-        if !self.are_open() {
-            return Told::Closed;
+    pub(crate) async fn handle_request(&self, from: &str, ask: ConfigRequest) -> ConfigResponse {
+        if !self.accepts_pushes() {
+            return ConfigResponse::Closed;
         }
         match ask {
-            Ask::Check { .. } if self.register().trial.is_some() => Told::Busy,
-            Ask::Check { push, digest, length } => {
+            ConfigRequest::Check { .. } if self.register().trial.is_some() => ConfigResponse::Busy,
+            ConfigRequest::Check { push, digest, length } => {
                 let candidate = Candidate { push, from: from.to_owned(), digest, length };
-                let told = self.desk().ask(candidate, now());
-                self.0.rung.notify_one();
-                told
+                let response = self.staging().submit(candidate, now());
+                self.0.wake.notify_one();
+                response
             }
-            Ask::Withdraw(push) => {
-                self.desk().withdraw(push);
-                Told::Noted
+            ConfigRequest::Withdraw(push) => {
+                self.staging().withdraw(push);
+                ConfigResponse::Noted
             }
-            Ask::Piece(digest, from) => {
+            ConfigRequest::Piece(digest, from) => {
                 let text = self.text(&digest).await;
                 let piece = text.and_then(|text| {
                     let rest = text.get(from..)?;
-                    Some(rest.get(..PIECE).unwrap_or(rest).to_vec())
+                    Some(rest.get(..CHUNK_SIZE).unwrap_or(rest).to_vec())
                 });
-                Told::Piece(piece)
+                ConfigResponse::Piece(piece)
             }
-            Ask::State => Told::State(self.condition()),
+            ConfigRequest::State => ConfigResponse::State(self.condition()),
         }
     }
 
-    fn condition(&self) -> Condition {
+    fn condition(&self) -> TrialStatus {
         let min_up = self.register().trial.map_or(0, |trial| trial.min_up);
-        let now = if min_up == 0 { None } else { self.levels() };
-        let desk = self.desk();
-        let low = now.zip(desk.before.as_ref()).and_then(|(now, before)| now.fallen(before, min_up));
-        Condition { version: desk.version, failed: desk.failed.clone(), low }
+        let now = if min_up == 0 { None } else { self.availability() };
+        let desk = self.staging();
+        let low = now.zip(desk.before.as_ref()).and_then(|(now, before)| now.find_regression(before, min_up));
+        TrialStatus { version: desk.version, failed: desk.failed.clone(), low }
     }
 }
 
 /// Runs the configuration push tasks until the future is dropped.
 pub(crate) async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Option<View>>) {
     let Some((_, me)) = files.0.place.get() else { return };
-    let (wishes, wished) = mpsc::channel(WISHES);
-    let _ = files.0.wishes.set(wishes);
+    let (wishes, push_rx) = mpsc::channel(PUSH_QUEUE_CAPACITY);
+    let _ = files.0.push_tx.set(wishes);
     tokio::join!(
         follow::follow(&node, &files, me),
-        push::serve(&node, &files, me, wished),
-        push::watch_over(&node, &files, me, view),
+        push::serve(&node, &files, me, push_rx),
+        push::supervise_trials(&node, &files, me, view),
     );
 }

@@ -1,13 +1,13 @@
 //! Coordination of a push on the initiating node, and supervision of the trial on the leader.
 
-use super::desk::Text;
-use super::judge::{Bench, Verdict};
+use super::messages::{CheckResult, ConfigRequest, ConfigResponse, PushId};
 use super::register::{Digest, Register, Trial, Version};
-use super::talk::{Ask, Checked, PushId, Told};
+use super::staging::Text;
+use super::trial::{TrialMonitor, Verdict};
 use super::{Files, MAX_TEXT};
 use crate::cluster::View;
 use crate::raft::{Line, Node, Role, Undecided};
-use crate::runtime::{Tasks, life, now, since, sleep, wall_millis};
+use crate::runtime::{Tasks, incarnation_id, now, since, sleep, wall_millis};
 use crate::transport;
 use futures_util::future::join_all;
 use std::fmt::Write;
@@ -22,32 +22,33 @@ pub const WATCH: u64 = 60;
 /// First word of the response to a successful push. No other response starts with it.
 pub const DONE: &str = "Version";
 /// Error message of a node that does not accept pushes.
-pub(super) const CLOSED: &str =
+pub(super) const PUSH_DISABLED_MESSAGE: &str =
     "This node keeps a file of its own: its 'cluster' section needs 'shared-config on', from its start on.";
 
 /// Error message of a node that has not joined a cluster yet.
-pub(super) const STARTING: &str = "Not committed: this node is in no cluster yet. Nothing was changed.";
+pub(super) const NOT_JOINED_MESSAGE: &str =
+    "Not committed: this node is in no cluster yet. Nothing was changed.";
 
 /// Timeout for a request to another node.
-const LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for a node to validate a configuration.
-const CHECKED: Duration = Duration::from_secs(120);
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for committing a register update.
-const DECIDED: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time a trial may take beyond its watch period, to allow for loading the version and for a leader
 /// change.
-const SETTLED: Duration = Duration::from_secs(420);
+const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
 /// Interval between polls of the register or of a validation in progress.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which the leader polls the nodes during a trial.
-const PACE: Duration = Duration::from_millis(500);
+const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum wait for reachable nodes to roll back, and (below) for unreachable ones.
-const GIVEN_BACK: Duration = Duration::from_secs(30);
-const MISSED: Duration = Duration::from_secs(3);
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
+const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An operator's request to push a configuration.
 #[derive(Debug)]
-pub struct Wish {
+pub struct PushRequest {
     /// Content of the configuration file.
     pub text: String,
     /// Minimum percentage of each backend's servers that must be up; see [`MIN_UP`].
@@ -62,35 +63,40 @@ pub struct Wish {
 
 /// Result of requesting validation from one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Opinion {
-    Checked(Checked),
+enum Validation {
+    Checked(CheckResult),
     Busy,
-    Closed,
+    Disabled,
     /// The node runs a version of lb that does not support pushes.
-    Old,
+    Unsupported,
     /// The node is unreachable, for the given reason.
-    Away(String),
+    Unreachable(String),
 }
 
 /// Recipient of a push request: this node or a peer.
-enum Way {
-    Here,
-    There(Box<Line>),
+enum Endpoint {
+    Local,
+    Remote(Box<Line>),
 }
 
 /// Push recipients with their node names.
-type Ways = Vec<(String, Way)>;
+type Endpoints = Vec<(String, Endpoint)>;
 
 /// Executes push requests until the future is dropped.
-pub(super) async fn serve(node: &Arc<Node>, files: &Files, me: &str, mut wishes: mpsc::Receiver<Wish>) {
+pub(super) async fn serve(
+    node: &Arc<Node>,
+    files: &Files,
+    me: &str,
+    mut requests: mpsc::Receiver<PushRequest>,
+) {
     let mut pushes = Tasks::new();
     loop {
         tokio::select! {
             biased;
-            Some(wish) = wishes.recv() => {
+            Some(request) = requests.recv() => {
                 let (node, files, me) = (Arc::clone(node), files.clone(), me.to_owned());
                 pushes.spawn(async move {
-                    let Wish { text, min_up, watch, force, answer } = wish;
+                    let PushRequest { text, min_up, watch, force, answer } = request;
                     let trial = Trial { version: Version::default(), nodes: Vec::new(), min_up, watch };
                     // The operator may have disconnected; the trial continues regardless.
                     let _ = answer.send(push(&node, &files, &me, text, trial, force).await);
@@ -127,149 +133,171 @@ async fn push(
             "Nothing was changed: version {number} is being tried. Push again when that is over."
         ));
     }
-    files.desk().hold(digest.clone(), Text::new(text.into_bytes()));
-    let id: PushId = (node.status().node, life());
-    let mut ways = ways(node, me);
-    if ways.iter().all(|(name, _)| name != me) {
-        return Err(STARTING.to_owned());
+    files.staging().cache(digest.clone(), Text::new(text.into_bytes()));
+    let id: PushId = (node.status().node, incarnation_id());
+    let mut endpoints = voter_endpoints(node, me);
+    if endpoints.iter().all(|(name, _)| name != me) {
+        return Err(NOT_JOINED_MESSAGE.to_owned());
     }
-    let ask = Ask::Check { push: id, digest: digest.clone(), length };
-    let opinions = join_all(
-        ways.iter_mut().map(async |(name, way)| (name.clone(), consult(files, me, way, &ask).await)),
+    let ask = ConfigRequest::Check { push: id, digest: digest.clone(), length };
+    let validations = join_all(
+        endpoints
+            .iter_mut()
+            .map(async |(name, endpoint)| (name.clone(), validate_on(files, me, endpoint, &ask).await)),
     );
-    let opinions = opinions.await;
+    let validations = validations.await;
     let version = Version { number: 0, digest, length, at: wall_millis(), asked: me.to_owned(), force };
-    let begun = begin(node, files, &register, Trial { version, ..trial }, &opinions).await;
-    let withdraw = ways.iter_mut().map(async |(_, way)| tell(files, me, way, Ask::Withdraw(id)).await);
+    let begun = start_trial(node, files, &register, Trial { version, ..trial }, &validations).await;
+    let withdraw = endpoints
+        .iter_mut()
+        .map(async |(_, endpoint)| send_request(files, me, endpoint, ConfigRequest::Withdraw(id)).await);
     join_all(withdraw).await;
-    let said = remarks(&opinions);
+    let said = format_warnings(&validations);
     match begun? {
-        Begun::Trial(trial) => Ok(outcome(node, files, me, &trial).await? + &said),
-        Begun::Nothing(text) => Ok(text + &said),
+        PushStart::Trial(trial) => Ok(outcome(node, files, me, &trial).await? + &said),
+        PushStart::Unchanged(text) => Ok(text + &said),
     }
 }
 
 /// Outcome of the validation phase of a push.
-enum Begun {
+enum PushStart {
     /// A trial of the version has been committed.
     Trial(Trial),
     /// All nodes already run this configuration.
-    Nothing(String),
+    Unchanged(String),
 }
 
 /// Commits a trial of the version if every reachable node has accepted the configuration.
-async fn begin(
+async fn start_trial(
     node: &Node,
     files: &Files,
     register: &Register,
     mut trial: Trial,
-    opinions: &[(String, Opinion)],
-) -> Result<Begun, String> {
-    weigh(opinions, trial.version.force)?;
-    let checked = opinions.iter().filter_map(|(name, opinion)| match opinion {
-        Opinion::Checked(checked) => Some((name.clone(), checked)),
+    validations: &[(String, Validation)],
+) -> Result<PushStart, String> {
+    check_objections(validations, trial.version.force)?;
+    let checked = validations.iter().filter_map(|(name, validation)| match validation {
+        Validation::Checked(checked) => Some((name.clone(), checked)),
         _ => None,
     });
     let (nodes, checked): (Vec<_>, Vec<_>) = checked.unzip();
     if let Some(kept) = register.kept.as_ref().filter(|kept| kept.digest == trial.version.digest)
         && checked.iter().all(|checked| checked.version == kept.number && checked.edited.is_none())
     {
-        return Ok(Begun::Nothing(format!("{DONE} {} runs on {} already.\n", kept.number, list(&nodes))));
+        return Ok(PushStart::Unchanged(format!(
+            "{DONE} {} runs on {} already.\n",
+            kept.number,
+            list(&nodes)
+        )));
     }
     trial.nodes = nodes;
     trial.version.number = register.next_number();
     commit(node, files, register, &trial).await?;
-    Ok(Begun::Trial(trial))
+    Ok(PushStart::Trial(trial))
 }
 
 /// Returns an endpoint for each non-witness voter, sorted by name.
-fn ways(node: &Node, me: &str) -> Ways {
+fn voter_endpoints(node: &Node, me: &str) -> Endpoints {
     let status = node.status();
     let seats = status.seats.into_iter().filter(|seat| seat.voter && !seat.member.witness);
-    let way = |seat: crate::raft::Seat| {
+    let endpoint = |seat: crate::raft::Seat| {
         let name = seat.member.name.clone();
-        let way =
-            if name == me { Way::Here } else { Way::There(Box::new(node.line(seat.node, seat.member))) };
-        (name, way)
+        let endpoint = if name == me {
+            Endpoint::Local
+        } else {
+            Endpoint::Remote(Box::new(node.line(seat.node, seat.member)))
+        };
+        (name, endpoint)
     };
-    let mut ways: Vec<_> = seats.map(way).collect();
-    ways.sort_by(|(one, _), (other, _)| one.cmp(other));
-    ways
+    let mut endpoints: Vec<_> = seats.map(endpoint).collect();
+    endpoints.sort_by(|(one, _), (other, _)| one.cmp(other));
+    endpoints
 }
 
-async fn tell(files: &Files, me: &str, way: &mut Way, ask: Ask) -> Result<Told, transport::Error> {
-    match way {
-        Way::Here => Ok(files.hear(me, ask).await),
-        Way::There(line) => line.file(ask, LIMIT).await,
+async fn send_request(
+    files: &Files,
+    me: &str,
+    endpoint: &mut Endpoint,
+    ask: ConfigRequest,
+) -> Result<ConfigResponse, transport::Error> {
+    match endpoint {
+        Endpoint::Local => Ok(files.handle_request(me, ask).await),
+        Endpoint::Remote(line) => line.send_config_request(ask, REQUEST_TIMEOUT).await,
     }
 }
 
 /// Polls a node until it has validated the configuration, declined, or timed out.
-async fn consult(files: &Files, me: &str, way: &mut Way, ask: &Ask) -> Opinion {
-    let deadline = now() + CHECKED;
+async fn validate_on(files: &Files, me: &str, endpoint: &mut Endpoint, ask: &ConfigRequest) -> Validation {
+    let deadline = now() + VALIDATION_TIMEOUT;
     let mut silent = None;
     loop {
-        match tell(files, me, way, ask.clone()).await {
-            Ok(Told::Checked(checked)) => return Opinion::Checked(checked),
-            Ok(Told::Busy) => return Opinion::Busy,
-            Ok(Told::Closed) => return Opinion::Closed,
+        match send_request(files, me, endpoint, ask.clone()).await {
+            Ok(ConfigResponse::Checked(checked)) => return Validation::Checked(checked),
+            Ok(ConfigResponse::Busy) => return Validation::Busy,
+            Ok(ConfigResponse::Closed) => return Validation::Disabled,
             Ok(_) => silent = None,
-            Err(transport::Error::Refused(_)) => return refusal(way).await,
+            Err(transport::Error::Refused(_)) => return classify_refusal(endpoint).await,
             // Retry once: the first error may come from a stale connection.
-            Err(error) if silent.replace(now()).is_some() => return Opinion::Away(error.to_string()),
+            Err(error) if silent.replace(now()).is_some() => {
+                return Validation::Unreachable(error.to_string());
+            }
             Err(_) => {}
         }
         if now() >= deadline {
-            return Opinion::Away("it has not checked the file in two minutes".to_owned());
+            return Validation::Unreachable("it has not checked the file in two minutes".to_owned());
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Determines why a node refused a request: it is too old, or it has lost its data. In the latter
 /// case it has a new ID and refuses all requests for the old one until an operator re-adds it.
-async fn refusal(way: &mut Way) -> Opinion {
-    if let Way::There(line) = way
-        && !line.answers(LIMIT).await
+async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
+    if let Endpoint::Remote(line) = endpoint
+        && !line.is_reachable(REQUEST_TIMEOUT).await
     {
-        return Opinion::Away("not the node that it was: 'cluster add-node' takes it in".to_owned());
+        return Validation::Unreachable(
+            "not the node that it was: 'cluster add-node' takes it in".to_owned(),
+        );
     }
-    Opinion::Old
+    Validation::Unsupported
 }
 
 /// Checks that no node objects to the configuration. The error lists each objecting node and its
 /// reason.
-fn weigh(opinions: &[(String, Opinion)], force: bool) -> Result<(), String> {
+fn check_objections(validations: &[(String, Validation)], force: bool) -> Result<(), String> {
     let mut out = String::new();
-    let refusals = opinions.iter().filter_map(|(name, opinion)| match opinion {
-        Opinion::Checked(Checked { refused: Some(why), .. }) => Some((name, why.as_str())),
+    let refusals = validations.iter().filter_map(|(name, validation)| match validation {
+        Validation::Checked(CheckResult { refused: Some(why), .. }) => Some((name, why.as_str())),
         _ => None,
     });
-    for (nodes, why) in alike(refusals) {
+    for (nodes, why) in group_by_message(refusals) {
         let refuse = if nodes.len() == 1 { "refuses" } else { "refuse" };
         let _ = writeln!(out, "{} {refuse} the file:\n{}", list(&nodes), why.trim_end());
     }
-    for (name, opinion) in opinions {
-        let _ = match opinion {
-            Opinion::Checked(Checked { edited: Some(path), refused: None, version, .. }) if !force => {
+    for (name, validation) in validations {
+        let _ = match validation {
+            Validation::Checked(CheckResult { edited: Some(path), refused: None, version, .. }) if !force => {
                 writeln!(
                     out,
                     "{name}: {path} was edited by hand since version {version}; 'force' replaces it, and what runs there is kept."
                 )
             }
-            Opinion::Busy => writeln!(out, "{name} has another push in hand; try again when that is over."),
-            Opinion::Closed => writeln!(out, "{name}: {CLOSED}"),
-            Opinion::Old => {
+            Validation::Busy => {
+                writeln!(out, "{name} has another push in hand; try again when that is over.")
+            }
+            Validation::Disabled => writeln!(out, "{name}: {PUSH_DISABLED_MESSAGE}"),
+            Validation::Unsupported => {
                 writeln!(out, "{name} is of a version of lb that knows no pushes; upgrade it first.")
             }
-            Opinion::Checked(_) | Opinion::Away(_) => Ok(()),
+            Validation::Checked(_) | Validation::Unreachable(_) => Ok(()),
         };
     }
     if out.is_empty() { Ok(()) } else { Err(out + "Nothing was changed.") }
 }
 
 /// Groups nodes by identical message, ignoring the PID in log prefixes.
-fn alike<'a>(all: impl Iterator<Item = (&'a String, &'a str)>) -> Vec<(Vec<String>, &'a str)> {
+fn group_by_message<'a>(all: impl Iterator<Item = (&'a String, &'a str)>) -> Vec<(Vec<String>, &'a str)> {
     let plain = |text: &str| -> Vec<String> {
         let line = |line: &str| match line.split_once(") : ") {
             Some((_, said)) if line.starts_with('[') => said.to_owned(),
@@ -288,18 +316,18 @@ fn alike<'a>(all: impl Iterator<Item = (&'a String, &'a str)>) -> Vec<(Vec<Strin
 }
 
 /// Formats the unreachable nodes and the validation warnings for the operator.
-fn remarks(opinions: &[(String, Opinion)]) -> String {
+fn format_warnings(validations: &[(String, Validation)]) -> String {
     let mut out = String::new();
-    for (name, opinion) in opinions {
-        if let Opinion::Away(why) = opinion {
+    for (name, validation) in validations {
+        if let Validation::Unreachable(why) = validation {
             let _ = writeln!(out, "{name} does not answer ({why}); it takes the file when it returns.");
         }
     }
-    let warnings = opinions.iter().filter_map(|(name, opinion)| match opinion {
-        Opinion::Checked(checked) if !checked.said.is_empty() => Some((name, checked.said.as_str())),
+    let warnings = validations.iter().filter_map(|(name, validation)| match validation {
+        Validation::Checked(checked) if !checked.said.is_empty() => Some((name, checked.said.as_str())),
         _ => None,
     });
-    for (nodes, said) in alike(warnings) {
+    for (nodes, said) in group_by_message(warnings) {
         let _ = writeln!(out, "{} told of the file:\n{}", list(&nodes), said.trim_end());
     }
     out
@@ -316,7 +344,7 @@ fn list(names: &[String]) -> String {
 /// Commits the start of a trial and waits for the local replica to apply it.
 async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) -> Result<(), String> {
     let decision = register.tried(trial.clone()).decision();
-    let deadline = now() + DECIDED;
+    let deadline = now() + COMMIT_TIMEOUT;
     match node.agree(decision, deadline).await {
         Ok(_) => {}
         Err(Undecided::Not(why)) => return Err(format!("Not committed: {why}. Nothing was changed.")),
@@ -326,8 +354,8 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
             ));
         }
     }
-    while files.register().turn() <= register.turn() && now() < deadline + DECIDED {
-        sleep(LOOK).await;
+    while files.register().turn() <= register.turn() && now() < deadline + COMMIT_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -335,12 +363,12 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
 /// Waits for a trial to end and returns the response for the operator.
 async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<String, String> {
     let number = trial.version.number;
-    let deadline = now() + Duration::from_secs(trial.watch) + SETTLED;
+    let deadline = now() + Duration::from_secs(trial.watch) + TRIAL_EXTRA_TIME;
     while now() < deadline {
         let register = files.register();
         let is = |version: &Version| *version == trial.version;
         if register.trial.as_ref().is_some_and(|trial| is(&trial.version)) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         }
         if register.kept.as_ref().is_some_and(is) {
@@ -349,22 +377,22 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {
             return Err("Another push came first. Nothing was changed by this one.".to_owned());
         };
-        let end = give_back(node, files, me, trial).await;
+        let end = await_rollback(node, files, me, trial).await;
         return Err(format!("Taken back, version {number}: {}\n{end}", undone.why));
     }
     Err(format!("It is not known yet what becomes of version {number}: 'show cluster config' tells."))
 }
 
 /// Waits for the nodes to roll back and returns a message listing those that have not.
-async fn give_back(node: &Node, files: &Files, me: &str, trial: &Trial) -> String {
-    let mut ways = ways(node, me);
-    ways.retain(|(name, _)| trial.nodes.contains(name));
+async fn await_rollback(node: &Node, files: &Files, me: &str, trial: &Trial) -> String {
+    let mut endpoints = voter_endpoints(node, me);
+    endpoints.retain(|(name, _)| trial.nodes.contains(name));
     let begun = now();
     loop {
         let (mut late, mut silent) = (Vec::new(), Vec::new());
-        for (name, way) in &mut ways {
-            match tell(files, me, way, Ask::State).await {
-                Ok(Told::State(condition)) if condition.version != trial.version.number => {}
+        for (name, endpoint) in &mut endpoints {
+            match send_request(files, me, endpoint, ConfigRequest::State).await {
+                Ok(ConfigResponse::State(condition)) if condition.version != trial.version.number => {}
                 Ok(_) => late.push(name.clone()),
                 Err(_) => silent.push(name.clone()),
             }
@@ -372,8 +400,8 @@ async fn give_back(node: &Node, files: &Files, me: &str, trial: &Trial) -> Strin
         if late.is_empty() && silent.is_empty() {
             return "All nodes run what they ran before.".to_owned();
         }
-        if since(begun) < if late.is_empty() { MISSED } else { GIVEN_BACK } {
-            sleep(LOOK).await;
+        if since(begun) < if late.is_empty() { UNREACHABLE_ROLLBACK_TIMEOUT } else { ROLLBACK_TIMEOUT } {
+            sleep(POLL_INTERVAL).await;
             continue;
         }
         let late = (!late.is_empty())
@@ -385,13 +413,13 @@ async fn give_back(node: &Node, files: &Files, me: &str, trial: &Trial) -> Strin
 }
 
 /// Supervises trials while this node is the leader and commits their verdicts.
-pub(super) async fn watch_over(
+pub(super) async fn supervise_trials(
     node: &Arc<Node>,
     files: &Files,
     me: &str,
     mut view: watch::Receiver<Option<View>>,
 ) {
-    let mut bench: Option<(u64, Bench, Ways)> = None;
+    let mut bench: Option<(u64, TrialMonitor, Endpoints)> = None;
     let Some((replica, _)) = files.0.place.get() else { return };
     let mut places = replica.places();
     loop {
@@ -401,7 +429,7 @@ pub(super) async fn watch_over(
             if places.changed().await.is_err() {
                 return;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             continue;
         };
         let leads = view
@@ -410,35 +438,35 @@ pub(super) async fn watch_over(
             .is_some_and(|view| view.status.role == Role::Leader && view.quorum);
         if !leads {
             bench = None;
-            sleep(PACE).await;
+            sleep(TRIAL_POLL_INTERVAL).await;
             continue;
         }
         let number = trial.version.number;
-        let (_, bench, ways) = match &mut bench {
+        let (_, bench, endpoints) = match &mut bench {
             Some(known) if known.0 == number => known,
             other => {
-                let mut ways = ways(node, me);
-                ways.retain(|(name, _)| trial.nodes.contains(name));
-                other.insert((number, Bench::new(now()), ways))
+                let mut endpoints = voter_endpoints(node, me);
+                endpoints.retain(|(name, _)| trial.nodes.contains(name));
+                other.insert((number, TrialMonitor::new(now()), endpoints))
             }
         };
-        let told = join_all(ways.iter_mut().map(async |(name, way)| {
-            let told = tell(files, me, way, Ask::State).await;
+        let told = join_all(endpoints.iter_mut().map(async |(name, endpoint)| {
+            let told = send_request(files, me, endpoint, ConfigRequest::State).await;
             let condition = match told {
-                Ok(Told::State(condition)) => Some(condition),
+                Ok(ConfigResponse::State(condition)) => Some(condition),
                 _ => None,
             };
             (name.clone(), condition)
         }));
-        let next = match bench.weigh(&trial, &told.await, now()) {
+        let next = match bench.evaluate(&trial, &told.await, now()) {
             Some(Verdict::Keep) => Some(register.settled()),
             Some(Verdict::Undo(why)) => Some(register.taken_back(&why)),
             None => None,
         };
         if let Some(next) = next {
             // If the commit fails, the next poll reaches the same verdict and retries.
-            let _ = node.agree(next.decision(), now() + DECIDED).await;
+            let _ = node.agree(next.decision(), now() + COMMIT_TIMEOUT).await;
         }
-        sleep(PACE).await;
+        sleep(TRIAL_POLL_INTERVAL).await;
     }
 }

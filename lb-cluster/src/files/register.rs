@@ -14,9 +14,9 @@ use std::fmt::{self, Write};
 
 /// Number of revision slots. A duplicate entry overwrites its own slot, so it can only displace the
 /// latest revision if it is eight revisions old.
-const TURNS: u64 = 8;
+const REVISION_SLOTS: u64 = 8;
 /// Maximum length of a rollback reason in bytes, so that the register fits in one log entry.
-const LONGEST: usize = 8 << 10;
+const MAX_REASON_LENGTH: usize = 8 << 10;
 
 /// SHA-256 digest of a configuration.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -94,8 +94,8 @@ pub struct Register {
 impl Register {
     /// Returns the highest revision of the register stored in `state`.
     pub fn read(state: &State) -> Self {
-        let turns = (0..TURNS).filter_map(|slot| {
-            let (text, _) = state.files().of(seat(slot))?.sections.first_key_value()?;
+        let turns = (0..REVISION_SLOTS).filter_map(|slot| {
+            let (text, _) = state.files().of(slot_node_id(slot))?.sections.first_key_value()?;
             serde_json::from_str::<Self>(text).ok()
         });
         turns.max_by_key(|register| register.turn).unwrap_or_default()
@@ -108,10 +108,10 @@ impl Register {
 
     /// Returns the log entry that replicates this revision.
     pub fn decision(&self) -> Decision {
-        let slot = self.turn % TURNS;
+        let slot = self.turn % REVISION_SLOTS;
         let text = serde_json::to_string(self).unwrap_or_default();
         let sections = BTreeMap::from([(text, 0)]);
-        Decision::Sections(Sections { node: seat(slot), name: format!("(file {slot})"), sections })
+        Decision::Sections(Sections { node: slot_node_id(slot), name: format!("(file {slot})"), sections })
     }
 
     /// Returns the next unused version number.
@@ -135,7 +135,7 @@ impl Register {
 
     /// Returns the next revision, in which the version on trial is rolled back.
     pub fn taken_back(&self, why: &str) -> Self {
-        let end = (0..=LONGEST.min(why.len())).rev().find(|end| why.is_char_boundary(*end));
+        let end = (0..=MAX_REASON_LENGTH.min(why.len())).rev().find(|end| why.is_char_boundary(*end));
         let why = why.get(..end.unwrap_or(0)).unwrap_or_default().to_owned();
         let undone = self.trial.as_ref().map(|trial| Undone { number: trial.version.number, why });
         let undone = undone.or_else(|| self.undone.clone());
@@ -145,7 +145,7 @@ impl Register {
 
 /// Returns the pseudo node ID under which a revision slot is stored among the nodes' section
 /// fingerprints. No real node has this ID or the slot's name.
-fn seat(slot: u64) -> NodeId {
+fn slot_node_id(slot: u64) -> NodeId {
     NodeId(u64::MAX - slot)
 }
 
@@ -166,13 +166,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_latest_turn_counts_also_where_an_earlier_one_comes_again() {
+    fn latest_revision_wins_over_replayed_entries() {
         let mut state = State::default();
         assert_eq!(Register::read(&state), Register::default());
         let tried = Register::default().tried(trial(version(1, "a")));
         let kept = tried.settled();
         let second = kept.tried(trial(version(kept.next_number(), "b")));
-        let undone = second.taken_back(&"ü".repeat(LONGEST));
+        let undone = second.taken_back(&"ü".repeat(MAX_REASON_LENGTH));
         let mut all = vec![&tried, &kept, &second, &undone];
         for (index, register) in (1..).zip(&all) {
             assert_eq!(state.apply(index, &register.decision()), Outcome::Done);

@@ -34,7 +34,7 @@ pub struct Standing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Nothing to do.
-    Rest,
+    Idle,
     /// Install this version.
     Install(Version),
     /// Restore the backup, because the installed version was rolled back.
@@ -81,7 +81,7 @@ pub fn next(register: &Register, me: &str, standing: &Standing, failed: Option<u
                 Step::Install(version.clone())
             }
         }
-        _ => Step::Rest,
+        _ => Step::Idle,
     }
 }
 
@@ -100,24 +100,24 @@ mod tests {
     }
 
     #[test]
-    fn a_node_takes_what_is_tried_and_gives_it_back() {
+    fn trial_version_is_installed_and_rolled_back() {
         let tried = Register::default().tried(trial(version(1, "a")));
         let fresh = standing("old", None);
         assert_eq!(next(&tried, "lb1", &fresh, None), Step::Install(version(1, "a")));
-        assert_eq!(next(&tried, "lb1", &fresh, Some(1)), Step::Rest);
+        assert_eq!(next(&tried, "lb1", &fresh, Some(1)), Step::Idle);
         // A node that did not validate the version installs it only once it is accepted.
-        assert_eq!(next(&tried, "lb4", &fresh, None), Step::Rest);
+        assert_eq!(next(&tried, "lb4", &fresh, None), Step::Idle);
         assert_eq!(next(&tried.settled(), "lb4", &fresh, None), Step::Install(version(1, "a")));
         let has = standing("a", Some(mark(1, "a", "old")));
         for register in [&tried, &tried.settled()] {
-            assert_eq!(next(register, "lb1", &has, None), Step::Rest);
+            assert_eq!(next(register, "lb1", &has, None), Step::Idle);
         }
         assert_eq!(next(&tried.taken_back("why"), "lb1", &has, None), Step::Restore);
-        assert_eq!(next(&tried.taken_back("why"), "lb1", &fresh, None), Step::Rest);
+        assert_eq!(next(&tried.taken_back("why"), "lb1", &fresh, None), Step::Idle);
     }
 
     #[test]
-    fn a_node_that_was_away_makes_up_for_it() {
+    fn node_catches_up_after_downtime() {
         let first = Register::default().tried(trial(version(1, "a"))).settled();
         let second = first.tried(trial(version(2, "b")));
         let third = second.taken_back("why").tried(trial(version(3, "c"))).settled();
@@ -131,20 +131,20 @@ mod tests {
         assert_eq!(next(&third, "lb1", &has("a", &before), None), Step::Install(version(3, "c")));
         let begun = Mark { done: false, ..second_mark };
         assert_eq!(next(&second, "lb1", &has("a", &begun), None), Step::Install(version(2, "b")));
-        assert_eq!(next(&second.taken_back("why"), "lb1", &has("a", &begun), None), Step::Rest);
+        assert_eq!(next(&second.taken_back("why"), "lb1", &has("a", &begun), None), Step::Idle);
     }
 
     #[test]
-    fn what_was_edited_by_hand_stays_unless_it_is_forced() {
+    fn manual_edit_is_kept_unless_forced() {
         let first = Register::default().tried(trial(version(1, "a"))).settled();
         let edited = standing("mine", Some(mark(1, "a", "old")));
-        assert_eq!(next(&first, "lb1", &edited, None), Step::Rest);
+        assert_eq!(next(&first, "lb1", &edited, None), Step::Idle);
         assert!(edited.loses(&Digest::of(b"b")) && !edited.loses(&Digest::of(b"mine")));
         let pushed = |force| first.tried(trial(Version { force, ..version(2, "b") }));
         assert!(matches!(next(&pushed(false), "lb1", &edited, None), Step::Edited(_)));
         assert!(matches!(next(&pushed(true), "lb1", &edited, None), Step::Install(_)));
         // Manually restoring the previous content also counts as an edit.
-        assert_eq!(next(&first, "lb1", &standing("old", Some(mark(1, "a", "old"))), None), Step::Rest);
+        assert_eq!(next(&first, "lb1", &standing("old", Some(mark(1, "a", "old"))), None), Step::Idle);
         // Pushing the edited file itself overwrites no edit.
         let same = first.tried(trial(version(2, "mine")));
         assert_eq!(next(&same, "lb1", &edited, None), Step::Install(version(2, "mine")));

@@ -4,7 +4,7 @@ use super::policy::{Census, Health};
 use crate::cluster::View;
 use crate::counts::Counts;
 use crate::raft::{Line, Node, Role};
-use crate::runtime::{Tasks, interval, now, rest, since, sleep};
+use crate::runtime::{Tasks, interval, now, since, sleep, sleep_coarse};
 use crate::state::{Decision, Finding, Member, NodeId, Outcome};
 use futures_util::future::{FutureExt, pending};
 use std::collections::BTreeMap;
@@ -15,20 +15,20 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
 /// Tick interval while any server is unsettled, and (below) while all are up.
-const TICK: Duration = Duration::from_millis(20);
-const CALM: Duration = Duration::from_millis(200);
+const ACTIVE_TICK: Duration = Duration::from_millis(20);
+const IDLE_TICK: Duration = Duration::from_millis(200);
 /// Delay before retrying an unreachable peer.
-const GREETING: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A peer with Raft contact within this time counts as alive.
-const LATELY: Duration = Duration::from_millis(300);
+const RAFT_CONTACT_WINDOW: Duration = Duration::from_millis(300);
 /// Minimum batching delay for updates, and the send interval under continuous updates.
-const TOGETHER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(20));
+const BATCH_DELAY: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(20));
 /// Timeout for a peer's response.
-const LIMIT: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time without a quorum after which each node runs all checks itself. Longer than a leader change.
-const LONELY: Duration = Duration::from_secs(1);
+const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of verdicts per log entry, well within the entry size limit.
-const FINDINGS: usize = 150;
+const MAX_FINDINGS_PER_ENTRY: usize = 150;
 
 type Proposal = Pin<Box<dyn Future<Output = Result<Outcome, String>> + Send>>;
 
@@ -37,9 +37,9 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
     if !health.is_enabled() {
         return;
     }
-    let mut tick = interval(TICK);
-    let mut stirred = health.stirred();
-    let mut talks = Tasks::new();
+    let mut tick = interval(ACTIVE_TICK);
+    let mut work_signal = health.work_signal();
+    let mut peer_tasks = Tasks::new();
     let mut peers: BTreeMap<NodeId, (Member, oneshot::Sender<Infallible>)> = BTreeMap::new();
     let mut revision = None;
     let mut quorum: Option<Instant> = None;
@@ -66,9 +66,9 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
                     }
                 }
             }
-            Some(_) = talks.join_next() => {}
+            Some(_) = peer_tasks.join_next() => {}
             () = tick.tick() => {}
-            Ok(()) = stirred.changed() => {}
+            Ok(()) = work_signal.changed() => {}
         }
         let Some(view) = view.borrow().clone() else { continue };
         let seats = view
@@ -81,8 +81,8 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
         for (id, member) in &others {
             peers.entry(*id).or_insert_with(|| {
                 let (stays, gone) = oneshot::channel();
-                let talk = talk(node.line(*id, member.clone()), health.clone());
-                talks.spawn(async move {
+                let talk = sync_peer(node.line(*id, member.clone()), health.clone());
+                peer_tasks.spawn(async move {
                     tokio::select! {
                         biased;
                         _ = gone => {}
@@ -95,14 +95,21 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
         if view.quorum {
             quorum = Some(now());
         }
-        let leader = view.status.leader.filter(|_| view.leader_heard.is_some_and(|at| since(at) < LATELY));
-        let followers =
-            view.status.acked.iter().filter(|(_, at)| since(**at) < LATELY).map(|(node, _)| *node);
-        health.vouch(leader.into_iter().chain(followers));
+        let leader = view
+            .status
+            .leader
+            .filter(|_| view.leader_heard.is_some_and(|at| since(at) < RAFT_CONTACT_WINDOW));
+        let followers = view
+            .status
+            .acked
+            .iter()
+            .filter(|(_, at)| since(**at) < RAFT_CONTACT_WINDOW)
+            .map(|(node, _)| *node);
+        health.record_raft_contact(leader.into_iter().chain(followers));
         let census = Census {
             me: view.status.node,
             others: others.into_keys().collect(),
-            quorum: quorum.is_some_and(|at| since(at) < LONELY),
+            quorum: quorum.is_some_and(|at| since(at) < QUORUM_LOSS_TIMEOUT),
             leads: view.status.role == Role::Leader,
         };
         let verdicts = node.verdicts(revision);
@@ -110,9 +117,9 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
             revision = Some(verdicts.revision());
         }
         // Only one proposal is in flight; verdicts reached meanwhile are batched into the next.
-        let room = if proposal.is_none() { FINDINGS } else { 0 };
+        let room = if proposal.is_none() { MAX_FINDINGS_PER_ENTRY } else { 0 };
         let findings = health.tick(census, verdicts.as_ref(), room);
-        tick.pace(if health.is_calm() { CALM } else { TICK });
+        tick.set_period(if health.is_settled() { IDLE_TICK } else { ACTIVE_TICK });
         if !findings.is_empty() {
             proposal = Some((propose(&node, findings), now()));
         }
@@ -126,37 +133,37 @@ fn propose(node: &Arc<Node>, findings: Vec<Finding>) -> Proposal {
 }
 
 /// Sends updates to one peer as they occur, and keepalives in between.
-async fn talk(mut line: Line, health: Health) {
+async fn sync_peer(mut line: Line, health: Health) {
     let to = line.to();
-    let mut stirred = health.stirred();
+    let mut work_signal = health.work_signal();
     loop {
         let sent = now();
-        let frame = health.frame(to);
-        match line.confer(frame.clone(), LIMIT).await {
-            Ok(answer) => health.hear(answer),
+        let frame = health.request_for(to);
+        match line.confer(frame.clone(), REQUEST_TIMEOUT).await {
+            Ok(answer) => health.receive(answer),
             Err(error) => {
                 tracing::debug!("cluster: {error}");
-                health.returned(to, frame);
-                sleep(GREETING).await;
+                health.requeue(to, frame);
+                sleep(RETRY_DELAY).await;
             }
         }
         // A keepalive from the peer makes ours unnecessary, so only one node of each pair sends
         // them.
-        while !health.has_news(to) {
-            let silence = health.silence(to).min(since(sent));
-            let left = health.patience(to).saturating_sub(silence);
+        while !health.has_updates(to) {
+            let silence = health.idle_time(to).min(since(sent));
+            let left = health.keepalive_interval(to).saturating_sub(silence);
             if left.is_zero() {
                 break;
             }
             tokio::select! {
                 biased;
-                () = rest(left) => {}
-                Ok(()) = stirred.changed() => {}
+                () = sleep_coarse(left) => {}
+                Ok(()) = work_signal.changed() => {}
             }
         }
         // Wait briefly so that simultaneous updates share a frame.
-        if health.has_news(to) {
-            sleep(TOGETHER.1.saturating_sub(since(sent)).max(TOGETHER.0)).await;
+        if health.has_updates(to) {
+            sleep(BATCH_DELAY.1.saturating_sub(since(sent)).max(BATCH_DELAY.0)).await;
         }
     }
 }

@@ -2,23 +2,23 @@
 //! after other nodes have confirmed the failure, and a node whose own checks disagree uses its own
 //! result.
 //!
-//! - [`duty`]: assignment of servers to probers.
+//! - [`assignment`]: assignment of servers to probers.
 //! - [`view`]: messages between nodes, and vote counting.
 //! - [`target`]: state of one server on one node.
-//! - [`flips`]: flap detection. [`trust`]: detection of a node that loses many servers at once.
-//!   [`turns`]: fair iteration over servers.
+//! - [`flapping`]: flap detection. [`trust`]: detection of a node that loses many servers at once.
+//!   [`round_robin`]: fair iteration over servers.
 //! - [`core`]: state of all servers on one node. This and the modules above perform no I/O.
 //! - [`policy`]: interface to the engine, on its control thread. [`exchange`]: communication with
 //!   peers, on the cluster thread.
 
+mod assignment;
 mod core;
-mod duty;
 mod exchange;
-mod flips;
+mod flapping;
 mod policy;
+mod round_robin;
 mod target;
 mod trust;
-mod turns;
 mod view;
 
 pub use exchange::run;

@@ -1,11 +1,11 @@
 //! Interface between the engine and shared health. The control thread and the cluster thread share
 //! its state under a lock that traffic threads never take.
 
+mod logging;
 mod probes;
-mod shown;
-mod telling;
+mod snapshot;
 
-pub use shown::{Seen, Shown};
+pub use snapshot::{Seen, Shown};
 
 use super::core::Core;
 use super::view::Frame;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Minimum interval between warnings that the verdict table is full.
-const FULL: Duration = Duration::from_secs(60);
+const TABLE_FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Shared handle to one node's shared health state.
 #[derive(Clone)]
@@ -29,21 +29,21 @@ pub struct Health(Arc<Inner>);
 struct Inner {
     enabled: bool,
     origin: Instant,
-    inside: Mutex<Inside>,
+    inside: Mutex<LockedState>,
     /// Incremented whenever there may be messages to send or verdicts to propose.
-    stirred: watch::Sender<u64>,
+    work_signal: watch::Sender<u64>,
     events: Events,
     counts: Arc<Counts>,
 }
 
-struct Inside {
+struct LockedState {
     core: Core,
     servers: HashMap<TargetId, Weak<Server>>,
     /// Target IDs by server UID.
     ids: HashMap<usize, TargetId>,
-    crowded: bool,
+    warned_target_limit: bool,
     /// Time until which the warning about a full verdict table is suppressed.
-    full: Option<Duration>,
+    mute_full_until: Option<Duration>,
 }
 
 /// The parts of the Raft status that shared health needs.
@@ -62,18 +62,18 @@ pub struct Census {
 impl Health {
     /// Creates the shared health state. If `enabled` is false, this node runs all checks itself.
     pub fn new(enabled: bool, events: Events, counts: Arc<Counts>) -> Self {
-        let inside = Inside {
+        let state = LockedState {
             core: Core::new(NodeId(0)),
             servers: HashMap::new(),
             ids: HashMap::new(),
-            crowded: false,
-            full: None,
+            warned_target_limit: false,
+            mute_full_until: None,
         };
         Self(Arc::new(Inner {
             enabled,
             origin: now(),
-            inside: Mutex::new(inside),
-            stirred: watch::Sender::new(0),
+            inside: Mutex::new(state),
+            work_signal: watch::Sender::new(0),
             events,
             counts,
         }))
@@ -88,107 +88,107 @@ impl Health {
         since(self.0.origin)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inside> {
+    fn lock(&self) -> MutexGuard<'_, LockedState> {
         self.0.inside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Subscribes to the signal that there may be messages to send or verdicts to propose.
-    pub(super) fn stirred(&self) -> watch::Receiver<u64> {
-        self.0.stirred.subscribe()
+    pub(super) fn work_signal(&self) -> watch::Receiver<u64> {
+        self.0.work_signal.subscribe()
     }
 
     /// Applies the Raft status and any new committed verdicts, and returns at most `room` verdicts
     /// to propose.
     pub(super) fn tick(&self, census: Census, verdicts: Option<&Verdicts>, room: usize) -> Vec<Finding> {
         let now = self.now();
-        let mut inside = self.lock();
+        let mut state = self.lock();
         let Census { me, others, quorum, leads } = census;
-        let turned = inside.core.has_quorum() != quorum;
-        inside.core.enter(me, others, quorum, leads);
+        let turned = state.core.has_quorum() != quorum;
+        state.core.update_membership(me, others, quorum, leads);
         if let Some(verdicts) = verdicts {
-            inside.core.adopt(verdicts, now);
-            if verdicts.is_full() && inside.full.is_none_or(|until| until <= now) {
-                inside.full = Some(now + FULL);
+            state.core.apply_verdicts(verdicts, now);
+            if verdicts.is_full() && state.mute_full_until.is_none_or(|until| until <= now) {
+                state.mute_full_until = Some(now + TABLE_FULL_WARNING_INTERVAL);
                 self.warn(format!(
                     "the cluster keeps {MAX_VERDICTS} verdicts on servers, and no more: each node checks all others by itself."
                 ));
             }
         }
-        let findings = inside.core.tick(room, wall_millis(), now);
+        let findings = state.core.tick(room, wall_millis(), now);
         if turned {
-            self.tell_quorum(quorum);
+            self.log_quorum(quorum);
         }
-        self.pass_on(&mut inside);
+        self.flush_outputs(&mut state);
         findings
     }
 
     /// Returns whether all servers are up with no failure pending.
-    pub(super) fn is_calm(&self) -> bool {
-        self.lock().core.is_calm()
+    pub(super) fn is_settled(&self) -> bool {
+        self.lock().core.is_settled()
     }
 
     /// Dispatches the core's pending wake-ups, events and work signal.
-    fn pass_on(&self, inside: &mut Inside) {
-        for (id, wake) in std::mem::take(&mut inside.core.wakes) {
-            let server = inside.servers.get(&id).and_then(Weak::upgrade);
+    fn flush_outputs(&self, state: &mut LockedState) {
+        for (id, wake) in std::mem::take(&mut state.core.wakes) {
+            let server = state.servers.get(&id).and_then(Weak::upgrade);
             if let Some(probe) = server.as_ref().and_then(|server| server.check.as_deref()) {
                 probe.ask(wake);
             }
         }
-        for incident in std::mem::take(&mut inside.core.incidents) {
-            self.tell(incident);
+        for incident in std::mem::take(&mut state.core.events) {
+            self.log_event(incident);
         }
-        if std::mem::take(&mut inside.core.stirred) {
-            self.0.stirred.send_modify(|count| *count = count.wrapping_add(1));
+        if std::mem::take(&mut state.core.has_work) {
+            self.0.work_signal.send_modify(|count| *count = count.wrapping_add(1));
         }
     }
 
     /// Processes a request or response from a peer.
-    pub(crate) fn hear(&self, frame: Frame) {
+    pub(crate) fn receive(&self, frame: Frame) {
         let now = self.now();
-        let mut inside = self.lock();
-        inside.core.hear(frame, now);
-        self.pass_on(&mut inside);
+        let mut state = self.lock();
+        state.core.receive(frame, now);
+        self.flush_outputs(&mut state);
     }
 
     /// Builds the response to a peer's request.
-    pub(crate) fn answer(&self, to: NodeId) -> Frame {
-        self.lock().core.greeting(to)
+    pub(crate) fn response_for(&self, to: NodeId) -> Frame {
+        self.lock().core.status_frame(to)
     }
 
     /// Builds the next request for a peer.
-    pub(super) fn frame(&self, to: NodeId) -> Frame {
+    pub(super) fn request_for(&self, to: NodeId) -> Frame {
         self.lock().core.frame(to)
     }
 
     /// Returns whether updates are pending for a peer.
-    pub(super) fn has_news(&self, to: NodeId) -> bool {
-        self.lock().core.has_news(to)
+    pub(super) fn has_updates(&self, to: NodeId) -> bool {
+        self.lock().core.has_updates(to)
     }
 
     /// Returns the time since the last frame from `node`.
-    pub(super) fn silence(&self, node: NodeId) -> Duration {
+    pub(super) fn idle_time(&self, node: NodeId) -> Duration {
         let now = self.now();
-        self.lock().core.heard(node).map_or(Duration::MAX, |heard| now.saturating_sub(heard))
+        self.lock().core.last_received(node).map_or(Duration::MAX, |heard| now.saturating_sub(heard))
     }
 
     /// Returns the idle time after which to send `node` a keepalive. Of two nodes, the one with the
     /// lower ID sends first.
-    pub(super) fn patience(&self, node: NodeId) -> Duration {
+    pub(super) fn keepalive_interval(&self, node: NodeId) -> Duration {
         let now = self.now();
-        let inside = self.lock();
-        inside.core.patience(node, now).mul_f64(if inside.core.me() < node { 1.0 } else { 1.5 })
+        let state = self.lock();
+        state.core.keepalive_interval(node, now).mul_f64(if state.core.me() < node { 1.0 } else { 1.5 })
     }
 
     /// Records recent Raft contact with `nodes`.
-    pub(super) fn vouch(&self, nodes: impl IntoIterator<Item = NodeId>) {
+    pub(super) fn record_raft_contact(&self, nodes: impl IntoIterator<Item = NodeId>) {
         let now = self.now();
-        let mut inside = self.lock();
-        nodes.into_iter().for_each(|node| inside.core.vouch(node, now));
+        let mut state = self.lock();
+        nodes.into_iter().for_each(|node| state.core.record_raft_contact(node, now));
     }
 
     /// Requeues a frame that could not be delivered.
-    pub(super) fn returned(&self, to: NodeId, frame: Frame) {
-        self.lock().core.returned(to, frame);
+    pub(super) fn requeue(&self, to: NodeId, frame: Frame) {
+        self.lock().core.requeue(to, frame);
     }
 }

@@ -2,10 +2,10 @@
 //! committed verdicts; outputs are the local server state, confirmation requests and proposals. No
 //! I/O.
 
-mod jury;
+mod confirmation;
 
-use super::duty::Circle;
-use super::flips::Flips;
+use super::assignment::ProbeGroup;
+use super::flapping::FlapDetector;
 use super::view::{Note, Standing, View};
 use crate::state::{Found, NodeId, Ruling, TargetId};
 use lb_core::check::Wake;
@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Number of peers initially requested to confirm a failure.
-const CONFIRMERS: usize = 2;
+const CONFIRMING_PEERS: usize = 2;
 /// Extra time added to timeouts measured in check intervals, to allow for the checks' duration.
-const GRACE: Duration = Duration::from_secs(2);
+const CHECK_GRACE: Duration = Duration::from_secs(2);
 
 /// Messages and wake-ups produced by one state machine step.
 #[derive(Debug, Default)]
-pub struct Out {
+pub struct Outputs {
     /// Messages to send, each to one peer or (`None`) to all.
     pub notes: Vec<(Option<NodeId>, Note)>,
     /// Wake-ups for the engine's check tasks.
@@ -28,14 +28,14 @@ pub struct Out {
 
 /// Latest local check result, kept while this node checks the server.
 #[derive(Clone, Debug)]
-struct Own {
+struct LocalResult {
     view: View,
     round: u32,
 }
 
 /// Latest check result reported by a peer.
 #[derive(Clone, Debug)]
-struct Heard {
+struct PeerResult {
     view: View,
     round: u32,
     at: Duration,
@@ -43,17 +43,17 @@ struct Heard {
 
 /// Confirmation state of a server that fails locally while its verdict is up.
 #[derive(Clone, Debug)]
-struct Case {
+struct Suspicion {
     /// Time of the first failed check.
     since: Duration,
     /// Confirmation round started by the first failed check.
-    doubt: u32,
+    first_round: u32,
     /// Confirmation round started when the server reached `fall`, and its start time.
-    raised: Option<(u32, Duration)>,
+    down_round: Option<(u32, Duration)>,
     /// Peers queried in the latest round.
-    asked: BTreeSet<NodeId>,
+    queried: BTreeSet<NodeId>,
     /// Whether confirmation has been widened to all peers that have the server.
-    whole: bool,
+    all_queried: bool,
 }
 
 /// Health state of one server, combining local results, peer reports and the committed verdict.
@@ -69,22 +69,22 @@ pub struct Target {
     /// Highest confirmation round seen so far.
     round: u32,
     /// Value of `round` when the current local check started.
-    began: u32,
-    own: Option<Own>,
-    heard: BTreeMap<NodeId, Heard>,
+    check_round: u32,
+    local: Option<LocalResult>,
+    peer_results: BTreeMap<NodeId, PeerResult>,
     /// Deadline until which this node checks the server even though it is not the prober.
-    doubted: Duration,
-    case: Option<Case>,
+    check_until: Duration,
+    suspicion: Option<Suspicion>,
     ruling: Ruling,
     /// Time at which the current ruling was applied.
     since: Duration,
     found: Found,
     /// Whether the committed ruling has yet to be applied to the local server state.
-    owed: bool,
-    flips: Flips,
+    ruling_pending: bool,
+    flapping: FlapDetector,
     /// Start of the current run of passing local checks.
-    well_since: Option<Duration>,
-    told: Option<(View, u32)>,
+    passing_since: Option<Duration>,
+    last_sent: Option<(View, u32)>,
     /// Last ruling that this node proposed, and when.
     proposed: Option<(Ruling, Duration)>,
     /// Whether local checks have passed continuously since before the cluster declared the server
@@ -109,18 +109,18 @@ impl Target {
             inter,
             state,
             round: 0,
-            began: 0,
-            own: None,
-            heard: BTreeMap::new(),
-            doubted: Duration::ZERO,
-            case: None,
+            check_round: 0,
+            local: None,
+            peer_results: BTreeMap::new(),
+            check_until: Duration::ZERO,
+            suspicion: None,
             ruling,
             since: Duration::ZERO,
             found,
-            owed: false,
-            flips: Flips::default(),
-            well_since: None,
-            told: None,
+            ruling_pending: false,
+            flapping: FlapDetector::default(),
+            passing_since: None,
+            last_sent: None,
             proposed: None,
             dissents: false,
             consulted: BTreeSet::new(),
@@ -138,47 +138,47 @@ impl Target {
     }
 
     /// Returns whether the server is agreed to be up and is not failing locally.
-    pub fn is_calm(&self) -> bool {
-        self.ruling == Ruling::Up && self.case.is_none()
+    pub fn is_settled(&self) -> bool {
+        self.ruling == Ruling::Up && self.suspicion.is_none()
     }
 
     /// Returns whether this node is waiting for peers to confirm that the server is down.
-    pub fn is_asking(&self) -> bool {
-        self.case.as_ref().is_some_and(|case| case.raised.is_some())
+    pub fn is_confirming(&self) -> bool {
+        self.suspicion.as_ref().is_some_and(|suspicion| suspicion.down_round.is_some())
     }
 
     /// Returns whether the last local check failed although the ruling is not down.
-    pub fn is_lost(&self) -> bool {
-        self.ruling.is_up() != Some(false) && self.own.as_ref().is_some_and(|own| !own.view.good)
+    pub fn fails_locally(&self) -> bool {
+        self.ruling.is_up() != Some(false) && self.local.as_ref().is_some_and(|own| !own.view.good)
     }
 
     /// Iterates over the latest known check result of each node, including this one.
     pub fn views(&self, me: NodeId) -> impl Iterator<Item = (NodeId, &View)> {
-        let own = self.own.iter().map(move |own| (me, &own.view));
-        own.chain(self.heard.iter().map(|(node, heard)| (*node, &heard.view)))
+        let own = self.local.iter().map(move |own| (me, &own.view));
+        own.chain(self.peer_results.iter().map(|(node, heard)| (*node, &heard.view)))
     }
 
     /// Returns a check result that explains the local state `standing`, for log messages.
     pub fn reason_for(&self, standing: Standing) -> Found {
-        self.seen(standing.is_up()).unwrap_or_else(|| self.found.clone())
+        self.matching_result(standing.is_up()).unwrap_or_else(|| self.found.clone())
     }
 
     /// Returns a check result that explains `ruling`, for log messages.
     pub fn reason_of(&self, ruling: Ruling) -> Found {
-        self.seen(ruling.is_up() != Some(false)).unwrap_or_else(|| self.found.clone())
+        self.matching_result(ruling.is_up() != Some(false)).unwrap_or_else(|| self.found.clone())
     }
 
     /// Returns a passing or failing check result according to `good`, preferring the local one.
-    fn seen(&self, good: bool) -> Option<Found> {
-        let own = self.own.as_ref().map(|own| &own.view);
+    fn matching_result(&self, good: bool) -> Option<Found> {
+        let own = self.local.as_ref().map(|own| &own.view);
         let agrees = |view: &&View| view.good == good;
-        let heard = self.heard.values().map(|heard| &heard.view).find(agrees);
+        let heard = self.peer_results.values().map(|heard| &heard.view).find(agrees);
         own.filter(agrees).or(heard).map(|view| view.found.clone())
     }
 
     /// Returns whether this node should check the server itself.
-    pub fn is_due(&self, circle: &Circle, doubts: bool, now: Duration) -> bool {
-        if !circle.quorum || circle.probes() || now < self.doubted || doubts {
+    pub fn is_due(&self, group: &ProbeGroup, doubts: bool, now: Duration) -> bool {
+        if !group.quorum || group.is_prober() || now < self.check_until || doubts {
             return true;
         }
         match self.ruling.is_up() {
@@ -189,169 +189,175 @@ impl Target {
             Some(up) => {
                 // A server ruled down may be passing locally without having reached `rise` yet.
                 let differs = |view: &View| view.standing.is_up() != up || view.good && !up;
-                self.state.is_up() != up || self.own.as_ref().is_some_and(|own| differs(&own.view))
+                self.state.is_up() != up || self.local.as_ref().is_some_and(|own| differs(&own.view))
             }
         }
     }
 
     /// Records the confirmation round in which a local check starts.
-    pub fn begin(&mut self) {
-        self.began = self.round;
+    pub fn start_check(&mut self) {
+        self.check_round = self.round;
     }
 
     /// Updates the local state and the rise/fall status (`counts_up`). A runtime command may have
     /// changed either.
-    pub fn stands(&mut self, state: Standing, counts_up: bool) {
+    pub fn sync_state(&mut self, state: Standing, counts_up: bool) {
         self.state = state;
-        self.owed &= self.ruling.is_up() != Some(state.is_up());
-        if self.own.as_ref().is_some_and(|own| own.view.standing.is_up() != counts_up) {
-            (self.own, self.case) = (None, None);
+        self.ruling_pending &= self.ruling.is_up() != Some(state.is_up());
+        if self.local.as_ref().is_some_and(|own| own.view.standing.is_up() != counts_up) {
+            (self.local, self.suspicion) = (None, None);
         }
     }
 
     /// Forces the next local result to be sent again, in case a peer missed it.
-    pub fn repeat(&mut self) {
-        self.told = None;
+    pub fn force_resend(&mut self) {
+        self.last_sent = None;
     }
 
     /// Returns a peer's passing result if the server is up and this node has no result of its own.
-    pub fn hearsay(&self) -> Option<&Found> {
+    pub fn peer_result(&self) -> Option<&Found> {
         let sure = |view: &&View| view.is_sure() == Some(true);
-        let heard = self.heard.values().map(|heard| &heard.view).find(sure);
-        heard.filter(|_| self.own.is_none() && self.ruling == Ruling::Up).map(|view| &view.found)
+        let heard = self.peer_results.values().map(|heard| &heard.view).find(sure);
+        heard.filter(|_| self.local.is_none() && self.ruling == Ruling::Up).map(|view| &view.found)
     }
 
     /// Discards local results, which go stale once this node stops checking the server.
-    pub fn leave(&mut self) {
-        (self.own, self.case, self.well_since, self.told) = (None, None, None, None);
+    pub fn stop_checking(&mut self) {
+        (self.local, self.suspicion, self.passing_since, self.last_sent) = (None, None, None, None);
     }
 
     /// Processes a local check result. Returns true if it is the first failure of a server that was
     /// up both locally and by verdict.
-    pub fn find(&mut self, view: View, circle: &Circle, now: Duration, out: &mut Out) -> bool {
+    pub fn on_check_result(
+        &mut self,
+        view: View,
+        group: &ProbeGroup,
+        now: Duration,
+        out: &mut Outputs,
+    ) -> bool {
         let lost = !view.good
             && self.ruling.is_up() == Some(true)
-            && self.own.as_ref().is_none_or(|own| own.view.good);
-        self.well_since = if view.good { self.well_since.or(Some(now)) } else { None };
+            && self.local.as_ref().is_none_or(|own| own.view.good);
+        self.passing_since = if view.good { self.passing_since.or(Some(now)) } else { None };
         self.dissents &= view.good;
-        self.own = Some(Own { view, round: self.began });
-        if circle.quorum && self.ruling.is_up() == Some(true) {
-            self.suspect(circle, now, out);
+        self.local = Some(LocalResult { view, round: self.check_round });
+        if group.quorum && self.ruling.is_up() == Some(true) {
+            self.suspect(group, now, out);
         } else {
-            self.case = None;
+            self.suspicion = None;
         }
-        self.tell(out);
+        self.broadcast_result(out);
         lost
     }
 
     /// Broadcasts the local result if it changed, belongs to a new round, or contradicts the
     /// ruling.
-    fn tell(&mut self, out: &mut Out) {
-        let Some(Own { view, round }) = &self.own else { return };
-        let known = self.told.as_ref().is_some_and(|(told, at)| view.repeats(told) && at >= round);
+    fn broadcast_result(&mut self, out: &mut Outputs) {
+        let Some(LocalResult { view, round }) = &self.local else { return };
+        let known = self.last_sent.as_ref().is_some_and(|(told, at)| view.repeats(told) && at >= round);
         // An unchanged result that matches the ruling need not be repeated.
         if known && self.ruling.is_up() == Some(view.standing.is_up()) {
             return;
         }
-        self.told = Some((view.clone(), *round));
+        self.last_sent = Some((view.clone(), *round));
         out.notes.push((None, Note::View { target: self.id, round: *round, view: view.clone() }));
     }
 
     /// Requests confirmation from peers on the first failed check, and again when `fall` is
     /// reached.
-    fn suspect(&mut self, circle: &Circle, now: Duration, out: &mut Out) {
-        let Some(Own { view, .. }) = &self.own else { return };
+    fn suspect(&mut self, group: &ProbeGroup, now: Duration, out: &mut Outputs) {
+        let Some(LocalResult { view, .. }) = &self.local else { return };
         let down = view.standing == Standing::Down;
         if view.good {
             // A passing check ends the suspicion, unless the server is still rising after a runtime
             // command.
-            self.case.take_if(|_| !down);
+            self.suspicion.take_if(|_| !down);
             return;
         }
-        let new = self.case.is_none();
-        let case = self.case.get_or_insert_with(|| Case {
+        let new = self.suspicion.is_none();
+        let suspicion = self.suspicion.get_or_insert_with(|| Suspicion {
             since: now,
-            doubt: u32::MAX,
-            raised: None,
-            asked: BTreeSet::new(),
-            whole: false,
+            first_round: u32::MAX,
+            down_round: None,
+            queried: BTreeSet::new(),
+            all_queried: false,
         });
-        if !(new || down && case.raised.is_none()) {
+        if !(new || down && suspicion.down_round.is_none()) {
             return;
         }
         self.round = self.round.saturating_add(1);
-        case.doubt = case.doubt.min(self.round);
+        suspicion.first_round = suspicion.first_round.min(self.round);
         if down {
-            case.raised = Some((self.round, now));
+            suspicion.down_round = Some((self.round, now));
         }
-        case.asked = circle.others().take(CONFIRMERS).collect();
-        ask(self.id, self.round, case.asked.iter().copied(), out);
+        suspicion.queried = group.others().take(CONFIRMING_PEERS).collect();
+        request_confirmation(self.id, self.round, suspicion.queried.iter().copied(), out);
     }
 
     /// Handles a peer's confirmation request by checking the server immediately.
-    pub fn doubt(&mut self, round: u32, now: Duration, out: &mut Out) {
+    pub fn on_confirm_request(&mut self, round: u32, now: Duration, out: &mut Outputs) {
         self.round = self.round.max(round);
-        self.look_closely(now, out);
+        self.check_temporarily(now, out);
     }
 
     /// Checks the server immediately and for the next three intervals.
-    pub fn look_closely(&mut self, now: Duration, out: &mut Out) {
-        self.doubted = now + self.inter * 3 + GRACE;
+    pub fn check_temporarily(&mut self, now: Duration, out: &mut Outputs) {
+        self.check_until = now + self.inter * 3 + CHECK_GRACE;
         out.wakes.push((self.id, Wake::Now));
     }
 
     /// Returns whether this node is temporarily checking the server after a peer's request or a
     /// failed connection.
     pub fn is_watched(&self, now: Duration) -> bool {
-        now < self.doubted
+        now < self.check_until
     }
 
     /// Records a peer's check result.
-    pub fn hear(&mut self, from: NodeId, round: u32, view: View, now: Duration) {
+    pub fn on_peer_result(&mut self, from: NodeId, round: u32, view: View, now: Duration) {
         self.round = self.round.max(round);
-        self.heard.insert(from, Heard { view, round, at: now });
+        self.peer_results.insert(from, PeerResult { view, round, at: now });
     }
 
     /// Discards the result of an unreachable peer. Returns true if that result was a failure.
     pub fn forget(&mut self, node: NodeId) -> bool {
-        self.heard.remove(&node).is_some_and(|heard| !heard.view.good)
+        self.peer_results.remove(&node).is_some_and(|heard| !heard.view.good)
     }
 
     /// Applies a changed ruling. Returns how long the server had been failing locally, if it was.
-    pub fn adopt(
+    pub fn apply_ruling(
         &mut self,
         ruling: Ruling,
         found: Found,
-        circle: &Circle,
+        group: &ProbeGroup,
         now: Duration,
-        out: &mut Out,
+        out: &mut Outputs,
     ) -> Option<Duration> {
-        self.flips.note(ruling, now);
+        self.flapping.record(ruling, now);
         // Up verdicts are not stored, so they carry no check result.
         let found = if found == Found::default() {
-            self.seen(ruling.is_up() != Some(false)).unwrap_or_default()
+            self.matching_result(ruling.is_up() != Some(false)).unwrap_or_default()
         } else {
             found
         };
-        let failing = self.case.take().map(|case| now.saturating_sub(case.since));
-        (self.ruling, self.since, self.found, self.owed) = (ruling, now, found, true);
-        (self.doubted, self.proposed, self.told) = (Duration::ZERO, None, None);
+        let failing = self.suspicion.take().map(|suspicion| now.saturating_sub(suspicion.since));
+        (self.ruling, self.since, self.found, self.ruling_pending) = (ruling, now, found, true);
+        (self.check_until, self.proposed, self.last_sent) = (Duration::ZERO, None, None);
         self.consulted.clear();
-        self.dissents = ruling == Ruling::Down && self.well_since.is_some();
+        self.dissents = ruling == Ruling::Down && self.passing_since.is_some();
         match ruling.is_up() {
             Some(up) => {
                 // Keep only dissenting reports; dissenting peers continue to send theirs.
-                self.heard.retain(|_, heard| heard.view.is_sure() == Some(!up));
-                let agrees = |own: &Own| own.view.standing.is_up() == up || !up && !own.view.good;
-                match &mut self.own {
-                    Some(own) if !circle.probes() && agrees(own) => self.own = None,
+                self.peer_results.retain(|_, heard| heard.view.is_sure() == Some(!up));
+                let agrees = |own: &LocalResult| own.view.standing.is_up() == up || !up && !own.view.good;
+                match &mut self.local {
+                    Some(own) if !group.is_prober() && agrees(own) => self.local = None,
                     // The prober's own failure count may not have reached `fall` yet.
                     Some(own) if !up && !own.view.good => own.view.standing = Standing::Down,
                     _ => {}
                 }
             }
-            None if self.own.is_none() => out.wakes.push((self.id, Wake::Now)),
-            None => self.tell(out),
+            None if self.local.is_none() => out.wakes.push((self.id, Wake::Now)),
+            None => self.broadcast_result(out),
         }
         out.wakes.push((self.id, Wake::Look));
         failing
@@ -359,10 +365,10 @@ impl Target {
 
     /// Returns the state to use for load balancing, or `None` to keep the current one. `answered`
     /// is the age of the last successful response to live traffic.
-    pub fn resolve(&self, circle: &Circle, answered: Option<Duration>, now: Duration) -> Option<Standing> {
-        let good = self.own.as_ref().is_some_and(|own| own.view.good);
-        let own = self.own.as_ref().map(|own| own.view.standing);
-        if !circle.quorum {
+    pub fn resolve(&self, group: &ProbeGroup, answered: Option<Duration>, now: Duration) -> Option<Standing> {
+        let good = self.local.as_ref().is_some_and(|own| own.view.good);
+        let own = self.local.as_ref().map(|own| own.view.standing);
+        if !group.quorum {
             return own;
         }
         match (self.ruling, own) {
@@ -371,13 +377,13 @@ impl Target {
             (Ruling::Up, Some(Standing::Stopping)) => None,
             (Ruling::Up, Some(Standing::Up)) => Some(Standing::Up),
             // Apply the ruling only once: a runtime command may have overridden it since.
-            (Ruling::Up, None) => self.owed.then_some(Standing::Up),
+            (Ruling::Up, None) => self.ruling_pending.then_some(Standing::Up),
             (Ruling::Stopping, _) => Some(Standing::Stopping),
             (Ruling::Down, Some(up)) if up.is_up() && good => {
-                (self.dissents || !circle.probes()).then_some(up)
+                (self.dissents || !group.is_prober()).then_some(up)
             }
             // The server has just served traffic, so check it locally before marking it down.
-            (Ruling::Down, None) if self.is_excused(answered, now) => None,
+            (Ruling::Down, None) if self.served_recently(answered, now) => None,
             (Ruling::Down | Ruling::Held, _) => Some(Standing::Down),
             (Ruling::Disputed, own) => own,
         }
@@ -385,15 +391,20 @@ impl Target {
 
     /// Returns whether a fresh down verdict should be verified locally first, because the server
     /// served traffic within the last interval.
-    pub fn is_excused(&self, answered: Option<Duration>, now: Duration) -> bool {
+    pub fn served_recently(&self, answered: Option<Duration>, now: Duration) -> bool {
         self.ruling == Ruling::Down
-            && self.own.is_none()
+            && self.local.is_none()
             && self.state.is_up()
             && answered.is_some_and(|age| age <= self.inter)
             && now < self.since + self.inter
     }
 }
 
-fn ask(target: TargetId, round: u32, nodes: impl Iterator<Item = NodeId>, out: &mut Out) {
+fn request_confirmation(
+    target: TargetId,
+    round: u32,
+    nodes: impl Iterator<Item = NodeId>,
+    out: &mut Outputs,
+) {
     out.notes.extend(nodes.map(|node| (Some(node), Note::Doubt { target, round })));
 }

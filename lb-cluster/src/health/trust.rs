@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Minimum number of failed servers that can trigger distrust; a single failure proves nothing.
-const LEAST: usize = 2;
+const MIN_FAILURES: usize = 2;
 /// Minimum duration of distrust, in check intervals of the server that triggered it.
-const INTERVALS: u32 = 3;
+const MIN_DISTRUST_INTERVALS: u32 = 3;
 
 /// Recent check failures on this node, and the resulting trust state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,38 +28,44 @@ struct Distrust {
 
 impl Trust {
     /// Returns whether this node trusts its own checks.
-    pub fn holds(&self) -> bool {
+    pub fn is_trusted(&self) -> bool {
         self.distrust.is_none()
     }
 
     /// Returns whether `target` contributed to the current distrust. This node keeps checking such
     /// servers.
-    pub fn doubts(&self, target: TargetId) -> bool {
+    pub fn is_suspect(&self, target: TargetId) -> bool {
         self.distrust.as_ref().is_some_and(|distrust| distrust.lost.contains(&target))
     }
 
-    /// Records the failure of one of the `duties` servers that this node probes. Returns true if
+    /// Records the failure of one of the `probed` servers that this node probes. Returns true if
     /// distrust begins.
-    pub fn lose(&mut self, target: TargetId, inter: Duration, duties: usize, now: Duration) -> bool {
+    pub fn record_failure(
+        &mut self,
+        target: TargetId,
+        inter: Duration,
+        probed: usize,
+        now: Duration,
+    ) -> bool {
         self.losses.retain(|_, until| *until > now);
         self.losses.insert(target, now + inter);
-        if !self.holds() {
+        if !self.is_trusted() {
             if let Some(distrust) = &mut self.distrust {
                 distrust.lost.insert(target);
             }
             return false;
         }
-        let begins = self.losses.len() >= LEAST && self.losses.len() * 2 > duties;
+        let begins = self.losses.len() >= MIN_FAILURES && self.losses.len() * 2 > probed;
         if begins {
             let lost = std::mem::take(&mut self.losses).into_keys().collect();
-            self.distrust = Some(Distrust { until: now + inter * INTERVALS, lost });
+            self.distrust = Some(Distrust { until: now + inter * MIN_DISTRUST_INTERVALS, lost });
         }
         begins
     }
 
     /// Re-evaluates the distrust and returns true if it ends. `lost` reports whether a server still
     /// fails locally without being ruled down.
-    pub fn look(&mut self, lost: impl Fn(TargetId) -> bool, now: Duration) -> bool {
+    pub fn reevaluate(&mut self, lost: impl Fn(TargetId) -> bool, now: Duration) -> bool {
         let Some(distrust) = self.distrust.as_mut().filter(|distrust| distrust.until <= now) else {
             return false;
         };
@@ -84,23 +90,26 @@ mod tests {
     }
 
     #[test]
-    fn more_than_half_within_an_interval_is_too_much() {
+    fn losing_most_servers_in_one_interval_causes_distrust() {
         let mut trust = Trust::default();
-        assert!(!trust.lose(TargetId(1), INTER, 3, at(0)));
-        assert!(!trust.lose(TargetId(2), INTER, 3, at(2500)), "the first is forgotten");
-        assert!(trust.lose(TargetId(3), INTER, 3, at(3000)));
-        assert!(!trust.holds() && trust.doubts(TargetId(2)) && !trust.doubts(TargetId(1)));
+        assert!(!trust.record_failure(TargetId(1), INTER, 3, at(0)));
+        assert!(!trust.record_failure(TargetId(2), INTER, 3, at(2500)), "the first is forgotten");
+        assert!(trust.record_failure(TargetId(3), INTER, 3, at(3000)));
+        assert!(!trust.is_trusted() && trust.is_suspect(TargetId(2)) && !trust.is_suspect(TargetId(1)));
         // Distrust lasts until half of the failed servers have recovered.
-        assert!(!trust.look(|_| false, at(4000)), "not so soon");
-        assert!(!trust.look(|_| true, at(9000)));
-        assert!(trust.look(|target| target == TargetId(2), at(9001)));
-        assert!(trust.holds());
+        assert!(!trust.reevaluate(|_| false, at(4000)), "not so soon");
+        assert!(!trust.reevaluate(|_| true, at(9000)));
+        assert!(trust.reevaluate(|target| target == TargetId(2), at(9001)));
+        assert!(trust.is_trusted());
     }
 
     #[test]
-    fn a_single_server_proves_nothing() {
+    fn single_failure_does_not_cause_distrust() {
         let mut trust = Trust::default();
-        assert!(!trust.lose(TargetId(1), INTER, 1, at(0)) && !trust.lose(TargetId(1), INTER, 1, at(1)));
-        assert!(trust.holds());
+        assert!(
+            !trust.record_failure(TargetId(1), INTER, 1, at(0))
+                && !trust.record_failure(TargetId(1), INTER, 1, at(1))
+        );
+        assert!(trust.is_trusted());
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// Maximum number of queued notifications. Each carries the full state, so old ones can be dropped.
-const LONGEST: usize = 64;
+const MAX_QUEUED: usize = 64;
 
 /// Notification that this node acquired or released the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ impl Queue {
         }
         self.last = Some(notice);
         self.waiting.push_back(notice);
-        if self.waiting.len() > LONGEST {
+        if self.waiting.len() > MAX_QUEUED {
             self.waiting.drain(..2);
         }
     }
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_told_once_and_in_order() {
+    fn notifications_are_deduplicated_and_ordered() {
         let mut queue = Queue::default();
         for told in [notice(false, 1), notice(true, 2), notice(true, 2), notice(false, 2), notice(true, 5)] {
             queue.push(told);
@@ -79,14 +79,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_old_is_left_out_in_pairs() {
+    fn overflow_drops_oldest_notifications_in_pairs() {
         let mut queue = Queue::default();
         for term in 0..100 {
             queue.push(notice(true, term));
             queue.push(notice(false, term));
         }
         let told = all(&mut queue);
-        assert!(told.len() <= LONGEST && told.chunks(2).all(|pair| pair[0].acquired && !pair[1].acquired));
+        assert!(told.len() <= MAX_QUEUED && told.chunks(2).all(|pair| pair[0].acquired && !pair[1].acquired));
         assert_eq!(told.last(), Some(&notice(false, 99)));
     }
 }

@@ -18,9 +18,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// Interval at which a running command is polled for exit.
-const LOOK: Duration = Duration::from_millis(20);
+const CHILD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum size of a notification packet, in bytes.
-const PACKET: usize = 32;
+const MAX_PACKET_SIZE: usize = 32;
 
 /// Creates the notification channel. Its two ends may be used in different processes.
 ///
@@ -89,7 +89,7 @@ impl Runner {
 struct Running {
     child: Child,
     notice: Notice,
-    ends: Instant,
+    deadline: Instant,
 }
 
 fn run(notices: &OwnedFd, command: &Command) {
@@ -97,7 +97,7 @@ fn run(notices: &OwnedFd, command: &Command) {
     let mut running: Option<Running> = None;
     let mut open = true;
     loop {
-        running = running.take().and_then(|running| look_after(running, command));
+        running = running.take().and_then(|running| poll_child(running, command));
         if running.is_none() {
             match queue.pop() {
                 Some(notice) => running = start(notice, command),
@@ -105,10 +105,10 @@ fn run(notices: &OwnedFd, command: &Command) {
                 None => {}
             }
         }
-        let look = u16::try_from(LOOK.as_millis()).unwrap_or(u16::MAX);
-        let timeout = if running.is_some() { PollTimeout::from(look) } else { PollTimeout::NONE };
+        let poll_ms = u16::try_from(CHILD_POLL_INTERVAL.as_millis()).unwrap_or(u16::MAX);
+        let timeout = if running.is_some() { PollTimeout::from(poll_ms) } else { PollTimeout::NONE };
         if !open {
-            thread::sleep(LOOK);
+            thread::sleep(CHILD_POLL_INTERVAL);
         } else if poll(&mut [PollFd::new(notices.as_fd(), PollFlags::POLLIN)], timeout).is_ok_and(|n| n > 0) {
             open = receive(notices, &mut queue);
             if !open {
@@ -120,7 +120,7 @@ fn run(notices: &OwnedFd, command: &Command) {
 
 /// Queues all received notifications. Returns false if the channel is closed or broken.
 fn receive(notices: &OwnedFd, queue: &mut Queue) -> bool {
-    let mut packet = [0; PACKET];
+    let mut packet = [0; MAX_PACKET_SIZE];
     loop {
         match recv(notices.as_raw_fd(), &mut packet, MsgFlags::empty()) {
             Ok(0) => return false,
@@ -146,18 +146,18 @@ fn start(notice: Notice, command: &Command) -> Option<Running> {
         .process_group(0)
         .spawn();
     match started {
-        Ok(child) => Some(Running { child, notice, ends: Instant::now() + command.limit }),
+        Ok(child) => Some(Running { child, notice, deadline: Instant::now() + command.limit }),
         Err(error) => {
-            complain(command, notice, &format!("cannot be run: {error}"));
+            log_failure(command, notice, &format!("cannot be run: {error}"));
             None
         }
     }
 }
 
 /// Polls the child and kills it on timeout. Returns `None` once it has exited.
-fn look_after(mut running: Running, command: &Command) -> Option<Running> {
+fn poll_child(mut running: Running, command: &Command) -> Option<Running> {
     match running.child.try_wait() {
-        Ok(None) if Instant::now() < running.ends => return Some(running),
+        Ok(None) if Instant::now() < running.deadline => return Some(running),
         Ok(None) => {
             // Kill the whole process group, including the command's children.
             if let Ok(group) = i32::try_from(running.child.id()) {
@@ -165,19 +165,19 @@ fn look_after(mut running: Running, command: &Command) -> Option<Running> {
             }
             let _ = running.child.wait();
             let text = format!("is killed after {} ms", command.limit.as_millis());
-            complain(command, running.notice, &text);
+            log_failure(command, running.notice, &text);
         }
         Ok(Some(status)) if status.success() => {}
-        Ok(Some(status)) => complain(command, running.notice, &format!("ended with {status}")),
-        Err(error) => complain(command, running.notice, &format!("is lost: {error}")),
+        Ok(Some(status)) => log_failure(command, running.notice, &format!("ended with {status}")),
+        Err(error) => log_failure(command, running.notice, &format!("is lost: {error}")),
     }
     None
 }
 
-fn complain(command: &Command, notice: Notice, what: &str) {
+fn log_failure(command: &Command, notice: Notice, problem: &str) {
     let (program, name, term) = (&command.program, notice.name(), notice.term);
-    let text = format!("cluster: notify '{program} {name} {term} ...' {what}.");
-    process::tell(Severity::Warning, &text);
+    let text = format!("cluster: notify '{program} {name} {term} ...' {problem}.");
+    process::report(Severity::Warning, &text);
 }
 
 #[cfg(test)]
@@ -207,18 +207,18 @@ mod tests {
     }
 
     #[test]
-    fn all_is_told_in_order_and_the_end_as_well() {
+    fn notifications_run_in_order_with_a_final_release() {
         let home = tempfile::tempdir().unwrap();
         let log = home.path().join("log");
         let script = format!("sleep 0.05; echo \"$* $LB_CLUSTER $LB_NODE\" >> {}", log.display());
         tell(command(home.path(), &script, Duration::from_secs(30)), &[(true, 3), (false, 3), (true, 7)]);
-        let line = |what: &str| format!("{what} 10.0.0.1 ::9 edge lb1\n");
+        let line = |problem: &str| format!("{problem} 10.0.0.1 ::9 edge lb1\n");
         let expected = ["acquired 3", "released 3", "acquired 7", "released 7"].map(line).concat();
         assert_eq!(fs::read_to_string(log).unwrap(), expected);
     }
 
     #[test]
-    fn it_is_no_real_time_and_may_not_become_so() {
+    fn command_cannot_inherit_or_gain_realtime_priority() {
         let home = tempfile::tempdir().unwrap();
         let log = home.path().join("log");
         crate::urgency::allow();
@@ -230,7 +230,7 @@ mod tests {
         );
         let command = command(home.path(), &script, Duration::from_secs(30));
         let claimed = thread::spawn(move || {
-            crate::urgency::claim();
+            crate::urgency::raise_priority();
             tell(command, &[(true, 3)]);
         });
         claimed.join().unwrap();
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_hangs_is_killed_and_the_next_runs() {
+    fn hung_command_is_killed_and_the_next_runs() {
         let home = tempfile::tempdir().unwrap();
         let log = home.path().join("log");
         let script = format!("[ $1 = acquired ] && sleep 600; echo $1 >> {}", log.display());

@@ -7,8 +7,8 @@
 //! those too, until it has contact with a known leader.
 
 use super::listing;
-use super::network::{Answer, Request, ask};
-use super::service::Heard;
+use super::network::{Request, Response, send_request};
+use super::service::LeaderContact;
 use super::{Role, Status, Types};
 use crate::events::Events;
 use crate::runtime::{self, since};
@@ -26,12 +26,12 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 /// Interval between membership queries while there is no leader.
-const EVERY: Duration = Duration::from_millis(200);
+const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 /// Poll interval while a leader is reachable, and (below) the timeout of a membership query.
-const CALM: Duration = Duration::from_millis(500);
-const LIMIT: Duration = Duration::from_millis(300);
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Maximum number of nodes admitted because peers list them as members.
-const MOST: usize = 64;
+const MAX_VOUCHED_NODES: usize = 64;
 
 type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 
@@ -44,16 +44,16 @@ pub(super) async fn follow_membership(
     events: Events,
 ) {
     let mut known = Vec::new();
-    let mut told = Vec::new();
+    let mut warned = Vec::new();
     loop {
         let seats = Status::of(&metrics.borrow_watched()).seats;
         if !seats.is_empty() && seats != known {
             roster.replace(seats.iter().map(|seat| seat.member.clone()).collect());
             let differences = listing::differences(&seats, &listed);
-            for text in differences.iter().filter(|text| !told.contains(*text)) {
+            for text in differences.iter().filter(|text| !warned.contains(*text)) {
                 events.tell(Severity::Warning, format!("{text}."));
             }
-            told = differences;
+            warned = differences;
             known = seats;
         }
         if changes.changed().await.is_err() {
@@ -64,25 +64,25 @@ pub(super) async fn follow_membership(
 
 /// Queries peers for their members whenever this node has no leader, and admits the nodes they
 /// report.
-pub(super) async fn ask_around(
+pub(super) async fn discover_members(
     metrics: Metrics,
-    heard: Heard,
+    heard: LeaderContact,
     roster: Roster,
     caller: Caller,
     listed: Vec<Member>,
     election: Duration,
 ) {
     let mut links: BTreeMap<(String, SocketAddr), Link> = BTreeMap::new();
-    let mut tick = runtime::interval(EVERY);
+    let mut tick = runtime::interval(QUERY_INTERVAL);
     loop {
         tick.tick().await;
         let status = Status::of(&metrics.borrow_watched());
         let last = *heard.lock().unwrap_or_else(PoisonError::into_inner);
-        let hears = status.role == Role::Leader || last.is_some_and(|last| since(last) < election);
+        let has_leader = status.role == Role::Leader || last.is_some_and(|last| since(last) < election);
         // Non-members query too: a node waiting to be added must admit the leader, which its
         // configuration may not list.
-        tick.pace(if hears { CALM } else { EVERY });
-        if hears {
+        tick.set_period(if has_leader { IDLE_INTERVAL } else { QUERY_INTERVAL });
+        if has_leader {
             links.clear();
             if status.seats.iter().any(|seat| Some(seat.node) == status.leader) {
                 roster.vouch(Vec::new());
@@ -97,28 +97,28 @@ pub(super) async fn ask_around(
             .filter(|member| member.name != caller.me.name)
             .map(|member| ((member.name.clone(), member.address), member))
             .collect();
-        let questions: Vec<_> = others
+        let queries: Vec<_> = others
             .into_iter()
             .map(|(key, member)| {
                 let mut link = links.remove(&key).unwrap_or_else(|| Link::new(caller.clone(), member));
                 async move {
-                    let said = ask(&mut link, None, Request::Members, LIMIT).await;
-                    (key, link, said)
+                    let response = send_request(&mut link, None, Request::Members, QUERY_TIMEOUT).await;
+                    (key, link, response)
                 }
             })
             .collect();
         links.clear();
         let mut vouched = BTreeMap::new();
-        for (key, link, said) in join_all(questions).await {
+        for (key, link, response) in join_all(queries).await {
             links.insert(key, link);
-            if let Ok(Answer::Members(members)) = said {
+            if let Ok(Response::Members(members)) = response {
                 vouched.extend(
                     members.into_iter().map(|member| ((member.name.clone(), member.address), member)),
                 );
             }
         }
         if !vouched.is_empty() {
-            roster.vouch(vouched.into_values().take(MOST).collect());
+            roster.vouch(vouched.into_values().take(MAX_VOUCHED_NODES).collect());
         }
     }
 }

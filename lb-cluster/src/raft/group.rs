@@ -5,18 +5,18 @@
 //! a quorum of nodes with its grouping; any two quorums share a node, and that node stays
 //! quarantined after its restart for longer than any lease.
 
-use super::prepared::Basis;
+use super::prepared::NodeSetup;
 use super::{Error, Node, Replica, Service, Settings};
 use crate::events::Events;
 use crate::health::Health;
-use crate::shares::Shares;
 use crate::store::{Directory, Store, Writer};
-use crate::transport::Doors;
+use crate::table_replication::TableReplicator;
+use crate::transport::ServiceRegistry;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Subdirectory of the data directory that contains one directory per VIP group.
-const FOLDER: &str = "addresses";
+const GROUPS_DIR: &str = "addresses";
 
 /// Set of VIPs that are always held by the same node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Group {
 
     /// Returns the identity of the group's Raft instance, which is part of the handshake's settings
     /// fingerprint.
-    pub(super) fn charter(&self, cluster: &str) -> String {
+    pub(super) fn raft_identity(&self, cluster: &str) -> String {
         let mut addresses = self.addresses.clone();
         addresses.sort_unstable();
         let addresses: Vec<_> = addresses.iter().map(IpAddr::to_string).collect();
@@ -45,15 +45,15 @@ impl Group {
 }
 
 /// Raft instance of one additional VIP group, prepared but not started.
-pub(crate) struct Part {
+pub(crate) struct PreparedGroup {
     pub(crate) group: Group,
-    basis: Basis,
+    basis: NodeSetup,
     directory: Directory,
     store: Store,
     replica: Arc<Replica>,
 }
 
-impl Part {
+impl PreparedGroup {
     /// Opens the group's data directory and store.
     pub(super) fn new(cluster: &Settings, group: Group) -> Result<Self, Error> {
         let lowest = group.addresses.iter().min();
@@ -64,7 +64,7 @@ impl Part {
             listen: cluster.listen,
             listed: cluster.listed.clone(),
             identity: cluster.identity.clone(),
-            data_dir: cluster.data_dir.join(FOLDER).join(folder),
+            data_dir: cluster.data_dir.join(GROUPS_DIR).join(folder),
             heartbeat: cluster.heartbeat,
             election: cluster.election,
             succession: cluster.succession,
@@ -73,13 +73,13 @@ impl Part {
             events: Events::quiet(),
             counts: Arc::clone(&cluster.counts),
             health: Health::new(false, Events::quiet(), Arc::clone(&cluster.counts)),
-            shares: Shares::default(),
+            shares: TableReplicator::default(),
         };
         let directory = Directory::open(&settings.data_dir)?;
         let (store, contents) = Store::open(&directory)?;
         let replica = Arc::new(Replica::of(&contents)?);
-        let charter = group.charter(&settings.cluster);
-        let basis = Basis { charter, ..Basis::new(settings, contents)? };
+        let raft_identity = group.raft_identity(&settings.cluster);
+        let basis = NodeSetup { raft_identity, ..NodeSetup::new(settings, contents)? };
         Ok(Self { group, basis, directory, store, replica })
     }
 
@@ -88,7 +88,7 @@ impl Part {
     }
 
     /// Starts the group's Raft node, sharing the main node's listener.
-    pub(crate) async fn start(self, doors: Doors<Service>) -> Result<Node, Error> {
+    pub(crate) async fn start(self, doors: ServiceRegistry<Service>) -> Result<Node, Error> {
         let Self { basis, directory, store, replica, .. } = self;
         let writer = Writer::start(store, basis.settings.events.clone())?;
         Node::join_with(replica, basis, writer, Some(directory), |door, service| {

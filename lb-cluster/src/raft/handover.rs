@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Maximum time a vote request waits for the leader's transfer announcement.
-const AHEAD: Duration = Duration::from_millis(50);
+const ANNOUNCEMENT_WAIT: Duration = Duration::from_millis(50);
 
 /// Most recent leadership transfer announced by a leader.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Handover {
         let is_it = |named: &Option<(NodeId, Instant)>| {
             named.is_some_and(|(successor, at)| successor == candidate && since(at) < self.valid)
         };
-        timeout(AHEAD, named.wait_for(is_it)).await.is_ok_and(|allowed| allowed.is_ok())
+        timeout(ANNOUNCEMENT_WAIT, named.wait_for(is_it)).await.is_ok_and(|allowed| allowed.is_ok())
     }
 }
 
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_who_was_named_and_only_for_a_while() {
+    async fn only_the_named_successor_is_allowed_until_expiry() {
         let handover = Handover::new(Duration::from_secs(60));
         assert!(!handover.allows(NodeId(1)).await);
         handover.announce(NodeId(1));
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_leaders_word_may_come_a_little_later() {
+    async fn announcement_may_arrive_after_the_vote_request() {
         let handover = Handover::new(Duration::from_secs(60));
         let (allowed, ()) = tokio::join!(handover.allows(NodeId(1)), async {
             tokio::task::yield_now().await;

@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_is_told() {
+    fn each_difference_is_reported() {
         let seat = |name, port| Seat { node: NodeId(1), member: member(name, port), voter: true };
         let seats = [seat("a", 1), seat("b", 2), seat("d", 4)];
         assert!(differences(&seats, &[member("a", 1), member("b", 2), member("d", 4)]).is_empty());

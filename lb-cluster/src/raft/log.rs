@@ -17,13 +17,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Shared handle to one node's Raft log.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
-    mirror: Arc<Mutex<Mirror>>,
+    cache: Arc<Mutex<LogCache>>,
     writer: Writer,
 }
 
 /// In-memory copy of the log, including writes that are not durable yet.
 #[derive(Debug, Default)]
-struct Mirror {
+struct LogCache {
     vote: Option<VoteOf<Types>>,
     committed: Option<LogIdOf<Types>>,
     purged: Option<LogIdOf<Types>>,
@@ -37,17 +37,17 @@ impl Log {
     /// Fails if an entry or its metadata cannot be decoded.
     pub(super) fn new(contents: &Contents, writer: Writer) -> io::Result<Self> {
         let entry = |(index, bytes): (&u64, &Vec<u8>)| Ok((*index, decode(bytes)?));
-        let mirror = Mirror {
+        let cache = LogCache {
             vote: fact(contents, Fact::Vote)?,
             committed: fact::<Option<_>>(contents, Fact::Committed)?.flatten(),
             purged: fact(contents, Fact::Purged)?,
             entries: contents.log.iter().map(entry).collect::<io::Result<_>>()?,
         };
-        Ok(Self { mirror: Arc::new(Mutex::new(mirror)), writer })
+        Ok(Self { cache: Arc::new(Mutex::new(cache)), writer })
     }
 
-    fn mirror(&self) -> MutexGuard<'_, Mirror> {
-        self.mirror.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, LogCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -60,11 +60,11 @@ impl RaftLogReader<Types> for Log {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        Ok(self.mirror().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self.cache().entries.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
-        Ok(self.mirror().vote)
+        Ok(self.cache().vote)
     }
 }
 
@@ -72,9 +72,9 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        let mirror = self.mirror();
-        let last = mirror.entries.values().next_back().map(RaftEntry::log_id);
-        Ok(LogState { last_log_id: last.or(mirror.purged), last_purged_log_id: mirror.purged })
+        let cache = self.cache();
+        let last = cache.entries.values().next_back().map(RaftEntry::log_id);
+        Ok(LogState { last_log_id: last.or(cache.purged), last_purged_log_id: cache.purged })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -83,19 +83,19 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         self.writer.flush(vec![Write::Set(Fact::Vote, encode(vote)?)]).await?;
-        self.mirror().vote = Some(*vote);
+        self.cache().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<Types>>) -> io::Result<()> {
-        self.mirror().committed = committed;
+        self.cache().committed = committed;
         // No flush: a stale commit index only delays recovery after a restart.
         self.writer.write(vec![Write::Note(Fact::Committed, encode(&committed)?)], Box::new(drop)).await;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogIdOf<Types>>> {
-        Ok(self.mirror().committed)
+        Ok(self.cache().committed)
     }
 
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
@@ -105,10 +105,10 @@ impl RaftLogStorage<Types> for Log {
     {
         let mut writes = Vec::new();
         {
-            let mut mirror = self.mirror();
+            let mut cache = self.cache();
             for entry in entries {
                 writes.push(Write::Append(entry.index(), encode(&entry)?));
-                mirror.entries.insert(entry.index(), entry);
+                cache.entries.insert(entry.index(), entry);
             }
         }
         self.writer.write(writes, Box::new(|result| flushed.io_completed(result))).await;
@@ -117,15 +117,15 @@ impl RaftLogStorage<Types> for Log {
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
-        self.mirror().entries.split_off(&from);
+        self.cache().entries.split_off(&from);
         self.writer.flush(vec![Write::Truncate(from)]).await
     }
 
     async fn purge(&mut self, last: LogIdOf<Types>) -> io::Result<()> {
         {
-            let mut mirror = self.mirror();
-            mirror.entries = mirror.entries.split_off(&(last.index + 1));
-            mirror.purged = Some(last);
+            let mut cache = self.cache();
+            cache.entries = cache.entries.split_off(&(last.index + 1));
+            cache.purged = Some(last);
         }
         self.writer.flush(vec![Write::Purge(last.index), Write::Set(Fact::Purged, encode(&last)?)]).await
     }

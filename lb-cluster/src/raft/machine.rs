@@ -4,7 +4,7 @@
 use super::Replica;
 use super::Types;
 use super::encoding::{decode, encode};
-use crate::state::{Outcome, State, Tenure, Verdicts};
+use crate::state::{LeaseTerm, Outcome, State, Verdicts};
 #[cfg(test)]
 use crate::store::Contents;
 use crate::store::{Fact, Write, Writer};
@@ -35,7 +35,7 @@ pub(super) struct Machine {
     snapshot: Arc<Mutex<Option<Applied>>>,
     /// Serialises snapshot writes, since a local snapshot can race with one received from the
     /// leader.
-    keeping: Arc<tokio::sync::Mutex<()>>,
+    snapshot_lock: Arc<tokio::sync::Mutex<()>>,
     writer: Writer,
 }
 
@@ -46,14 +46,14 @@ impl Machine {
     /// Fails if the stored snapshot cannot be decoded.
     #[cfg(test)]
     pub(super) fn new(contents: &Contents, writer: Writer) -> io::Result<Self> {
-        Ok(Self::on(Arc::new(Replica::of(contents)?), writer))
+        Ok(Self::with_replica(Arc::new(Replica::of(contents)?), writer))
     }
 
     /// Creates a state machine that updates `replica`, which must match the last snapshot.
-    pub(super) fn on(replica: Arc<Replica>, writer: Writer) -> Self {
+    pub(super) fn with_replica(replica: Arc<Replica>, writer: Writer) -> Self {
         let kept = replica.applied().clone();
         let snapshot = kept.last.is_some().then_some(kept);
-        Self { replica, snapshot: Arc::new(Mutex::new(snapshot)), keeping: Arc::default(), writer }
+        Self { replica, snapshot: Arc::new(Mutex::new(snapshot)), snapshot_lock: Arc::default(), writer }
     }
 
     /// Returns a copy of the replicated state.
@@ -62,7 +62,7 @@ impl Machine {
     }
 
     /// Returns the recorded VIP holder.
-    pub(super) fn holder(&self) -> Option<Tenure> {
+    pub(super) fn holder(&self) -> Option<LeaseTerm> {
         self.applied().state.holder()
     }
 
@@ -84,8 +84,8 @@ impl Machine {
 
     /// Persists a snapshot, unless a newer one exists whose log prefix may already be purged. The
     /// log may be purged only once the snapshot is durable.
-    async fn keep(&self, snapshot: Applied) -> io::Result<()> {
-        let _turn = self.keeping.lock().await;
+    async fn save_snapshot(&self, snapshot: Applied) -> io::Result<()> {
+        let _turn = self.snapshot_lock.lock().await;
         let kept =
             self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).as_ref().and_then(|kept| kept.last);
         if kept > snapshot.last {
@@ -99,7 +99,7 @@ impl Machine {
 
 impl Applied {
     /// Returns the index of the last applied entry, or 0 if there is none.
-    pub(super) fn place(&self) -> u64 {
+    pub(super) fn index(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.index)
     }
 
@@ -114,7 +114,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
         let now = self.applied().clone();
         let snapshot = Snapshot { meta: now.meta(), snapshot: encode(&now.state)? };
-        self.keep(now).await?;
+        self.save_snapshot(now).await?;
         Ok(snapshot)
     }
 }
@@ -150,7 +150,7 @@ impl RaftStateMachine<Types> for Machine {
                 waiting.send(outcome);
             }
         }
-        self.replica.moved();
+        self.replica.publish_index();
         Ok(())
     }
 
@@ -164,14 +164,14 @@ impl RaftStateMachine<Types> for Machine {
             membership: meta.last_membership.clone(),
             state: decode(&snapshot)?,
         };
-        self.keep(installed.clone()).await?;
+        self.save_snapshot(installed.clone()).await?;
         {
             let mut applied = self.applied();
             if applied.last <= installed.last {
                 *applied = installed;
             }
         }
-        self.replica.moved();
+        self.replica.publish_index();
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Membership changes. The leader performs them; a follower forwards them to the leader.
 
-use super::network::{Answer, Request, ask};
-use super::node::DECIDE;
+use super::network::{Request, Response, send_request};
+use super::node::COMMIT_TIMEOUT;
 use super::{Error, Raft, Role, Seat, Status};
 use crate::runtime::timeout;
 use crate::state::{Member, NodeId};
@@ -17,8 +17,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Adds `member` as a voter, replacing any voter of the same name. Leader only.
 pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Result<NodeId, Error> {
     let mut link = Link::new(caller.clone(), member.clone());
-    let census = match ask(&mut link, None, Request::Census, DECIDE).await {
-        Ok(Answer::Census(census)) => census,
+    let census = match send_request(&mut link, None, Request::Census, COMMIT_TIMEOUT).await {
+        Ok(Response::NodeInfo(census)) => census,
         Ok(_) => return Err(failed("an answer to another request")),
         Err(error) => return Err(failed(format!("{}: {error}", member.name))),
     };
@@ -43,9 +43,9 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
 /// Removes a voter. Leader only.
 pub(super) async fn remove(raft: &Raft, node: NodeId) -> Result<(), Error> {
     let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
-    match timeout(DECIDE, raft.change_membership(change, false)).await {
+    match timeout(COMMIT_TIMEOUT, raft.change_membership(change, false)).await {
         Ok(result) => result.map(drop).map_err(failed),
-        Err(_) => Err(failed(format!("no majority within {} s", DECIDE.as_secs()))),
+        Err(_) => Err(failed(format!("no majority within {} s", COMMIT_TIMEOUT.as_secs()))),
     }
 }
 
@@ -58,9 +58,9 @@ pub(super) fn remote_leader(status: &Status) -> Option<&Seat> {
 pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) -> Result<NodeId, Error> {
     let mut link = Link::new(caller.clone(), leader.member.clone());
     let name = &leader.member.name;
-    match ask(&mut link, Some(leader.node), request, CATCH_UP_TIMEOUT + 2 * DECIDE).await {
-        Ok(Answer::MembershipChanged(node)) => Ok(node),
-        Ok(Answer::Vain(why)) => Err(failed(why)),
+    match send_request(&mut link, Some(leader.node), request, CATCH_UP_TIMEOUT + 2 * COMMIT_TIMEOUT).await {
+        Ok(Response::MembershipChanged(node)) => Ok(node),
+        Ok(Response::Vain(why)) => Err(failed(why)),
         Ok(_) => Err(failed("an answer to another request")),
         // Versions before 0.3 cannot decode the request.
         Err(transport::Error::Refused(_)) => {
@@ -71,11 +71,11 @@ pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) ->
 }
 
 /// Converts the result of a forwarded change to the leader's response.
-pub(super) fn response(result: Result<NodeId, Error>) -> Answer {
+pub(super) fn response(result: Result<NodeId, Error>) -> Response {
     match result {
-        Ok(node) => Answer::MembershipChanged(node),
-        Err(Error::NotCommitted(why)) => Answer::Vain(why),
-        Err(error) => Answer::Vain(error.to_string()),
+        Ok(node) => Response::MembershipChanged(node),
+        Err(Error::NotCommitted(why)) => Response::Vain(why),
+        Err(error) => Response::Vain(error.to_string()),
     }
 }
 

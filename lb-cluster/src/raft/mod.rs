@@ -5,13 +5,12 @@
 //! acknowledgement, which 0.10 provides and 0.9 does not.
 
 mod admission;
-mod agree;
-mod condition;
-mod departure;
+mod bootstrap;
+mod eligibility;
 mod encoding;
-mod founding;
 mod group;
 mod handover;
+mod heartbeat_schedule;
 mod line;
 mod listing;
 mod log;
@@ -20,23 +19,24 @@ mod membership;
 mod network;
 mod node;
 mod prepared;
+mod proposals;
+mod relay_inbox;
 mod replica;
-mod rota;
 mod service;
 mod status;
 
-pub use agree::Undecided;
-pub(crate) use departure::Word;
 pub use group::Group;
-pub(crate) use group::Part;
+pub(crate) use group::PreparedGroup;
 pub use line::Line;
 pub use node::{Changes, Error, Node};
 pub use prepared::{MIN_ELECTION, Prepared, Settings};
+pub use proposals::Undecided;
+pub(crate) use relay_inbox::HandoverMessage;
 pub use replica::Replica;
 pub(crate) use service::Service;
 pub use status::{Role, Seat, Status};
 #[cfg(test)]
-pub(crate) use {network::is_snapshot, node::Door, prepared::Basis};
+pub(crate) use {network::is_snapshot, node::ListenerConfig, prepared::NodeSetup};
 
 /// Async runtime used by openraft.
 #[cfg(not(test))]

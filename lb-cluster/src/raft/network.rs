@@ -1,16 +1,16 @@
 //! Wire messages between nodes, and openraft's network traits implemented on the transport.
 
 use super::Types;
-use super::departure::Word;
 use super::encoding::{decode, encode};
-use super::rota::Rota;
+use super::heartbeat_schedule::HeartbeatSchedule;
+use super::relay_inbox::HandoverMessage;
 use crate::counts::Counts;
-use crate::files::{Ask, Told};
+use crate::files::{ConfigRequest, ConfigResponse};
 use crate::health::Frame;
-use crate::mirror::Letter;
 use crate::runtime::{now, since};
-use crate::shares::{Parcel, Tally};
+use crate::secret_replication::SyncMessage;
 use crate::state::{Decision, Member, NodeId, Outcome};
+use crate::table_replication::{TableUpdates, TableUpdatesWithAck};
 use crate::transport::{Caller, Connection, Error, Link};
 use openraft::OptionalSend;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
@@ -27,13 +27,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Size of a snapshot chunk, in bytes.
-pub(super) const CHUNK: usize = 512 << 10;
+pub(super) const SNAPSHOT_CHUNK_SIZE: usize = 512 << 10;
 /// Timeout per snapshot chunk, in maximum election timeouts. The receiver may be needed for a
 /// quorum, and recovery from any loss should take at most five.
-const CHUNK_LIMIT: u32 = 3;
+const CHUNK_TIMEOUT_FACTOR: u32 = 3;
 
 /// Time for which a dropped client's connection may be reused.
-const LASTS: Duration = Duration::from_secs(2);
+const IDLE_CONNECTION_TTL: Duration = Duration::from_secs(2);
 
 /// Request together with its intended recipient.
 #[derive(Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub(super) enum Request {
     Append(AppendEntriesRequest<Types>),
     Vote(VoteRequest<Types>),
     PreVote(VoteRequest<Types>),
-    Snapshot(Piece),
+    Snapshot(SnapshotChunk),
     Transfer(TransferLeaderRequest<Types>),
     /// Requests the node's ID, its configured members and whether it is in a cluster.
     Census,
@@ -67,15 +67,15 @@ pub(super) enum Request {
     /// Requests the cluster's member list.
     Members,
     /// Stick table updates in the old format, without acknowledgements.
-    Share(Parcel),
+    Share(TableUpdates),
     /// Handover message from the previous VIP holder about its connections.
-    Depart(Word),
+    Depart(HandoverMessage),
     /// Sync message for certificates and ticket secrets.
-    Compare(Letter),
+    Compare(SyncMessage),
     /// Stick table updates with acknowledgements.
-    Tally(Tally),
+    Tally(TableUpdatesWithAck),
     /// Configuration push request.
-    File(Ask),
+    File(ConfigRequest),
     /// `cluster add-node`, forwarded to the leader.
     AddNode(Member),
     /// `cluster remove-node`, forwarded to the leader.
@@ -84,13 +84,13 @@ pub(super) enum Request {
 
 /// Response to a `Request`.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum Response {
     Append(AppendEntriesResponse<Types>),
     Vote(VoteResponse<Types>),
     /// Result of installing a snapshot, or `None` if more chunks are expected.
     Snapshot(Option<SnapshotResponse<Types>>),
     Transfer(TransferLeaderResponse<Types>),
-    Census(Census),
+    NodeInfo(NodeInfo),
     Proposed(Outcome),
     Condition {
         fit: bool,
@@ -106,8 +106,8 @@ pub(super) enum Answer {
     Shared(bool),
     /// True if the responder relays packets to the requester.
     Departed(bool),
-    Compared(Letter),
-    File(Told),
+    Compared(SyncMessage),
+    File(ConfigResponse),
     /// The node that a forwarded membership change added or removed.
     MembershipChanged(NodeId),
 }
@@ -120,7 +120,7 @@ pub(crate) fn is_snapshot(request: &[u8]) -> bool {
 
 /// One chunk of a snapshot transfer.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Piece {
+pub(super) struct SnapshotChunk {
     pub(super) vote: VoteOf<Types>,
     pub(super) meta: SnapshotMetaOf<Types>,
     pub(super) offset: u64,
@@ -130,7 +130,7 @@ pub(super) struct Piece {
 
 /// A node's identity and state, queried during bootstrap and before it is added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Census {
+pub(super) struct NodeInfo {
     pub(super) node: NodeId,
     /// Whether the node has never been in a cluster.
     pub(super) empty: bool,
@@ -141,19 +141,19 @@ pub(super) struct Census {
 /// Factory for openraft's per-peer clients.
 pub(super) struct Network {
     pub(super) caller: Caller,
-    pub(super) rota: Rota,
+    pub(super) schedule: HeartbeatSchedule,
     pub(super) counts: Arc<Counts>,
     /// Maximum election timeout.
     pub(super) election: Duration,
-    pub(super) left: Left,
+    pub(super) idle: IdleConnections,
 }
 
 /// Connections of dropped clients, with the time of the drop. Each vote uses a new client and has
 /// no time to connect to a distant node.
-type Left = Arc<Mutex<BTreeMap<NodeId, (Instant, Connection)>>>;
+type IdleConnections = Arc<Mutex<BTreeMap<NodeId, (Instant, Connection)>>>;
 
-fn lock(left: &Left) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Connection)>> {
-    left.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(idle: &IdleConnections) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Connection)>> {
+    idle.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -161,18 +161,18 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, node: NodeId, member: &Member) -> Peer {
         let mut link = Link::new(self.caller.clone(), member.clone());
-        if let Some((at, connection)) = lock(&self.left).remove(&node)
-            && since(at) < LASTS
+        if let Some((at, connection)) = lock(&self.idle).remove(&node)
+            && since(at) < IDLE_CONNECTION_TTL
         {
-            link.resume(connection);
+            link.attach_connection(connection);
         }
-        let (counts, left) = (Arc::clone(&self.counts), Arc::clone(&self.left));
-        Peer { node, link, counts, chunk_limit: self.election * CHUNK_LIMIT, rota: None, left }
+        let (counts, idle) = (Arc::clone(&self.counts), Arc::clone(&self.idle));
+        Peer { node, link, counts, chunk_timeout: self.election * CHUNK_TIMEOUT_FACTOR, schedule: None, idle }
     }
 
     async fn new_heartbeat_client(&mut self, node: NodeId, member: &Member) -> Peer {
         let mut peer = self.new_client(node, member).await;
-        peer.rota = Some(self.rota.clone());
+        peer.schedule = Some(self.schedule.clone());
         peer
     }
 }
@@ -182,16 +182,16 @@ pub(super) struct Peer {
     node: NodeId,
     link: Link,
     counts: Arc<Counts>,
-    chunk_limit: Duration,
+    chunk_timeout: Duration,
     /// Heartbeat schedule, set only on heartbeat clients.
-    rota: Option<Rota>,
-    left: Left,
+    schedule: Option<HeartbeatSchedule>,
+    idle: IdleConnections,
 }
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        if let Some(connection) = self.link.leave() {
-            lock(&self.left).insert(self.node, (now(), connection));
+        if let Some(connection) = self.link.detach_connection() {
+            lock(&self.idle).insert(self.node, (now(), connection));
         }
     }
 }
@@ -200,25 +200,25 @@ impl Drop for Peer {
 ///
 /// # Errors
 /// Fails if [`Link::call`] fails or the response cannot be decoded.
-pub(super) async fn ask(
+pub(super) async fn send_request(
     link: &mut Link,
     to: Option<NodeId>,
     request: Request,
     limit: Duration,
-) -> Result<Answer, Error> {
+) -> Result<Response, Error> {
     let answer = link.call(&encode(&Envelope { to, request })?, limit).await?;
     decode(&answer).map_err(|_| Error::Malformed("no answer of Raft"))
 }
 
 impl Peer {
-    async fn raft(&mut self, request: Request, limit: Duration) -> Result<Answer, RPCError<Types>> {
+    async fn raft(&mut self, request: Request, limit: Duration) -> Result<Response, RPCError<Types>> {
         let begun = now();
-        let asked = ask(&mut self.link, Some(self.node), request, limit).await;
-        match &asked {
+        let result = send_request(&mut self.link, Some(self.node), request, limit).await;
+        match &result {
             Ok(_) => self.counts.answers.observe(since(begun)),
             Err(_) => self.counts.unanswered.inc(),
         }
-        asked.map_err(|error| match error {
+        result.map_err(|error| match error {
             Error::Refused(_) | Error::Malformed(_) => RPCError::Network(NetworkError::new(&error)),
             // `Unreachable` makes openraft back off; an immediate retry would not help.
             error => RPCError::Unreachable(Unreachable::new(&error)),
@@ -238,20 +238,20 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        if self.rota.as_ref().is_some_and(|rota| rota.leaves_out(self.node)) {
+        if self.schedule.as_ref().is_some_and(|rota| rota.should_skip(self.node)) {
             return Err(RPCError::Network(NetworkError::from_string("another's turn")));
         }
         let answer = self.raft(Request::Append(request), option.soft_ttl()).await;
-        if let Some(rota) = &self.rota {
+        if let Some(rota) = &self.schedule {
             match &answer {
-                Ok(_) => rota.answered(self.node),
+                Ok(_) => rota.record_response(self.node),
                 Err(error) => {
                     tracing::warn!("cluster: node {} has not answered a heartbeat: {error}", self.node)
                 }
             }
         }
         match answer? {
-            Answer::Append(answer) => Ok(answer),
+            Response::Append(answer) => Ok(answer),
             _ => unexpected(),
         }
     }
@@ -262,7 +262,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self.raft(Request::Vote(request), option.soft_ttl()).await? {
-            Answer::Vote(answer) => Ok(answer),
+            Response::Vote(answer) => Ok(answer),
             _ => unexpected(),
         }
     }
@@ -273,7 +273,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self.raft(Request::PreVote(request), option.soft_ttl()).await? {
-            Answer::Vote(answer) => Ok(answer),
+            Response::Vote(answer) => Ok(answer),
             _ => unexpected(),
         }
     }
@@ -289,13 +289,13 @@ impl RaftNetworkV2<Types> for Peer {
             let all = &snapshot.snapshot;
             let mut sent = 0;
             loop {
-                let bytes = all[sent..].iter().take(CHUNK).copied().collect::<Vec<_>>();
+                let bytes = all[sent..].iter().take(SNAPSHOT_CHUNK_SIZE).copied().collect::<Vec<_>>();
                 let (offset, next) = (sent as u64, sent + bytes.len());
                 let last = next == all.len();
-                let piece = Piece { vote, meta: snapshot.meta.clone(), offset, bytes, last };
-                match self.raft(Request::Snapshot(piece), self.chunk_limit).await? {
-                    Answer::Snapshot(Some(answer)) => return Ok(answer),
-                    Answer::Snapshot(None) if !last => sent = next,
+                let piece = SnapshotChunk { vote, meta: snapshot.meta.clone(), offset, bytes, last };
+                match self.raft(Request::Snapshot(piece), self.chunk_timeout).await? {
+                    Response::Snapshot(Some(answer)) => return Ok(answer),
+                    Response::Snapshot(None) if !last => sent = next,
                     _ => return unexpected(),
                 }
             }
@@ -313,7 +313,7 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         match self.raft(Request::Transfer(request), option.soft_ttl()).await? {
-            Answer::Transfer(answer) => Ok(answer),
+            Response::Transfer(answer) => Ok(answer),
             _ => unexpected(),
         }
     }

@@ -1,20 +1,20 @@
 //! A running Raft node with its store and background tasks.
 
-use super::agree::Links;
-use super::condition::{Conditions, ask_others};
-use super::departure::Relaying;
+use super::eligibility::{Eligibility, poll_peer_health};
 use super::encoding::encode;
 use super::handover::Handover;
+use super::heartbeat_schedule::{self, HeartbeatSchedule};
 use super::line::Line;
 use super::membership;
-use super::network::{Answer, Census, Network, Request, ask};
-use super::prepared::Basis;
-use super::rota::{self, Rota};
-use super::service::{Heard, Service};
+use super::network::{Network, NodeInfo, Request, Response, send_request};
+use super::prepared::NodeSetup;
+use super::proposals::LinkPool;
+use super::relay_inbox::RelayInbox;
+use super::service::{LeaderContact, Service};
 use super::{Log, Machine, Prepared, Raft, Replica, Role, Status, Types};
-use super::{admission, founding};
+use super::{admission, bootstrap};
 use crate::runtime::{Tasks, now, sleep, timeout};
-use crate::state::{Decision, Member, NodeId, Outcome, State, Tenure, Verdicts};
+use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
 use crate::store::{Directory, Fact, Write, Writer};
 use crate::transport::{Caller, Counters, Link, Roster, serve_all};
 use futures_util::FutureExt;
@@ -30,9 +30,9 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
 /// Maximum encoded size of a log entry's payload, in bytes.
-const MAX_DECISION: usize = 64 << 10;
+const MAX_DECISION_SIZE: usize = 64 << 10;
 /// Time after which an uncommitted proposal is reported as failed.
-pub(super) const DECIDE: Duration = Duration::from_secs(2);
+pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Error starting a node or executing a request on it.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ pub enum Error {
 }
 
 /// Parameters for accepting connections from other nodes.
-pub(crate) struct Door {
+pub(crate) struct ListenerConfig {
     /// This node's name and credentials.
     pub(crate) caller: Caller,
     /// Nodes allowed to connect.
@@ -81,12 +81,12 @@ pub struct Node {
     pub(super) caller: Caller,
     counters: Arc<Counters>,
     handover: Arc<Handover>,
-    heard: Heard,
-    conditions: Conditions,
-    relaying: Relaying,
-    rota: Rota,
+    last_leader_contact: LeaderContact,
+    eligibility: Eligibility,
+    relay_inbox: RelayInbox,
+    heartbeat_schedule: HeartbeatSchedule,
     pub(super) writer: Writer,
-    pub(super) links: Links,
+    pub(super) links: LinkPool,
     /// Maximum election timeout.
     pub(super) election: Duration,
     pub(super) started: Instant,
@@ -102,10 +102,10 @@ impl Node {
     pub async fn start(prepared: Prepared) -> Result<Self, Error> {
         let replica = prepared.replica();
         let events = prepared.settings().events.clone();
-        let Prepared { basis, listener, directory, store, doors, .. } = prepared;
+        let Prepared { setup, listener, directory, store, doors, .. } = prepared;
         let listener = TcpListener::from_std(listener)?;
         let writer = Writer::start(store, events)?;
-        Self::join_with(replica, basis, writer, Some(directory), |door, service| {
+        Self::join_with(replica, setup, writer, Some(directory), |door, service| {
             serve_all(listener, doors, door.caller, door.roster, door.counters, service)
         })
         .await
@@ -114,10 +114,10 @@ impl Node {
     /// Starts a node with a caller-supplied log writer and listener.
     #[cfg(test)]
     pub(crate) async fn join<F: Future<Output = ()> + Send + 'static>(
-        basis: Basis,
+        basis: NodeSetup,
         writer: Writer,
         directory: Option<Directory>,
-        open: impl FnOnce(Door, Service) -> F,
+        open: impl FnOnce(ListenerConfig, Service) -> F,
     ) -> Result<Self, Error> {
         let replica = Arc::new(Replica::of(&basis.contents)?);
         Self::join_with(replica, basis, writer, directory, open).await
@@ -126,53 +126,63 @@ impl Node {
     /// Starts a node on an existing `replica`, which other components may already be reading.
     pub(super) async fn join_with<F: Future<Output = ()> + Send + 'static>(
         replica: Arc<Replica>,
-        basis: Basis,
+        basis: NodeSetup,
         writer: Writer,
         directory: Option<Directory>,
-        open: impl FnOnce(Door, Service) -> F,
+        open: impl FnOnce(ListenerConfig, Service) -> F,
     ) -> Result<Self, Error> {
         let longest = basis.longest_lease()?;
-        let Basis { settings, config, charter, node, contents } = basis;
+        let NodeSetup { settings, config, raft_identity, node, contents } = basis;
         let election = settings.election.1;
         let log = Log::new(&contents, writer.clone())?;
-        let machine = Machine::on(replica, writer.clone());
+        let machine = Machine::with_replica(replica, writer.clone());
         quarantine(longest, &writer, settings.election.1).await?;
-        let terms = encode(&(&charter, settings.election, settings.succession))?;
-        let caller = Caller { identity: settings.identity, me: settings.me, terms };
-        let rota = Rota::new(settings.heartbeat, election);
-        let (counts, turns) = (settings.counts, rota.clone());
-        let network = Network { caller: caller.clone(), rota: turns, counts, election, left: Arc::default() };
+        let fingerprint = encode(&(&raft_identity, settings.election, settings.succession))?;
+        let caller = Caller { identity: settings.identity, me: settings.me, terms: fingerprint };
+        let heartbeat_schedule = HeartbeatSchedule::new(settings.heartbeat, election);
+        let (counts, turns) = (settings.counts, heartbeat_schedule.clone());
+        let network =
+            Network { caller: caller.clone(), schedule: turns, counts, election, idle: Arc::default() };
         let raft = Raft::new(node, config, network, log, machine.clone()).await.map_err(stopped)?;
 
         let mut tasks = Tasks::new();
         let roster = Roster::new(settings.listed.clone());
         let counters = Arc::new(Counters::default());
-        let census = Census { node, empty: true, listed: settings.listed.clone() };
+        let census = NodeInfo { node, empty: true, listed: settings.listed.clone() };
         let handover = Arc::new(Handover::new(settings.election.1));
-        let heard = Arc::new(Mutex::new(None));
-        let conditions = Conditions::new();
-        let relaying = Relaying::default();
-        tasks.spawn(ask_others(raft.metrics(), raft.server_metrics(), caller.clone(), conditions.clone()));
+        let last_leader_contact = Arc::new(Mutex::new(None));
+        let eligibility = Eligibility::new();
+        let relay_inbox = RelayInbox::default();
+        tasks.spawn(poll_peer_health(
+            raft.metrics(),
+            raft.server_metrics(),
+            caller.clone(),
+            eligibility.clone(),
+        ));
         let service = Service {
             caller: caller.clone(),
-            conditions: conditions.clone(),
+            eligibility: eligibility.clone(),
             health: settings.health,
             shares: settings.shares,
-            relaying: relaying.clone(),
-            heard: Arc::clone(&heard),
+            relay_inbox: relay_inbox.clone(),
+            last_leader_contact: Arc::clone(&last_leader_contact),
             raft: raft.clone(),
             writer: writer.clone(),
             node,
             listed: settings.listed,
             handover: Arc::clone(&handover),
-            arriving: Default::default(),
+            partial_snapshots: Default::default(),
         };
-        let door = Door { caller: caller.clone(), roster: roster.clone(), counters: Arc::clone(&counters) };
+        let door = ListenerConfig {
+            caller: caller.clone(),
+            roster: roster.clone(),
+            counters: Arc::clone(&counters),
+        };
         tasks.spawn(open(door, service));
         let listed = census.listed.clone();
-        tasks.spawn(admission::ask_around(
+        tasks.spawn(admission::discover_members(
             raft.metrics(),
-            Arc::clone(&heard),
+            Arc::clone(&last_leader_contact),
             roster.clone(),
             caller.clone(),
             listed.clone(),
@@ -181,7 +191,7 @@ impl Node {
         let events = settings.events.clone();
         let metrics = (raft.metrics(), raft.server_metrics());
         tasks.spawn(admission::follow_membership(metrics, roster, listed, events));
-        tasks.spawn(founding::found(
+        tasks.spawn(bootstrap::bootstrap_cluster(
             raft.clone(),
             caller.clone(),
             census,
@@ -196,12 +206,12 @@ impl Node {
             caller,
             counters,
             handover,
-            heard,
-            conditions,
-            relaying,
-            rota,
+            last_leader_contact,
+            eligibility,
+            relay_inbox,
+            heartbeat_schedule,
             writer,
-            links: Links::default(),
+            links: LinkPool::default(),
             election,
             started: now(),
             tasks,
@@ -216,7 +226,7 @@ impl Node {
 
     /// Refreshes `status` if needed. Without a change notification, only a leader's acknowledgement
     /// times or a shutdown can alter it.
-    pub(crate) fn renew(&self, status: &mut Status, has_changed: bool) {
+    pub(crate) fn refresh_status(&self, status: &mut Status, has_changed: bool) {
         let metrics = self.metrics.borrow_watched();
         if has_changed || status.role == Role::Leader || metrics.running_state.is_err() {
             *status = Status::of(&metrics);
@@ -224,24 +234,24 @@ impl Node {
     }
 
     /// Returns the inbox for handover messages from previous VIP holders.
-    pub(crate) fn relaying(&self) -> &Relaying {
-        &self.relaying
+    pub(crate) fn relay_inbox(&self) -> &RelayInbox {
+        &self.relay_inbox
     }
 
     /// Returns the time of the last `AppendEntries` request from a leader.
     pub fn leader_heard(&self) -> Option<Instant> {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Pauses (`true`) or resumes Raft's timer, which drives elections and heartbeats and wakes the
     /// thread 100 times per second.
-    pub fn rest(&self, rests: bool) {
-        self.raft.runtime_config().tick(!rests);
+    pub fn rest(&self, paused: bool) {
+        self.raft.runtime_config().tick(!paused);
     }
 
     /// Sends a heartbeat to all followers, or to the half selected by the heartbeat schedule.
-    pub(crate) fn beat(&self) {
-        self.rota.begin(&rota::others(&self.metrics.borrow_watched()));
+    pub(crate) fn send_heartbeat(&self) {
+        self.heartbeat_schedule.start_round(&heartbeat_schedule::others(&self.metrics.borrow_watched()));
         // If Raft's command queue is full, it is about to contact the followers anyway.
         let _ = self.raft.trigger().heartbeat().now_or_never();
     }
@@ -255,24 +265,24 @@ impl Node {
 
     /// Sets whether this node is healthy enough to hold the VIPs, as reported to the leader.
     pub fn set_fit(&self, fit: bool) {
-        self.conditions.set_own(fit);
+        self.eligibility.set_healthy(fit);
     }
 
     /// Waits for a health query from the leader.
-    pub(crate) async fn asked(&self) {
-        self.conditions.asked().await;
+    pub(crate) async fn health_queried(&self) {
+        self.eligibility.queried().await;
     }
 
     /// Returns whether `node` recently reported that it can hold the VIPs. Only the leader has this
     /// information.
     pub fn is_fit(&self, node: NodeId) -> bool {
-        self.conditions.is_fit(node)
+        self.eligibility.is_peer_healthy(node)
     }
 
     /// Returns whether `node` is healthy and unaffected by the fault that makes this leader
     /// unhealthy.
-    pub(crate) fn is_fitter(&self, node: NodeId) -> bool {
-        self.conditions.is_fitter(node)
+    pub(crate) fn is_peer_healthier(&self, node: NodeId) -> bool {
+        self.eligibility.is_peer_healthier(node)
     }
 
     /// Returns the number of VIP handovers to a preferred node.
@@ -291,7 +301,7 @@ impl Node {
     }
 
     /// Returns the VIP holder according to the locally applied state.
-    pub fn holder(&self) -> Option<Tenure> {
+    pub fn holder(&self) -> Option<LeaseTerm> {
         self.machine.holder()
     }
 
@@ -321,16 +331,16 @@ impl Node {
     /// # Errors
     /// Fails if the entry is not committed within two seconds, for lack of a quorum or leader.
     pub async fn propose(&self, decision: Decision) -> Result<Outcome, Error> {
-        if !fits(&decision) {
-            return Ok(Outcome::Refused(format!("The change is longer than {MAX_DECISION} bytes.")));
+        if !fits_in_entry(&decision) {
+            return Ok(Outcome::Refused(format!("The change is longer than {MAX_DECISION_SIZE} bytes.")));
         }
-        let decided = timeout(DECIDE, self.decide(decision)).await;
+        let decided = timeout(COMMIT_TIMEOUT, self.write_or_forward(decision)).await;
         decided.unwrap_or_else(|_| {
-            Err(Error::NotCommitted(format!("no majority within {} s", DECIDE.as_secs())))
+            Err(Error::NotCommitted(format!("no majority within {} s", COMMIT_TIMEOUT.as_secs())))
         })
     }
 
-    async fn decide(&self, decision: Decision) -> Result<Outcome, Error> {
+    async fn write_or_forward(&self, decision: Decision) -> Result<Outcome, Error> {
         let leader = match self.raft.client_write(decision.clone()).await {
             Ok(done) => return Ok(done.data),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
@@ -341,8 +351,8 @@ impl Node {
         };
         let (id, leader) = leader.ok_or_else(|| Error::NotCommitted("there is no leader".to_owned()))?;
         let mut link = Link::new(self.caller.clone(), leader);
-        match ask(&mut link, Some(id), Request::Propose(decision), DECIDE).await {
-            Ok(Answer::Proposed(outcome)) => Ok(outcome),
+        match send_request(&mut link, Some(id), Request::Propose(decision), COMMIT_TIMEOUT).await {
+            Ok(Response::Proposed(outcome)) => Ok(outcome),
             Ok(_) => Err(Error::NotCommitted("an answer to another request".to_owned())),
             Err(error) => Err(Error::NotCommitted(error.to_string())),
         }
@@ -355,10 +365,10 @@ impl Node {
     /// Fails if no quorum confirms the leadership.
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let read = self.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
-        match timeout(DECIDE, read).await {
+        match timeout(COMMIT_TIMEOUT, read).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Error::NotCommitted(error.to_string())),
-            Err(_) => Err(Error::NotCommitted(format!("no majority within {} s", DECIDE.as_secs()))),
+            Err(_) => Err(Error::NotCommitted(format!("no majority within {} s", COMMIT_TIMEOUT.as_secs()))),
         }
     }
 
@@ -413,7 +423,7 @@ impl Node {
 #[cfg(test)]
 impl Node {
     /// Returns whether the cluster is in joint consensus.
-    pub(crate) fn is_between(&self) -> bool {
+    pub(crate) fn is_in_joint_consensus(&self) -> bool {
         self.metrics.borrow_watched().membership_config.membership().get_joint_config().len() > 1
     }
 }
@@ -437,15 +447,15 @@ impl Changes {
 }
 
 /// Returns whether `decision` is small enough for a full batch of entries to fit in one frame.
-pub(super) fn fits(decision: &Decision) -> bool {
-    encode(decision).is_ok_and(|bytes| bytes.len() <= MAX_DECISION)
+pub(super) fn fits_in_entry(decision: &Decision) -> bool {
+    encode(decision).is_ok_and(|bytes| bytes.len() <= MAX_DECISION_SIZE)
 }
 
 /// Waits until every lease that this node may have granted before its restart has expired.
 async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> io::Result<()> {
     let wait = sleep(longest.mul_f64(1.2));
     #[cfg(test)]
-    if crate::sim::is_without(5) {
+    if crate::sim::is_rule_disabled(5) {
         return Ok(());
     }
     // Persist the longer timeout first, so that a crash during the wait cannot shorten the next

@@ -2,14 +2,14 @@
 //! privileges the process later drops. Spawns no threads.
 
 use super::encoding::decode;
-use super::{Error, Group, Part, Replica, Service};
+use super::{Error, Group, PreparedGroup, Replica, Service};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::health::Health;
-use crate::shares::Shares;
 use crate::state::{Member, NodeId};
 use crate::store::{Contents, Directory, Fact, Store};
-use crate::transport::{Doors, Identity};
+use crate::table_replication::TableReplicator;
+use crate::transport::{Identity, ServiceRegistry};
 use openraft::{Config, SnapshotPolicy};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -20,8 +20,8 @@ use std::time::Duration;
 /// Maximum number of entries per `AppendEntries` request, chosen so that they fit in one frame.
 const ENTRIES_PER_REQUEST: u64 = 15;
 /// Number of entries between snapshots, and (below) the number retained for lagging followers.
-const SNAPSHOT_EVERY: u64 = 1000;
-const KEPT_BEHIND: u64 = 500;
+const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
+const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
 /// Lower limit of the maximum election timeout. With less, a loaded machine would fence itself.
 pub const MIN_ELECTION: Duration = Duration::from_millis(300);
 
@@ -55,27 +55,27 @@ pub struct Settings {
     /// Shared health check state.
     pub health: Health,
     /// Stick table replication state.
-    pub shares: Shares,
+    pub shares: TableReplicator,
 }
 
 /// Node whose listener is bound and whose store is open, ready to start.
 pub struct Prepared {
-    pub(super) basis: Basis,
+    pub(super) setup: NodeSetup,
     pub(super) listener: TcpListener,
     pub(super) directory: Directory,
     pub(super) store: Store,
     /// Additional VIP groups, each with its own Raft instance.
-    pub(super) parts: Vec<Part>,
-    pub(super) doors: Doors<Service>,
+    pub(super) groups: Vec<PreparedGroup>,
+    pub(super) doors: ServiceRegistry<Service>,
     replica: Arc<Replica>,
 }
 
 /// Settings, identity and stored data of a node, independent of its storage backend.
-pub(crate) struct Basis {
+pub(crate) struct NodeSetup {
     pub(crate) settings: Settings,
     pub(crate) config: Arc<Config>,
     /// Identity of the Raft instance. Peers must agree on it and on the timeouts to connect.
-    pub(super) charter: String,
+    pub(super) raft_identity: String,
     pub(super) node: NodeId,
     pub(super) contents: Contents,
 }
@@ -97,10 +97,10 @@ impl Prepared {
         let directory = Directory::open(&settings.data_dir)?;
         let (store, contents) = Store::open(&directory)?;
         let replica = Arc::new(Replica::of(&contents)?);
-        let charter = settings.cluster.clone();
-        let basis = Basis { node: identity(&contents)?, settings, config, charter, contents };
-        let (parts, doors) = (Vec::new(), Doors::default());
-        Ok(Self { basis, listener, directory, store, parts, doors, replica })
+        let raft_identity = settings.cluster.clone();
+        let setup = NodeSetup { node: identity(&contents)?, settings, config, raft_identity, contents };
+        let (groups, doors) = (Vec::new(), ServiceRegistry::default());
+        Ok(Self { setup, listener, directory, store, groups, doors, replica })
     }
 
     /// Gives each VIP group its own holder. The cluster leader holds the first group; each further
@@ -110,18 +110,18 @@ impl Prepared {
     /// Fails if a group's log is corrupt or not writable.
     pub fn spread(mut self, groups: &[Group]) -> Result<Self, Error> {
         if let [first, others @ ..] = groups {
-            self.basis.charter = first.charter(&self.basis.settings.cluster);
-            self.basis.settings.preferred.clone_from(&first.preferred);
-            let parts = others.iter().map(|group| Part::new(&self.basis.settings, group.clone()));
-            self.parts = parts.collect::<Result<_, _>>()?;
+            self.setup.raft_identity = first.raft_identity(&self.setup.settings.cluster);
+            self.setup.settings.preferred.clone_from(&first.preferred);
+            let parts = others.iter().map(|group| PreparedGroup::new(&self.setup.settings, group.clone()));
+            self.groups = parts.collect::<Result<_, _>>()?;
         }
         Ok(self)
     }
 
     /// Takes the additional VIP groups and returns them with the shared listener's service
     /// registry.
-    pub(crate) fn take_parts(&mut self) -> (Vec<Part>, Doors<Service>) {
-        (std::mem::take(&mut self.parts), self.doors.clone())
+    pub(crate) fn take_groups(&mut self) -> (Vec<PreparedGroup>, ServiceRegistry<Service>) {
+        (std::mem::take(&mut self.groups), self.doors.clone())
     }
 
     /// Returns the local replica of the cluster state, initialised from the last snapshot.
@@ -131,20 +131,20 @@ impl Prepared {
 
     /// Returns this node's Raft ID.
     pub fn node(&self) -> NodeId {
-        self.basis.node
+        self.setup.node
     }
 
     /// Returns the node's settings.
     pub fn settings(&self) -> &Settings {
-        &self.basis.settings
+        &self.setup.settings
     }
 }
 
-impl Basis {
+impl NodeSetup {
     /// Builds the Raft configuration and reads the node ID from an opened store's contents.
     pub(crate) fn new(settings: Settings, contents: Contents) -> Result<Self, Error> {
         let (config, node) = (Arc::new(config(&settings)?), identity(&contents)?);
-        Ok(Self { charter: settings.cluster.clone(), settings, config, node, contents })
+        Ok(Self { raft_identity: settings.cluster.clone(), settings, config, node, contents })
     }
 
     /// Returns the longest lease that this node may have granted, considering its previous election
@@ -179,8 +179,8 @@ fn config(settings: &Settings) -> Result<Config, Error> {
         enable_leader_restore: Some(false),
         backoff: "20ms 50ms 100ms ...200ms".to_owned(),
         max_payload_entries: ENTRIES_PER_REQUEST,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
-        max_in_snapshot_log_to_keep: KEPT_BEHIND,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_INTERVAL_ENTRIES),
+        max_in_snapshot_log_to_keep: ENTRIES_KEPT_AFTER_SNAPSHOT,
         ..Config::default()
     };
     config.validate().map_err(|error| Error::Settings(error.to_string()))

@@ -12,12 +12,12 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct Replica {
     applied: Mutex<Applied>,
-    place: watch::Sender<u64>,
+    applied_index: watch::Sender<u64>,
 }
 
 impl Default for Replica {
     fn default() -> Self {
-        Self { applied: Mutex::default(), place: watch::Sender::new(0) }
+        Self { applied: Mutex::default(), applied_index: watch::Sender::new(0) }
     }
 }
 
@@ -28,8 +28,8 @@ impl Replica {
     /// Fails if the stored snapshot cannot be decoded.
     pub(super) fn of(contents: &Contents) -> io::Result<Self> {
         let applied: Applied = contents.fact(Fact::Snapshot).map(decode).transpose()?.unwrap_or_default();
-        let place = watch::Sender::new(applied.place());
-        Ok(Self { applied: Mutex::new(applied), place })
+        let applied_index = watch::Sender::new(applied.index());
+        Ok(Self { applied: Mutex::new(applied), applied_index })
     }
 
     pub(super) fn applied(&self) -> MutexGuard<'_, Applied> {
@@ -37,19 +37,19 @@ impl Replica {
     }
 
     /// Publishes the current applied index to subscribers.
-    pub(super) fn moved(&self) {
-        let place = self.applied().place();
-        self.place.send_replace(place);
+    pub(super) fn publish_index(&self) {
+        let place = self.applied().index();
+        self.applied_index.send_replace(place);
     }
 
     /// Calls `look` with the state and its applied log index, under the lock.
     pub fn look<T>(&self, look: impl FnOnce(&State, u64) -> T) -> T {
         let applied = self.applied();
-        look(&applied.state, applied.place())
+        look(&applied.state, applied.index())
     }
 
     /// Subscribes to changes of the applied log index.
     pub fn places(&self) -> watch::Receiver<u64> {
-        self.place.subscribe()
+        self.applied_index.subscribe()
     }
 }

@@ -1,19 +1,19 @@
 //! Handles requests from other nodes.
 
-use super::agree::{answer_agree, answer_read};
-use super::condition::Conditions;
-use super::departure::Relaying;
+use super::eligibility::Eligibility;
 use super::encoding::{decode, encode};
 use super::handover::Handover;
-use super::network::{Answer, CHUNK, Census, Envelope, Piece, Request};
-use super::node::fits;
+use super::network::{Envelope, NodeInfo, Request, Response, SNAPSHOT_CHUNK_SIZE, SnapshotChunk};
+use super::node::fits_in_entry;
+use super::proposals::{handle_proposal, handle_read_index};
+use super::relay_inbox::RelayInbox;
 use super::{Raft, Status, Types, membership};
-use crate::files::Told;
+use crate::files::ConfigResponse;
 use crate::health::Health;
 use crate::runtime::now;
-use crate::shares::Shares;
 use crate::state::{Member, NodeId};
 use crate::store::Writer;
+use crate::table_replication::TableReplicator;
 use crate::transport::{Caller, Handler};
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
@@ -26,15 +26,15 @@ use std::time::Instant;
 const MAX_SNAPSHOT: usize = 32 << 20;
 
 /// Shared time of the last `AppendEntries` request from a leader.
-pub(super) type Heard = Arc<Mutex<Option<Instant>>>;
+pub(super) type LeaderContact = Arc<Mutex<Option<Instant>>>;
 
 /// Request handler of one Raft node.
 pub(crate) struct Service {
-    pub(super) heard: Heard,
-    pub(super) conditions: Conditions,
+    pub(super) last_leader_contact: LeaderContact,
+    pub(super) eligibility: Eligibility,
     pub(super) health: Health,
-    pub(super) shares: Shares,
-    pub(super) relaying: Relaying,
+    pub(super) shares: TableReplicator,
+    pub(super) relay_inbox: RelayInbox,
     pub(super) raft: Raft,
     pub(super) caller: Caller,
     pub(super) writer: Writer,
@@ -42,7 +42,7 @@ pub(crate) struct Service {
     pub(super) listed: Vec<Member>,
     pub(super) handover: Arc<Handover>,
     /// Partly received snapshots, by sender name.
-    pub(super) arriving: Mutex<HashMap<String, Vec<u8>>>,
+    pub(super) partial_snapshots: Mutex<HashMap<String, Vec<u8>>>,
 }
 
 impl Handler for Service {
@@ -51,80 +51,84 @@ impl Handler for Service {
         if to.is_some_and(|to| to != self.node) {
             return Err(format!("This is node {}, not {}.", self.node, to.unwrap_or_default()));
         }
-        let answer = self.answer(peer, request).await?;
+        let answer = self.dispatch(peer, request).await?;
         encode(&answer).map_err(|error| error.to_string())
     }
 }
 
 impl Service {
-    async fn answer(&self, peer: &Member, request: Request) -> Result<Answer, String> {
+    async fn dispatch(&self, peer: &Member, request: Request) -> Result<Response, String> {
         let raft = &self.raft;
         match request {
             Request::Append(request) => {
-                *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(now());
-                raft.append_entries(request).await.map(Answer::Append).map_err(text)
+                *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(now());
+                raft.append_entries(request).await.map(Response::Append).map_err(text)
             }
-            Request::Vote(request) if request.leadership_transfer && !self.named(&request).await => {
+            Request::Vote(request)
+                if request.leadership_transfer && !self.is_named_successor(&request).await =>
+            {
                 Err("No leader has named this candidate.".to_owned())
             }
-            Request::Vote(request) => raft.vote(request).await.map(Answer::Vote).map_err(text),
-            Request::PreVote(request) => raft.pre_vote(request).await.map(Answer::Vote).map_err(text),
+            Request::Vote(request) => raft.vote(request).await.map(Response::Vote).map_err(text),
+            Request::PreVote(request) => raft.pre_vote(request).await.map(Response::Vote).map_err(text),
             Request::Transfer(request) => {
-                if !self.leads(peer) {
+                if !self.is_leader(peer) {
                     return Err("Only the leader hands over.".to_owned());
                 }
                 self.handover.announce(*request.to_node_id());
-                raft.handle_transfer_leader(request).await.map(Answer::Transfer).map_err(text)
+                raft.handle_transfer_leader(request).await.map(Response::Transfer).map_err(text)
             }
-            Request::Snapshot(piece) => self.piece(peer, piece).await,
+            Request::Snapshot(piece) => self.receive_snapshot_chunk(peer, piece).await,
             Request::Census => {
                 let empty = !raft.is_initialized().await.map_err(text)?;
-                Ok(Answer::Census(Census { node: self.node, empty, listed: self.listed.clone() }))
+                Ok(Response::NodeInfo(NodeInfo { node: self.node, empty, listed: self.listed.clone() }))
             }
-            Request::Condition => Ok(Answer::Condition { fit: self.conditions.answer() }),
-            Request::Agree(decision) => answer_agree(raft, &self.writer, decision).await,
+            Request::Condition => Ok(Response::Condition { fit: self.eligibility.handle_query() }),
+            Request::Agree(decision) => handle_proposal(raft, &self.writer, decision).await,
             Request::Members => {
                 let status = Status::of(&raft.metrics().borrow_watched());
-                Ok(Answer::Members(status.seats.into_iter().map(|seat| seat.member).collect()))
+                Ok(Response::Members(status.seats.into_iter().map(|seat| seat.member).collect()))
             }
-            Request::ReadPlace => Ok(answer_read(raft).await),
+            Request::ReadPlace => Ok(handle_read_index(raft).await),
             Request::Health(frame) => {
                 let from = frame.from;
-                self.health.hear(frame);
-                Ok(Answer::Health(self.health.answer(from)))
+                self.health.receive(frame);
+                Ok(Response::Health(self.health.response_for(from)))
             }
-            Request::Share(parcel) => Ok(Answer::Shared(self.shares.take(&parcel))),
-            Request::Tally(tally) => Ok(Answer::Shared(self.shares.hear(&tally))),
-            Request::Depart(word) => Ok(Answer::Departed(self.relaying.hear(&peer.name, word))),
-            Request::Compare(letter) => match self.shares.mirror() {
-                Some(mirror) => Ok(Answer::Compared(mirror.hear(&letter))),
+            Request::Share(parcel) => Ok(Response::Shared(self.shares.receive(&parcel))),
+            Request::Tally(tally) => Ok(Response::Shared(self.shares.receive_with_ack(&tally))),
+            Request::Depart(word) => Ok(Response::Departed(self.relay_inbox.push(&peer.name, word))),
+            Request::Compare(letter) => match self.shares.secrets() {
+                Some(mirror) => Ok(Response::Compared(mirror.handle_sync(&letter))),
                 None => Err("This node has nothing of TLS.".to_owned()),
             },
-            Request::File(ask) => Ok(Answer::File(match self.shares.files() {
-                Some(files) => files.hear(&peer.name, ask).await,
-                None => Told::Closed,
+            Request::File(ask) => Ok(Response::File(match self.shares.files() {
+                Some(files) => files.handle_request(&peer.name, ask).await,
+                None => ConfigResponse::Closed,
             })),
             Request::AddNode(_) | Request::RemoveNode(_) if !self.is_voter(peer) => {
-                Ok(Answer::Vain("only a voter may change the membership".to_owned()))
+                Ok(Response::Vain("only a voter may change the membership".to_owned()))
             }
             Request::AddNode(member) => {
                 Ok(membership::response(membership::admit(raft, &self.caller, member).await))
             }
             // The leader must release its VIPs before it can be removed.
             Request::RemoveNode(node) if node == self.node => {
-                Ok(Answer::Vain("that node is the leader".to_owned()))
+                Ok(Response::Vain("that node is the leader".to_owned()))
             }
             Request::RemoveNode(node) => {
                 Ok(membership::response(membership::remove(raft, node).await.map(|()| node)))
             }
-            Request::Propose(decision) if !fits(&decision) => Err("The change is too long.".to_owned()),
+            Request::Propose(decision) if !fits_in_entry(&decision) => {
+                Err("The change is too long.".to_owned())
+            }
             Request::Propose(decision) => {
-                raft.client_write(decision).await.map(|done| Answer::Proposed(done.data)).map_err(text)
+                raft.client_write(decision).await.map(|done| Response::Proposed(done.data)).map_err(text)
             }
         }
     }
 
-    async fn named(&self, request: &VoteRequest<Types>) -> bool {
+    async fn is_named_successor(&self, request: &VoteRequest<Types>) -> bool {
         self.handover.allows(request.vote.leader_id().node_id).await
     }
 
@@ -134,20 +138,20 @@ impl Service {
     }
 
     /// Returns whether `peer` is the current leader according to this node.
-    fn leads(&self, peer: &Member) -> bool {
+    fn is_leader(&self, peer: &Member) -> bool {
         let status = Status::of(&self.raft.metrics().borrow_watched());
         let leader = status.seats.iter().find(|seat| Some(seat.node) == status.leader);
         leader.is_some_and(|leader| leader.member.name == peer.name)
     }
 
-    async fn piece(&self, peer: &Member, piece: Piece) -> Result<Answer, String> {
+    async fn receive_snapshot_chunk(&self, peer: &Member, piece: SnapshotChunk) -> Result<Response, String> {
         let whole = {
-            let mut arriving = self.arriving.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut arriving = self.partial_snapshots.lock().unwrap_or_else(PoisonError::into_inner);
             let mut bytes = arriving.remove(&peer.name).unwrap_or_default();
             if piece.offset == 0 {
                 bytes.clear();
             }
-            if piece.offset != bytes.len() as u64 || piece.bytes.len() > CHUNK {
+            if piece.offset != bytes.len() as u64 || piece.bytes.len() > SNAPSHOT_CHUNK_SIZE {
                 return Err("This piece of a snapshot does not follow the one before.".to_owned());
             }
             if bytes.len() + piece.bytes.len() > MAX_SNAPSHOT {
@@ -156,13 +160,13 @@ impl Service {
             bytes.extend_from_slice(&piece.bytes);
             if !piece.last {
                 arriving.insert(peer.name.clone(), bytes);
-                return Ok(Answer::Snapshot(None));
+                return Ok(Response::Snapshot(None));
             }
             bytes
         };
         let snapshot = Snapshot { meta: piece.meta, snapshot: whole };
         let installed = self.raft.install_full_snapshot(piece.vote, snapshot).await.map_err(text)?;
-        Ok(Answer::Snapshot(Some(installed)))
+        Ok(Response::Snapshot(Some(installed)))
     }
 }
 

@@ -92,7 +92,7 @@ impl Status {
         let quorum_acked = metrics.last_quorum_acked.and_then(|acked| instant(*acked));
         #[cfg(test)]
         let quorum_acked = match role {
-            Role::Leader if crate::sim::is_without(1) => Some(runtime::now()),
+            Role::Leader if crate::sim::is_rule_disabled(1) => Some(runtime::now()),
             _ => quorum_acked,
         };
         let seats: Vec<_> = seats.collect();

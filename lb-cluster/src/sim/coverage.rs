@@ -8,7 +8,7 @@ use std::fmt;
 pub(super) struct Coverage(BTreeMap<&'static str, u64>);
 
 /// Situations that the simulation test must reach at least once across its seeds.
-pub(super) const DEMANDED: &[&str] = &[
+pub(super) const REQUIRED: &[&str] = &[
     "acquisitions",
     "all but the holder restarted",
     "changes acknowledged",
@@ -56,24 +56,26 @@ pub(super) const DEMANDED: &[&str] = &[
 ];
 
 impl Coverage {
-    pub(super) fn count(&mut self, what: &'static str) {
-        debug_assert!(DEMANDED.contains(&what), "{what}");
-        *self.0.entry(what).or_default() += 1;
+    pub(super) fn count(&mut self, situation: &'static str) {
+        debug_assert!(REQUIRED.contains(&situation), "{situation}");
+        *self.0.entry(situation).or_default() += 1;
     }
 
     pub(super) fn add(&mut self, other: &Self) {
-        for (what, count) in &other.0 {
-            *self.0.entry(what).or_default() += count;
+        for (situation, count) in &other.0 {
+            *self.0.entry(situation).or_default() += count;
         }
     }
 
     pub(super) fn missing(&self) -> Vec<&'static str> {
-        DEMANDED.iter().copied().filter(|what| !self.0.contains_key(what)).collect()
+        REQUIRED.iter().copied().filter(|situation| !self.0.contains_key(situation)).collect()
     }
 }
 
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        DEMANDED.iter().try_for_each(|what| writeln!(f, "{:>10} {what}", self.0.get(what).unwrap_or(&0)))
+        REQUIRED
+            .iter()
+            .try_for_each(|situation| writeln!(f, "{:>10} {situation}", self.0.get(situation).unwrap_or(&0)))
     }
 }

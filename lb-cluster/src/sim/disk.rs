@@ -4,15 +4,15 @@
 use super::executor::Time;
 use super::with;
 use super::world::MS;
-use crate::store::{Contents, Error, Fact, Work, Write};
+use crate::store::{Contents, Error, Fact, Write, WriteQueue};
 use std::io;
 use std::path::PathBuf;
 
 /// Flush latency of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum FlushLatency {
     /// Latency of a healthy disk.
-    Well,
+    Normal,
     /// Each flush takes the given time.
     Slow(Time),
     /// Flushes never complete.
@@ -24,9 +24,9 @@ pub(super) enum Pace {
 pub(super) struct Disk {
     pub(super) contents: Contents,
     /// Buffered writes that become durable with the next flush.
-    notes: Vec<Write>,
-    under_way: Option<Vec<Write>>,
-    pub(super) pace: Pace,
+    buffered: Vec<Write>,
+    in_flight: Option<Vec<Write>>,
+    pub(super) latency: FlushLatency,
     pub(super) full: bool,
 }
 
@@ -36,24 +36,24 @@ impl Disk {
         let mut contents = Contents::default();
         contents.facts.insert(Fact::Format as u8, vec![1]);
         contents.facts.insert(Fact::Node as u8, id.to_le_bytes().to_vec());
-        Self { contents, notes: Vec::new(), under_way: None, pace: Pace::Well, full: false }
+        Self { contents, buffered: Vec::new(), in_flight: None, latency: FlushLatency::Normal, full: false }
     }
 
     /// Simulates a process or machine crash. `finishes` decides whether the batch in flight reaches
     /// the disk.
     pub(super) fn crash(&mut self, finishes: bool) {
-        if let Some(writes) = self.under_way.take().filter(|_| finishes) {
+        if let Some(writes) = self.in_flight.take().filter(|_| finishes) {
             self.apply(writes);
         }
-        self.notes.clear();
+        self.buffered.clear();
     }
 
     fn apply(&mut self, writes: Vec<Write>) {
         let volatile = writes.iter().all(|write| matches!(write, Write::Note(..)));
         if volatile {
-            return self.notes.extend(writes);
+            return self.buffered.extend(writes);
         }
-        for write in std::mem::take(&mut self.notes).into_iter().chain(writes) {
+        for write in std::mem::take(&mut self.buffered).into_iter().chain(writes) {
             match write {
                 Write::Set(fact, value) | Write::Note(fact, value) => {
                     self.contents.facts.insert(fact as u8, value);
@@ -67,20 +67,20 @@ impl Disk {
 }
 
 /// Simulates the log writer thread: applies batches of writes to the machine's disk.
-pub(super) async fn write(machine: usize, mut work: Work) {
+pub(super) async fn write(machine: usize, mut work: WriteQueue) {
     let mut failed = false;
     while let Some(batch) = work.next().await {
         let writes = batch.writes.clone();
         let volatile = writes.iter().all(|write| matches!(write, Write::Note(..)));
         // After a write error this process writes nothing more, even if it crashes with a batch in
         // flight.
-        with(|sim| sim.world.machines[machine].disk.under_way = (!failed).then_some(writes));
+        with(|sim| sim.world.machines[machine].disk.in_flight = (!failed).then_some(writes));
         if !volatile {
             flush(machine).await;
         }
         let result = with(|sim| {
             let disk = &mut sim.world.machines[machine].disk;
-            let writes = disk.under_way.take().unwrap_or_default();
+            let writes = disk.in_flight.take().unwrap_or_default();
             failed |= disk.full && !volatile;
             if failed {
                 let source = io::Error::from(io::ErrorKind::StorageFull);
@@ -89,17 +89,17 @@ pub(super) async fn write(machine: usize, mut work: Work) {
             disk.apply(writes);
             Ok(())
         });
-        batch.end(result);
+        batch.complete(result);
     }
 }
 
 async fn flush(machine: usize) {
     let time = |sim: &mut super::Sim| {
-        let pace = sim.world.machines[machine].disk.pace;
+        let pace = sim.world.machines[machine].disk.latency;
         match pace {
-            Pace::Well => Some(sim.world.ms(0.05, 0.6)),
-            Pace::Slow(time) => Some(time),
-            Pace::Stuck => None,
+            FlushLatency::Normal => Some(sim.world.ms(0.05, 0.6)),
+            FlushLatency::Slow(time) => Some(time),
+            FlushLatency::Stuck => None,
         }
     };
     loop {

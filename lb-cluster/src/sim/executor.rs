@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Wake, Waker};
 /// Global simulation time, in nanoseconds since the start of the run.
 pub(super) type Time = u64;
 /// Key of a scheduled event: its time, then a sequence number that breaks ties in scheduling order.
-pub(super) type Key = (Time, u64);
+pub(super) type EventKey = (Time, u64);
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -24,36 +24,36 @@ enum Event {
     Do(Box<dyn FnOnce()>),
 }
 
-struct Slot {
-    life: usize,
+struct TaskSlot {
+    process: usize,
     /// The task's future; `None` while it is being polled.
     work: Option<Work>,
-    bell: Arc<Bell>,
+    waker: Arc<TaskWaker>,
 }
 
 /// Waker that adds its task to the executor's list of woken tasks.
-struct Bell {
+struct TaskWaker {
     task: u64,
-    rung: AtomicBool,
+    scheduled: AtomicBool,
     woken: Arc<Mutex<Vec<u64>>>,
 }
 
-impl Wake for Bell {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        if !self.rung.swap(true, Ordering::Relaxed) {
+        if !self.scheduled.swap(true, Ordering::Relaxed) {
             self.woken.lock().unwrap_or_else(PoisonError::into_inner).push(self.task);
         }
     }
 }
 
 /// One run of a simulated process, from start to exit.
-struct Life {
+struct Process {
     machine: usize,
     ready: VecDeque<u64>,
     paused_until: Time,
     dead: bool,
     /// Whether one of the process's tasks is being polled further up the call stack.
-    midway: bool,
+    polling: bool,
 }
 
 /// Panic payload that unwinds a process killed in the middle of a poll.
@@ -62,12 +62,12 @@ struct Died;
 /// Scheduler state: tasks, processes, timers and the simulation clock.
 pub(super) struct Executor {
     now: Time,
-    planned: u64,
-    queue: BTreeMap<Key, Event>,
-    tasks: HashMap<u64, Slot>,
+    next_sequence: u64,
+    queue: BTreeMap<EventKey, Event>,
+    tasks: HashMap<u64, TaskSlot>,
     last_task: u64,
     woken: Arc<Mutex<Vec<u64>>>,
-    lives: Vec<Life>,
+    processes: Vec<Process>,
     current: Option<usize>,
     steps: u64,
     random: fastrand::Rng,
@@ -78,12 +78,12 @@ impl Executor {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             now: 0,
-            planned: 0,
+            next_sequence: 0,
             queue: BTreeMap::new(),
             tasks: HashMap::new(),
             last_task: 0,
             woken: Arc::default(),
-            lives: Vec::new(),
+            processes: Vec::new(),
             current: None,
             steps: 0,
             random: fastrand::Rng::with_seed(seed ^ 0x5eed),
@@ -106,49 +106,53 @@ impl Executor {
 
     /// Returns the machine whose process is currently running.
     pub(super) fn machine(&self) -> Option<usize> {
-        self.current.and_then(|life| self.lives.get(life)).map(|life| life.machine)
+        self.current.and_then(|life| self.processes.get(life)).map(|life| life.machine)
     }
 
     /// Returns the number of processes started so far.
-    pub(super) fn lives(&self) -> usize {
-        self.lives.len()
+    pub(super) fn processes(&self) -> usize {
+        self.processes.len()
     }
 
     pub(super) fn current(&self) -> Option<usize> {
         self.current
     }
 
-    pub(super) fn begin(&mut self, machine: usize) -> usize {
+    pub(super) fn start_process(&mut self, machine: usize) -> usize {
         let ready = VecDeque::new();
-        self.lives.push(Life { machine, ready, paused_until: 0, dead: false, midway: false });
-        self.lives.len() - 1
+        self.processes.push(Process { machine, ready, paused_until: 0, dead: false, polling: false });
+        self.processes.len() - 1
     }
 
     pub(super) fn is_alive(&self, life: usize) -> bool {
-        self.lives.get(life).is_some_and(|life| !life.dead)
+        self.processes.get(life).is_some_and(|life| !life.dead)
     }
 
     /// Prevents a process from running before `until`.
     pub(super) fn pause(&mut self, life: usize, until: Time) {
-        if let Some(life) = self.lives.get_mut(life) {
+        if let Some(life) = self.processes.get_mut(life) {
             life.paused_until = life.paused_until.max(until);
         }
         self.at(until, || {});
     }
 
     pub(super) fn resume(&mut self, life: usize) {
-        if let Some(life) = self.lives.get_mut(life) {
+        if let Some(life) = self.processes.get_mut(life) {
             life.paused_until = 0;
         }
     }
 
-    pub(super) fn spawn(&mut self, life: usize, work: Work) -> u64 {
+    pub(super) fn spawn(&mut self, process: usize, work: Work) -> u64 {
         self.last_task += 1;
         let task = self.last_task;
-        if self.is_alive(life) {
-            let bell = Arc::new(Bell { task, rung: AtomicBool::new(false), woken: Arc::clone(&self.woken) });
-            bell.clone().wake();
-            self.tasks.insert(task, Slot { life, work: Some(work), bell });
+        if self.is_alive(process) {
+            let waker = Arc::new(TaskWaker {
+                task,
+                scheduled: AtomicBool::new(false),
+                woken: Arc::clone(&self.woken),
+            });
+            waker.clone().wake();
+            self.tasks.insert(task, TaskSlot { process, work: Some(work), waker });
         }
         task
     }
@@ -162,35 +166,35 @@ impl Executor {
     /// Kills a process. The caller must drop the returned tasks after releasing its borrow of the
     /// simulation.
     pub(super) fn kill(&mut self, life: usize) -> impl Any + use<> {
-        if let Some(life) = self.lives.get_mut(life) {
+        if let Some(life) = self.processes.get_mut(life) {
             life.dead = true;
         }
-        let mut of_it: Vec<_> =
-            self.tasks.iter().filter(|(_, slot)| slot.life == life).map(|(task, _)| *task).collect();
-        of_it.sort_unstable();
-        of_it
+        let mut task_ids: Vec<_> =
+            self.tasks.iter().filter(|(_, slot)| slot.process == life).map(|(task, _)| *task).collect();
+        task_ids.sort_unstable();
+        task_ids
             .into_iter()
             .filter_map(|task| self.tasks.remove(&task))
             .map(|slot| slot.work)
             .collect::<Vec<_>>()
     }
 
-    pub(super) fn at(&mut self, time: Time, event: impl FnOnce() + 'static) -> Key {
-        self.plan(time, Event::Do(Box::new(event)))
+    pub(super) fn at(&mut self, time: Time, event: impl FnOnce() + 'static) -> EventKey {
+        self.schedule(time, Event::Do(Box::new(event)))
     }
 
-    pub(super) fn wake_at(&mut self, time: Time, waker: Waker) -> Key {
-        self.plan(time, Event::Wake(waker))
+    pub(super) fn wake_at(&mut self, time: Time, waker: Waker) -> EventKey {
+        self.schedule(time, Event::Wake(waker))
     }
 
-    fn plan(&mut self, time: Time, event: Event) -> Key {
-        self.planned += 1;
-        let key = (time.max(self.now), self.planned);
+    fn schedule(&mut self, time: Time, event: Event) -> EventKey {
+        self.next_sequence += 1;
+        let key = (time.max(self.now), self.next_sequence);
         self.queue.insert(key, event);
         key
     }
 
-    pub(super) fn cancel(&mut self, key: Key) {
+    pub(super) fn cancel(&mut self, key: EventKey) {
         self.queue.remove(&key);
     }
 
@@ -201,25 +205,26 @@ impl Executor {
         woken.sort_unstable();
         for task in woken {
             if let Some(slot) = self.tasks.get(&task)
-                && let Some(life) = self.lives.get_mut(slot.life)
+                && let Some(life) = self.processes.get_mut(slot.process)
             {
                 life.ready.push_back(task);
             }
         }
         let now = self.now;
-        let able =
-            |life: &Life| !life.ready.is_empty() && !life.dead && !life.midway && life.paused_until <= now;
-        let count = self.lives.iter().filter(|life| able(life)).count();
+        let runnable = |life: &Process| {
+            !life.ready.is_empty() && !life.dead && !life.polling && life.paused_until <= now
+        };
+        let count = self.processes.iter().filter(|life| runnable(life)).count();
         let chosen = if count > 1 { self.random.usize(..count) } else { 0 };
-        let index = self.lives.iter().enumerate().filter(|(_, life)| able(life)).nth(chosen)?.0;
-        let ready = &mut self.lives[index].ready;
+        let index = self.processes.iter().enumerate().filter(|(_, life)| runnable(life)).nth(chosen)?.0;
+        let ready = &mut self.processes[index].ready;
         // Mostly FIFO, like a real executor, with occasional reordering.
         let ahead =
             if ready.len() > 1 && self.random.u8(..8) == 0 { self.random.usize(..ready.len()) } else { 0 };
         let task = ready.remove(ahead)?;
         let Some(slot) = self.tasks.get_mut(&task) else { return self.next() };
-        slot.bell.rung.store(false, Ordering::Relaxed);
-        let waker = Waker::from(Arc::clone(&slot.bell));
+        slot.waker.scheduled.store(false, Ordering::Relaxed);
+        let waker = Waker::from(Arc::clone(&slot.waker));
         let Some(work) = slot.work.take() else { return self.next() };
         self.steps += 1;
         self.now += self.random.u64(500..3000);
@@ -231,11 +236,11 @@ impl Executor {
 pub(super) fn run(until: Time, with: &impl Fn(&mut dyn FnMut(&mut Executor))) {
     let mut outer = None;
     with(&mut |executor| outer = executor.current.take());
-    go_on(until, with);
+    run_loop(until, with);
     with(&mut |executor| executor.current = outer);
 }
 
-fn go_on(until: Time, with: &impl Fn(&mut dyn FnMut(&mut Executor))) {
+fn run_loop(until: Time, with: &impl Fn(&mut dyn FnMut(&mut Executor))) {
     loop {
         let (mut step, mut event, mut over) = (None, None, false);
         with(&mut |executor| {
@@ -245,7 +250,7 @@ fn go_on(until: Time, with: &impl Fn(&mut dyn FnMut(&mut Executor))) {
             }
             step = executor.next();
             if let Some((_, life, ..)) = &step {
-                executor.lives[*life].midway = true;
+                executor.processes[*life].polling = true;
                 executor.current = Some(*life);
             } else {
                 match executor.queue.first_key_value() {
@@ -285,7 +290,7 @@ fn poll(
         catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(&mut Context::from_waker(waker)).is_ready()));
     let mut rest = Some(work);
     with(&mut |executor| {
-        executor.lives[life].midway = false;
+        executor.processes[life].polling = false;
         match &polled {
             Ok(false) => {
                 if let Some(slot) = executor.tasks.get_mut(&task) {
@@ -312,7 +317,10 @@ pub(super) fn die() -> ! {
 }
 
 /// Returns the output of `future`, or `None` if `limit` completes first.
-pub(super) async fn before<S: Future<Output = ()>, F: Future>(limit: S, future: F) -> Option<F::Output> {
+pub(super) async fn with_timeout<S: Future<Output = ()>, F: Future>(
+    limit: S,
+    future: F,
+) -> Option<F::Output> {
     let (mut limit, mut future) = (std::pin::pin!(limit), std::pin::pin!(future));
     std::future::poll_fn(|context| match future.as_mut().poll(context) {
         Poll::Ready(value) => Poll::Ready(Some(value)),

@@ -9,41 +9,41 @@ use super::{operator, with};
 use crate::raft::{Node, Undecided};
 use crate::runtime::{now, sleep};
 use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
-use lb_core::admin::{By, Change};
+use lb_core::admin::{Change, Requester};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Number of registers that the workload writes and reads.
-const THINGS: usize = 3;
+const REGISTERS: usize = 3;
 /// Time that a client waits for a response.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Recorded operations on each register.
 #[derive(Default)]
 pub(super) struct History {
-    things: [Vec<Operation<Time>>; THINGS],
+    registers: [Vec<Operation<Time>>; REGISTERS],
     requests: u32,
 }
 
 impl History {
     /// Returns an error message with the operations of the first register whose history is not
     /// linearizable.
-    pub(super) fn judge(&self) -> Option<String> {
-        let wrong = self.things.iter().position(|ops| !is_linearizable(ops, 0))?;
-        Some(format!("not linearizable: {:?}", self.things[wrong]))
+    pub(super) fn find_violation(&self) -> Option<String> {
+        let wrong = self.registers.iter().position(|ops| !is_linearizable(ops, 0))?;
+        Some(format!("not linearizable: {:?}", self.registers[wrong]))
     }
 
     /// Returns the number of operations that received a response.
-    pub(super) fn heard(&self) -> usize {
-        self.things.iter().flatten().filter(|op| op.answered.is_some()).count()
+    pub(super) fn completed(&self) -> usize {
+        self.registers.iter().flatten().filter(|op| op.answered.is_some()).count()
     }
 }
 
 /// Starts one random read or write and schedules the next, until the run ends.
-pub(super) fn work() {
-    if let Some((life, node)) = operator::any() {
+pub(super) fn run_workload() {
+    if let Some((life, node)) = operator::random_node() {
         with(|sim| {
-            let thing = sim.world.random.usize(..THINGS);
+            let thing = sim.world.random.usize(..REGISTERS);
             let now = sim.executor.now();
             if sim.world.random.bool() {
                 sim.world.history.requests += 1;
@@ -58,21 +58,21 @@ pub(super) fn work() {
     }
     with(|sim| {
         let at = sim.executor.now() + sim.world.ms(5.0, 40.0);
-        sim.executor.at(at, work);
+        sim.executor.at(at, run_workload);
     });
 }
 
 impl History {
     fn begin(&mut self, thing: usize, act: Act, called: Time) -> usize {
-        self.things[thing].push(Operation { act, called, answered: None });
-        self.things[thing].len() - 1
+        self.registers[thing].push(Operation { act, called, answered: None });
+        self.registers[thing].len() - 1
     }
 }
 
-fn ended(thing: usize, op: usize, act: Act) {
+fn record_response(thing: usize, op: usize, act: Act) {
     with(|sim| {
         let now = sim.executor.now();
-        let op = &mut sim.world.history.things[thing][op];
+        let op = &mut sim.world.history.registers[thing][op];
         (op.act, op.answered) = (act, Some(now));
     });
 }
@@ -83,30 +83,30 @@ async fn write(node: Arc<Node>, thing: usize, number: u32, op: usize) {
         floor: 0,
         change: Change::Weight { backend: "b".into(), server: name(thing), weight: number },
         base: 1,
-        by: By { socket: "sim".into(), peer: "sim".into() },
+        by: Requester { socket: "sim".into(), peer: "sim".into() },
         at: 0,
     };
-    match node.agree(Decision::Change(Box::new(proposal)), now() + PATIENCE).await {
-        Ok((_, Outcome::Done)) => ended(thing, op, Act::Write(number.into())),
+    match node.agree(Decision::Change(Box::new(proposal)), now() + REQUEST_TIMEOUT).await {
+        Ok((_, Outcome::Done)) => record_response(thing, op, Act::Write(number.into())),
         // The write definitely failed: move its invocation to the end of time, so that any read of
         // its value is a violation.
         Ok((_, Outcome::Refused(_))) | Err(Undecided::Not(_)) => {
-            with(|sim| sim.world.history.things[thing][op].called = Time::MAX);
+            with(|sim| sim.world.history.registers[thing][op].called = Time::MAX);
         }
         Err(Undecided::Unknown(_)) => {}
     }
 }
 
 async fn read(node: Arc<Node>, thing: usize, op: usize) {
-    let deadline = now() + PATIENCE;
+    let deadline = now() + REQUEST_TIMEOUT;
     let Ok(place) = node.read_place(deadline).await else { return };
-    if reach(&node, place, deadline).await {
-        ended(thing, op, Act::Read(value(&node, thing).into()));
+    if wait_until_applied(&node, place, deadline).await {
+        record_response(thing, op, Act::Read(value(&node, thing).into()));
     }
 }
 
 /// Waits until `node` has applied the log up to index `place`. Returns `false` on timeout.
-async fn reach(node: &Node, place: u64, deadline: Instant) -> bool {
+async fn wait_until_applied(node: &Node, place: u64, deadline: Instant) -> bool {
     while node.status().applied.is_none_or(|applied| applied < place) {
         if now() >= deadline {
             return false;

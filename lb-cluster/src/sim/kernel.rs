@@ -2,10 +2,10 @@
 //! command, a kernel event or a timer wakes it.
 
 use super::executor::Time;
-use super::world::{LATE, MS};
+use super::world::{MAX_GUARD_OVERRUN, MS};
 use super::{pause, with};
-use crate::vip::keeper::{Keeper, Report, report, turn};
-use crate::vip::kernel::{Connection, Kernel, Place, Told};
+use crate::vip::agent::{Report, VipAgent, report, run_iteration};
+use crate::vip::kernel::{Connection, Kernel, KernelEvents, VipLocation};
 use crate::vip::{Lease, Moment};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -22,53 +22,59 @@ pub(super) enum Guard {
 
 /// Kernel state, which survives process crashes but not a machine reset.
 #[derive(Debug)]
-pub(super) struct Machinery {
+pub(super) struct KernelState {
     pub(super) guard: Guard,
     /// Time at which the VIP expires from the interface.
     pub(super) address: Time,
     pub(super) carrier: bool,
-    pub(super) told: Told,
+    pub(super) events: KernelEvents,
     /// Time since which the guard has been missing while the VIP is configured.
-    pub(super) bare: Option<Time>,
+    pub(super) unguarded_since: Option<Time>,
 }
 
 /// A VIP agent, its end of the channel to the worker, and its last report.
 pub(super) struct Monitor {
-    keeper: Keeper<Hold>,
+    keeper: VipAgent<SimKernel>,
     orders: OwnedFd,
     last: Report,
 }
 
 /// Scheduling state of a machine's VIP agent process.
 #[derive(Default)]
-pub(super) struct Post {
+pub(super) struct AgentProcess {
     /// The agent; `None` if there is none or while it is running.
     pub(super) monitor: Option<Monitor>,
     /// Generation number of the agent process.
-    pub(super) number: u64,
+    pub(super) generation: u64,
     pub(super) paused_until: Time,
-    planned: bool,
-    again: bool,
-    at_turn: bool,
+    resume_scheduled: bool,
+    rerun: bool,
+    running: bool,
 }
 
 /// Handle through which a VIP agent accesses its machine's simulated kernel.
 #[derive(Debug)]
-pub(super) struct Hold {
+pub(super) struct SimKernel {
     machine: usize,
     /// Generation of the owning agent. Calls from a killed agent have no effect.
-    number: u64,
+    generation: u64,
 }
 
-impl Default for Machinery {
+impl Default for KernelState {
     fn default() -> Self {
-        Self { guard: Guard::Missing, address: 0, carrier: true, told: Told::default(), bare: None }
+        Self {
+            guard: Guard::Missing,
+            address: 0,
+            carrier: true,
+            events: KernelEvents::default(),
+            unguarded_since: None,
+        }
     }
 }
 
-impl Machinery {
+impl KernelState {
     /// Returns whether the machine can send and receive packets with the VIP.
-    pub(super) fn answers(&self, now: Time) -> bool {
+    pub(super) fn serves_vip(&self, now: Time) -> bool {
         self.carrier && self.address > now && self.is_open(now)
     }
 
@@ -80,7 +86,7 @@ impl Machinery {
     }
 
     /// Returns whether the VIP is configured while the guard is missing.
-    pub(super) fn is_bare(&self) -> bool {
+    pub(super) fn is_unguarded(&self) -> bool {
         self.guard == Guard::Missing && self.address > 0
     }
 
@@ -90,76 +96,76 @@ impl Machinery {
     }
 }
 
-impl Post {
+impl AgentProcess {
     pub(super) fn is_busy(&self, now: Time) -> bool {
-        self.at_turn || self.paused_until > now
+        self.running || self.paused_until > now
     }
 
     /// Kills the agent process, so that its remaining operations have no effect.
     pub(super) fn kill(&mut self) -> Option<Monitor> {
-        self.number += 1;
-        self.again = false;
+        self.generation += 1;
+        self.rerun = false;
         self.monitor.take()
     }
 }
 
 /// Starts a VIP agent on a machine.
-pub(super) fn post(machine: usize, orders: OwnedFd, lease: Lease) {
-    let number = with(|sim| {
-        let post = &mut sim.world.machines[machine].post;
-        *post = Post { number: post.number + 1, ..Post::default() };
-        post.number
+pub(super) fn start_agent(machine: usize, orders: OwnedFd, lease: Lease) {
+    let generation = with(|sim| {
+        let post = &mut sim.world.machines[machine].agent;
+        *post = AgentProcess { generation: post.generation + 1, ..AgentProcess::default() };
+        post.generation
     });
-    let keeper = Keeper::new(Hold { machine, number }, lease.length());
+    let keeper = VipAgent::new(SimKernel { machine, generation }, lease.length());
     with(|sim| {
-        sim.world.machines[machine].post.monitor = Some(Monitor { keeper, orders, last: Report::default() });
+        sim.world.machines[machine].agent.monitor = Some(Monitor { keeper, orders, last: Report::default() });
     });
-    call(machine);
+    wake_agent(machine);
 }
 
 /// Schedules the machine's VIP agent to run after a short random delay.
-pub(super) fn call(machine: usize) {
+pub(super) fn wake_agent(machine: usize) {
     with(|sim| {
         let delay = if sim.world.one_in(50) { sim.world.ms(0.1, 4.0) } else { sim.world.ms(0.01, 0.2) };
         let at = sim.executor.now() + delay;
-        plan(sim, machine, at);
+        schedule_agent(sim, machine, at);
     });
 }
 
-fn plan(sim: &mut super::Sim, machine: usize, at: Time) {
-    let post = &mut sim.world.machines[machine].post;
-    let (number, at) = (post.number, at.max(post.paused_until));
-    sim.executor.at(at, move || take_turn(machine, number));
+fn schedule_agent(sim: &mut super::Sim, machine: usize, at: Time) {
+    let post = &mut sim.world.machines[machine].agent;
+    let (number, at) = (post.generation, at.max(post.paused_until));
+    sim.executor.at(at, move || run_agent(machine, number));
 }
 
-fn take_turn(machine: usize, number: u64) {
+fn run_agent(machine: usize, number: u64) {
     let monitor = with(|sim| {
         let now = sim.executor.now();
-        let post = &mut sim.world.machines[machine].post;
-        if post.number != number || post.monitor.is_none() && !post.at_turn {
+        let post = &mut sim.world.machines[machine].agent;
+        if post.generation != number || post.monitor.is_none() && !post.running {
             return None;
         }
-        if post.at_turn {
-            post.again = true;
+        if post.running {
+            post.rerun = true;
             return None;
         }
         if post.paused_until > now {
-            if !std::mem::replace(&mut post.planned, true) {
+            if !std::mem::replace(&mut post.resume_scheduled, true) {
                 let at = post.paused_until;
                 sim.executor.at(at, move || {
-                    with(|sim| sim.world.machines[machine].post.planned = false);
-                    take_turn(machine, number);
+                    with(|sim| sim.world.machines[machine].agent.resume_scheduled = false);
+                    run_agent(machine, number);
                 });
             }
             return None;
         }
-        post.at_turn = true;
-        let told = std::mem::take(&mut sim.world.machines[machine].kernel.told);
-        sim.world.machines[machine].post.monitor.take().map(|monitor| (monitor, told))
+        post.running = true;
+        let told = std::mem::take(&mut sim.world.machines[machine].kernel.events);
+        sim.world.machines[machine].agent.monitor.take().map(|monitor| (monitor, told))
     });
     let Some((mut monitor, told)) = monitor else { return };
     let Monitor { keeper, orders, last } = &mut monitor;
-    let served = turn(orders, keeper, told).and_then(|()| report(orders, keeper, last));
+    let served = run_iteration(orders, keeper, told).and_then(|()| report(orders, keeper, last));
     if served.is_err() {
         // The worker has closed its end of the channel.
         keeper.end();
@@ -170,38 +176,38 @@ fn take_turn(machine: usize, number: u64) {
         let now = sim.executor.now();
         let when =
             due.map(|due| sim.world.machines[machine].clock.when(due).max(now) + sim.world.ms(0.1, 1.0));
-        let post = &mut sim.world.machines[machine].post;
-        if post.number != number {
+        let post = &mut sim.world.machines[machine].agent;
+        if post.generation != number {
             return Some(monitor);
         }
-        post.at_turn = false;
+        post.running = false;
         if served.is_err() {
-            post.number += 1;
+            post.generation += 1;
             return Some(monitor);
         }
         post.monitor = Some(monitor);
-        let again = std::mem::take(&mut post.again);
+        let again = std::mem::take(&mut post.rerun);
         if let Some(when) = when {
-            plan(sim, machine, when);
+            schedule_agent(sim, machine, when);
         }
         if again {
-            plan(sim, machine, now + MS / 50);
+            schedule_agent(sim, machine, now + MS / 50);
         }
         None
     });
     drop(old);
 }
 
-impl Hold {
+impl SimKernel {
     /// Delay injection point around kernel operations; `long` allows a long pause. Returns the time
     /// at which the agent resumes. Other processes run nested in this call and may overrun that
     /// time, which does not count as a pause of this agent.
-    fn pass(&self, long: bool) -> Time {
+    fn inject_delay(&self, long: bool) -> Time {
         let until = with(|sim| {
             let now = sim.executor.now();
             let machine = &sim.world.machines[self.machine];
-            let bare = machine.kernel.is_bare();
-            let spared = sim.world.calm || bare || !long;
+            let bare = machine.kernel.is_unguarded();
+            let spared = sim.world.faults_ended || bare || !long;
             let until = match sim.world.random.u32(..2000) {
                 0..20 => now + sim.world.ms(0.1, 2.0),
                 20..24 if !spared => {
@@ -211,7 +217,7 @@ impl Hold {
                 _ => now,
             };
             if until > now + 3 * MS {
-                sim.note(|| format!("keeper {} pauses for {} ms", self.machine, (until - now) / MS));
+                sim.trace(|| format!("keeper {} pauses for {} ms", self.machine, (until - now) / MS));
             }
             until
         });
@@ -220,54 +226,56 @@ impl Hold {
     }
 
     /// Applies `act` to the simulation, unless this agent has been killed.
-    fn act<T>(&self, act: impl FnOnce(&mut super::Sim) -> T) -> Option<T> {
-        with(|sim| (sim.world.machines[self.machine].post.number == self.number).then(|| act(sim)))
+    fn if_alive<T>(&self, act: impl FnOnce(&mut super::Sim) -> T) -> Option<T> {
+        with(|sim| (sim.world.machines[self.machine].agent.generation == self.generation).then(|| act(sim)))
     }
 }
 
-impl Kernel for Hold {
+impl Kernel for SimKernel {
     fn now(&self) -> Moment {
         with(|sim| sim.world.machines[self.machine].clock.at(sim.executor.now()))
     }
 
     fn build(&mut self) -> io::Result<()> {
-        self.act(|sim| {
+        self.if_alive(|sim| {
             let kernel = &mut sim.world.machines[self.machine].kernel;
             kernel.guard = Guard::Until(0);
-            kernel.bare = None;
+            kernel.unguarded_since = None;
         });
-        self.pass(true);
+        self.inject_delay(true);
         Ok(())
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
         // No long pause here: no process can guard against one between reading the clock and this
         // call (see `docs/cluster.md`).
-        let now = self.pass(false);
-        let opened = self.act(|sim| {
+        let now = self.inject_delay(false);
+        let opened = self.if_alive(|sim| {
             let late = sim.world.ms(0.0, 12.0);
             let machine = &mut sim.world.machines[self.machine];
             let end = machine.clock.when(machine.clock.at(now) + time) + late;
-            let end = if sim.world.telling.without == Some(2) { Time::MAX } else { end };
+            let end = if sim.world.options.disabled_rule == Some(2) { Time::MAX } else { end };
             match machine.kernel.guard {
-                Guard::Missing if time.is_zero() || sim.world.telling.without != Some(3) => return false,
+                Guard::Missing if time.is_zero() || sim.world.options.disabled_rule != Some(3) => {
+                    return false;
+                }
                 Guard::Missing => return true,
                 Guard::Until(_) => machine.kernel.guard = Guard::Until(end),
             }
-            sim.note(|| format!("guard of {} open until {:.3}", self.machine, end as f64 / 1e6));
-            sim.opened(self.machine, end);
-            sim.look();
+            sim.trace(|| format!("guard of {} open until {:.3}", self.machine, end as f64 / 1e6));
+            sim.check_guard_deadline(self.machine, end);
+            sim.check_single_holder();
             true
         });
-        self.pass(true);
+        self.inject_delay(true);
         if opened == Some(true) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
     fn close(&mut self) {
-        self.pass(true);
-        self.act(|sim| {
+        self.inject_delay(true);
+        self.if_alive(|sim| {
             let now = sim.executor.now();
-            sim.note(|| format!("guard of {} closed", self.machine));
+            sim.trace(|| format!("guard of {} closed", self.machine));
             let machine = &mut sim.world.machines[self.machine];
             if let Guard::Until(until) = machine.kernel.guard {
                 machine.kernel.guard = Guard::Until(until.min(now));
@@ -282,42 +290,42 @@ impl Kernel for Hold {
         Ok(())
     }
 
-    fn relay(&mut self, _: &[Place]) -> io::Result<()> {
-        self.pass(true);
+    fn relay(&mut self, _: &[VipLocation]) -> io::Result<()> {
+        self.inject_delay(true);
         Ok(())
     }
 
     fn name(&mut self, _: &[Connection]) -> io::Result<()> {
-        self.pass(true);
+        self.inject_delay(true);
         Ok(())
     }
 
     fn settle(&mut self) {}
 
-    fn relay_no_more(&mut self, _: &[Place]) {}
+    fn relay_no_more(&mut self, _: &[VipLocation]) {}
 
     fn add(&mut self) -> io::Result<()> {
-        self.pass(true);
-        self.act(|sim| {
+        self.inject_delay(true);
+        self.if_alive(|sim| {
             let gone = sim.executor.now() + sim.world.ms(1000.0, 1600.0);
             sim.world.machines[self.machine].kernel.address = gone;
-            sim.look();
+            sim.check_single_holder();
         });
         Ok(())
     }
 
     fn remove(&mut self) -> bool {
-        self.pass(true);
-        self.act(|sim| {
-            sim.note(|| format!("address off {}", self.machine));
+        self.inject_delay(true);
+        self.if_alive(|sim| {
+            sim.trace(|| format!("address off {}", self.machine));
             let kernel = &mut sim.world.machines[self.machine].kernel;
-            (kernel.address, kernel.bare) = (0, None);
+            (kernel.address, kernel.unguarded_since) = (0, None);
         });
         true
     }
 
     fn demolish(&mut self) {
-        self.act(|sim| sim.world.machines[self.machine].kernel.guard = Guard::Missing);
+        self.if_alive(|sim| sim.world.machines[self.machine].kernel.guard = Guard::Missing);
     }
 
     fn frames(&self) -> usize {
@@ -325,8 +333,8 @@ impl Kernel for Hold {
     }
 
     fn announce(&mut self, _: usize) {
-        self.pass(true);
-        self.act(|sim| sim.announced(self.machine));
+        self.inject_delay(true);
+        self.if_alive(|sim| sim.record_announcement(self.machine));
     }
 
     fn carrier(&self) -> bool {
@@ -335,29 +343,31 @@ impl Kernel for Hold {
 }
 
 impl super::Sim {
-    /// Checks I2: the guard closes at most `LATE` after the lease ends.
-    fn opened(&mut self, index: usize, end: Time) {
+    /// Checks I2: the guard closes at most `MAX_GUARD_OVERRUN` after the lease ends.
+    fn check_guard_deadline(&mut self, index: usize, end: Time) {
         let machine = &self.world.machines[index];
         let (clock, granted) = (machine.clock, machine.granted);
-        let latest = granted.map(|granted| clock.when(granted) + LATE.as_nanos() as Time);
-        if let Some(latest) = latest.filter(|latest| end > *latest && self.world.telling.without.is_none()) {
+        let latest = granted.map(|granted| clock.when(granted) + MAX_GUARD_OVERRUN.as_nanos() as Time);
+        if let Some(latest) =
+            latest.filter(|latest| end > *latest && self.world.options.disabled_rule.is_none())
+        {
             let late = (end - latest) / MS;
-            self.broke(format!("I2: the guard of {index} ends {late} ms later than is allowed"));
+            self.record_violation(format!("I2: the guard of {index} ends {late} ms later than is allowed"));
         }
     }
 
     /// Records a VIP announcement and checks I4: none is sent without a lease.
-    fn announced(&mut self, index: usize) {
+    fn record_announcement(&mut self, index: usize) {
         let now = self.executor.now();
         let kernel = &self.world.machines[index].kernel;
         if !kernel.is_open(now) || !kernel.carrier {
             return;
         }
         if kernel.guard == Guard::Missing {
-            self.broke(format!("I4: {index} announces without a guard"));
+            self.record_violation(format!("I4: {index} announces without a guard"));
         }
-        self.note(|| format!("{index} announces"));
-        let lost = !self.world.calm && self.world.one_in(10);
+        self.trace(|| format!("{index} announces"));
+        let lost = !self.world.faults_ended && self.world.one_in(10);
         if !lost {
             self.world.neighbour = Some(index);
         }

@@ -14,11 +14,11 @@ const LIMIT: u64 = 300;
 
 /// Counts of the requests that the rate limit has admitted.
 #[derive(Default)]
-pub(super) struct Passed {
+pub(super) struct Admitted {
     /// Admitted requests per process.
-    by_life: BTreeMap<usize, u64>,
+    by_process: BTreeMap<usize, u64>,
     /// Highest total admitted by processes that were alive at the same time.
-    pub(super) most: u64,
+    pub(super) peak: u64,
 }
 
 /// Creates the stick tables for a starting process.
@@ -30,19 +30,19 @@ pub(super) fn tables() -> Arc<Tables> {
 }
 
 /// Sends one request to a random node and schedules the next, until the run ends.
-pub(super) fn work() {
+pub(super) fn run_workload() {
     with(|sim| {
         let machine = sim.world.random.usize(..sim.world.machines.len());
         let machine = &sim.world.machines[machine];
-        if let (Some(life), Some(tables)) = (machine.life, machine.tables.clone()) {
-            sim.executor.spawn(life, Box::pin(async move { meet(life, &tables) }));
+        if let (Some(life), Some(tables)) = (machine.process, machine.tables.clone()) {
+            sim.executor.spawn(life, Box::pin(async move { handle_request(life, &tables) }));
         }
         let at = sim.executor.now() + sim.world.ms(0.1, 4.0);
-        sim.executor.at(at, work);
+        sim.executor.at(at, run_workload);
     });
 }
 
-fn meet(life: usize, tables: &Tables) {
+fn handle_request(life: usize, tables: &Tables) {
     let Some(table) = tables.all().first() else { return };
     let Some(entry) = table.enter(b"client") else { return };
     if table.add(&entry, Data::Gpc0, 0, 1).is_none_or(|counted| counted > LIMIT) {
@@ -51,13 +51,13 @@ fn meet(life: usize, tables: &Tables) {
     with(|sim| {
         let founders = sim.world.founders;
         let share = LIMIT.div_ceil(founders as u64 - 1);
-        let later = sim.executor.lives().saturating_sub(founders) + sim.world.removed.len();
-        *sim.world.passed.by_life.entry(life).or_default() += 1;
-        let alive = sim.world.passed.by_life.iter().filter(|(life, _)| sim.executor.is_alive(**life));
+        let later = sim.executor.processes().saturating_sub(founders) + sim.world.removed.len();
+        *sim.world.admitted.by_process.entry(life).or_default() += 1;
+        let alive = sim.world.admitted.by_process.iter().filter(|(life, _)| sim.executor.is_alive(**life));
         let passed: u64 = alive.map(|(_, passed)| passed).sum();
-        sim.world.passed.most = sim.world.passed.most.max(passed);
+        sim.world.admitted.peak = sim.world.admitted.peak.max(passed);
         if passed > LIMIT + share * later as u64 {
-            sim.broke(format!(
+            sim.record_violation(format!(
                 "I7: {passed} have passed, of {LIMIT}, and {later} nodes began later or are out"
             ));
         }

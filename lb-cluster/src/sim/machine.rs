@@ -1,22 +1,22 @@
 //! A simulated machine: its clocks, disk and kernel, and the lb process, which can be killed and
 //! restarted.
 
+use super::backend::InstrumentedBackend;
 use super::disk::{self, Disk};
 use super::executor::Time;
-use super::hands::Watched;
-use super::kernel::{self, Machinery, Post};
-use super::network::Open;
+use super::kernel::{self, AgentProcess, KernelState};
+use super::network::Endpoint;
 use super::world::{ELECTION, MS};
-use super::{as_at, limits, network, with};
-use crate::cluster::{Beginning, Order, View, live};
+use super::{limits, network, with, with_clock};
+use crate::cluster::{DriverCommand, DriverConfig, View, run_node};
 use crate::health::Health;
-use crate::raft::{Basis, Node, Role, Settings, Status};
-use crate::shares::Shares;
+use crate::raft::{Node, NodeSetup, Role, Settings, Status};
 use crate::state::{Member, NodeId};
 use crate::store::Writer;
+use crate::table_replication::TableReplicator;
 use crate::transport::{Credentials, Identity};
-use crate::vip::{Grip, Lease, Moment, keeper};
-use lb_core::listen::Permit;
+use crate::vip::{DefaultVipBackend, Lease, Moment, agent};
+use lb_core::listen::ListenLease;
 use lb_core::table::Tables;
 use openraft::SnapshotPolicy;
 use std::sync::{Arc, OnceLock, Weak};
@@ -62,14 +62,14 @@ pub(super) struct Machine {
     /// Offset of the machine's wall clock, in seconds.
     pub(super) wall: u64,
     pub(super) disk: Disk,
-    pub(super) kernel: Machinery,
-    pub(super) post: Post,
+    pub(super) kernel: KernelState,
+    pub(super) agent: AgentProcess,
     /// Executor ID of the worker process, if it is running.
-    pub(super) life: Option<usize>,
+    pub(super) process: Option<usize>,
     pub(super) node: Weak<Node>,
-    pub(super) orders: Option<mpsc::Sender<Order>>,
+    pub(super) orders: Option<mpsc::Sender<DriverCommand>>,
     pub(super) view: Option<watch::Receiver<Option<View>>>,
-    pub(super) open: Option<Open>,
+    pub(super) endpoint: Option<Endpoint>,
     /// The process's replicated stick tables, if the rate limit workload is enabled.
     pub(super) tables: Option<Arc<Tables>>,
     pub(super) election: (Duration, Duration),
@@ -90,13 +90,13 @@ impl Machine {
             clock: Clock::new(random),
             wall: 1_700_000_000,
             disk: Disk::new(random.u64(1..)),
-            kernel: Machinery::default(),
-            post: Post::default(),
-            life: None,
+            kernel: KernelState::default(),
+            agent: AgentProcess::default(),
+            process: None,
             node: Weak::new(),
             orders: None,
             view: None,
-            open: None,
+            endpoint: None,
             tables: None,
             election: ELECTION,
             listed: Vec::new(),
@@ -114,7 +114,7 @@ impl Machine {
 
     pub(super) fn status(&self) -> Option<Status> {
         let node = self.node.upgrade()?;
-        Some(as_at(&self.clock, || node.status()))
+        Some(with_clock(&self.clock, || node.status()))
     }
 
     pub(super) fn leads(&self) -> bool {
@@ -123,7 +123,7 @@ impl Machine {
 
     /// Returns whether the process is running but still in its startup quarantine.
     pub(super) fn is_in_quarantine(&self) -> bool {
-        self.life.is_some() && self.node.strong_count() == 0
+        self.process.is_some() && self.node.strong_count() == 0
     }
 }
 
@@ -137,21 +137,21 @@ pub(super) fn start(machine: usize) {
     let (counts, others) = with(|sim| {
         let this = &sim.world.machines[machine];
         let others = this.listed.iter().filter(|member| !member.witness && **member != this.member);
-        (sim.world.telling.counted && !this.member.witness, others.count())
+        (sim.world.options.check_rate_limit && !this.member.witness, others.count())
     });
     let tables = counts.then(limits::tables);
-    let shares = tables.clone().map(|tables| Shares::of(tables, others)).unwrap_or_default();
+    let shares = tables.clone().map(|tables| TableReplicator::of(tables, others)).unwrap_or_default();
     let begun = with(|sim| {
-        if sim.world.machines[machine].life.is_some() {
+        if sim.world.machines[machine].process.is_some() {
             return None;
         }
         let silent = sim.world.machines.iter().filter(|machine| machine.is_in_quarantine()).count();
         if silent > 0 && sim.executor.now() > 500 * MS {
             sim.world.coverage.count("two nodes in quarantine");
         }
-        let life = sim.executor.begin(machine);
+        let life = sim.executor.start_process(machine);
         let this = &mut sim.world.machines[machine];
-        this.life = Some(life);
+        this.process = Some(life);
         this.tables = tables;
         let settings = Settings {
             cluster: "edge".into(),
@@ -172,40 +172,42 @@ pub(super) fn start(machine: usize) {
         let contents = this.disk.contents.clone();
         let id = this.id();
         sim.world.ids.insert(id, machine);
-        sim.note(|| format!("{machine} starts as {id}"));
+        sim.trace(|| format!("{machine} starts as {id}"));
         Some((life, settings, contents))
     });
     let Some((life, settings, contents)) = begun else { return };
-    let Ok((remote, served)) = keeper::pair() else { return };
-    kernel::post(machine, served, Lease::new(settings.election.1));
-    let hands = Watched::new(machine, life, Grip::new(Permit::default(), Some(remote)));
+    let Ok((remote, served)) = agent::pair() else { return };
+    kernel::start_agent(machine, served, Lease::new(settings.election.1));
+    let hands =
+        InstrumentedBackend::new(machine, life, DefaultVipBackend::new(ListenLease::default(), Some(remote)));
     let (orders, ordered) = mpsc::channel(8);
     let (shown, view) = watch::channel(None);
     let (writer, work) = Writer::new();
-    let mut beginning = Beginning::new(&settings, Box::new(hands), None, shown);
+    let mut beginning = DriverConfig::new(&settings, Box::new(hands), None, shown);
     // Safety rule 8: a witness never holds VIPs. With the rule disabled, it is treated as a normal
     // node.
-    beginning.witness &= !super::is_without(8);
-    let mut basis = Basis::new(settings, contents).unwrap_or_else(|error| unreachable!("{error}"));
+    beginning.witness &= !super::is_rule_disabled(8);
+    let mut basis = NodeSetup::new(settings, contents).unwrap_or_else(|error| unreachable!("{error}"));
     let config = Arc::make_mut(&mut basis.config);
     // Snapshot after very few entries, so that short runs exercise log compaction.
     config.snapshot_policy = SnapshotPolicy::LogsSinceLast(12);
     config.max_in_snapshot_log_to_keep = 3;
     let run = async move {
         let starting = async {
-            let node =
-                Node::join(basis, writer, None, |door, service| network::open(machine, life, door, service));
+            let node = Node::join(basis, writer, None, |door, service| {
+                network::listen(machine, life, door, service)
+            });
             let node = Arc::new(node.await?);
             with(|sim| {
-                sim.note(|| format!("{machine} joins"));
+                sim.trace(|| format!("{machine} joins"));
                 sim.world.machines[machine].node = Arc::downgrade(&node);
             });
             Ok(node)
         };
-        live(starting, beginning, ordered).await;
+        run_node(starting, beginning, ordered).await;
         with(|sim| {
             let now = sim.executor.now();
-            sim.executor.at(now, move || end(machine, life));
+            sim.executor.at(now, move || on_exit(machine, life));
         });
     };
     with(|sim| {
@@ -217,9 +219,9 @@ pub(super) fn start(machine: usize) {
 }
 
 /// Cleans up after a process that has exited on its own.
-fn end(machine: usize, life: usize) {
-    if with(|sim| sim.world.machines[machine].life == Some(life)) {
-        with(|sim| sim.note(|| format!("{machine} has ended")));
+fn on_exit(machine: usize, life: usize) {
+    if with(|sim| sim.world.machines[machine].process == Some(life)) {
+        with(|sim| sim.trace(|| format!("{machine} has ended")));
         kill(machine);
     }
 }
@@ -231,20 +233,20 @@ pub(super) fn kill(machine: usize) {
         let this = &mut sim.world.machines[machine];
         (this.node, this.stopping, this.tables) = (Weak::new(), false, None);
         this.disk.crash(finishes);
-        let orders = (this.orders.take(), this.view.take(), this.open.take());
-        let life = this.life.take()?;
-        sim.note(|| format!("{machine} is killed"));
+        let orders = (this.orders.take(), this.view.take(), this.endpoint.take());
+        let life = this.process.take()?;
+        sim.trace(|| format!("{machine} is killed"));
         Some((sim.executor.kill(life), orders))
     });
     drop(gone);
-    kernel::call(machine);
+    kernel::wake_agent(machine);
 }
 
 /// Kills both the worker and the VIP agent, leaving the kernel state in place.
 pub(super) fn kill_all(machine: usize) {
     let monitor = with(|sim| {
-        sim.note(|| format!("{machine}'s keeper is killed"));
-        sim.world.machines[machine].post.kill()
+        sim.trace(|| format!("{machine}'s keeper is killed"));
+        sim.world.machines[machine].agent.kill()
     });
     kill(machine);
     drop(monitor);

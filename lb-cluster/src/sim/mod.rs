@@ -13,11 +13,11 @@
 //! other time source, so a seed always replays identically.
 //! `LB_SIM_SEED=7 LB_SIM_COUNT=1 LB_SIM_TRACE=1` prints the trace of one seed.
 
+mod backend;
 mod coverage;
 mod disk;
 mod executor;
 mod faults;
-mod hands;
 mod history;
 mod kernel;
 mod limits;
@@ -27,12 +27,12 @@ mod machine;
 mod network;
 mod operator;
 mod runtime;
-mod story;
+mod scenario;
 mod world;
 
 pub(crate) use network::call;
 pub(crate) use runtime::{Runtime, Sleep, Tasks};
-pub(crate) use world::{is_without, tell};
+pub(crate) use world::{capture_log, is_rule_disabled};
 
 use executor::{Executor, Time};
 use std::cell::{Cell, RefCell};
@@ -49,62 +49,62 @@ struct Sim {
 
 /// Cached clock readings, which stay readable while `SIM` is borrowed.
 #[derive(Clone, Copy)]
-struct Hands {
+struct ClockSnapshot {
     /// Global simulation time.
     now: Time,
     /// Monotonic clock of the machine that is currently running.
     local: Duration,
-    without: Option<u8>,
+    disabled_rule: Option<u8>,
 }
 
 thread_local! {
     static SIM: RefCell<Option<Sim>> = const { RefCell::new(None) };
-    static HANDS: Cell<Option<Hands>> = const { Cell::new(None) };
+    static CLOCK_SNAPSHOT: Cell<Option<ClockSnapshot>> = const { Cell::new(None) };
 }
 
 /// Calls the closure with this thread's simulation. The closure must not poll or drop futures,
 /// which would borrow the simulation again.
-fn with<T>(look: impl FnOnce(&mut Sim) -> T) -> T {
-    try_with(look).unwrap_or_else(|| unreachable!("this thread simulates nothing"))
+fn with<T>(f: impl FnOnce(&mut Sim) -> T) -> T {
+    try_with(f).unwrap_or_else(|| unreachable!("this thread simulates nothing"))
 }
 
-fn try_with<T>(look: impl FnOnce(&mut Sim) -> T) -> Option<T> {
-    let looked = SIM.try_with(|sim| {
+fn try_with<T>(f: impl FnOnce(&mut Sim) -> T) -> Option<T> {
+    let result = SIM.try_with(|sim| {
         let mut sim = sim.borrow_mut();
         let sim = sim.as_mut()?;
-        let seen = look(sim);
-        HANDS.set(Some(sim.hands()));
-        Some(seen)
+        let value = f(sim);
+        CLOCK_SNAPSHOT.set(Some(sim.clock_snapshot()));
+        Some(value)
     });
-    looked.ok().flatten()
+    result.ok().flatten()
 }
 
 /// Installs a simulation on this thread and returns the previous one.
-fn put(next: Option<Sim>) -> Option<Sim> {
-    HANDS.set(next.as_ref().map(Sim::hands));
+fn install(next: Option<Sim>) -> Option<Sim> {
+    CLOCK_SNAPSHOT.set(next.as_ref().map(Sim::clock_snapshot));
     SIM.with(|sim| sim.replace(next))
 }
 
 /// Calls the closure with the current time read from `clock`, as if that clock's machine were
 /// running.
-fn as_at<T>(clock: &machine::Clock, ask: impl FnOnce() -> T) -> T {
-    let before = HANDS.get();
-    HANDS.set(before.map(|hands| Hands { local: clock.at(hands.now), ..hands }));
-    let answer = ask();
-    HANDS.set(before);
+fn with_clock<T>(clock: &machine::Clock, f: impl FnOnce() -> T) -> T {
+    let before = CLOCK_SNAPSHOT.get();
+    CLOCK_SNAPSHOT.set(before.map(|clocks| ClockSnapshot { local: clock.at(clocks.now), ..clocks }));
+    let answer = f();
+    CLOCK_SNAPSHOT.set(before);
     answer
 }
 
 /// Runs the simulation until the given time.
 fn run(until: Time) {
-    executor::run(until, &|look| with(|sim| look(&mut sim.executor)));
+    executor::run(until, &|f| with(|sim| f(&mut sim.executor)));
 }
 
 /// Runs the rest of the simulation while the calling process is paused. Returns at `until`, or as
 /// soon as fault injection ends.
 fn pause(until: Time) {
     loop {
-        let (now, calm) = with(|sim| (sim.executor.now(), sim.world.calm));
+        let (now, calm) = with(|sim| (sim.executor.now(), sim.world.faults_ended));
         if calm || now >= until {
             return;
         }
@@ -125,7 +125,7 @@ pub(crate) fn now() -> Option<Instant> {
 
 /// Returns the running machine's monotonic clock, or `None` if this thread is not simulating.
 pub(crate) fn monotonic() -> Option<Duration> {
-    HANDS.get().map(|hands| hands.local)
+    CLOCK_SNAPSHOT.get().map(|clocks| clocks.local)
 }
 
 /// Returns the running machine's wall-clock time, or `None` if this thread is not simulating.
@@ -142,16 +142,16 @@ pub(crate) fn sleep(time: Duration) -> Option<Sleep> {
 }
 
 /// Returns the output of `future`, or `None` if `limit` expires first.
-pub(crate) async fn before<F: Future>(limit: Sleep, future: F) -> Option<F::Output> {
-    executor::before(limit, future).await
+pub(crate) async fn with_timeout<F: Future>(limit: Sleep, future: F) -> Option<F::Output> {
+    executor::with_timeout(limit, future).await
 }
 
 impl Sim {
-    fn hands(&self) -> Hands {
+    fn clock_snapshot(&self) -> ClockSnapshot {
         let now = self.executor.now();
         let machine = self.executor.machine().and_then(|machine| self.world.machines.get(machine));
         let local = machine.map_or(Duration::from_nanos(now), |machine| machine.clock.at(now));
-        Hands { now, local, without: self.world.telling.without }
+        ClockSnapshot { now, local, disabled_rule: self.world.options.disabled_rule }
     }
 }
 

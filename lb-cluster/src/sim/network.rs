@@ -2,7 +2,7 @@
 
 use super::executor::Time;
 use super::{Sim, with};
-use crate::raft::{Door, Service, is_snapshot};
+use crate::raft::{ListenerConfig, Service, is_snapshot};
 use crate::runtime::timeout;
 use crate::state::Member;
 use crate::transport::{Caller, Error, Handler, Roster};
@@ -14,16 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-type Answer = Result<Vec<u8>, Error>;
-type Answering =
+type CallResult = Result<Vec<u8>, Error>;
+type RequestHandler =
     dyn Fn(Member, Vec<u8>) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>> + Send + Sync;
 
 /// Server endpoint of a process that accepts peer requests.
-pub(super) struct Open {
-    life: usize,
+pub(super) struct Endpoint {
+    process: usize,
     roster: Roster,
     terms: Vec<u8>,
-    answering: Arc<Answering>,
+    handler: Arc<RequestHandler>,
 }
 
 /// Network faults and outstanding requests.
@@ -32,11 +32,11 @@ pub(super) struct Network {
     /// Links that are cut, keyed by `(from, to)`, with the time at which each heals.
     pub(super) cut: BTreeMap<(usize, usize), Time>,
     /// One in this many messages is lost; 0 disables loss.
-    pub(super) loses: u32,
+    pub(super) loss_one_in: u32,
     /// One in this many messages is delayed; 0 disables delays.
-    pub(super) delays: u32,
-    waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
-    asked: u64,
+    pub(super) delay_one_in: u32,
+    waiting: BTreeMap<u64, oneshot::Sender<CallResult>>,
+    last_request_id: u64,
 }
 
 impl Network {
@@ -51,9 +51,9 @@ impl Network {
 
 impl Sim {
     /// Returns the arrival time of a message sent now, or `None` if it is dropped.
-    fn carry(&mut self, from: usize, to: usize) -> Option<Time> {
+    fn arrival_time(&mut self, from: usize, to: usize) -> Option<Time> {
         let now = self.executor.now();
-        let (loses, delays) = (self.world.network.loses, self.world.network.delays);
+        let (loses, delays) = (self.world.network.loss_one_in, self.world.network.delay_one_in);
         if self.world.network.is_cut(from, to, now) {
             return None;
         }
@@ -71,8 +71,8 @@ impl Sim {
     }
 
     /// Sends the response to request `number` over the simulated network.
-    fn answer(&mut self, from: usize, to: usize, number: u64, answer: Answer) {
-        if let Some(at) = self.carry(from, to) {
+    fn send_response(&mut self, from: usize, to: usize, number: u64, answer: CallResult) {
+        if let Some(at) = self.arrival_time(from, to) {
             self.executor.at(at, move || {
                 let waiting = with(|sim| sim.world.network.waiting.remove(&number));
                 if let Some(waiting) = waiting {
@@ -84,10 +84,10 @@ impl Sim {
 }
 
 /// Registers `service` to handle the process's peer requests until the process exits.
-pub(super) fn open(
+pub(super) fn listen(
     machine: usize,
-    life: usize,
-    door: Door,
+    process: usize,
+    door: ListenerConfig,
     service: Service,
 ) -> impl Future<Output = ()> + Send + use<> {
     let service = Arc::new(service);
@@ -97,19 +97,20 @@ pub(super) fn open(
         let service = Arc::clone(&service);
         Box::pin(async move { service.handle(&peer, &request).await })
     };
-    let open = Open { life, roster: door.roster, terms: door.caller.terms, answering: Arc::new(answering) };
-    with(|sim| sim.world.machines[machine].open = Some(open));
+    let open =
+        Endpoint { process, roster: door.roster, terms: door.caller.terms, handler: Arc::new(answering) };
+    with(|sim| sim.world.machines[machine].endpoint = Some(open));
     std::future::pending()
 }
 
 /// Sends a request to `peer` over the simulated network, in place of the real transport.
-pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: Duration) -> Answer {
-    let (told, answer) = oneshot::channel();
+pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: Duration) -> CallResult {
+    let (response_tx, answer) = oneshot::channel();
     let number = with(|sim| {
         let network = &mut sim.world.network;
-        network.asked += 1;
-        let number = network.asked;
-        network.waiting.insert(number, told);
+        network.last_request_id += 1;
+        let number = network.last_request_id;
+        network.waiting.insert(number, response_tx);
         let whose = |member: &Member| {
             let all = sim.world.machines.iter();
             all.clone().position(|machine| machine.member.address == member.address).unwrap_or_default()
@@ -121,13 +122,13 @@ pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: 
                 sim.world.coverage.count("snapshot under partition");
             }
         }
-        if let Some(at) = sim.carry(from, to) {
+        if let Some(at) = sim.arrival_time(from, to) {
             let (me, terms, request) = (caller.me.clone(), caller.terms.clone(), request.to_vec());
             sim.executor.at(at, move || arrive(from, to, number, &me, &terms, request));
         }
         number
     });
-    let waiting = Waiting(number);
+    let waiting = PendingRequest(number);
     let answered = timeout(limit, answer).await;
     drop(waiting);
     match answered {
@@ -137,9 +138,9 @@ pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: 
 }
 
 /// Removes an outstanding request on drop, so that a late response is discarded.
-struct Waiting(u64);
+struct PendingRequest(u64);
 
-impl Drop for Waiting {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         let waiting = super::try_with(|sim| sim.world.network.waiting.remove(&self.0));
         drop(waiting);
@@ -150,26 +151,26 @@ impl Drop for Waiting {
 /// handler.
 fn arrive(from: usize, to: usize, number: u64, caller: &Member, terms: &[u8], request: Vec<u8>) {
     with(|sim| {
-        let Some(open) = &sim.world.machines[to].open else {
+        let Some(open) = &sim.world.machines[to].endpoint else {
             let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
-            return sim.answer(to, from, number, Err(refused.into()));
+            return sim.send_response(to, from, number, Err(refused.into()));
         };
         let Some(peer) = open.roster.member(&caller.name, caller.address.ip()) else {
             let closed = io::Error::from(io::ErrorKind::ConnectionReset);
-            return sim.answer(to, from, number, Err(closed.into()));
+            return sim.send_response(to, from, number, Err(closed.into()));
         };
         // Safety rule 7: all nodes must have the same settings fingerprint.
         if open.terms != terms {
             sim.world.coverage.count("other terms refused");
-            if sim.world.telling.without != Some(7) {
-                return sim.answer(to, from, number, Err(Error::OtherTerms));
+            if sim.world.options.disabled_rule != Some(7) {
+                return sim.send_response(to, from, number, Err(Error::OtherTerms));
             }
         }
-        let Some(open) = &sim.world.machines[to].open else { return };
-        let (life, answering) = (open.life, Arc::clone(&open.answering));
+        let Some(open) = &sim.world.machines[to].endpoint else { return };
+        let (life, answering) = (open.process, Arc::clone(&open.handler));
         let work = async move {
             let answer = answering(peer, request).await.map_err(Error::Refused);
-            with(|sim| sim.answer(to, from, number, answer));
+            with(|sim| sim.send_response(to, from, number, answer));
         };
         sim.executor.spawn(life, Box::pin(work));
     });

@@ -4,34 +4,34 @@
 //! includes every change acknowledged before it.
 
 use super::with;
-use crate::cluster::Order;
+use crate::cluster::DriverCommand;
 use crate::raft::Node;
 use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
-use lb_core::admin::{By, Change};
+use lb_core::admin::{Change, Requester};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Performs one random operator action and schedules the next, until the run ends.
-pub(super) fn work() {
-    let what = with(|sim| sim.world.random.u32(..10));
-    match what {
+pub(super) fn run_workload() {
+    let action = with(|sim| sim.world.random.u32(..10));
+    match action {
         0..6 => propose(),
         6..8 => read(),
         _ => admit(),
     }
     with(|sim| {
         let at = sim.executor.now() + sim.world.ms(10.0, 60.0);
-        sim.executor.at(at, work);
+        sim.executor.at(at, run_workload);
     });
 }
 
 /// Picks a random machine and returns its process and Raft node, if it is running one.
-pub(super) fn any() -> Option<(usize, Arc<Node>)> {
+pub(super) fn random_node() -> Option<(usize, Arc<Node>)> {
     with(|sim| {
         let machine = sim.world.random.usize(..sim.world.machines.len());
         let machine = &sim.world.machines[machine];
-        Some((machine.life?, machine.node.upgrade()?))
+        Some((machine.process?, machine.node.upgrade()?))
     })
 }
 
@@ -42,13 +42,13 @@ fn proposal(number: u32) -> Proposal {
         floor: 0,
         change: Change::Weight { backend: "b".into(), server: number.to_string(), weight: number },
         base: 1,
-        by: By { socket: "sim".into(), peer: "sim".into() },
+        by: Requester { socket: "sim".into(), peer: "sim".into() },
         at: 0,
     }
 }
 
 fn propose() {
-    let Some((life, node)) = any() else { return };
+    let Some((life, node)) = random_node() else { return };
     with(|sim| {
         sim.world.proposed += 1;
         let number = sim.world.proposed;
@@ -67,7 +67,7 @@ fn propose() {
 }
 
 fn read() {
-    let Some((life, node)) = any() else { return };
+    let Some((life, node)) = random_node() else { return };
     with(|sim| {
         let before: Vec<_> = sim.world.acknowledged.keys().copied().collect();
         let work = async move {
@@ -78,7 +78,7 @@ fn read() {
             with(|sim| {
                 sim.world.coverage.count("linearizable reads");
                 if let Some(missing) = missing {
-                    sim.broke(format!(
+                    sim.record_violation(format!(
                         "I6: a read does not see change {missing}, which was acknowledged before"
                     ));
                 }
@@ -113,16 +113,17 @@ fn admit() {
         let Some(status) = sim.world.machines[leader].status() else { return };
         let seated = status.seats.iter().any(|seat| seat.node == id && seat.voter);
         let alone = status.seats.iter().all(|seat| seat.node == id || seat.member.name != member.name);
-        let between = sim.world.machines[leader].node.upgrade().is_some_and(|node| node.is_between());
+        let between =
+            sim.world.machines[leader].node.upgrade().is_some_and(|node| node.is_in_joint_consensus());
         if seated && alone && !between {
             sim.world.to_admit = None;
             let replaced = sim.world.machines[to_admit].listed.len() <= sim.world.founders;
             sim.world.coverage.count(if replaced { "node replaced" } else { "node added" });
-            sim.note(|| format!("{to_admit} is in as {id}"));
+            sim.trace(|| format!("{to_admit} is in as {id}"));
             return;
         }
         let (answer, _) = oneshot::channel();
-        let order = Order::Admit(member, answer);
+        let order = DriverCommand::Admit(member, answer);
         if let Some(orders) = &sim.world.machines[leader].orders {
             let _ = orders.try_send(order);
         }

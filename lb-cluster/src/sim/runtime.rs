@@ -1,7 +1,7 @@
 //! Simulated timers and tasks, and an openraft runtime built on them. On a thread that is not
 //! simulating, the runtime delegates to tokio, for tests that run real nodes.
 
-use super::executor::Key;
+use super::executor::EventKey;
 use super::{base, now, try_with, with};
 use openraft::rt::{AsyncRuntime, OptionalSend, instant};
 use std::fmt;
@@ -18,16 +18,16 @@ type Tokio = openraft::impls::TokioRuntime;
 #[derive(Debug)]
 pub struct Sleep {
     until: Instant,
-    planned: Option<(Key, Waker)>,
+    scheduled: Option<(EventKey, Waker)>,
 }
 
 impl Sleep {
     pub(super) fn until(until: Instant) -> Self {
-        Self { until, planned: None }
+        Self { until, scheduled: None }
     }
 
     fn cancel(&mut self) {
-        if let Some((key, _)) = self.planned.take() {
+        if let Some((key, _)) = self.scheduled.take() {
             try_with(|sim| sim.executor.cancel(key));
         }
     }
@@ -41,7 +41,7 @@ impl Future for Sleep {
             self.cancel();
             return Poll::Ready(());
         }
-        if self.planned.as_ref().is_none_or(|(_, waker)| !waker.will_wake(context.waker())) {
+        if self.scheduled.as_ref().is_none_or(|(_, waker)| !waker.will_wake(context.waker())) {
             self.cancel();
             let (until, waker) = (self.until.saturating_duration_since(base()), context.waker().clone());
             let key = with(|sim| {
@@ -51,7 +51,7 @@ impl Future for Sleep {
                 };
                 sim.executor.wake_at(time, waker.clone())
             });
-            self.planned = Some((key, waker));
+            self.scheduled = Some((key, waker));
         }
         Poll::Pending
     }
@@ -112,15 +112,15 @@ pub struct Runtime(Tokio);
 
 /// Instant type for openraft, read from the simulated clock when there is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Moment(Instant);
+pub struct SimInstant(Instant);
 
 /// Join error of a task that was cancelled or, if the flag is set, panicked.
 #[derive(Debug)]
-pub struct Lost(bool);
+pub struct JoinFailure(bool);
 
 /// Error returned when a timeout expires.
 #[derive(Debug)]
-pub struct Late;
+pub struct TimedOut;
 
 /// Join handle of a tokio or simulated task.
 pub enum Handle<T> {
@@ -131,39 +131,39 @@ pub enum Handle<T> {
 /// A tokio or simulated timer.
 pub enum Timer {
     Tokio(Pin<Box<tokio::time::Sleep>>),
-    Here(Sleep),
+    Simulated(Sleep),
 }
 
 /// A future with a timeout.
-pub struct Limited<F> {
+pub struct WithTimeout<F> {
     future: Pin<Box<F>>,
     timer: Timer,
 }
 
 /// Random number generator for openraft, derived from the simulation's seed.
-pub struct Lot(fastrand::Rng);
+pub struct SimRng(fastrand::Rng);
 
 impl Runtime {
-    fn until(deadline: Moment) -> Timer {
+    fn until(deadline: SimInstant) -> Timer {
         match now() {
-            Some(_) => Timer::Here(Sleep::until(deadline.0)),
+            Some(_) => Timer::Simulated(Sleep::until(deadline.0)),
             None => Timer::Tokio(Box::pin(tokio::time::sleep_until(deadline.0.into()))),
         }
     }
 
     fn after(time: Duration) -> Timer {
-        Self::until(Moment(crate::runtime::now() + time))
+        Self::until(SimInstant(crate::runtime::now() + time))
     }
 }
 
 impl AsyncRuntime for Runtime {
-    type JoinError = Lost;
+    type JoinError = JoinFailure;
     type JoinHandle<T: OptionalSend + 'static> = Handle<T>;
     type Sleep = Timer;
-    type Instant = Moment;
-    type TimeoutError = Late;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Limited<T>;
-    type ThreadLocalRng = Lot;
+    type Instant = SimInstant;
+    type TimeoutError = TimedOut;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = WithTimeout<T>;
+    type ThreadLocalRng = SimRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
     type Watch = <Tokio as AsyncRuntime>::Watch;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
@@ -188,24 +188,27 @@ impl AsyncRuntime for Runtime {
         Self::after(duration)
     }
 
-    fn sleep_until(deadline: Moment) -> Timer {
+    fn sleep_until(deadline: SimInstant) -> Timer {
         Self::until(deadline)
     }
 
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Limited<F> {
-        Limited { future: Box::pin(future), timer: Self::after(duration) }
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> WithTimeout<F> {
+        WithTimeout { future: Box::pin(future), timer: Self::after(duration) }
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Moment, future: F) -> Limited<F> {
-        Limited { future: Box::pin(future), timer: Self::until(deadline) }
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: SimInstant,
+        future: F,
+    ) -> WithTimeout<F> {
+        WithTimeout { future: Box::pin(future), timer: Self::until(deadline) }
     }
 
-    fn is_panic(join_error: &Lost) -> bool {
+    fn is_panic(join_error: &JoinFailure) -> bool {
         join_error.0
     }
 
-    fn thread_rng() -> Lot {
-        Lot(try_with(|sim| sim.world.random.fork()).unwrap_or_default())
+    fn thread_rng() -> SimRng {
+        SimRng(try_with(|sim| sim.world.random.fork()).unwrap_or_default())
     }
 
     fn new(threads: usize) -> Self {
@@ -221,12 +224,14 @@ impl AsyncRuntime for Runtime {
 }
 
 impl<T> Future for Handle<T> {
-    type Output = Result<T, Lost>;
+    type Output = Result<T, JoinFailure>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut *self {
-            Self::Tokio(handle) => Pin::new(handle).poll(context).map_err(|error| Lost(error.is_panic())),
-            Self::Here(end) => Pin::new(end).poll(context).map_err(|_| Lost(false)),
+            Self::Tokio(handle) => {
+                Pin::new(handle).poll(context).map_err(|error| JoinFailure(error.is_panic()))
+            }
+            Self::Here(end) => Pin::new(end).poll(context).map_err(|_| JoinFailure(false)),
         }
     }
 }
@@ -237,74 +242,74 @@ impl Future for Timer {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         match &mut *self {
             Self::Tokio(sleep) => sleep.as_mut().poll(context),
-            Self::Here(sleep) => Pin::new(sleep).poll(context),
+            Self::Simulated(sleep) => Pin::new(sleep).poll(context),
         }
     }
 }
 
-impl<F: Future> Future for Limited<F> {
-    type Output = Result<F::Output, Late>;
+impl<F: Future> Future for WithTimeout<F> {
+    type Output = Result<F::Output, TimedOut>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match self.future.as_mut().poll(context) {
             Poll::Ready(value) => Poll::Ready(Ok(value)),
-            Poll::Pending => Pin::new(&mut self.timer).poll(context).map(|()| Err(Late)),
+            Poll::Pending => Pin::new(&mut self.timer).poll(context).map(|()| Err(TimedOut)),
         }
     }
 }
 
-impl fmt::Display for Lost {
+impl fmt::Display for JoinFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0 { "the task panicked" } else { "the task is no more" })
     }
 }
 
-impl fmt::Display for Late {
+impl fmt::Display for TimedOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("too late")
     }
 }
 
-impl instant::Instant for Moment {
+impl instant::Instant for SimInstant {
     fn now() -> Self {
         Self(crate::runtime::now())
     }
 }
 
-impl Add<Duration> for Moment {
+impl Add<Duration> for SimInstant {
     type Output = Self;
     fn add(self, time: Duration) -> Self {
         Self(self.0 + time)
     }
 }
 
-impl AddAssign<Duration> for Moment {
+impl AddAssign<Duration> for SimInstant {
     fn add_assign(&mut self, time: Duration) {
         self.0 += time;
     }
 }
 
-impl Sub<Duration> for Moment {
+impl Sub<Duration> for SimInstant {
     type Output = Self;
     fn sub(self, time: Duration) -> Self {
         Self(self.0 - time)
     }
 }
 
-impl Sub for Moment {
+impl Sub for SimInstant {
     type Output = Duration;
     fn sub(self, other: Self) -> Duration {
         self.0 - other.0
     }
 }
 
-impl SubAssign<Duration> for Moment {
+impl SubAssign<Duration> for SimInstant {
     fn sub_assign(&mut self, time: Duration) {
         self.0 -= time;
     }
 }
 
-impl rand::TryRng for Lot {
+impl rand::TryRng for SimRng {
     type Error = std::convert::Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Self::Error> {

@@ -1,20 +1,20 @@
 #![allow(clippy::panic)]
 
 use super::coverage::Coverage;
-use super::story::{Story, tell};
-use super::world::Telling;
+use super::scenario::{RunResult, simulate};
+use super::world::RunOptions;
 use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
 /// Runs the seeds in parallel on all CPUs. Returns the total coverage and the lowest seed that
 /// violates an invariant, if any.
-fn all(seeds: Range<u64>, without: Option<u8>) -> (Coverage, Option<(u64, String)>) {
+fn run_seeds(seeds: Range<u64>, disabled_rule: Option<u8>) -> (Coverage, Option<(u64, String)>) {
     let next = AtomicU64::new(seeds.start);
     let end = AtomicU64::new(seeds.end);
     let found = Mutex::new((Coverage::default(), None::<(u64, String)>));
@@ -26,13 +26,13 @@ fn all(seeds: Range<u64>, without: Option<u8>) -> (Coverage, Option<(u64, String
                     if seed >= end.load(Ordering::Relaxed) {
                         return;
                     }
-                    let story = tell(Telling { seed, without, ..Telling::default() });
+                    let result = simulate(RunOptions { seed, disabled_rule, ..RunOptions::default() });
                     let Ok(mut found) = found.lock() else { return };
-                    found.0.add(&story.coverage);
-                    if let Some(what) = story.broken {
+                    found.0.add(&result.coverage);
+                    if let Some(violation) = result.violation {
                         end.fetch_min(seed, Ordering::Relaxed);
                         if found.1.as_ref().is_none_or(|(known, _)| seed < *known) {
-                            found.1 = Some((seed, what));
+                            found.1 = Some((seed, violation));
                         }
                     }
                 }
@@ -42,27 +42,27 @@ fn all(seeds: Range<u64>, without: Option<u8>) -> (Coverage, Option<(u64, String
     found.into_inner().unwrap_or_default()
 }
 
-fn traced(seed: u64, without: Option<u8>) -> Story {
-    tell(Telling { seed, traced: true, without, ..Telling::default() })
+fn traced(seed: u64, disabled_rule: Option<u8>) -> RunResult {
+    simulate(RunOptions { seed, traced: true, disabled_rule, ..RunOptions::default() })
 }
 
 /// Checks the invariants on `LB_SIM_COUNT` seeds (default 200), starting at `LB_SIM_SEED`.
 #[test]
-fn nothing_is_broken_whatever_happens() {
-    let (first, count) = (number("LB_SIM_SEED").unwrap_or(0), number("LB_SIM_COUNT").unwrap_or(200));
+fn nothing_violates_the_invariants_under_random_faults() {
+    let (first, count) = (env_number("LB_SIM_SEED").unwrap_or(0), env_number("LB_SIM_COUNT").unwrap_or(200));
     let begun = Instant::now();
-    let without = number("LB_SIM_WITHOUT").and_then(|rule| u8::try_from(rule).ok());
-    let (coverage, broken) = all(first..first + count, without);
+    let without = env_number("LB_SIM_WITHOUT").and_then(|rule| u8::try_from(rule).ok());
+    let (coverage, broken) = run_seeds(first..first + count, without);
     let took = begun.elapsed().as_secs_f64();
     println!("{coverage}{count} seeds from {first} on, {:.1} a second", count as f64 / took);
-    if let Some((seed, what)) = broken {
-        let story = traced(seed, without);
-        let last = story.trace.len().saturating_sub(if std::env::var_os("LB_SIM_TRACE").is_some() {
+    if let Some((seed, violation)) = broken {
+        let result = traced(seed, without);
+        let last = result.trace.len().saturating_sub(if std::env::var_os("LB_SIM_TRACE").is_some() {
             100_000
         } else {
             60
         });
-        panic!("seed {seed}: {what}\n{}", story.trace[last..].join("\n"));
+        panic!("seed {seed}: {violation}\n{}", result.trace[last..].join("\n"));
     }
     if count >= 200 {
         assert_eq!(coverage.missing(), Vec::<&str>::new(), "no seed came to this");
@@ -70,7 +70,7 @@ fn nothing_is_broken_whatever_happens() {
 }
 
 #[test]
-fn a_seed_tells_the_same_story_twice() {
+fn same_seed_gives_the_same_trace() {
     for seed in [3, 11] {
         let (one, two) = (traced(seed, None).trace, traced(seed, None).trace);
         let differs = one.iter().zip(&two).find(|(one, two)| one != two);
@@ -83,13 +83,14 @@ fn a_seed_tells_the_same_story_twice() {
 /// Concurrent reads and writes through all nodes stay linearizable under faults. Runs
 /// `LB_SIM_COUNT` seeds (default 11), starting at `LB_SIM_SEED`.
 #[test]
-fn what_many_see_at_once_could_be_seen_in_turn() {
-    let (first, count) = (number("LB_SIM_SEED").unwrap_or(5000), number("LB_SIM_COUNT").unwrap_or(11));
+fn concurrent_operations_are_linearizable() {
+    let (first, count) =
+        (env_number("LB_SIM_SEED").unwrap_or(5000), env_number("LB_SIM_COUNT").unwrap_or(11));
     let mut heard = 0;
     for seed in first..first + count {
-        let story = tell(Telling { seed, recorded: true, ..Telling::default() });
-        assert_eq!(story.broken, None, "seed {seed}");
-        heard += story.heard;
+        let result = simulate(RunOptions { seed, check_linearizability: true, ..RunOptions::default() });
+        assert_eq!(result.violation, None, "seed {seed}");
+        heard += result.completed_operations;
     }
     assert!(heard as u64 > count * 30, "{heard} acts in {count} stories");
 }
@@ -97,13 +98,14 @@ fn what_many_see_at_once_could_be_seen_in_turn() {
 /// A cluster-wide rate limit holds under faults, and most of it can be used. Runs `LB_SIM_COUNT`
 /// seeds (default 10), starting at `LB_SIM_SEED`.
 #[test]
-fn nothing_has_nodes_let_through_more_than_a_limit() {
-    let (first, count) = (number("LB_SIM_SEED").unwrap_or(7000), number("LB_SIM_COUNT").unwrap_or(10));
+fn nothing_exceeds_the_cluster_wide_rate_limit_under_faults() {
+    let (first, count) =
+        (env_number("LB_SIM_SEED").unwrap_or(7000), env_number("LB_SIM_COUNT").unwrap_or(10));
     let mut passed = 0;
     for seed in first..first + count {
-        let story = tell(Telling { seed, counted: true, ..Telling::default() });
-        assert_eq!(story.broken, None, "seed {seed}");
-        passed += story.passed;
+        let result = simulate(RunOptions { seed, check_rate_limit: true, ..RunOptions::default() });
+        assert_eq!(result.violation, None, "seed {seed}");
+        passed += result.admitted;
     }
     println!("{} passed at most in a story, on average", passed / count);
     assert!(passed / count > 200, "{}", passed / count);
@@ -111,64 +113,65 @@ fn nothing_has_nodes_let_through_more_than_a_limit() {
 
 /// Changing a machine's wall clock has no effect on the trace.
 #[test]
-fn clocks_on_walls_change_no_story() {
+fn wall_clock_changes_do_not_affect_the_trace() {
     for seed in 20..26 {
-        let set = tell(Telling { seed, traced: true, ..Telling::default() });
-        let left = tell(Telling { seed, traced: true, untouched_walls: true, ..Telling::default() });
+        let set = simulate(RunOptions { seed, traced: true, ..RunOptions::default() });
+        let left =
+            simulate(RunOptions { seed, traced: true, fixed_wall_clocks: true, ..RunOptions::default() });
         assert_eq!(set.trace, left.trace, "seed {seed}");
     }
 }
 
 /// Tests the simulator itself: with safety rule `rule` disabled, some seed must violate an
 /// invariant.
-fn missed(rule: u8, first: u64) {
-    let seeds = first..first + number("LB_SIM_COUNT").unwrap_or(1000);
-    let (_, broken) = all(seeds, Some(rule));
-    let (seed, what) = broken.unwrap_or_else(|| panic!("rule {rule} is never missed"));
-    println!("rule {rule}: seed {seed}, {what}");
+fn assert_violation_without(rule: u8, first: u64) {
+    let seeds = first..first + env_number("LB_SIM_COUNT").unwrap_or(1000);
+    let (_, broken) = run_seeds(seeds, Some(rule));
+    let (seed, violation) = broken.unwrap_or_else(|| panic!("rule {rule} is never missed"));
+    println!("rule {rule}: seed {seed}, {violation}");
 }
 
 #[test]
-fn rule_1_a_role_alone_is_no_lease() {
-    missed(1, 0);
+fn rule_1_holding_without_a_lease_is_detected() {
+    assert_violation_without(1, 0);
 }
 
 #[test]
-fn rule_2_a_guard_that_does_not_end_is_missed() {
-    missed(2, 0);
+fn rule_2_guard_without_expiry_is_detected() {
+    assert_violation_without(2, 0);
 }
 
 #[test]
-fn rule_3_a_lost_guard_that_nobody_hears_of_is_missed() {
-    missed(3, 0);
+fn rule_3_unnoticed_guard_loss_is_detected() {
+    assert_violation_without(3, 0);
 }
 
 #[test]
-fn rule_4_an_address_that_is_announced_once_is_missed() {
-    missed(4, 0);
+fn rule_4_single_announcement_is_detected() {
+    assert_violation_without(4, 0);
 }
 
 #[test]
-fn rule_5_a_node_that_votes_at_once_is_missed() {
-    missed(5, 0);
+fn rule_5_voting_without_quarantine_is_detected() {
+    assert_violation_without(5, 0);
 }
 
 #[test]
-fn rule_6_a_transfer_before_the_release_is_missed() {
-    missed(6, 0);
+fn rule_6_transfer_before_release_is_detected() {
+    assert_violation_without(6, 0);
 }
 
 #[test]
-fn rule_7_nodes_with_other_times_are_missed() {
-    missed(7, 0);
+fn rule_7_mismatched_timeouts_are_detected() {
+    assert_violation_without(7, 0);
 }
 
 #[test]
-fn rule_8_a_witness_that_holds_is_missed() {
-    missed(8, 0);
+fn rule_8_witness_holding_vips_is_detected() {
+    assert_violation_without(8, 0);
 }
 
 #[test]
-fn rule_9_an_id_that_is_used_again_is_missed() {
-    missed(9, 0);
+fn rule_9_reused_node_id_is_detected() {
+    assert_violation_without(9, 0);
 }

@@ -3,7 +3,7 @@
 use super::coverage::Coverage;
 use super::executor::{Executor, Time};
 use super::history::History;
-use super::limits::Passed;
+use super::limits::Admitted;
 use super::machine::Machine;
 use super::network::Network;
 use super::{Sim, try_with};
@@ -16,36 +16,36 @@ pub(super) const MS: Time = 1_000_000;
 /// Minimum and maximum election timeout.
 pub(super) const ELECTION: (Duration, Duration) = (Duration::from_millis(75), Duration::from_millis(300));
 /// Maximum time that a guard may stay open after its lease has ended.
-pub(super) const LATE: Duration = Duration::from_millis(15);
+pub(super) const MAX_GUARD_OVERRUN: Duration = Duration::from_millis(15);
 
 /// Options of one simulation run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Telling {
+pub(super) struct RunOptions {
     /// Seed from which all random choices are derived.
     pub(super) seed: u64,
     /// Safety rule to disable, to verify that the simulation detects its absence.
-    pub(super) without: Option<u8>,
+    pub(super) disabled_rule: Option<u8>,
     /// Whether to record a trace of all events.
     pub(super) traced: bool,
     /// Whether to ignore the fault that changes wall clocks.
-    pub(super) untouched_walls: bool,
+    pub(super) fixed_wall_clocks: bool,
     /// Whether to run the linearizability workload.
-    pub(super) recorded: bool,
+    pub(super) check_linearizability: bool,
     /// Whether to run the rate limit workload.
-    pub(super) counted: bool,
+    pub(super) check_rate_limit: bool,
 }
 
 /// The simulated machines and network, and the observations used to check invariants.
 pub(super) struct World {
-    pub(super) telling: Telling,
+    pub(super) options: RunOptions,
     pub(super) random: fastrand::Rng,
     pub(super) machines: Vec<Machine>,
     pub(super) network: Network,
     pub(super) coverage: Coverage,
     /// Whether fault injection has ended.
-    pub(super) calm: bool,
+    pub(super) faults_ended: bool,
     /// Description of the first invariant violation.
-    pub(super) broken: Option<String>,
+    pub(super) violation: Option<String>,
     /// Term and machine of the last VIP acquisition.
     pub(super) acquired: Option<(u64, usize)>,
     /// Machine to which neighbours currently send the VIP's traffic.
@@ -54,7 +54,7 @@ pub(super) struct World {
     pub(super) acknowledged: BTreeMap<u32, Time>,
     pub(super) proposed: u32,
     pub(super) history: History,
-    pub(super) passed: Passed,
+    pub(super) admitted: Admitted,
     /// A new or wiped machine that is waiting to be added to the cluster.
     pub(super) to_admit: Option<usize>,
     /// Machine index for each Raft node ID.
@@ -67,18 +67,18 @@ pub(super) struct World {
 }
 
 /// Returns whether the simulation has disabled safety rule `rule`.
-pub(crate) fn is_without(rule: u8) -> bool {
-    super::HANDS.get().is_some_and(|hands| hands.without == Some(rule))
+pub(crate) fn is_rule_disabled(rule: u8) -> bool {
+    super::CLOCK_SNAPSHOT.get().is_some_and(|hands| hands.disabled_rule == Some(rule))
 }
 
 /// Adds a node's log message to the trace. Returns `false` if this thread is not simulating.
-pub(crate) fn tell(text: &str) -> bool {
+pub(crate) fn capture_log(text: &str) -> bool {
     try_with(|sim| {
-        if sim.world.telling.traced {
+        if sim.world.options.traced {
             let machine =
                 sim.executor.machine().map_or("?", |machine| &sim.world.machines[machine].member.name);
             let text = format!("{machine} tells: {text}");
-            sim.note(|| text);
+            sim.trace(|| text);
         }
     })
     .is_some()
@@ -86,10 +86,10 @@ pub(crate) fn tell(text: &str) -> bool {
 
 impl Sim {
     /// Appends a line to the trace, if tracing is enabled.
-    pub(super) fn note(&mut self, what: impl FnOnce() -> String) {
-        if self.world.telling.traced {
+    pub(super) fn trace(&mut self, message: impl FnOnce() -> String) {
+        if self.world.options.traced {
             let (at, steps) = (self.executor.now(), self.executor.steps());
-            let line = format!("{:>12.6} {steps:>7} {}", at as f64 / 1e6, what());
+            let line = format!("{:>12.6} {steps:>7} {}", at as f64 / 1e6, message());
             if std::env::var_os("LB_SIM_LIVE").is_some() {
                 eprintln!("{line}");
             }
@@ -98,36 +98,36 @@ impl Sim {
     }
 
     /// Records an invariant violation. Only the first becomes the run's result.
-    pub(super) fn broke(&mut self, what: String) {
-        self.note(|| format!("BROKEN: {what}"));
-        if self.world.broken.is_none() {
-            self.world.broken = Some(format!("at {:.3} ms: {what}", self.executor.now() as f64 / 1e6));
+    pub(super) fn record_violation(&mut self, message: String) {
+        self.trace(|| format!("BROKEN: {message}"));
+        if self.world.violation.is_none() {
+            self.world.violation = Some(format!("at {:.3} ms: {message}", self.executor.now() as f64 / 1e6));
         }
     }
 
     /// Checks I1: at most one machine serves the VIP. Called whenever a machine may have started to
     /// serve it.
-    pub(super) fn look(&mut self) {
+    pub(super) fn check_single_holder(&mut self) {
         let now = self.executor.now();
-        let answering = self.world.answering(now);
+        let answering = self.world.serving_machines(now);
         if answering.len() > 1 {
             let names: Vec<_> =
                 answering.iter().map(|machine| &*self.world.machines[*machine].member.name).collect();
-            let what = format!("I1: {} answer", names.join(" and "));
-            self.broke(what);
+            let message = format!("I1: {} answer", names.join(" and "));
+            self.record_violation(message);
         }
     }
 }
 
 impl World {
-    pub(super) fn answering(&self, now: Time) -> Vec<usize> {
+    pub(super) fn serving_machines(&self, now: Time) -> Vec<usize> {
         let all = self.machines.iter().enumerate();
-        all.filter(|(_, machine)| machine.kernel.answers(now)).map(|(index, _)| index).collect()
+        all.filter(|(_, machine)| machine.kernel.serves_vip(now)).map(|(index, _)| index).collect()
     }
 
-    /// Returns a random duration between `least` and `most` milliseconds.
-    pub(super) fn ms(&mut self, least: f64, most: f64) -> Time {
-        ((least + self.random.f64() * (most - least)) * MS as f64) as Time
+    /// Returns a random duration between `min` and `max` milliseconds.
+    pub(super) fn ms(&mut self, min: f64, max: f64) -> Time {
+        ((min + self.random.f64() * (max - min)) * MS as f64) as Time
     }
 
     /// Returns `true` with probability `1 / times`.
@@ -137,27 +137,27 @@ impl World {
 }
 
 /// Creates a simulation with no machines yet.
-pub(super) fn begin(telling: Telling) -> Sim {
-    let random = fastrand::Rng::with_seed(telling.seed);
+pub(super) fn new_sim(options: RunOptions) -> Sim {
+    let random = fastrand::Rng::with_seed(options.seed);
     let world = World {
-        telling,
+        options,
         random,
         machines: Vec::new(),
         network: Network::default(),
         coverage: Coverage::default(),
-        calm: false,
-        broken: None,
+        faults_ended: false,
+        violation: None,
         acquired: None,
         neighbour: None,
         acknowledged: BTreeMap::new(),
         proposed: 0,
         history: History::default(),
-        passed: Passed::default(),
+        admitted: Admitted::default(),
         to_admit: None,
         ids: BTreeMap::new(),
         removed: Vec::new(),
         founders: 0,
         trace: Vec::new(),
     };
-    Sim { executor: Executor::new(telling.seed), world }
+    Sim { executor: Executor::new(options.seed), world }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// Maximum size of one node's section list in bytes, so that it fits in one log entry.
 const MAX_SIZE: usize = 48 << 10;
 /// Name of the combined entry for the sections that exceed `MAX_SIZE`.
-const REST: &str = "(all others)";
+const OVERFLOW_SECTION: &str = "(all others)";
 
 /// Fingerprints of one node's configuration sections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ impl Sections {
             }
         }
         if rest != 0 {
-            kept.insert(REST.to_owned(), rest);
+            kept.insert(OVERFLOW_SECTION.to_owned(), rest);
         }
         Self { node, name, sections: kept }
     }
@@ -74,9 +74,9 @@ pub struct Difference {
 
 impl Files {
     /// Stores a node's fingerprints, replacing any entry with the same node name.
-    pub(super) fn take(&mut self, said: &Sections) {
-        self.nodes.retain(|_, known| known.name != said.name);
-        self.nodes.insert(said.node, said.clone());
+    pub(super) fn insert(&mut self, published: &Sections) {
+        self.nodes.retain(|_, known| known.name != published.name);
+        self.nodes.insert(published.node, published.clone());
     }
 
     /// Returns the fingerprints that `node` published last.
@@ -116,7 +116,7 @@ impl Files {
 mod tests {
     use super::*;
 
-    fn said(node: u64, sections: &[(&str, u64)]) -> Sections {
+    fn fingerprints(node: u64, sections: &[(&str, u64)]) -> Sections {
         let sections = sections.iter().map(|(name, number)| ((*name).to_owned(), *number));
         Sections::new(NodeId(node), format!("lb{node}"), sections.collect())
     }
@@ -124,12 +124,14 @@ mod tests {
     #[test]
     fn differences_name_node_and_section() {
         let mut files = Files::default();
-        let own = said(1, &[("backend a", 1), ("backend b", 2)]);
-        for node in [own.clone(), said(2, &[("backend a", 1), ("backend b", 2)]), said(3, &[])] {
-            files.take(&node);
+        let own = fingerprints(1, &[("backend a", 1), ("backend b", 2)]);
+        for node in
+            [own.clone(), fingerprints(2, &[("backend a", 1), ("backend b", 2)]), fingerprints(3, &[])]
+        {
+            files.insert(&node);
         }
         assert!(files.differences(&own, |_| true).is_empty());
-        files.take(&said(2, &[("backend a", 9), ("backend c", 3)]));
+        files.insert(&fingerprints(2, &[("backend a", 9), ("backend c", 3)]));
         let found = files.differences(&own, |_| true);
         let found: Vec<_> = found.iter().map(|one| (&*one.node, &*one.section, one.how)).collect();
         let expected = [
@@ -140,20 +142,20 @@ mod tests {
         assert_eq!(found, expected);
         assert!(files.differences(&own, |node| node != NodeId(2)).is_empty());
         // A wiped node has a new ID and replaces its former entry.
-        let mut again = said(2, &[("backend a", 1), ("backend b", 2)]);
+        let mut again = fingerprints(2, &[("backend a", 1), ("backend b", 2)]);
         again.node = NodeId(7);
-        files.take(&again);
+        files.insert(&again);
         assert!(files.differences(&own, |_| true).is_empty());
     }
 
     #[test]
-    fn sections_beyond_the_bound_are_one() {
+    fn sections_beyond_the_size_limit_are_combined() {
         let many = |changed: u64| {
             let section = |number: u64| (format!("backend number-{number:05}"), u64::from(number == changed));
             Sections::new(NodeId(1), "lb1".into(), (0..5000).map(section).collect())
         };
         let (one, other) = (many(4999), many(4998));
-        assert!(one.sections.len() < 2000 && one.sections.contains_key(REST));
+        assert!(one.sections.len() < 2000 && one.sections.contains_key(OVERFLOW_SECTION));
         assert_ne!(one, other);
     }
 }

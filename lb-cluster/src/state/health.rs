@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_up_is_forgotten_and_what_is_said_twice_changes_nothing() {
+    fn up_verdicts_are_removed_and_duplicates_ignored() {
         let mut verdicts = Verdicts::default();
         assert_eq!(verdicts.apply(&[finding(1, Ruling::Up)]), Outcome::Done);
         assert_eq!(verdicts.revision(), 0);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_bounded() {
+    fn verdict_count_is_bounded() {
         let mut verdicts = Verdicts::default();
         let all: Vec<_> = (0..MAX_VERDICTS as u128).map(|target| finding(target, Ruling::Down)).collect();
         assert_eq!(verdicts.apply(&all), Outcome::Done);

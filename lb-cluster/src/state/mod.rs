@@ -10,11 +10,13 @@ mod member;
 mod proposal;
 mod requests;
 
+#[doc(hidden)]
+pub use crate::compat::state::*;
 pub use files::{Difference, Files, How, Sections};
 pub use health::{Finding, Found, MAX_VERDICTS, Ruling, TargetId, Verdict, Verdicts};
 pub use journal::{Entry, Journal, is_gone};
 pub use member::{Member, NodeId};
-pub use proposal::{Proposal, RequestId, Told, describe};
+pub use proposal::{ChangeRecord, Proposal, RequestId, describe};
 pub use requests::Requests;
 
 use serde::{Deserialize, Serialize};
@@ -26,11 +28,11 @@ pub enum Decision {
     /// Runtime API change to apply on every node.
     Change(Box<Proposal>),
     /// The leader acquired the VIPs.
-    Acquired(Tenure),
+    Acquired(LeaseTerm),
     /// The holder released the VIPs.
-    Released(Tenure),
+    Released(LeaseTerm),
     /// The holder is about to hand the VIPs to a preferred node.
-    Yielded(Tenure),
+    Yielded(LeaseTerm),
     /// Fingerprints of one node's configuration sections.
     Sections(Sections),
     /// New health verdicts on servers.
@@ -39,7 +41,7 @@ pub enum Decision {
 
 /// A node's period as VIP holder, identified by its Raft term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tenure {
+pub struct LeaseTerm {
     /// Node that holds the VIPs.
     pub node: NodeId,
     /// Raft term in which the node is leader and holder.
@@ -58,27 +60,27 @@ pub enum Outcome {
 /// State replicated on all nodes through the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    holder: Option<Tenure>,
-    last: Option<Tenure>,
+    holder: Option<LeaseTerm>,
+    last: Option<LeaseTerm>,
     yields: u32,
     journal: Journal,
     requests: Requests,
     /// Audit history of recent runtime API changes.
-    told: VecDeque<Told>,
+    told: VecDeque<ChangeRecord>,
     files: Files,
     health: Verdicts,
 }
 
 /// Maximum number of changes in the audit history.
-const TOLD: usize = 256;
+const MAX_HISTORY: usize = 256;
 
 impl State {
     /// Applies the log entry at `index`.
     pub fn apply(&mut self, index: u64, decision: &Decision) -> Outcome {
         match decision {
-            Decision::Change(proposal) => self.change(index, proposal),
-            Decision::Sections(said) => {
-                self.files.take(said);
+            Decision::Change(proposal) => self.apply_change(index, proposal),
+            Decision::Sections(sections) => {
+                self.files.insert(sections);
                 Outcome::Done
             }
             Decision::Acquired(tenure) => self.acquire(*tenure),
@@ -97,7 +99,7 @@ impl State {
     }
 
     /// Applies a runtime API change. A duplicate request returns its original outcome.
-    fn change(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+    fn apply_change(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         if let Some((_, outcome)) = self.requests.known(proposal.id) {
             return outcome.clone();
         }
@@ -107,11 +109,11 @@ impl State {
         let outcome = self.journal.record(index, proposal);
         self.requests.note(index, proposal, &outcome);
         if outcome == Outcome::Done {
-            if self.told.len() == TOLD {
+            if self.told.len() == MAX_HISTORY {
                 self.told.pop_front();
             }
             let Proposal { id, by, at, change, .. } = proposal;
-            let told = Told { at: *at, node: id.node, by: by.clone(), what: describe(change) };
+            let told = ChangeRecord { at: *at, node: id.node, by: by.clone(), what: describe(change) };
             self.told.push_back(told);
         }
         outcome
@@ -119,7 +121,7 @@ impl State {
 
     /// Records a new VIP holder. Terms must increase, so a late entry from an old leader is
     /// rejected.
-    fn acquire(&mut self, tenure: Tenure) -> Outcome {
+    fn acquire(&mut self, tenure: LeaseTerm) -> Outcome {
         match self.last {
             Some(last) if last == tenure && self.holder == Some(tenure) => Outcome::Done,
             Some(last) if tenure.term <= last.term => Outcome::Refused(format!(
@@ -136,7 +138,7 @@ impl State {
 
     /// Returns the recorded VIP holder. A crashed holder stays recorded until another node acquires
     /// the VIPs.
-    pub fn holder(&self) -> Option<Tenure> {
+    pub fn holder(&self) -> Option<LeaseTerm> {
         self.holder
     }
 
@@ -156,7 +158,7 @@ impl State {
     }
 
     /// Iterates over the audit history of recent changes, oldest first.
-    pub fn told(&self) -> impl Iterator<Item = &Told> {
+    pub fn told(&self) -> impl Iterator<Item = &ChangeRecord> {
         self.told.iter()
     }
 

@@ -1,7 +1,7 @@
 //! Runtime API changes as proposed to the cluster, and their descriptions for the audit history.
 
 use super::NodeId;
-use lb_core::admin::{By, Change, PatternEdit, ServerState};
+use lb_core::admin::{Change, PatternEdit, Requester, ServerState};
 use serde::{Deserialize, Serialize};
 
 /// Cluster-wide unique ID of a request, used to deduplicate retries.
@@ -27,26 +27,26 @@ pub struct Proposal {
     /// Fingerprint of the affected setting in the proposer's configuration ([`Change::base`]).
     pub base: u64,
     /// Runtime API session that issued the command.
-    pub by: By,
+    pub by: Requester,
     /// Proposer's wall-clock time in milliseconds since the Unix epoch.
     pub at: u64,
 }
 
 /// Entry of the audit history. It contains no values that could be secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
+pub struct ChangeRecord {
     /// Time of the change, in milliseconds since the Unix epoch.
     pub at: u64,
     /// Node that received the command.
     pub node: NodeId,
     /// Runtime API session that issued the command.
-    pub by: By,
+    pub by: Requester,
     /// Description of the change.
     pub what: String,
 }
 
 /// Maximum length of a change description, in characters.
-const LONGEST: usize = 200;
+const MAX_DESCRIPTION_LENGTH: usize = 200;
 
 /// Describes a change for operators, omitting patterns, values, server arguments and agent strings.
 pub fn describe(change: &Change) -> String {
@@ -85,7 +85,7 @@ pub fn describe(change: &Change) -> String {
         }
         Change::Agent { up, .. } => format!("agent of {of} says {}", if *up { "up" } else { "down" }),
         Change::Fqdn { name, .. } => format!("host name of {of} is {name}"),
-        Change::Patterns { list, edit } => format!("{list}: {}", edited(edit)),
+        Change::Patterns { list, edit } => format!("{list}: {}", describe_edit(edit)),
         Change::RateLimit { sessions, max } => {
             format!("rate-limit of {} is {max}", if *sessions { "sessions" } else { "connections" })
         }
@@ -98,13 +98,13 @@ pub fn describe(change: &Change) -> String {
             format!("traffic to {of} is {}", if *encrypted { "encrypted" } else { "in clear text" })
         }
     };
-    if let Some((end, _)) = text.char_indices().nth(LONGEST) {
+    if let Some((end, _)) = text.char_indices().nth(MAX_DESCRIPTION_LENGTH) {
         text.truncate(end);
     }
     text
 }
 
-fn edited(edit: &PatternEdit) -> String {
+fn describe_edit(edit: &PatternEdit) -> String {
     match edit {
         PatternEdit::Add { entries, .. } => format!("{} entries are added", entries.len()),
         PatternEdit::Set { .. } | PatternEdit::SetNth { .. } => "a value is set".to_owned(),

@@ -5,17 +5,17 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Maximum number of node incarnations tracked, and (below) of outcomes kept for each.
-const LIVES: usize = 32;
-const REQUESTS: usize = 512;
+const MAX_INCARNATIONS: usize = 32;
+const MAX_OUTCOMES_PER_INCARNATION: usize = 512;
 
 /// Outcomes of recent requests, kept while the requests may still be retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requests {
-    lives: BTreeMap<(NodeId, u64), Life>,
+    lives: BTreeMap<(NodeId, u64), Incarnation>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Life {
+struct Incarnation {
     /// Log index of this incarnation's most recent request.
     heard: u64,
     /// Requests below this number have completed.
@@ -42,13 +42,13 @@ impl Requests {
         life.heard = index;
         life.done.insert(id.number, (index, outcome.clone()));
         life.floor = life.floor.max(proposal.floor.min(id.number));
-        while life.done.len() > REQUESTS
+        while life.done.len() > MAX_OUTCOMES_PER_INCARNATION
             && let Some((forgotten, _)) = life.done.pop_first()
         {
             life.floor = life.floor.max(forgotten + 1);
         }
         life.done = life.done.split_off(&life.floor);
-        if self.lives.len() > LIVES {
+        if self.lives.len() > MAX_INCARNATIONS {
             let oldest = self.lives.iter().min_by_key(|(_, life)| life.heard).map(|(key, _)| *key);
             oldest.and_then(|key| self.lives.remove(&key));
         }

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
-use super::{Decision, Journal, NodeId, Outcome, Proposal, RequestId, State, Tenure, describe};
-use lb_core::admin::{By, Change, PatternEdit, ServerState};
+use super::{Decision, Journal, LeaseTerm, NodeId, Outcome, Proposal, RequestId, State, describe};
+use lb_core::admin::{Change, PatternEdit, Requester, ServerState};
 use proptest::prelude::*;
 
 fn weight(server: &str, weight: u32) -> Change {
@@ -27,7 +27,7 @@ fn address(ip: Option<&str>, port: Option<u16>) -> Change {
 
 fn proposal(number: u64, change: &Change) -> Proposal {
     let id = RequestId { node: NodeId(1), life: 7, number };
-    Proposal { id, floor: 0, change: change.clone(), base: 0, by: By::default(), at: 0 }
+    Proposal { id, floor: 0, change: change.clone(), base: 0, by: Requester::default(), at: 0 }
 }
 
 fn journal(changes: &[Change]) -> Vec<Change> {
@@ -39,7 +39,7 @@ fn journal(changes: &[Change]) -> Vec<Change> {
 }
 
 #[test]
-fn a_later_change_replaces_what_it_makes_void_and_nothing_else() {
+fn later_change_replaces_only_what_it_supersedes() {
     let kept = journal(&[weight("a", 1), weight("b", 2), weight("a", 3)]);
     assert_eq!(kept, [weight("b", 2), weight("a", 3)]);
 }
@@ -53,7 +53,7 @@ fn disable_and_enable_leave_draining_as_it_was() {
 }
 
 #[test]
-fn a_maintenance_that_ended_a_health_stays_and_the_health_does_not() {
+fn maintenance_that_cleared_a_health_override_is_kept() {
     use ServerState::{Disabled, Maint, Ready};
     let down = || Change::Health { backend: "b".into(), server: "a".into(), health: 0 };
     let all = [down(), state("a", Maint), state("a", Ready)];
@@ -74,7 +74,7 @@ fn an_address_without_a_port_keeps_the_port() {
 }
 
 #[test]
-fn a_list_keeps_what_counts() {
+fn pattern_list_edits_are_compacted() {
     let clear = || patterns(PatternEdit::Clear { version: None });
     let prepare = |version| patterns(PatternEdit::Prepare { version });
     let commit = |version| patterns(PatternEdit::Commit { version });
@@ -105,7 +105,7 @@ fn counters_are_not_kept() {
 }
 
 #[test]
-fn a_full_journal_refuses_and_stays_as_it_was() {
+fn full_journal_rejects_changes_and_is_unchanged() {
     let big = |key: &str| proposal(1, &add(None, &key.repeat(3 << 20)));
     let mut journal = Journal::default();
     assert_eq!(journal.record(1, &big("x")), Outcome::Done);
@@ -118,7 +118,7 @@ fn a_full_journal_refuses_and_stays_as_it_was() {
 }
 
 #[test]
-fn a_request_that_comes_again_is_decided_once() {
+fn retried_request_is_applied_once() {
     let mut state = State::default();
     let ask = |number, weight_of| Decision::Change(Box::new(proposal(number, &weight("a", weight_of))));
     assert_eq!(state.apply(1, &ask(1, 5)), Outcome::Done);
@@ -130,7 +130,7 @@ fn a_request_that_comes_again_is_decided_once() {
 }
 
 #[test]
-fn a_request_that_is_over_is_not_made_again() {
+fn stale_duplicate_request_is_rejected() {
     let mut state = State::default();
     let ask = |number, weight_of| {
         let proposal = Proposal { floor: number, ..proposal(number, &weight("a", weight_of)) };
@@ -145,7 +145,7 @@ fn a_request_that_is_over_is_not_made_again() {
 }
 
 #[test]
-fn servers_that_came_by_a_command_leave_nothing_but_a_memory() {
+fn deleted_dynamic_server_leaves_only_a_tombstone() {
     let (backend, server) = ("b".to_owned(), "n".to_owned());
     let words = vec!["127.0.0.1:1".to_owned()];
     let add = |words: &[String]| Change::AddServer {
@@ -168,7 +168,7 @@ fn servers_that_came_by_a_command_leave_nothing_but_a_memory() {
 }
 
 #[test]
-fn no_secret_is_told() {
+fn descriptions_contain_no_secrets() {
     let secret = "hunter2";
     let texts = [
         describe(&patterns(PatternEdit::Set { key: secret.into(), value: secret.into() })),
@@ -184,7 +184,7 @@ fn no_secret_is_told() {
 
 #[test]
 fn only_the_holder_of_the_same_term_releases() {
-    let (first, second) = (Tenure { node: NodeId(1), term: 3 }, Tenure { node: NodeId(2), term: 4 });
+    let (first, second) = (LeaseTerm { node: NodeId(1), term: 3 }, LeaseTerm { node: NodeId(2), term: 4 });
     let mut state = State::default();
     assert_eq!(state.apply(0, &Decision::Acquired(first)), Outcome::Done);
     assert_eq!(state.apply(0, &Decision::Acquired(second)), Outcome::Done);
@@ -203,7 +203,7 @@ proptest! {
         let mut state = State::default();
         let mut last = None;
         for (node, term, acquire) in proposals {
-            let tenure = Tenure { node: NodeId(node), term };
+            let tenure = LeaseTerm { node: NodeId(node), term };
             let before = state.holder();
             let decision = if acquire { Decision::Acquired(tenure) } else { Decision::Released(tenure) };
             let outcome = state.apply(0, &decision);

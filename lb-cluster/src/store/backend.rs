@@ -13,72 +13,72 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Minimum disk space preallocated, so that a vote can be stored even when the disk is full.
-pub(super) const RESERVED: u64 = 16 << 20;
+pub(super) const MIN_RESERVED_BYTES: u64 = 16 << 20;
 /// Size of redb's header. One bit in it, not covered by a checksum, selects the current commit; if
 /// it flipped, the file and its vote would revert by one commit.
-const HEADER: usize = 320;
+const HEADER_SIZE: usize = 320;
 /// Size of the header plus its checksum. The checksum occupies padding that redb never reads, in
 /// the same sector.
-const SEALED: usize = HEADER + size_of::<u64>();
+const CHECKSUMMED_HEADER_SIZE: usize = HEADER_SIZE + size_of::<u64>();
 
 /// Disk space preallocated for the file's current size and, if available, its next growth.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct Reservation {
     file: File,
     /// Number of bytes preallocated from the start of the file.
     reserved: AtomicU64,
     /// Maximum size of the next value written, in bytes.
-    longest: AtomicU64,
-    is_tight: AtomicBool,
+    max_value_size: AtomicU64,
+    is_low_on_space: AtomicBool,
 }
 
-impl Room {
+impl Reservation {
     /// Returns whether preallocation for the next growth failed because the disk is full.
-    pub(super) fn is_tight(&self) -> bool {
-        self.is_tight.load(Ordering::Relaxed)
+    pub(super) fn is_low_on_space(&self) -> bool {
+        self.is_low_on_space.load(Ordering::Relaxed)
     }
 
     /// Preallocates space for a value of up to `longest` bytes.
-    pub(super) fn expect(&self, longest: u64) {
-        self.longest.store(longest, Ordering::Relaxed);
+    pub(super) fn reserve_for_value(&self, longest: u64) {
+        self.max_value_size.store(longest, Ordering::Relaxed);
         // Errors are ignored because the space is not needed yet.
-        let _ = self.file.metadata().map(|file| self.look_ahead(file.len()));
+        let _ = self.file.metadata().map(|file| self.reserve_next_growth(file.len()));
     }
 
     /// Preallocates space for a file of `length` bytes and its next growth.
     fn reserve(&self, length: u64) -> io::Result<()> {
         // Truncating the file also frees the space preallocated beyond its end.
-        self.reserved.store(length.max(RESERVED), Ordering::Relaxed);
+        self.reserved.store(length.max(MIN_RESERVED_BYTES), Ordering::Relaxed);
         reserve(&self.file, length)?;
-        self.look_ahead(length);
+        self.reserve_next_growth(length);
         Ok(())
     }
 
     /// Preallocates for the next growth. redb doubles the file or adds two pages, where a page is a
     /// power of two that holds a whole value.
-    fn look_ahead(&self, length: u64) {
-        let page = self.longest.load(Ordering::Relaxed).next_power_of_two().saturating_mul(2);
+    fn reserve_next_growth(&self, length: u64) {
+        let page = self.max_value_size.load(Ordering::Relaxed).next_power_of_two().saturating_mul(2);
         let next = length.saturating_add(length.max(page.saturating_mul(2)));
         if next <= self.reserved.load(Ordering::Relaxed) {
-            self.is_tight.store(false, Ordering::Relaxed);
+            self.is_low_on_space.store(false, Ordering::Relaxed);
             return;
         }
         let reserved = reserve(&self.file, next).is_ok();
         if reserved {
             self.reserved.store(next, Ordering::Relaxed);
         }
-        self.is_tight.store(!reserved, Ordering::Relaxed);
+        self.is_low_on_space.store(!reserved, Ordering::Relaxed);
     }
 }
 
 /// File backend that adds a checksum to redb's header.
 #[derive(Debug)]
-pub(super) struct Sealed {
+pub(super) struct ChecksummedFile {
     backend: FileBackend,
-    room: Arc<Room>,
+    reservation: Arc<Reservation>,
 }
 
-impl Sealed {
+impl ChecksummedFile {
     /// Creates a new file.
     ///
     /// # Errors
@@ -94,53 +94,53 @@ impl Sealed {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
-        let mut header = [0; SEALED];
+        let mut header = [0; CHECKSUMMED_HEADER_SIZE];
         file.read_exact_at(&mut header, 0).map_err(|_| damaged("it is cut short"))?;
-        if header != seal(&header[..HEADER]) {
+        if header != with_checksum(&header[..HEADER_SIZE]) {
             return Err(damaged("its header is not as it was written"));
         }
         Self::new(file)
     }
 
     fn new(file: File) -> io::Result<Self> {
-        let room = Arc::new(Room {
+        let reservation = Arc::new(Reservation {
             file: file.try_clone()?,
             reserved: AtomicU64::new(0),
-            longest: AtomicU64::new(0),
-            is_tight: AtomicBool::new(false),
+            max_value_size: AtomicU64::new(0),
+            is_low_on_space: AtomicBool::new(false),
         });
-        room.reserve(file.metadata()?.len())?;
+        reservation.reserve(file.metadata()?.len())?;
         let backend = FileBackend::new(file).map_err(io::Error::other)?;
-        Ok(Self { backend, room })
+        Ok(Self { backend, reservation })
     }
 
     /// Returns the file's space reservation.
-    pub(super) fn room(&self) -> Arc<Room> {
-        Arc::clone(&self.room)
+    pub(super) fn reservation(&self) -> Arc<Reservation> {
+        Arc::clone(&self.reservation)
     }
 }
 
 /// Returns `header` followed by its checksum.
-fn seal(header: &[u8]) -> [u8; SEALED] {
-    let mut sealed = [0; SEALED];
-    sealed[..HEADER].copy_from_slice(header);
-    sealed[HEADER..].copy_from_slice(&xxh3_64(header).to_le_bytes());
+fn with_checksum(header: &[u8]) -> [u8; CHECKSUMMED_HEADER_SIZE] {
+    let mut sealed = [0; CHECKSUMMED_HEADER_SIZE];
+    sealed[..HEADER_SIZE].copy_from_slice(header);
+    sealed[HEADER_SIZE..].copy_from_slice(&xxh3_64(header).to_le_bytes());
     sealed
 }
 
-/// Preallocates `length` bytes, or at least `RESERVED`. Succeeds without effect if the file system
+/// Preallocates `length` bytes, or at least `MIN_RESERVED_BYTES`. Succeeds without effect if the file system
 /// lacks `fallocate`.
 fn reserve(file: &File, length: u64) -> io::Result<()> {
     use nix::errno::Errno;
     use nix::fcntl::{FallocateFlags, fallocate};
-    let room = i64::try_from(length.max(RESERVED)).map_err(io::Error::other)?;
+    let room = i64::try_from(length.max(MIN_RESERVED_BYTES)).map_err(io::Error::other)?;
     match fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, room) {
         Ok(()) | Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-impl StorageBackend for Sealed {
+impl StorageBackend for ChecksummedFile {
     fn len(&self) -> io::Result<u64> {
         self.backend.len()
     }
@@ -151,7 +151,7 @@ impl StorageBackend for Sealed {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.backend.set_len(len)?;
-        self.room.reserve(len)
+        self.reservation.reserve(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -159,14 +159,14 @@ impl StorageBackend for Sealed {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        if offset == 0 && data.len() == HEADER {
-            return self.backend.write(0, &seal(data));
+        if offset == 0 && data.len() == HEADER_SIZE {
+            return self.backend.write(0, &with_checksum(data));
         }
         self.backend.write(offset, data)?;
-        if offset < HEADER as u64 {
-            let mut header = [0; HEADER];
+        if offset < HEADER_SIZE as u64 {
+            let mut header = [0; HEADER_SIZE];
             self.backend.read(0, &mut header)?;
-            self.backend.write(0, &seal(&header))?;
+            self.backend.write(0, &with_checksum(&header))?;
         }
         Ok(())
     }

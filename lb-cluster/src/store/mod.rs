@@ -12,10 +12,10 @@ mod writer;
 
 pub use directory::Directory;
 #[cfg(test)]
-pub(crate) use writer::Work;
+pub(crate) use writer::WriteQueue;
 pub use writer::Writer;
 
-use backend::{Room, Sealed};
+use backend::{ChecksummedFile, Reservation};
 use redb::{Builder, Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,7 +30,7 @@ const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 /// Version of the on-disk encoding. Files with a later version are rejected.
 const FORMAT: u8 = 1;
 /// Size of redb's cache in bytes. It can be small because the file is read only once, at start-up.
-const CACHE: usize = 1 << 20;
+const CACHE_SIZE: usize = 1 << 20;
 
 /// Error opening, reading or writing the store.
 #[derive(Debug, thiserror::Error)]
@@ -144,10 +144,10 @@ impl Contents {
 #[derive(Debug)]
 pub struct Store {
     path: PathBuf,
-    room: Arc<Room>,
+    reservation: Arc<Reservation>,
     /// Size of the last snapshot plus all entries since, in bytes: an upper bound for the next
     /// snapshot.
-    growing: AtomicU64,
+    snapshot_size_bound: AtomicU64,
     database: Database,
 }
 
@@ -158,35 +158,35 @@ impl Store {
     /// Fails if the file is inaccessible or corrupt, or has a later format.
     pub fn open(directory: &Directory) -> Result<(Self, Contents), Error> {
         let path = directory.path().join(FILE);
-        if !path.try_exists().map_err(|error| refusal(&path, error))? {
+        if !path.try_exists().map_err(|error| io_error(&path, error))? {
             Self::create(directory, &path)?;
         }
-        let store = Self::on(Sealed::open(&path), path)?;
-        let contents = store.read().map_err(|error| failure(&store.path, error))?;
+        let store = Self::with_backend(ChecksummedFile::open(&path), path)?;
+        let contents = store.read().map_err(|error| database_error(&store.path, error))?;
         store.verify(&contents)?;
         let snapshot = contents.fact(Fact::Snapshot).map_or(0, <[u8]>::len);
         let bytes = snapshot + contents.log.values().map(Vec::len).sum::<usize>();
-        store.growing.store(bytes as u64, Ordering::Relaxed);
+        store.snapshot_size_bound.store(bytes as u64, Ordering::Relaxed);
         Ok((store, contents))
     }
 
     /// Reopens a file that this process has already verified.
-    fn open_again((path, growing): (PathBuf, u64)) -> Result<Self, Error> {
-        let store = Self::on(Sealed::open(&path), path)?;
-        store.growing.store(growing, Ordering::Relaxed);
+    fn reopen((path, growing): (PathBuf, u64)) -> Result<Self, Error> {
+        let store = Self::with_backend(ChecksummedFile::open(&path), path)?;
+        store.snapshot_size_bound.store(growing, Ordering::Relaxed);
         Ok(store)
     }
 
     /// Tries to reserve space for the next growth and returns true if the disk is too full for
     /// that.
-    fn is_tight(&self) -> bool {
-        self.room.expect(self.growing.load(Ordering::Relaxed));
-        self.room.is_tight()
+    fn is_low_on_space(&self) -> bool {
+        self.reservation.reserve_for_value(self.snapshot_size_bound.load(Ordering::Relaxed));
+        self.reservation.is_low_on_space()
     }
 
-    /// Closes the file and returns the argument for `open_again`.
+    /// Closes the file and returns the argument for `reopen`.
     fn close(self) -> (PathBuf, u64) {
-        (self.path, self.growing.into_inner())
+        (self.path, self.snapshot_size_bound.into_inner())
     }
 
     /// Creates the database under a temporary name and renames it, so that an incomplete file
@@ -194,25 +194,28 @@ impl Store {
     fn create(directory: &Directory, path: &Path) -> Result<(), Error> {
         let unfinished = path.with_extension("new");
         match fs::remove_file(&unfinished) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(refusal(&unfinished, error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(io_error(&unfinished, error));
+            }
             _ => {}
         }
-        let store = Self::on(Sealed::create(&unfinished), unfinished.clone())?;
+        let store = Self::with_backend(ChecksummedFile::create(&unfinished), unfinished.clone())?;
         store
             .commit(&[Write::Set(Fact::Format, vec![FORMAT]), Write::Set(Fact::Node, directory.new_id()?)])?;
         drop(store);
         fs::rename(&unfinished, path)
             .and_then(|()| File::open(directory.path())?.sync_all())
-            .map_err(|error| refusal(path, error))
+            .map_err(|error| io_error(path, error))
     }
 
-    fn on(backend: io::Result<Sealed>, path: PathBuf) -> Result<Self, Error> {
-        let backend = backend.map_err(|error| refusal(&path, error))?;
-        let room = backend.room();
+    fn with_backend(backend: io::Result<ChecksummedFile>, path: PathBuf) -> Result<Self, Error> {
+        let backend = backend.map_err(|error| io_error(&path, error))?;
+        let reservation = backend.reservation();
         let mut builder = Builder::new();
-        builder.set_cache_size(CACHE).set_check_integrity_on_open(true);
-        let database = builder.create_with_backend(backend).map_err(|error| failure(&path, error.into()))?;
-        Ok(Self { path, room, growing: AtomicU64::new(0), database })
+        builder.set_cache_size(CACHE_SIZE).set_check_integrity_on_open(true);
+        let database =
+            builder.create_with_backend(backend).map_err(|error| database_error(&path, error.into()))?;
+        Ok(Self { path, reservation, snapshot_size_bound: AtomicU64::new(0), database })
     }
 
     fn read(&self) -> Result<Contents, redb::Error> {
@@ -254,14 +257,16 @@ impl Store {
     pub fn commit(&self, writes: &[Write]) -> Result<(), Error> {
         for write in writes {
             match write {
-                Write::Append(_, entry) => _ = self.growing.fetch_add(entry.len() as u64, Ordering::Relaxed),
+                Write::Append(_, entry) => {
+                    _ = self.snapshot_size_bound.fetch_add(entry.len() as u64, Ordering::Relaxed)
+                }
                 Write::Set(Fact::Snapshot, value) => {
-                    self.growing.store(value.len() as u64, Ordering::Relaxed)
+                    self.snapshot_size_bound.store(value.len() as u64, Ordering::Relaxed)
                 }
                 _ => {}
             }
         }
-        self.transact(writes).map_err(|error| failure(&self.path, error))
+        self.transact(writes).map_err(|error| database_error(&self.path, error))
     }
 
     fn transact(&self, writes: &[Write]) -> Result<(), redb::Error> {
@@ -293,7 +298,7 @@ impl Store {
 }
 
 /// Converts an I/O error on `path` to a store error.
-fn refusal(path: &Path, source: io::Error) -> Error {
+fn io_error(path: &Path, source: io::Error) -> Error {
     match source.kind() {
         io::ErrorKind::InvalidData => Error::Damaged { path: path.to_owned(), what: source.to_string() },
         _ => Error::Io { path: path.to_owned(), source },
@@ -302,7 +307,7 @@ fn refusal(path: &Path, source: io::Error) -> Error {
 
 /// Converts a redb error, distinguishing corruption, which needs a different remedy from a full
 /// disk.
-fn failure(path: &Path, source: redb::Error) -> Error {
+fn database_error(path: &Path, source: redb::Error) -> Error {
     match source {
         redb::Error::Corrupted(what) => Error::Damaged { path: path.to_owned(), what },
         redb::Error::UpgradeRequired(_) => {

@@ -24,7 +24,7 @@ fn written(path: &Path) -> Contents {
 }
 
 #[test]
-fn what_was_written_is_there_after_a_restart() {
+fn writes_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let contents = written(dir.path());
     assert_eq!(contents.fact(Fact::Vote), Some(&b"term 7 for node 2"[..]));
@@ -33,7 +33,7 @@ fn what_was_written_is_there_after_a_restart() {
 }
 
 #[test]
-fn an_id_is_made_once_and_is_another_in_another_directory() {
+fn node_id_is_stable_and_unique_per_directory() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let id = |path: &Path| open(path).unwrap().fact(Fact::Node).unwrap().to_vec();
     assert_eq!(id(one.path()), id(one.path()));
@@ -41,7 +41,7 @@ fn an_id_is_made_once_and_is_another_in_another_directory() {
 }
 
 #[test]
-fn a_directory_is_one_process_at_a_time() {
+fn data_directory_lock_is_exclusive() {
     let dir = tempfile::tempdir().unwrap();
     let held = Directory::open(dir.path()).unwrap();
     assert!(matches!(Directory::open(dir.path()), Err(Error::Locked { .. })));
@@ -50,18 +50,18 @@ fn a_directory_is_one_process_at_a_time() {
 }
 
 #[test]
-fn room_is_reserved_ahead() {
+fn disk_space_is_preallocated() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().unwrap();
     written(dir.path());
     let reserved = fs::metadata(dir.path().join(FILE)).unwrap().blocks() * 512;
-    assert!(reserved >= super::backend::RESERVED, "{reserved}");
+    assert!(reserved >= super::backend::MIN_RESERVED_BYTES, "{reserved}");
 }
 
 /// After any bit flip, the file is either rejected or unchanged in content. It never reverts to the
 /// previous commit.
 #[test]
-fn a_byte_that_turned_is_refused_or_changes_nothing() {
+fn bit_flip_is_detected_or_harmless() {
     let dir = tempfile::tempdir().unwrap();
     let contents = written(dir.path());
     let file = dir.path().join(FILE);
@@ -83,7 +83,7 @@ fn a_byte_that_turned_is_refused_or_changes_nothing() {
 }
 
 #[test]
-fn every_byte_of_the_vote_is_guarded() {
+fn corrupted_vote_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let contents = written(dir.path());
     let file = dir.path().join(FILE);
@@ -101,7 +101,7 @@ fn every_byte_of_the_vote_is_guarded() {
 }
 
 #[test]
-fn the_flag_that_names_the_commit_is_sealed() {
+fn flipped_commit_slot_bit_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     written(dir.path());
     let file = dir.path().join(FILE);
@@ -114,7 +114,7 @@ fn the_flag_that_names_the_commit_is_sealed() {
 }
 
 #[test]
-fn a_file_that_was_cut_or_is_no_store_is_refused() {
+fn truncated_or_foreign_file_is_rejected() {
     for bytes in [&b"short"[..], &[7; 8192][..]] {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(FILE), bytes).unwrap();
@@ -144,7 +144,7 @@ fn a_log_with_a_gap_and_a_later_format_are_refused() {
 }
 
 #[tokio::test]
-async fn the_thread_writes_in_order_and_ends_with_its_last_handle() {
+async fn writer_preserves_order_and_exits_with_last_handle() {
     let dir = tempfile::tempdir().unwrap();
     let directory = Directory::open(dir.path()).unwrap();
     let (store, _) = Store::open(&directory).unwrap();
@@ -169,7 +169,7 @@ async fn the_thread_writes_in_order_and_ends_with_its_last_handle() {
 
 /// Uses a full 20 MB tmpfs. Skipped if this process may not mount one.
 #[tokio::test]
-async fn a_full_disk_is_waited_for() {
+async fn write_waits_for_space_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().to_str().unwrap();
     let run = |words: &[&str]| {
@@ -208,7 +208,7 @@ async fn a_full_disk_is_waited_for() {
 
 /// On a full 24 MB tmpfs, proposals are rejected while there is still space for votes.
 #[tokio::test]
-async fn a_full_disk_has_room_for_votes() {
+async fn votes_can_be_stored_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().to_str().unwrap();
     let run = |words: &[&str]| {

@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// Number of write jobs that can be queued before callers have to wait.
-const QUEUE: usize = 256;
+const QUEUE_CAPACITY: usize = 256;
 
 /// Interval between write attempts while the disk is full.
-const AGAIN: Duration = Duration::from_millis(200);
+const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Callback invoked when a job is on disk or has failed.
 pub type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
 /// Start time of the write in progress, if any.
-type Busy = Arc<Mutex<Option<Instant>>>;
+type BusySince = Arc<Mutex<Option<Instant>>>;
 
 struct Job {
     writes: Vec<Write>,
@@ -34,11 +34,11 @@ struct Job {
 #[derive(Clone, Debug)]
 pub struct Writer {
     jobs: mpsc::Sender<Job>,
-    busy: Busy,
+    busy: BusySince,
     /// Set at shutdown to stop waiting for disk space.
-    ending: Arc<AtomicBool>,
+    shutting_down: Arc<AtomicBool>,
     /// Set while the disk is full and the preallocated space is kept for essential writes.
-    tight: Arc<AtomicBool>,
+    low_on_space: Arc<AtomicBool>,
 }
 
 impl Writer {
@@ -49,18 +49,21 @@ impl Writer {
     /// Fails if the thread cannot be spawned.
     pub fn start(store: Store, events: Events) -> io::Result<Self> {
         let (writer, mut work) = Self::new();
-        let tight = Arc::clone(&writer.tight);
+        let tight = Arc::clone(&writer.low_on_space);
         let write = move || {
-            urgency::claim();
+            urgency::raise_priority();
             let mut store = store;
             while let Some(batch) = work.next_blocking() {
                 let (left, result) = persist(store, &batch, &events);
-                batch.end(result);
+                batch.complete(result);
                 let Some(left) = left else { return };
                 store = left;
-                let is_tight = store.is_tight();
-                if tight.swap(is_tight, Ordering::Relaxed) != is_tight {
-                    events.tell(if is_tight { Severity::Alert } else { Severity::Notice }, told_of(is_tight));
+                let is_low = store.is_low_on_space();
+                if tight.swap(is_low, Ordering::Relaxed) != is_low {
+                    events.tell(
+                        if is_low { Severity::Alert } else { Severity::Notice },
+                        disk_space_message(is_low),
+                    );
                 }
             }
         };
@@ -69,11 +72,11 @@ impl Writer {
     }
 
     /// Creates a writer without a thread. The caller processes the returned queue.
-    pub(crate) fn new() -> (Self, Work) {
-        let (jobs, queue) = mpsc::channel(QUEUE);
-        let (busy, ending) = (Busy::default(), Arc::<AtomicBool>::default());
-        let work = Work { queue, busy: Arc::clone(&busy), ending: Arc::clone(&ending) };
-        (Self { jobs, busy, ending, tight: Arc::default() }, work)
+    pub(crate) fn new() -> (Self, WriteQueue) {
+        let (jobs, queue) = mpsc::channel(QUEUE_CAPACITY);
+        let (busy, shutting_down) = (BusySince::default(), Arc::<AtomicBool>::default());
+        let work = WriteQueue { queue, busy: Arc::clone(&busy), shutting_down: Arc::clone(&shutting_down) };
+        (Self { jobs, busy, shutting_down, low_on_space: Arc::default() }, work)
     }
 
     /// Queues `writes` without waiting for them to reach the disk.
@@ -98,19 +101,19 @@ impl Writer {
 
     /// Stops waiting for disk space, so that the node can shut down while the disk is full.
     pub fn end(&self) {
-        self.ending.store(true, Ordering::Relaxed);
+        self.shutting_down.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether there is disk space for non-essential writes. If not, triggers another
     /// check.
     pub fn has_room(&self) -> bool {
-        let is_tight = self.tight.load(Ordering::Relaxed);
-        if is_tight {
+        let is_low = self.low_on_space.load(Ordering::Relaxed);
+        if is_low {
             // The thread rechecks the space after each job. If the queue is full, a check is coming
             // anyway.
             let _ = self.jobs.try_send(Job { writes: Vec::new(), done: Box::new(drop) });
         }
-        !is_tight
+        !is_low
     }
 
     /// Returns how long the current write has been in progress, or zero if idle.
@@ -121,8 +124,8 @@ impl Writer {
 }
 
 /// Returns the log message for a disk that has filled up or has space again.
-fn told_of(is_tight: bool) -> String {
-    let text = if is_tight {
+fn disk_space_message(is_low: bool) -> String {
+    let text = if is_low {
         "the disk of the data-dir is full: commands that change all nodes are refused while this node leads."
     } else {
         "the disk of the data-dir has room again."
@@ -155,11 +158,11 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
         // After an error, redb rejects all writes until the database is reopened.
         let closed = store.close();
         store = loop {
-            thread::sleep(AGAIN);
-            if batch.ending.load(Ordering::Relaxed) {
+            thread::sleep(DISK_FULL_RETRY_INTERVAL);
+            if batch.shutting_down.load(Ordering::Relaxed) {
                 return (None, Err(error));
             }
-            match Store::open_again(closed.clone()) {
+            match Store::reopen(closed.clone()) {
                 Ok(store) => break store,
                 Err(error) if error.is_for_want_of_room() => {}
                 Err(error) => return (None, Err(error)),
@@ -169,18 +172,18 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
 }
 
 /// Receiving end of the write queue.
-pub(crate) struct Work {
+pub(crate) struct WriteQueue {
     queue: mpsc::Receiver<Job>,
-    busy: Busy,
-    ending: Arc<AtomicBool>,
+    busy: BusySince,
+    shutting_down: Arc<AtomicBool>,
 }
 
-impl Work {
+impl WriteQueue {
     /// Blocks for jobs and merges all queued ones into a batch. Returns `None` once the queue is
     /// closed.
     fn next_blocking(&mut self) -> Option<Batch> {
         let mut jobs = Vec::new();
-        (self.queue.blocking_recv_many(&mut jobs, QUEUE) > 0).then(|| self.batch(jobs))
+        (self.queue.blocking_recv_many(&mut jobs, QUEUE_CAPACITY) > 0).then(|| self.batch(jobs))
     }
 
     /// Awaits jobs and merges all queued ones into a batch. Returns `None` once the queue is
@@ -188,45 +191,50 @@ impl Work {
     #[cfg(test)]
     pub(crate) async fn next(&mut self) -> Option<Batch> {
         let mut jobs = Vec::new();
-        (self.queue.recv_many(&mut jobs, QUEUE).await > 0).then(|| self.batch(jobs))
+        (self.queue.recv_many(&mut jobs, QUEUE_CAPACITY).await > 0).then(|| self.batch(jobs))
     }
 
     fn batch(&self, jobs: Vec<Job>) -> Batch {
-        mark(&self.busy, Some(now()));
-        let (mut writes, mut told) = (Vec::new(), Vec::with_capacity(jobs.len()));
+        set_busy(&self.busy, Some(now()));
+        let (mut writes, mut callbacks) = (Vec::new(), Vec::with_capacity(jobs.len()));
         for job in jobs {
             writes.extend(job.writes);
-            told.push(job.done);
+            callbacks.push(job.done);
         }
-        Batch { writes, told, busy: Arc::clone(&self.busy), ending: Arc::clone(&self.ending) }
+        Batch {
+            writes,
+            callbacks,
+            busy: Arc::clone(&self.busy),
+            shutting_down: Arc::clone(&self.shutting_down),
+        }
     }
 }
 
 /// Writes that are committed in one transaction.
 pub(crate) struct Batch {
     pub(crate) writes: Vec<Write>,
-    told: Vec<Done>,
-    busy: Busy,
-    ending: Arc<AtomicBool>,
+    callbacks: Vec<Done>,
+    busy: BusySince,
+    shutting_down: Arc<AtomicBool>,
 }
 
 impl Batch {
     /// Passes the result to the callback of every job in the batch.
-    pub(crate) fn end(self, result: Result<(), Error>) {
-        mark(&self.busy, None);
+    pub(crate) fn complete(self, result: Result<(), Error>) {
+        set_busy(&self.busy, None);
         if let Err(error) = &result {
             tracing::error!("cluster: {error}");
         }
-        self.told.into_iter().for_each(|done| done(repeat(&result)));
+        self.callbacks.into_iter().for_each(|done| done(copy_result(&result)));
     }
 }
 
-fn mark(busy: &Busy, since: Option<Instant>) {
+fn set_busy(busy: &BusySince, since: Option<Instant>) {
     *busy.lock().unwrap_or_else(PoisonError::into_inner) = since;
 }
 
 /// Copies a result for one callback, since `Error` is not `Clone`.
-fn repeat(result: &Result<(), Error>) -> io::Result<()> {
+fn copy_result(result: &Result<(), Error>) -> io::Result<()> {
     match result {
         Ok(()) => Ok(()),
         Err(error) => Err(io::Error::other(error.to_string())),

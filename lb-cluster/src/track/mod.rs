@@ -3,7 +3,7 @@
 //! The privileged monitor process runs the scripts and takes them from the configuration. The node
 //! receives only the number of failing scripts.
 
-mod count;
+mod rise_fall;
 mod runner;
 
 pub use runner::{Tracker, Watch, pair};

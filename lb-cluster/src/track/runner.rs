@@ -1,7 +1,7 @@
 //! Runs each `track-script` on its own thread and reports the results to the node.
 
 use super::Script;
-use super::count::Count;
+use super::rise_fall::RiseFall;
 use lb_core::process::{self, Severity};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -19,7 +19,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// Maximum interval at which a running script is polled for exit.
-const LOOK: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Creates the channel from the script threads to the node. Its two ends may be used in different
 /// processes.
@@ -29,7 +29,7 @@ const LOOK: Duration = Duration::from_millis(20);
 pub fn pair() -> io::Result<(Watch, OwnedFd)> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
-    Ok((Watch { socket: ours, ill: 0, tracker: None }, theirs))
+    Ok((Watch { socket: ours, failing: 0, tracker: None }, theirs))
 }
 
 /// The node's end of the script channel. Dropping it stops the scripts and joins their threads if
@@ -38,7 +38,7 @@ pub fn pair() -> io::Result<(Watch, OwnedFd)> {
 pub struct Watch {
     socket: OwnedFd,
     /// Number of failing scripts, as last reported.
-    ill: u8,
+    failing: u8,
     tracker: Option<Tracker>,
 }
 
@@ -53,9 +53,9 @@ impl Watch {
     pub fn is_well(&mut self) -> bool {
         let mut packet = [0];
         while let Ok(1) = recv(self.socket.as_raw_fd(), &mut packet, MsgFlags::empty()) {
-            [self.ill] = packet;
+            [self.failing] = packet;
         }
-        self.ill == 0
+        self.failing == 0
     }
 }
 
@@ -78,10 +78,10 @@ impl Tracker {
     /// # Errors
     /// Fails if a thread cannot be spawned.
     pub fn start(watch: OwnedFd, scripts: Vec<Script>) -> io::Result<Self> {
-        let (watch, ill) = (Arc::new(watch), Arc::<Mutex<u8>>::default());
+        let (watch, failing) = (Arc::new(watch), Arc::<Mutex<u8>>::default());
         let start = |script| {
-            let (watch, ill) = (Arc::clone(&watch), Arc::clone(&ill));
-            thread::Builder::new().name("lb-track".into()).spawn(move || run(&script, &watch, &ill))
+            let (watch, failing) = (Arc::clone(&watch), Arc::clone(&failing));
+            thread::Builder::new().name("lb-track".into()).spawn(move || run(&script, &watch, &failing))
         };
         scripts.into_iter().map(start).collect::<io::Result<_>>().map(Self)
     }
@@ -96,16 +96,16 @@ impl Tracker {
 
 /// Returns whether the node has disconnected. It never writes, so any result other than would-block
 /// means that it has.
-fn is_alone(watch: &OwnedFd) -> bool {
+fn is_disconnected(watch: &OwnedFd) -> bool {
     !matches!(recv(watch.as_raw_fd(), &mut [0], MsgFlags::empty()), Err(Errno::EAGAIN | Errno::EINTR))
 }
 
-fn run(script: &Script, watch: &OwnedFd, ill: &Mutex<u8>) {
-    let mut count = Count::default();
-    while !is_alone(watch) {
+fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>) {
+    let mut count = RiseFall::default();
+    while !is_disconnected(watch) {
         let begun = Instant::now();
-        let Some(result) = try_once(script, watch) else { return };
-        if count.note(result.is_ok(), (script.rise, script.fall)) {
+        let Some(result) = run_once(script, watch) else { return };
+        if count.record(result.is_ok(), (script.rise, script.fall)) {
             let name = script.words.join(" ");
             let (severity, text) = match &result {
                 Ok(()) => (Severity::Notice, format!("cluster: track-script '{name}' succeeds again.")),
@@ -114,22 +114,22 @@ fn run(script: &Script, watch: &OwnedFd, ill: &Mutex<u8>) {
                     (Severity::Warning, format!("cluster: track-script '{name}' {why}: {rest}."))
                 }
             };
-            process::tell(severity, &text);
+            process::report(severity, &text);
             // Hold the lock while sending, so that the last message carries the current count.
-            let mut ill = ill.lock().unwrap_or_else(PoisonError::into_inner);
-            *ill = if result.is_ok() { ill.saturating_sub(1) } else { ill.saturating_add(1) };
+            let mut failing = failing.lock().unwrap_or_else(PoisonError::into_inner);
+            *failing = if result.is_ok() { failing.saturating_sub(1) } else { failing.saturating_add(1) };
             // A full socket means that the node has stalled and is unhealthy anyway.
-            let _ = send(watch.as_raw_fd(), &[*ill], MsgFlags::MSG_NOSIGNAL);
+            let _ = send(watch.as_raw_fd(), &[*failing], MsgFlags::MSG_NOSIGNAL);
         }
         while let Some(rest) = script.interval.checked_sub(begun.elapsed()) {
-            if is_alone(watch) {
+            if is_disconnected(watch) {
                 return;
             }
             // `poll` wakes early if the node disconnects. The timeout is rounded up to whole
             // milliseconds.
             let rest = PollTimeout::try_from(rest + Duration::from_millis(1)).unwrap_or(PollTimeout::MAX);
             if poll(&mut [PollFd::new(watch.as_fd(), PollFlags::POLLIN)], rest).is_err() {
-                thread::sleep(LOOK);
+                thread::sleep(MAX_POLL_INTERVAL);
             }
         }
     }
@@ -137,7 +137,7 @@ fn run(script: &Script, watch: &OwnedFd, ill: &Mutex<u8>) {
 
 /// Runs the script once and returns its result with any failure reason, or `None` if the node has
 /// disconnected.
-fn try_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
+fn run_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
     let (program, arguments) = script.words.split_first()?;
     let started = process::program(program)
         .args(arguments)
@@ -159,18 +159,18 @@ fn try_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
             Err(error) => return Some(Err(format!("is lost ({error})"))),
             Ok(None) => {}
         }
-        let is_alone = is_alone(watch);
-        if is_alone || Instant::now() >= ends {
+        let disconnected = is_disconnected(watch);
+        if disconnected || Instant::now() >= ends {
             // Kill the whole process group, including the script's children.
             if let Ok(group) = i32::try_from(child.id()) {
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
             }
             let _ = child.wait();
             let late = format!("takes more than {} ms", script.limit.as_millis());
-            return (!is_alone).then_some(Err(late));
+            return (!disconnected).then_some(Err(late));
         }
         thread::sleep(pause);
-        pause = (pause * 2).min(LOOK);
+        pause = (pause * 2).min(MAX_POLL_INTERVAL);
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
         Script { words, interval: Duration::from_millis(5), limit, rise: 1, fall: 1 }
     }
 
-    fn turns(watch: &mut Watch, well: bool) {
+    fn wait_for_state(watch: &mut Watch, well: bool) {
         let begun = Instant::now();
         while watch.is_well() != well {
             assert!(begun.elapsed() < Duration::from_secs(30));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_hears_of_failures_and_of_their_end() {
+    fn failures_and_recoveries_are_reported() {
         let home = tempfile::tempdir().unwrap();
         let [first, second] = ["first", "second"].map(|name| home.path().join(name));
         let scripts = [&first, &second].map(|file| {
@@ -204,22 +204,22 @@ mod tests {
         let mut watch = watch.with(Tracker::start(theirs, scripts.to_vec()).unwrap());
         assert!(watch.is_well());
         std::fs::write(&first, "").unwrap();
-        turns(&mut watch, false);
+        wait_for_state(&mut watch, false);
         std::fs::write(&second, "").unwrap();
         std::fs::remove_file(&first).unwrap();
         // One script's recovery must not mask the other's failure, in either report order.
         thread::sleep(Duration::from_millis(100));
-        turns(&mut watch, false);
+        wait_for_state(&mut watch, false);
         std::fs::remove_file(&second).unwrap();
-        turns(&mut watch, true);
+        wait_for_state(&mut watch, true);
     }
 
     #[test]
-    fn a_script_that_hangs_fails_and_ends_with_the_node() {
+    fn hung_script_fails_and_is_killed_on_shutdown() {
         let (watch, theirs) = pair().unwrap();
         let hangs = vec![script("sleep 600", Duration::from_millis(20))];
         let mut watch = watch.with(Tracker::start(theirs, hangs).unwrap());
-        turns(&mut watch, false);
+        wait_for_state(&mut watch, false);
         drop(watch);
         let (watch, theirs) = pair().unwrap();
         let hangs = vec![script("sleep 600", Duration::from_secs(600))];

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Live transport counters of one node.
 #[derive(Debug, Default)]
 pub struct Counters {
-    strangers: AtomicU64,
-    crowded: AtomicU64,
+    unknown_sources: AtomicU64,
+    over_limit: AtomicU64,
     handshakes: AtomicU64,
-    terms: AtomicU64,
+    settings_mismatches: AtomicU64,
     malformed: AtomicU64,
     requests: AtomicU64,
 }
@@ -33,10 +33,10 @@ pub struct Counted {
 /// Selects the transport counter to increment.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
-    Stranger,
-    Crowded,
+    UnknownSource,
+    TooManyConnections,
     Handshake,
-    Terms,
+    SettingsMismatch,
     Malformed,
     Request,
 }
@@ -44,10 +44,10 @@ pub(super) enum Event {
 impl Counters {
     pub(super) fn count(&self, event: Event) {
         let counter = match event {
-            Event::Stranger => &self.strangers,
-            Event::Crowded => &self.crowded,
+            Event::UnknownSource => &self.unknown_sources,
+            Event::TooManyConnections => &self.over_limit,
             Event::Handshake => &self.handshakes,
-            Event::Terms => &self.terms,
+            Event::SettingsMismatch => &self.settings_mismatches,
             Event::Malformed => &self.malformed,
             Event::Request => &self.requests,
         };
@@ -58,10 +58,10 @@ impl Counters {
     pub fn read(&self) -> Counted {
         let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counted {
-            strangers: value(&self.strangers),
-            crowded: value(&self.crowded),
+            strangers: value(&self.unknown_sources),
+            crowded: value(&self.over_limit),
             handshakes: value(&self.handshakes),
-            terms: value(&self.terms),
+            terms: value(&self.settings_mismatches),
             malformed: value(&self.malformed),
             requests: value(&self.requests),
         }

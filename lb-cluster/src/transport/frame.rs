@@ -1,6 +1,6 @@
 //! Frame format: version (1 byte), type (1 byte), little-endian body length (4 bytes), body.
 
-use super::{Error, FRAME};
+use super::{Error, FRAME_TIMEOUT};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
@@ -9,21 +9,21 @@ use tokio::time::timeout;
 pub const MAX_BODY: usize = 1 << 20;
 /// Protocol version, covering both the framing and the payloads.
 const VERSION: u8 = 1;
-const HEADER: usize = 6;
+const HEADER_SIZE: usize = 6;
 
 /// Frame type. The discriminants are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Kind {
-    Greeting = 1,
+pub(super) enum FrameType {
+    Hello = 1,
     Request = 2,
-    Answer = 3,
+    Response = 3,
     Refusal = 4,
 }
 
-impl Kind {
+impl FrameType {
     fn of(byte: u8) -> Option<Self> {
-        [Self::Greeting, Self::Request, Self::Answer, Self::Refusal]
+        [Self::Hello, Self::Request, Self::Response, Self::Refusal]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }
@@ -33,10 +33,14 @@ impl Kind {
 ///
 /// # Errors
 /// Fails if the body is too large, the connection breaks, or writing takes more than two seconds.
-pub(super) async fn write(to: &mut (impl AsyncWrite + Unpin), kind: Kind, body: &[u8]) -> Result<(), Error> {
+pub(super) async fn write(
+    to: &mut (impl AsyncWrite + Unpin),
+    kind: FrameType,
+    body: &[u8],
+) -> Result<(), Error> {
     let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= MAX_BODY);
     let length = length.ok_or(Error::Malformed("longer than 1 MiB"))?;
-    let mut frame = Vec::with_capacity(HEADER + body.len());
+    let mut frame = Vec::with_capacity(HEADER_SIZE + body.len());
     frame.extend_from_slice(&[VERSION, kind as u8]);
     frame.extend_from_slice(&length.to_le_bytes());
     frame.extend_from_slice(body);
@@ -44,7 +48,7 @@ pub(super) async fn write(to: &mut (impl AsyncWrite + Unpin), kind: Kind, body: 
         to.write_all(&frame).await?;
         to.flush().await
     };
-    Ok(timeout(FRAME, sent).await.map_err(|_| Error::Late(FRAME))??)
+    Ok(timeout(FRAME_TIMEOUT, sent).await.map_err(|_| Error::Late(FRAME_TIMEOUT))??)
 }
 
 /// Reads a frame, waiting up to `idle` for its first byte. Returns `None` if the peer closes the
@@ -55,8 +59,8 @@ pub(super) async fn write(to: &mut (impl AsyncWrite + Unpin), kind: Kind, body: 
 pub(super) async fn read(
     from: &mut (impl AsyncRead + Unpin),
     idle: Duration,
-) -> Result<Option<(Kind, Vec<u8>)>, Error> {
-    let mut header = [0; HEADER];
+) -> Result<Option<(FrameType, Vec<u8>)>, Error> {
+    let mut header = [0; HEADER_SIZE];
     let (first, rest) = header.split_at_mut(1);
     if timeout(idle, from.read(first)).await.map_err(|_| Error::Late(idle))?? == 0 {
         return Ok(None);
@@ -69,7 +73,7 @@ pub(super) async fn read(
         let [kind, length @ ..] = rest else {
             return Err(Error::Malformed("without a header"));
         };
-        let kind = Kind::of(*kind).ok_or(Error::Malformed("of an unknown kind"))?;
+        let kind = FrameType::of(*kind).ok_or(Error::Malformed("of an unknown kind"))?;
         let length = length.iter().rev().fold(0, |length, byte| length << 8 | usize::from(*byte));
         if length > MAX_BODY {
             return Err(Error::Malformed("longer than 1 MiB"));
@@ -78,5 +82,5 @@ pub(super) async fn read(
         from.read_exact(&mut body).await?;
         Ok(Some((kind, body)))
     };
-    timeout(FRAME, remainder).await.map_err(|_| Error::Malformed("too slow"))?
+    timeout(FRAME_TIMEOUT, remainder).await.map_err(|_| Error::Malformed("too slow"))?
 }

@@ -15,7 +15,7 @@ use openssl::x509::{X509, X509Ref, X509StoreContext};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// Minimum length of the shared secret, in bytes.
-const MIN_SECRET: usize = 16;
+const MIN_SECRET_LENGTH: usize = 16;
 /// TLS PSK identity, equal on all nodes. The node name is sent after the TLS handshake.
 const PSK_IDENTITY: &[u8] = b"lb-cluster\0";
 
@@ -47,7 +47,7 @@ impl Credentials {
 #[derive(Clone)]
 pub struct Identity {
     context: Arc<RwLock<SslContext>>,
-    by_name: bool,
+    uses_certificates: bool,
 }
 
 impl Identity {
@@ -64,8 +64,8 @@ impl Identity {
             }
             Credentials::Secret(secret) => {
                 let secret = secret.trim_ascii();
-                if secret.len() < MIN_SECRET {
-                    return Err(Error::Tls(format!("the secret is shorter than {MIN_SECRET} bytes")));
+                if secret.len() < MIN_SECRET_LENGTH {
+                    return Err(Error::Tls(format!("the secret is shorter than {MIN_SECRET_LENGTH} bytes")));
                 }
                 let context = pre_shared(sha256(secret)).map_err(|error| Error::Tls(error.to_string()))?;
                 Ok(Self::of(context, false))
@@ -73,8 +73,8 @@ impl Identity {
         }
     }
 
-    fn of(context: SslContext, by_name: bool) -> Self {
-        Self { context: Arc::new(RwLock::new(context)), by_name }
+    fn of(context: SslContext, uses_certificates: bool) -> Self {
+        Self { context: Arc::new(RwLock::new(context)), uses_certificates }
     }
 
     fn context(&self) -> SslContext {
@@ -84,21 +84,21 @@ impl Identity {
     /// Uses the credentials of `other` for new connections. Does nothing if that would switch
     /// between certificates and a secret.
     pub fn renew(&self, other: &Self) {
-        if self.by_name == other.by_name {
+        if self.uses_certificates == other.uses_certificates {
             *self.context.write().unwrap_or_else(PoisonError::into_inner) = other.context();
         }
     }
 
     /// Returns whether these credentials can authenticate a node called `name`.
     pub fn is_of(&self, name: &str) -> bool {
-        let carried = |session: Ssl| session.certificate().is_some_and(|own| carries(own, name));
-        !self.by_name || self.session().is_ok_and(carried)
+        let carried = |session: Ssl| session.certificate().is_some_and(|own| has_dns_name(own, name));
+        !self.uses_certificates || self.session().is_ok_and(carried)
     }
 
     /// Returns the days until the certificate expires (negative if expired), or `None` when using a
     /// secret.
     pub fn days_left(&self) -> Option<i32> {
-        let session = self.session().ok().filter(|_| self.by_name)?;
+        let session = self.session().ok().filter(|_| self.uses_certificates)?;
         days_until(session.certificate()?).ok()
     }
 
@@ -108,14 +108,15 @@ impl Identity {
     }
 
     /// Returns whether the peer's certificate contains `name`. Always true with a shared secret.
-    pub(super) fn proves(&self, session: &SslRef, name: &str) -> bool {
-        !self.by_name || session.peer_certificate().is_some_and(|certificate| carries(&certificate, name))
+    pub(super) fn verify_peer_name(&self, session: &SslRef, name: &str) -> bool {
+        !self.uses_certificates
+            || session.peer_certificate().is_some_and(|certificate| has_dns_name(&certificate, name))
     }
 }
 
 /// Returns whether `name` is a DNS subject alternative name of the certificate. The common name is
 /// ignored.
-fn carries(certificate: &X509Ref, name: &str) -> bool {
+fn has_dns_name(certificate: &X509Ref, name: &str) -> bool {
     let names = certificate.subject_alt_names();
     names.is_some_and(|names| names.iter().any(|known| known.dnsname() == Some(name)))
 }
@@ -126,9 +127,9 @@ fn is_signed(crt: &[u8], ca: &[u8]) -> Result<bool, ErrorStack> {
     for authority in X509::stack_from_pem(ca)? {
         authorities.add_cert(authority)?;
     }
-    let mut whenever = X509VerifyParam::new()?;
-    whenever.set_flags(X509VerifyFlags::NO_CHECK_TIME)?;
-    authorities.set_param(&whenever)?;
+    let mut params = X509VerifyParam::new()?;
+    params.set_flags(X509VerifyFlags::NO_CHECK_TIME)?;
+    authorities.set_param(&params)?;
     let mut certificates = X509::stack_from_pem(crt)?.into_iter();
     let Some(own) = certificates.next() else { return Ok(false) };
     let mut chain = Stack::new()?;
@@ -169,18 +170,18 @@ fn pre_shared(key: [u8; 32]) -> Result<SslContext, ErrorStack> {
     builder.set_cipher_list("ECDHE-PSK-CHACHA20-POLY1305")?;
     builder.set_psk_client_callback(move |_, _, identity, secret| {
         let fits = identity.get_mut(..PSK_IDENTITY.len()).map(|place| place.copy_from_slice(PSK_IDENTITY));
-        Ok(fits.map_or(0, |()| put(secret, &key)))
+        Ok(fits.map_or(0, |()| copy_key(secret, &key)))
     });
     builder.set_psk_server_callback(move |_, identity, secret| {
         let known =
             identity.is_some_and(|identity| PSK_IDENTITY.starts_with(identity) && !identity.is_empty());
-        Ok(if known { put(secret, &key) } else { 0 })
+        Ok(if known { copy_key(secret, &key) } else { 0 })
     });
     Ok(finish(builder))
 }
 
 /// Copies the key into OpenSSL's buffer and returns its length, or 0 if it does not fit.
-fn put(place: &mut [u8], key: &[u8; 32]) -> usize {
+fn copy_key(place: &mut [u8], key: &[u8; 32]) -> usize {
     place.get_mut(..key.len()).map_or(0, |place| {
         place.copy_from_slice(key);
         key.len()

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Validity period of generated certificates, in days.
-const DAYS: i32 = 3650;
+const VALIDITY_DAYS: i32 = 3650;
 
 /// Certificate authority that signs node certificates.
 pub struct Authority {
@@ -28,7 +28,7 @@ impl Authority {
     /// Fails if OpenSSL reports an error.
     pub fn new() -> Result<Self, ErrorStack> {
         let key = key()?;
-        let mut builder = begin("lb cluster", &key, DAYS)?;
+        let mut builder = certificate_builder("lb cluster", &key, VALIDITY_DAYS)?;
         builder.append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
         builder.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().build()?)?;
         let issuer = name("lb cluster")?;
@@ -67,14 +67,14 @@ impl Authority {
     /// # Errors
     /// Fails if the name cannot be encoded in a certificate.
     pub fn node(&self, node: &str) -> Result<Vec<u8>, ErrorStack> {
-        self.node_for(node, DAYS)
+        self.node_for(node, VALIDITY_DAYS)
     }
 
     /// Issues a node certificate that expires in `days` days, or has already expired if `days` is
     /// negative.
     pub(super) fn node_for(&self, node: &str, days: i32) -> Result<Vec<u8>, ErrorStack> {
         let key = key()?;
-        let mut builder = begin(node, &key, days)?;
+        let mut builder = certificate_builder(node, &key, days)?;
         builder.set_issuer_name(self.certificate.subject_name())?;
         builder.append_extension(BasicConstraints::new().critical().build()?)?;
         builder.append_extension(KeyUsage::new().critical().digital_signature().build()?)?;
@@ -105,7 +105,7 @@ fn name(common: &str) -> Result<openssl::x509::X509Name, ErrorStack> {
     Ok(name.build())
 }
 
-fn begin(common: &str, key: &PKey<Private>, days: i32) -> Result<X509Builder, ErrorStack> {
+fn certificate_builder(common: &str, key: &PKey<Private>, days: i32) -> Result<X509Builder, ErrorStack> {
     let mut serial = BigNum::new()?;
     serial.rand(127, MsbOption::MAYBE_ZERO, false)?;
     let mut builder = X509Builder::new()?;

@@ -1,7 +1,7 @@
 //! Client side of the transport: a lazily established, reused connection to one peer.
 
-use super::frame::{self, Kind};
-use super::{Error, Greeting, HANDSHAKE, Identity};
+use super::frame::{self, FrameType};
+use super::{Error, HANDSHAKE_TIMEOUT, Hello, Identity};
 use crate::state::Member;
 use futures_util::FutureExt;
 use std::net::{IpAddr, SocketAddr};
@@ -16,11 +16,11 @@ use tokio_openssl::SslStream;
 /// Buffered TLS stream, so that a small frame takes a single read.
 pub(super) type Stream = BufReader<SslStream<TcpStream>>;
 /// Size of the read buffer, in bytes.
-const SHORT: usize = 512;
+const READ_BUFFER_SIZE: usize = 512;
 
 /// Adds a read buffer to an established TLS stream.
 pub(super) fn buffered(stream: SslStream<TcpStream>) -> Stream {
-    BufReader::with_capacity(SHORT, stream)
+    BufReader::with_capacity(READ_BUFFER_SIZE, stream)
 }
 
 /// Local identity and settings presented in a handshake.
@@ -63,13 +63,13 @@ impl Link {
     }
 
     /// Detaches the connection, if any, for reuse by another link to the same peer.
-    pub(crate) fn leave(&mut self) -> Option<Connection> {
+    pub(crate) fn detach_connection(&mut self) -> Option<Connection> {
         let left = std::mem::take(&mut self.connection);
         (left.stream.is_some() || left.handshake.is_some()).then_some(left)
     }
 
     /// Adopts a connection detached from another link to the same peer.
-    pub(crate) fn resume(&mut self, connection: Connection) {
+    pub(crate) fn attach_connection(&mut self, connection: Connection) {
         self.connection = connection;
     }
 
@@ -99,14 +99,14 @@ impl Link {
         let exchange = async {
             if let Some(mut stream) = kept {
                 sent = true;
-                match ask(&mut stream, request).await {
+                match round_trip(&mut stream, request).await {
                     Err(Error::Io(_)) => {}
                     other => return other.map(|answer| (stream, answer)),
                 }
             }
             let mut stream = self.connect().await?;
             sent = true;
-            let answer = ask(&mut stream, request).await?;
+            let answer = round_trip(&mut stream, request).await?;
             Ok((stream, answer))
         };
         let exchanged = timeout(limit, exchange).await;
@@ -114,7 +114,7 @@ impl Link {
         let (stream, (kind, answer)) = exchanged.map_err(|_| Error::Late(limit))??;
         self.connection.stream = Some(stream);
         match kind {
-            Kind::Answer => Ok(answer),
+            FrameType::Response => Ok(answer),
             _ => Err(Error::Refused(String::from_utf8_lossy(&answer).into_owned())),
         }
     }
@@ -122,7 +122,7 @@ impl Link {
     /// Establishes a connection, resuming a handshake that an earlier call left unfinished.
     pub(super) async fn connect(&mut self) -> Result<Stream, Error> {
         if let Some(begun) =
-            self.connection.handshake.as_mut().filter(|begun| begun.since.elapsed() < HANDSHAKE)
+            self.connection.handshake.as_mut().filter(|begun| begun.since.elapsed() < HANDSHAKE_TIMEOUT)
         {
             let connected = (&mut begun.task).await;
             self.connection.handshake = None;
@@ -133,8 +133,8 @@ impl Link {
         // Restart the TCP connect on every call, so that a recovered node is reached without
         // waiting for a SYN retransmission.
         let tcp = dial(self.caller.me.address.ip(), self.peer.address).await?;
-        let handshake = timeout(HANDSHAKE, handshake(self.caller.clone(), self.peer.clone(), tcp));
-        let handshake = async { handshake.await.unwrap_or(Err(Error::Late(HANDSHAKE))) };
+        let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(self.caller.clone(), self.peer.clone(), tcp));
+        let handshake = async { handshake.await.unwrap_or(Err(Error::Late(HANDSHAKE_TIMEOUT))) };
         let begun = Handshake { task: tokio::spawn(handshake), since: Instant::now() };
         let connected = (&mut self.connection.handshake.insert(begun).task).await;
         self.connection.handshake = None;
@@ -156,13 +156,13 @@ async fn handshake(caller: Caller, peer: Member, tcp: TcpStream) -> Result<Strea
         SslStream::new(caller.identity.session()?, tcp).map_err(|error| Error::Tls(error.to_string()))?;
     Pin::new(&mut stream).connect().await.map_err(|error| Error::Tls(error.to_string()))?;
     let mut stream = buffered(stream);
-    let greeting = Greeting { name: caller.me.name, terms: caller.terms };
-    greet(&mut stream, &greeting).await?;
-    let theirs = greeted(&mut stream).await?;
-    if theirs.name != peer.name || !caller.identity.proves(stream.get_ref().ssl(), &theirs.name) {
+    let hello = Hello { name: caller.me.name, terms: caller.terms };
+    send_hello(&mut stream, &hello).await?;
+    let theirs = receive_hello(&mut stream).await?;
+    if theirs.name != peer.name || !caller.identity.verify_peer_name(stream.get_ref().ssl(), &theirs.name) {
         return Err(Error::WrongPeer { called: peer.name, answered: theirs.name });
     }
-    if theirs.terms != greeting.terms {
+    if theirs.terms != hello.terms {
         return Err(Error::OtherTerms);
     }
     Ok(stream)
@@ -173,26 +173,26 @@ fn is_open(stream: &Stream) -> bool {
     !matches!(stream.get_ref().get_ref().peek(&mut [0]).now_or_never(), Some(Ok(0) | Err(_)))
 }
 
-async fn ask(stream: &mut Stream, request: &[u8]) -> Result<(Kind, Vec<u8>), Error> {
-    frame::write(stream, Kind::Request, request).await?;
+async fn round_trip(stream: &mut Stream, request: &[u8]) -> Result<(FrameType, Vec<u8>), Error> {
+    frame::write(stream, FrameType::Request, request).await?;
     // No timeout here; the caller applies its own.
     match frame::read(stream, Duration::MAX).await? {
         None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
-        Some(answer @ (Kind::Answer | Kind::Refusal, _)) => Ok(answer),
+        Some(answer @ (FrameType::Response | FrameType::Refusal, _)) => Ok(answer),
         Some(_) => Err(Error::Malformed("not an answer")),
     }
 }
 
 /// Sends this node's name and settings fingerprint.
-pub(super) async fn greet(stream: &mut Stream, greeting: &Greeting) -> Result<(), Error> {
-    let body = postcard::to_allocvec(greeting).map_err(|_| Error::Malformed("a greeting too long"))?;
-    frame::write(stream, Kind::Greeting, &body).await
+pub(super) async fn send_hello(stream: &mut Stream, hello: &Hello) -> Result<(), Error> {
+    let body = postcard::to_allocvec(hello).map_err(|_| Error::Malformed("a greeting too long"))?;
+    frame::write(stream, FrameType::Hello, &body).await
 }
 
 /// Receives the peer's name and settings fingerprint.
-pub(super) async fn greeted(stream: &mut Stream) -> Result<Greeting, Error> {
-    match frame::read(stream, HANDSHAKE).await? {
-        Some((Kind::Greeting, body)) => {
+pub(super) async fn receive_hello(stream: &mut Stream) -> Result<Hello, Error> {
+    match frame::read(stream, HANDSHAKE_TIMEOUT).await? {
+        Some((FrameType::Hello, body)) => {
             postcard::from_bytes(&body).map_err(|_| Error::Malformed("no greeting"))
         }
         Some(_) => Err(Error::Malformed("not a greeting")),

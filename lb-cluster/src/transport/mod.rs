@@ -14,22 +14,24 @@ mod link;
 mod roster;
 mod server;
 
+#[doc(hidden)]
+pub use crate::compat::transport::*;
 pub use counters::{Counted, Counters};
 pub use frame::MAX_BODY;
 pub use identity::{Credentials, Identity};
 pub(crate) use link::Connection;
 pub use link::{Caller, Link};
 pub use roster::Roster;
-pub use server::{Doors, Handler, serve, serve_all};
+pub use server::{Handler, ServiceRegistry, serve, serve_all};
 
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
 /// Timeout for the TLS handshake and the exchange of node identities.
-const HANDSHAKE: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for transferring one frame, from its first byte.
-const FRAME: Duration = Duration::from_secs(2);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Error of a request to a peer.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +66,7 @@ pub enum Error {
 
 /// First message of each side after the TLS handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Greeting {
+struct Hello {
     /// Name of the sending node.
     name: String,
     /// Settings fingerprint, which must be equal on all nodes of a cluster.

@@ -6,10 +6,10 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 /// Shared allow list of peers, updated when the membership changes.
 #[derive(Clone, Debug, Default)]
-pub struct Roster(Arc<RwLock<Known>>);
+pub struct Roster(Arc<RwLock<Entries>>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Entries {
     members: Vec<Member>,
     /// Additional nodes that members have reported as part of the cluster.
     vouched: Vec<Member>,
@@ -18,7 +18,7 @@ struct Known {
 impl Roster {
     /// Creates a roster of `members`.
     pub fn new(members: Vec<Member>) -> Self {
-        Self(Arc::new(RwLock::new(Known { members, vouched: Vec::new() })))
+        Self(Arc::new(RwLock::new(Entries { members, vouched: Vec::new() })))
     }
 
     /// Replaces the members. A removed node's connections are closed at their next request.
@@ -32,7 +32,7 @@ impl Roster {
     }
 
     /// Returns whether any allowed node has the address `source`.
-    pub(super) fn knows(&self, source: IpAddr) -> bool {
+    pub(super) fn allows_address(&self, source: IpAddr) -> bool {
         self.find(|member| member.address.ip() == source).is_some()
     }
 
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_vouched_for_is_let_in_until_nobody_does() {
+    fn vouched_node_is_admitted_until_the_list_is_replaced() {
         let member = |name: &str, host| Member {
             name: name.to_owned(),
             address: ([10, 0, 0, host], 7000).into(),
@@ -60,14 +60,14 @@ mod tests {
         };
         let address = |host| IpAddr::from([10, 0, 0, host]);
         let roster = Roster::new(vec![member("a", 1)]);
-        assert!(roster.knows(address(1)) && !roster.knows(address(4)));
+        assert!(roster.allows_address(address(1)) && !roster.allows_address(address(4)));
         roster.vouch(vec![member("d", 4)]);
-        assert!(roster.knows(address(4)) && roster.member("d", address(4)).is_some());
+        assert!(roster.allows_address(address(4)) && roster.member("d", address(4)).is_some());
         assert_eq!(roster.member("d", address(1)), None);
         // Applying an older membership change does not revoke the vouched node.
         roster.replace(vec![member("a", 1), member("b", 2)]);
-        assert!(roster.knows(address(4)));
+        assert!(roster.allows_address(address(4)));
         roster.vouch(Vec::new());
-        assert!(!roster.knows(address(4)) && roster.knows(address(2)));
+        assert!(!roster.allows_address(address(4)) && roster.allows_address(address(2)));
     }
 }

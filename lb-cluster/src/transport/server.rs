@@ -2,9 +2,9 @@
 //! settings fingerprint.
 
 use super::counters::Event;
-use super::frame::{self, Kind};
-use super::link::{Caller, Stream, buffered, greet, greeted};
-use super::{Counters, Error, Greeting, HANDSHAKE, Roster};
+use super::frame::{self, FrameType};
+use super::link::{Caller, Stream, buffered, receive_hello, send_hello};
+use super::{Counters, Error, HANDSHAKE_TIMEOUT, Hello, Roster};
 use crate::state::Member;
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -17,9 +17,9 @@ use tokio_openssl::SslStream;
 
 /// Maximum connections per source address and service: enough for the requests, heartbeats and
 /// snapshots of a few members on one host.
-const PER_SOURCE: usize = 32;
+const MAX_CONNECTIONS_PER_SOURCE: usize = 32;
 /// Time after which an idle connection is closed.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Handler for requests from authenticated peers.
 pub trait Handler: Send + Sync + 'static {
@@ -31,7 +31,7 @@ pub trait Handler: Send + Sync + 'static {
 }
 
 /// Registered service: a request handler and the peers allowed to use it.
-struct Door<H> {
+struct ServiceEntry<H> {
     me: Caller,
     roster: Roster,
     counters: Arc<Counters>,
@@ -40,50 +40,50 @@ struct Door<H> {
 
 /// Shared registry of the services on one listener. Services can be added and removed while it
 /// runs.
-pub struct Doors<H>(Arc<RwLock<Vec<Arc<Door<H>>>>>);
+pub struct ServiceRegistry<H>(Arc<RwLock<Vec<Arc<ServiceEntry<H>>>>>);
 
-impl<H> Clone for Doors<H> {
+impl<H> Clone for ServiceRegistry<H> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<H> Default for Doors<H> {
+impl<H> Default for ServiceRegistry<H> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
 /// Guard that unregisters a service when dropped.
-struct Open<H> {
-    doors: Doors<H>,
-    door: Arc<Door<H>>,
+struct Registration<H> {
+    registry: ServiceRegistry<H>,
+    service: Arc<ServiceEntry<H>>,
 }
 
-impl<H> Drop for Open<H> {
+impl<H> Drop for Registration<H> {
     fn drop(&mut self) {
-        let mut doors = self.doors.0.write().unwrap_or_else(PoisonError::into_inner);
-        doors.retain(|door| !Arc::ptr_eq(door, &self.door));
+        let mut doors = self.registry.0.write().unwrap_or_else(PoisonError::into_inner);
+        doors.retain(|service| !Arc::ptr_eq(service, &self.service));
     }
 }
 
-impl<H: Handler> Doors<H> {
-    fn open(&self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) -> Open<H> {
-        let door = Arc::new(Door { me, roster, counters, handler });
-        self.0.write().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&door));
-        Open { doors: self.clone(), door }
+impl<H: Handler> ServiceRegistry<H> {
+    fn register(&self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) -> Registration<H> {
+        let service = Arc::new(ServiceEntry { me, roster, counters, handler });
+        self.0.write().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&service));
+        Registration { registry: self.clone(), service }
     }
 
     /// Registers `handler` for peers with the fingerprint of `me` on the [`serve_all`] listener,
     /// until the future is dropped.
     pub async fn answer(self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) {
-        let _open = self.open(me, roster, counters, handler);
+        let _open = self.register(me, roster, counters, handler);
         std::future::pending::<()>().await;
     }
 
     /// Returns the first service that satisfies `which`.
-    fn find(&self, which: impl Fn(&Door<H>) -> bool) -> Option<Arc<Door<H>>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).iter().find(|door| which(door)).cloned()
+    fn find(&self, which: impl Fn(&ServiceEntry<H>) -> bool) -> Option<Arc<ServiceEntry<H>>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).iter().find(|service| which(service)).cloned()
     }
 
     fn count(&self) -> usize {
@@ -94,8 +94,8 @@ impl<H: Handler> Doors<H> {
 /// State of one listener.
 struct Server<H> {
     /// Default service, used when a peer's fingerprint matches no other.
-    front: Arc<Door<H>>,
-    doors: Doors<H>,
+    front: Arc<ServiceEntry<H>>,
+    registry: ServiceRegistry<H>,
     sources: Mutex<HashMap<IpAddr, usize>>,
 }
 
@@ -107,28 +107,28 @@ pub async fn serve(
     counters: Arc<Counters>,
     handler: impl Handler,
 ) {
-    serve_all(listener, Doors::default(), me, roster, counters, handler).await;
+    serve_all(listener, ServiceRegistry::default(), me, roster, counters, handler).await;
 }
 
-/// Accepts peers for `handler` and for the services registered in `doors`, until the future is
+/// Accepts peers for `handler` and for the services registered in `registry`, until the future is
 /// dropped.
 pub async fn serve_all<H: Handler>(
     listener: TcpListener,
-    doors: Doors<H>,
+    registry: ServiceRegistry<H>,
     me: Caller,
     roster: Roster,
     counters: Arc<Counters>,
     handler: H,
 ) {
-    let open = doors.open(me, roster, counters, handler);
-    let server = Arc::new(Server { front: Arc::clone(&open.door), doors, sources: Mutex::default() });
+    let open = registry.register(me, roster, counters, handler);
+    let server = Arc::new(Server { front: Arc::clone(&open.service), registry, sources: Mutex::default() });
     let mut connections = tokio::task::JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, source)) => {
-                    if let Some(place) = server.admit(source.ip()) {
-                        connections.spawn(connection(Arc::clone(&server), place, stream, source));
+                    if let Some(slot) = server.admit(source.ip()) {
+                        connections.spawn(connection(Arc::clone(&server), slot, stream, source));
                     }
                 }
                 // Accept errors such as descriptor exhaustion are transient, so retry after a
@@ -141,12 +141,12 @@ pub async fn serve_all<H: Handler>(
 }
 
 /// Slot in a source address's connection limit, released on drop.
-struct Place<H: Handler> {
+struct ConnectionSlot<H: Handler> {
     server: Arc<Server<H>>,
     source: IpAddr,
 }
 
-impl<H: Handler> Drop for Place<H> {
+impl<H: Handler> Drop for ConnectionSlot<H> {
     fn drop(&mut self) {
         let mut sources = self.server.sources.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(open) = sources.get_mut(&self.source) {
@@ -160,20 +160,20 @@ impl<H: Handler> Drop for Place<H> {
 
 impl<H: Handler> Server<H> {
     /// Checks the source address and the connection limit before any byte is read.
-    fn admit(self: &Arc<Self>, source: IpAddr) -> Option<Place<H>> {
-        if self.doors.find(|door| door.roster.knows(source)).is_none() {
-            self.front.counters.count(Event::Stranger);
+    fn admit(self: &Arc<Self>, source: IpAddr) -> Option<ConnectionSlot<H>> {
+        if self.registry.find(|service| service.roster.allows_address(source)).is_none() {
+            self.front.counters.count(Event::UnknownSource);
             return None;
         }
-        let most = PER_SOURCE * self.doors.count();
+        let limit = MAX_CONNECTIONS_PER_SOURCE * self.registry.count();
         let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
         let open = sources.entry(source).or_default();
-        if *open >= most {
-            self.front.counters.count(Event::Crowded);
+        if *open >= limit {
+            self.front.counters.count(Event::TooManyConnections);
             return None;
         }
         *open += 1;
-        Some(Place { server: Arc::clone(self), source })
+        Some(ConnectionSlot { server: Arc::clone(self), source })
     }
 
     /// Performs the server handshake, selects the service and authenticates the peer.
@@ -181,40 +181,41 @@ impl<H: Handler> Server<H> {
         &self,
         tcp: TcpStream,
         source: SocketAddr,
-    ) -> Result<(Stream, Member, Arc<Door<H>>), Error> {
+    ) -> Result<(Stream, Member, Arc<ServiceEntry<H>>), Error> {
         tcp.set_nodelay(true)?;
         let mut stream = SslStream::new(self.front.me.identity.session()?, tcp)
             .map_err(|error| Error::Tls(error.to_string()))?;
         Pin::new(&mut stream).accept().await.map_err(|error| Error::Tls(error.to_string()))?;
         let mut stream = buffered(stream);
-        let theirs = greeted(&mut stream).await?;
-        let meant = self.doors.find(|door| door.me.terms == theirs.terms);
-        let door = meant.unwrap_or_else(|| Arc::clone(&self.front));
-        let known = door.roster.member(&theirs.name, source.ip());
-        let peer = known.filter(|member| door.me.identity.proves(stream.get_ref().ssl(), &member.name));
+        let theirs = receive_hello(&mut stream).await?;
+        let selected = self.registry.find(|service| service.me.terms == theirs.terms);
+        let service = selected.unwrap_or_else(|| Arc::clone(&self.front));
+        let known = service.roster.member(&theirs.name, source.ip());
+        let peer =
+            known.filter(|member| service.me.identity.verify_peer_name(stream.get_ref().ssl(), &member.name));
         let Some(peer) = peer else {
             return Err(Error::WrongPeer { called: source.to_string(), answered: theirs.name });
         };
         // Reveal the settings fingerprint only to an authenticated member.
-        let greeting = Greeting { name: door.me.me.name.clone(), terms: door.me.terms.clone() };
-        greet(&mut stream, &greeting).await?;
-        if theirs.terms == door.me.terms { Ok((stream, peer, door)) } else { Err(Error::OtherTerms) }
+        let hello = Hello { name: service.me.me.name.clone(), terms: service.me.terms.clone() };
+        send_hello(&mut stream, &hello).await?;
+        if theirs.terms == service.me.terms { Ok((stream, peer, service)) } else { Err(Error::OtherTerms) }
     }
 }
 
-impl<H: Handler> Door<H> {
+impl<H: Handler> ServiceEntry<H> {
     /// Serves one peer's requests sequentially until it disconnects or is removed.
-    async fn converse(&self, stream: &mut Stream, peer: &Member) -> Result<(), Error> {
-        while let Some((kind, request)) = frame::read(stream, IDLE).await? {
-            if kind != Kind::Request {
+    async fn serve_connection(&self, stream: &mut Stream, peer: &Member) -> Result<(), Error> {
+        while let Some((kind, request)) = frame::read(stream, IDLE_TIMEOUT).await? {
+            if kind != FrameType::Request {
                 return Err(Error::Malformed("not a request"));
             }
             if self.roster.member(&peer.name, peer.address.ip()).is_none() {
                 return Ok(());
             }
             match self.handler.handle(peer, &request).await {
-                Ok(answer) => frame::write(stream, Kind::Answer, &answer).await?,
-                Err(why) => frame::write(stream, Kind::Refusal, why.as_bytes()).await?,
+                Ok(answer) => frame::write(stream, FrameType::Response, &answer).await?,
+                Err(why) => frame::write(stream, FrameType::Refusal, why.as_bytes()).await?,
             }
             self.counters.count(Event::Request);
         }
@@ -222,14 +223,19 @@ impl<H: Handler> Door<H> {
     }
 }
 
-async fn connection<H: Handler>(server: Arc<Server<H>>, place: Place<H>, tcp: TcpStream, source: SocketAddr) {
-    let _place = place;
-    let handshake = timeout(HANDSHAKE, server.handshake(tcp, source)).await;
-    let (mut stream, peer, door) = match handshake.unwrap_or(Err(Error::Late(HANDSHAKE))) {
+async fn connection<H: Handler>(
+    server: Arc<Server<H>>,
+    slot: ConnectionSlot<H>,
+    tcp: TcpStream,
+    source: SocketAddr,
+) {
+    let _place = slot;
+    let handshake = timeout(HANDSHAKE_TIMEOUT, server.handshake(tcp, source)).await;
+    let (mut stream, peer, service) = match handshake.unwrap_or(Err(Error::Late(HANDSHAKE_TIMEOUT))) {
         Ok(known) => known,
         Err(error) => {
             let event = match error {
-                Error::OtherTerms => Event::Terms,
+                Error::OtherTerms => Event::SettingsMismatch,
                 Error::Malformed(_) => Event::Malformed,
                 _ => Event::Handshake,
             };
@@ -238,8 +244,8 @@ async fn connection<H: Handler>(server: Arc<Server<H>>, place: Place<H>, tcp: Tc
             return;
         }
     };
-    if let Err(error @ Error::Malformed(_)) = door.converse(&mut stream, &peer).await {
-        door.counters.count(Event::Malformed);
+    if let Err(error @ Error::Malformed(_)) = service.serve_connection(&mut stream, &peer).await {
+        service.counters.count(Event::Malformed);
         tracing::warn!("cluster: {} ({source}): {error}", peer.name);
     }
 }

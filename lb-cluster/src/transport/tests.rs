@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use super::frame::{self, Kind};
+use super::frame::{self, FrameType};
 use super::keygen::Authority;
 use super::*;
 use crate::state::Member;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-const SOON: Duration = Duration::from_secs(5);
+const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handler that echoes the peer's name and request.
 struct Echo;
@@ -24,14 +24,14 @@ impl Handler for Echo {
 }
 
 /// Test server on a loopback address. Its clients connect from other loopback addresses.
-struct Stand {
+struct TestServer {
     server: Member,
     roster: Roster,
     counters: Arc<Counters>,
     listening: tokio::task::JoinHandle<()>,
 }
 
-impl Drop for Stand {
+impl Drop for TestServer {
     fn drop(&mut self) {
         self.listening.abort();
     }
@@ -54,17 +54,17 @@ fn named(authority: &Authority, name: &str) -> Identity {
     identity(authority, &authority.node(name).unwrap())
 }
 
-async fn stand(identity: Identity) -> Stand {
+async fn start_server(identity: Identity) -> TestServer {
     let listener = TcpListener::bind((source(1), 0)).await.unwrap();
     let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
     let roster = Roster::new(vec![server.clone(), member("lb2", 2)]);
     let counters = Arc::new(Counters::default());
     let me = Caller { identity, me: server.clone(), terms: b"terms".to_vec() };
     let listening = tokio::spawn(serve(listener, me, roster.clone(), Arc::clone(&counters), Echo));
-    Stand { server, roster, counters, listening }
+    TestServer { server, roster, counters, listening }
 }
 
-impl Stand {
+impl TestServer {
     fn link(&self, name: &str, host: u8, identity: Identity, terms: &[u8]) -> Link {
         Link::new(Caller { identity, me: member(name, host), terms: terms.to_vec() }, self.server.clone())
     }
@@ -82,52 +82,56 @@ impl Stand {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        let reached = tokio::time::timeout(SOON, reached).await;
+        let reached = tokio::time::timeout(TEST_TIMEOUT, reached).await;
         assert!(reached.is_ok(), "{:?}", self.counters.read());
     }
 }
 
 #[tokio::test]
-async fn members_are_answered_by_name_and_over_one_connection() {
+async fn authenticated_requests_reuse_one_connection() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
-    let mut link = stand.link("lb2", 2, named(&authority, "lb2"), b"terms");
-    assert_eq!(link.call(b"hello", SOON).await.unwrap(), b"lb2: hello");
+    let test_server = start_server(named(&authority, "lb1")).await;
+    let mut link = test_server.link("lb2", 2, named(&authority, "lb2"), b"terms");
+    assert_eq!(link.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
     let long = vec![7; MAX_BODY - 100];
-    assert_eq!(link.call(&long, SOON).await.unwrap().len(), MAX_BODY - 95);
-    assert!(matches!(link.call(b"refuse", SOON).await, Err(Error::Refused(why)) if why == "not today"));
-    assert_eq!(link.call(b"again", SOON).await.unwrap(), b"lb2: again");
-    assert!(matches!(link.call(&vec![7; MAX_BODY + 1], SOON).await, Err(Error::Malformed(_))));
-    stand.until(|counted| counted.requests == 4).await;
-    assert_eq!(Counted { requests: 4, ..Counted::default() }, stand.counters.read());
+    assert_eq!(link.call(&long, TEST_TIMEOUT).await.unwrap().len(), MAX_BODY - 95);
+    assert!(
+        matches!(link.call(b"refuse", TEST_TIMEOUT).await, Err(Error::Refused(why)) if why == "not today")
+    );
+    assert_eq!(link.call(b"again", TEST_TIMEOUT).await.unwrap(), b"lb2: again");
+    assert!(matches!(link.call(&vec![7; MAX_BODY + 1], TEST_TIMEOUT).await, Err(Error::Malformed(_))));
+    test_server.until(|counted| counted.requests == 4).await;
+    assert_eq!(Counted { requests: 4, ..Counted::default() }, test_server.counters.read());
 }
 
 #[tokio::test]
-async fn a_shared_secret_does_as_well_and_another_does_not() {
+async fn only_the_matching_shared_secret_authenticates() {
     let secret = |secret: &[u8]| Identity::new(&Credentials::Secret(secret.to_vec()));
     assert!(secret(b"short\n").is_err());
-    let stand = stand(secret(b"0123456789abcdef\n").unwrap()).await;
-    let mut link = stand.link("lb2", 2, secret(b"0123456789abcdef").unwrap(), b"terms");
-    assert_eq!(link.call(b"hello", SOON).await.unwrap(), b"lb2: hello");
-    let mut wrong = stand.link("lb2", 2, secret(b"0123456789abcdeg").unwrap(), b"terms");
-    wrong.call(b"hello", SOON).await.unwrap_err();
-    let mut certified = stand.link("lb2", 2, named(&Authority::new().unwrap(), "lb2"), b"terms");
-    certified.call(b"hello", SOON).await.unwrap_err();
-    stand.until(|counted| counted.handshakes == 2).await;
+    let test_server = start_server(secret(b"0123456789abcdef\n").unwrap()).await;
+    let mut link = test_server.link("lb2", 2, secret(b"0123456789abcdef").unwrap(), b"terms");
+    assert_eq!(link.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
+    let mut wrong = test_server.link("lb2", 2, secret(b"0123456789abcdeg").unwrap(), b"terms");
+    wrong.call(b"hello", TEST_TIMEOUT).await.unwrap_err();
+    let mut certified = test_server.link("lb2", 2, named(&Authority::new().unwrap(), "lb2"), b"terms");
+    certified.call(b"hello", TEST_TIMEOUT).await.unwrap_err();
+    test_server.until(|counted| counted.handshakes == 2).await;
 }
 
 #[tokio::test]
-async fn a_renewed_identity_counts_from_the_next_connection_on() {
+async fn renewed_identity_applies_to_new_connections() {
     let (old, new) = (Authority::new().unwrap(), Authority::new().unwrap());
     let own = named(&old, "lb1");
-    let stand = stand(own.clone()).await;
-    let mut kept = stand.link("lb2", 2, named(&old, "lb2"), b"terms");
-    assert_eq!(kept.call(b"hello", SOON).await.unwrap(), b"lb2: hello");
+    let test_server = start_server(own.clone()).await;
+    let mut kept = test_server.link("lb2", 2, named(&old, "lb2"), b"terms");
+    assert_eq!(kept.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
     own.renew(&named(&new, "lb1"));
-    assert_eq!(kept.call(b"again", SOON).await.unwrap(), b"lb2: again");
-    assert!(stand.link("lb2", 2, named(&old, "lb2"), b"terms").call(b"hello", SOON).await.is_err());
-    let mut renewed = stand.link("lb2", 2, named(&new, "lb2"), b"terms");
-    assert_eq!(renewed.call(b"hello", SOON).await.unwrap(), b"lb2: hello");
+    assert_eq!(kept.call(b"again", TEST_TIMEOUT).await.unwrap(), b"lb2: again");
+    assert!(
+        test_server.link("lb2", 2, named(&old, "lb2"), b"terms").call(b"hello", TEST_TIMEOUT).await.is_err()
+    );
+    let mut renewed = test_server.link("lb2", 2, named(&new, "lb2"), b"terms");
+    assert_eq!(renewed.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
     // Renewal cannot switch from certificates to a secret.
     let secret = Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap();
     own.renew(&secret);
@@ -135,9 +139,9 @@ async fn a_renewed_identity_counts_from_the_next_connection_on() {
 }
 
 #[tokio::test]
-async fn who_cannot_prove_its_name_gets_nothing() {
+async fn peer_with_invalid_credentials_is_rejected() {
     let (authority, other) = (Authority::new().unwrap(), Authority::new().unwrap());
-    let stand = stand(named(&authority, "lb1")).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
     // The client trusts the right CA but is signed by another, so the server is the side that
     // rejects.
     let foreign = other.node("lb2").unwrap();
@@ -146,49 +150,57 @@ async fn who_cannot_prove_its_name_gets_nothing() {
     let wrong_name = named(&authority, "lb3");
     let secret = Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap();
     for (count, identity) in (1..).zip([wrong_ca, expired, wrong_name, secret]) {
-        let mut link = stand.link("lb2", 2, identity, b"terms");
-        link.call(b"hello", SOON).await.unwrap_err();
-        stand.until(|counted| counted.handshakes == count).await;
+        let mut link = test_server.link("lb2", 2, identity, b"terms");
+        link.call(b"hello", TEST_TIMEOUT).await.unwrap_err();
+        test_server.until(|counted| counted.handshakes == count).await;
     }
     // A valid certificate fails from another member's address, and so does a name that is not in
     // the roster.
-    stand.link("lb2", 1, named(&authority, "lb2"), b"terms").call(b"hello", SOON).await.unwrap_err();
-    stand.link("lb9", 2, named(&authority, "lb9"), b"terms").call(b"hello", SOON).await.unwrap_err();
-    stand.until(|counted| counted.handshakes == 6).await;
-    assert_eq!(stand.counters.read().requests, 0);
+    test_server
+        .link("lb2", 1, named(&authority, "lb2"), b"terms")
+        .call(b"hello", TEST_TIMEOUT)
+        .await
+        .unwrap_err();
+    test_server
+        .link("lb9", 2, named(&authority, "lb9"), b"terms")
+        .call(b"hello", TEST_TIMEOUT)
+        .await
+        .unwrap_err();
+    test_server.until(|counted| counted.handshakes == 6).await;
+    assert_eq!(test_server.counters.read().requests, 0);
 }
 
 #[tokio::test]
-async fn no_certificate_is_no_way_in() {
+async fn client_without_certificate_is_rejected() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
     let context = openssl::ssl::SslContext::builder(openssl::ssl::SslMethod::tls()).unwrap().build();
     let session = openssl::ssl::Ssl::new(&context).unwrap();
-    let mut stream = tokio_openssl::SslStream::new(session, stand.raw(2).await).unwrap();
+    let mut stream = tokio_openssl::SslStream::new(session, test_server.raw(2).await).unwrap();
     let _ = std::pin::Pin::new(&mut stream).connect().await;
     assert!(matches!(stream.read(&mut [0]).await, Ok(0) | Err(_)));
-    stand.until(|counted| counted.handshakes == 1).await;
+    test_server.until(|counted| counted.handshakes == 1).await;
 }
 
 #[tokio::test]
-async fn the_caller_checks_who_answers() {
+async fn client_verifies_the_server_name() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb3")).await;
-    let mut link = stand.link("lb2", 2, named(&authority, "lb2"), b"terms");
-    assert!(matches!(link.call(b"hello", SOON).await, Err(Error::WrongPeer { .. })));
+    let test_server = start_server(named(&authority, "lb3")).await;
+    let mut link = test_server.link("lb2", 2, named(&authority, "lb2"), b"terms");
+    assert!(matches!(link.call(b"hello", TEST_TIMEOUT).await, Err(Error::WrongPeer { .. })));
 }
 
 #[tokio::test]
-async fn nodes_of_other_terms_do_not_talk() {
+async fn settings_mismatch_is_rejected() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
-    let mut link = stand.link("lb2", 2, named(&authority, "lb2"), b"others");
-    assert!(matches!(link.call(b"hello", SOON).await, Err(Error::OtherTerms)));
-    stand.until(|counted| counted.terms == 1).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
+    let mut link = test_server.link("lb2", 2, named(&authority, "lb2"), b"others");
+    assert!(matches!(link.call(b"hello", TEST_TIMEOUT).await, Err(Error::OtherTerms)));
+    test_server.until(|counted| counted.terms == 1).await;
 }
 
 #[tokio::test]
-async fn members_find_the_door_that_they_mean() {
+async fn fingerprint_selects_the_service() {
     let authority = Authority::new().unwrap();
     let listener = TcpListener::bind((source(1), 0)).await.unwrap();
     let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
@@ -197,7 +209,7 @@ async fn members_find_the_door_that_they_mean() {
         me: server.clone(),
         terms: terms.to_vec(),
     };
-    let doors = Doors::default();
+    let doors = ServiceRegistry::default();
     let front = Roster::new(vec![server.clone(), member("lb2", 2)]);
     let back = Roster::new(vec![server.clone(), member("lb3", 3)]);
     let counters = Arc::new(Counters::default());
@@ -209,76 +221,76 @@ async fn members_find_the_door_that_they_mean() {
             Caller { identity: named(&authority, name), me: member(name, host), terms: terms.to_vec() };
         Link::new(caller, server.clone())
     };
-    assert_eq!(link("lb2", 2, b"front").call(b"hello", SOON).await.unwrap(), b"lb2: hello");
+    assert_eq!(link("lb2", 2, b"front").call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
     let mut kept = link("lb3", 3, b"back");
-    assert_eq!(kept.call(b"hello", SOON).await.unwrap(), b"lb3: hello");
-    link("lb3", 3, b"front").call(b"hello", SOON).await.unwrap_err();
-    link("lb2", 2, b"back").call(b"hello", SOON).await.unwrap_err();
+    assert_eq!(kept.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb3: hello");
+    link("lb3", 3, b"front").call(b"hello", TEST_TIMEOUT).await.unwrap_err();
+    link("lb2", 2, b"back").call(b"hello", TEST_TIMEOUT).await.unwrap_err();
     answering.abort();
     let _ = answering.await;
-    assert!(link("lb3", 3, b"back").call(b"hello", SOON).await.is_err(), "the door is closed");
+    assert!(link("lb3", 3, b"back").call(b"hello", TEST_TIMEOUT).await.is_err(), "the door is closed");
     listening.abort();
 }
 
 #[tokio::test]
-async fn a_strangers_connection_is_closed_before_it_says_anything() {
+async fn unknown_source_is_closed_before_reading() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
-    let mut stream = stand.raw(9).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
+    let mut stream = test_server.raw(9).await;
     let mut byte = [0];
     assert!(matches!(stream.read(&mut byte).await, Ok(0) | Err(_)));
-    stand.until(|counted| counted.strangers == 1).await;
+    test_server.until(|counted| counted.strangers == 1).await;
 }
 
 #[tokio::test]
-async fn a_member_that_was_removed_is_heard_no_more() {
+async fn removed_member_is_rejected() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
-    let mut link = stand.link("lb2", 2, named(&authority, "lb2"), b"terms");
-    link.call(b"hello", SOON).await.unwrap();
-    stand.roster.replace(vec![stand.server.clone()]);
-    link.call(b"hello", SOON).await.unwrap_err();
-    stand.until(|counted| counted.strangers == 1).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
+    let mut link = test_server.link("lb2", 2, named(&authority, "lb2"), b"terms");
+    link.call(b"hello", TEST_TIMEOUT).await.unwrap();
+    test_server.roster.replace(vec![test_server.server.clone()]);
+    link.call(b"hello", TEST_TIMEOUT).await.unwrap_err();
+    test_server.until(|counted| counted.strangers == 1).await;
 }
 
 #[tokio::test]
-async fn random_and_slow_bytes_are_no_handshake() {
+async fn garbage_and_stalled_handshakes_fail() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
-    let mut noise = stand.raw(2).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
+    let mut noise = test_server.raw(2).await;
     noise.write_all(&[0x5a; 4096]).await.unwrap();
-    stand.until(|counted| counted.handshakes == 1).await;
+    test_server.until(|counted| counted.handshakes == 1).await;
     // A handshake that stalls after its first bytes times out and frees its slot.
-    let mut slow = stand.raw(2).await;
+    let mut slow = test_server.raw(2).await;
     slow.write_all(&[0x16, 0x03, 0x01]).await.unwrap();
-    stand.until(|counted| counted.handshakes == 2).await;
+    test_server.until(|counted| counted.handshakes == 2).await;
 }
 
 #[tokio::test]
-async fn one_source_has_few_connections() {
+async fn connections_per_source_are_limited() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
     let mut open = Vec::new();
     for _ in 0..40 {
-        open.push(stand.raw(2).await);
+        open.push(test_server.raw(2).await);
     }
-    stand.until(|counted| counted.crowded == 8).await;
+    test_server.until(|counted| counted.crowded == 8).await;
     drop(open);
-    stand.until(|counted| counted.handshakes == 32).await;
-    let mut link = stand.link("lb2", 2, named(&authority, "lb2"), b"terms");
-    assert_eq!(link.call(b"hello", SOON).await.unwrap(), b"lb2: hello");
+    test_server.until(|counted| counted.handshakes == 32).await;
+    let mut link = test_server.link("lb2", 2, named(&authority, "lb2"), b"terms");
+    assert_eq!(link.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
 }
 
 #[tokio::test]
-async fn a_call_survives_a_connection_that_died_unseen() {
+async fn call_reconnects_after_a_dead_connection() {
     let authority = Authority::new().unwrap();
-    let first = stand(named(&authority, "lb1")).await;
+    let first = start_server(named(&authority, "lb1")).await;
     let address = first.server.address;
     let mut link = first.link("lb2", 2, named(&authority, "lb2"), b"terms");
-    link.call(b"hello", SOON).await.unwrap();
+    link.call(b"hello", TEST_TIMEOUT).await.unwrap();
     first.listening.abort();
     first.until(|_| first.listening.is_finished()).await;
-    assert!(matches!(link.call(b"hello", SOON).await, Err(Error::Io(_))));
+    assert!(matches!(link.call(b"hello", TEST_TIMEOUT).await, Err(Error::Io(_))));
     let listener = TcpSocket::new_v4().unwrap();
     listener.set_reuseaddr(true).unwrap();
     listener.bind(address).unwrap();
@@ -287,12 +299,12 @@ async fn a_call_survives_a_connection_that_died_unseen() {
     let again =
         serve(listener.listen(8).unwrap(), me, first.roster.clone(), Arc::clone(&first.counters), Echo);
     let again = tokio::spawn(again);
-    assert_eq!(link.call(b"hello", SOON).await.unwrap(), b"lb2: hello");
+    assert_eq!(link.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
     again.abort();
 }
 
 /// Copies bytes from `from` to `to`, delaying each read by `DELAY`.
-async fn late(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+async fn copy_delayed(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let mut bytes = [0; 4096];
     while let Ok(length @ 1..) = from.read(&mut bytes).await {
         tokio::time::sleep(DELAY).await;
@@ -303,19 +315,19 @@ async fn late(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
 const DELAY: Duration = Duration::from_millis(50);
 
 #[tokio::test]
-async fn a_node_is_reached_although_a_handshake_takes_longer_than_a_call_may() {
+async fn handshake_may_outlast_the_call_timeout() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
+    let test_server = start_server(named(&authority, "lb1")).await;
     let far = TcpListener::bind((source(1), 0)).await.unwrap();
-    let server = Member { address: far.local_addr().unwrap(), ..stand.server.clone() };
+    let server = Member { address: far.local_addr().unwrap(), ..test_server.server.clone() };
     let me = Caller { identity: named(&authority, "lb2"), me: member("lb2", 2), terms: b"terms".to_vec() };
     let mut link = Link::new(me, server);
     let way = async {
         loop {
             let (near, _) = far.accept().await.unwrap();
-            let (near, beyond) = (near.into_split(), stand.raw(2).await.into_split());
-            tokio::spawn(late(near.0, beyond.1));
-            tokio::spawn(late(beyond.0, near.1));
+            let (near, beyond) = (near.into_split(), test_server.raw(2).await.into_split());
+            tokio::spawn(copy_delayed(near.0, beyond.1));
+            tokio::spawn(copy_delayed(beyond.0, near.1));
         }
     };
     // A first call needs three round trips: TLS, identity exchange and the request.
@@ -323,19 +335,21 @@ async fn a_node_is_reached_although_a_handshake_takes_longer_than_a_call_may() {
     let reached = async {
         tokio::select! { () = way => false, () = calls => true }
     };
-    assert!(matches!(tokio::time::timeout(SOON, reached).await, Ok(true)));
+    assert!(matches!(tokio::time::timeout(TEST_TIMEOUT, reached).await, Ok(true)));
 }
 
 #[tokio::test]
-async fn frames_are_bounded_in_every_way() {
+async fn invalid_frames_are_rejected() {
     let frame = |bytes: Vec<u8>| async move {
         let (mut near, mut far) = tokio::io::duplex(1 << 21);
         near.write_all(&bytes).await.unwrap();
         drop(near);
-        frame::read(&mut far, SOON).await
+        frame::read(&mut far, TEST_TIMEOUT).await
     };
     assert!(matches!(frame(vec![]).await, Ok(None)));
-    assert!(matches!(frame(vec![1, 2, 1, 0, 0, 0, 9]).await, Ok(Some((Kind::Request, body))) if body == [9]));
+    assert!(
+        matches!(frame(vec![1, 2, 1, 0, 0, 0, 9]).await, Ok(Some((FrameType::Request, body))) if body == [9])
+    );
     assert!(matches!(frame(vec![2, 2, 0, 0, 0, 0]).await, Err(Error::Malformed(_))));
     assert!(matches!(frame(vec![1, 9, 0, 0, 0, 0]).await, Err(Error::Malformed(_))));
     assert!(matches!(frame(vec![1, 2, 1, 0, 16, 0]).await, Err(Error::Malformed(_))));
@@ -344,25 +358,25 @@ async fn frames_are_bounded_in_every_way() {
 }
 
 #[tokio::test]
-async fn a_frame_that_trickles_in_is_given_up() {
+async fn incomplete_frame_times_out() {
     let (mut near, mut far) = tokio::io::duplex(64);
     near.write_all(&[1, 2, 5, 0, 0, 0, 1]).await.unwrap();
-    assert!(matches!(frame::read(&mut far, SOON).await, Err(Error::Malformed("too slow"))));
-    assert!(matches!(frame::read(&mut far, SOON).await, Err(Error::Late(_))));
+    assert!(matches!(frame::read(&mut far, TEST_TIMEOUT).await, Err(Error::Malformed("too slow"))));
+    assert!(matches!(frame::read(&mut far, TEST_TIMEOUT).await, Err(Error::Late(_))));
 }
 
 #[tokio::test]
-async fn a_huge_frame_from_a_member_ends_its_connection() {
+async fn oversized_frame_closes_the_connection() {
     let authority = Authority::new().unwrap();
-    let stand = stand(named(&authority, "lb1")).await;
-    let mut stream = stand.link("lb2", 2, named(&authority, "lb2"), b"terms").connect().await.unwrap();
-    stream.write_all(&[1, Kind::Request as u8, 0, 0, 0, 1]).await.unwrap();
+    let test_server = start_server(named(&authority, "lb1")).await;
+    let mut stream = test_server.link("lb2", 2, named(&authority, "lb2"), b"terms").connect().await.unwrap();
+    stream.write_all(&[1, FrameType::Request as u8, 0, 0, 0, 1]).await.unwrap();
     assert!(matches!(stream.read(&mut [0]).await, Ok(0) | Err(_)));
-    stand.until(|counted| counted.malformed == 1).await;
+    test_server.until(|counted| counted.malformed == 1).await;
 }
 
 #[test]
-fn the_days_of_a_certificate_are_counted() {
+fn days_left_reflects_certificate_expiry() {
     let authority = Authority::new().unwrap();
     let left = |days| identity(&authority, &authority.node_for("lb1", days).unwrap()).days_left();
     assert!(matches!(left(7), Some(6 | 7)));
@@ -372,7 +386,7 @@ fn the_days_of_a_certificate_are_counted() {
 }
 
 #[test]
-fn an_authority_is_read_back() {
+fn ca_round_trips_through_pem() {
     let authority = Authority::new().unwrap();
     let again = Authority::from_pem(&authority.certificate().unwrap(), &authority.key().unwrap()).unwrap();
     identity(&authority, &again.node("lb1").unwrap());

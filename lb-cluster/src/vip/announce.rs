@@ -5,13 +5,13 @@ use super::Moment;
 use std::time::Duration;
 
 /// Number of announcements in a burst, and (below) the interval between them.
-const BURST: u32 = 6;
-const QUICK: Duration = Duration::from_millis(50);
+const BURST_LENGTH: u32 = 6;
+const BURST_INTERVAL: Duration = Duration::from_millis(50);
 /// First interval after a burst, which doubles each time up to the maximum below.
-const FIRST: Duration = Duration::from_millis(500);
-const LAST: Duration = Duration::from_secs(30);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Minimum interval between announcements, even if bursts are restarted continuously.
-const LEAST: Duration = Duration::from_millis(20);
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Schedule of gratuitous ARP and neighbour advertisements for the VIPs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,10 +38,10 @@ impl Announcer {
     }
 
     fn pause(&self) -> Duration {
-        match self.sent.checked_sub(BURST) {
-            None if self.sent == 0 => LEAST,
-            None => QUICK,
-            Some(slow) => FIRST.saturating_mul(1 << slow.min(16)).min(LAST),
+        match self.sent.checked_sub(BURST_LENGTH) {
+            None if self.sent == 0 => MIN_INTERVAL,
+            None => BURST_INTERVAL,
+            Some(slow) => INITIAL_BACKOFF.saturating_mul(1 << slow.min(16)).min(MAX_BACKOFF),
         }
     }
 }

@@ -4,22 +4,22 @@ use super::{Announcer, Lease, Moment};
 use std::time::Duration;
 
 /// Minimum remaining lease time for which the VIPs are acquired.
-const WORTHWHILE: Duration = Duration::from_millis(8);
+const MIN_LEASE_REMAINING: Duration = Duration::from_millis(8);
 /// Minimum extension for which the guard is renewed.
-const GAIN: Duration = Duration::from_millis(5);
+const MIN_RENEWAL_GAIN: Duration = Duration::from_millis(5);
 /// Time for which a node may be unhealthy before it hands over the VIPs.
-const PATIENCE: Duration = Duration::from_millis(300);
+const UNHEALTHY_GRACE: Duration = Duration::from_millis(300);
 /// Interval between refreshes of the VIPs, whose lifetime in the kernel is one second.
-const REFRESH: Duration = Duration::from_millis(300);
+const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(300);
 /// Initial and maximum backoff before reacquiring the VIPs after losing the guard. The first loss
 /// has no backoff; during a backoff, the VIPs go to a healthy node if there is one.
-const SHY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const GUARD_LOSS_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Time for which the guard must have held for the backoff to reset.
-const TRUSTED: Duration = Duration::from_secs(10);
+const BACKOFF_RESET_TIME: Duration = Duration::from_secs(10);
 
 /// Inputs to one step of the VIP state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sight {
+pub struct Inputs {
     /// Current monotonic time.
     pub now: Moment,
     /// Current term, if this node is the leader and has committed an entry in that term.
@@ -79,7 +79,7 @@ pub enum Reason {
 
 /// State of the lease term in which this node currently holds the VIPs.
 #[derive(Clone, Copy, Debug)]
-struct Tenure {
+struct ActiveLease {
     term: u64,
     since: Moment,
     until: Moment,
@@ -95,15 +95,15 @@ pub struct Holder {
     succession: Duration,
     /// Term in which this node is the leader, and the time it became leader.
     leads: Option<(u64, Moment)>,
-    tenure: Option<Tenure>,
+    tenure: Option<ActiveLease>,
     /// Last term in which this node held the VIPs. It never acquires them in an earlier term.
     term: u64,
     /// Term in which this node handed over voluntarily. It does not reacquire the VIPs in that
     /// term.
-    given_away: Option<u64>,
-    unfit_since: Option<Moment>,
+    handed_over_term: Option<u64>,
+    unhealthy_since: Option<Moment>,
     /// Backoff after a lost guard: earliest time to reacquire the VIPs, and the next delay.
-    shy: (Moment, Duration),
+    backoff: (Moment, Duration),
 }
 
 impl Holder {
@@ -116,45 +116,46 @@ impl Holder {
             leads: None,
             tenure: None,
             term: 0,
-            given_away: None,
-            unfit_since: None,
-            shy: (Moment::ZERO, Duration::ZERO),
+            handed_over_term: None,
+            unhealthy_since: None,
+            backoff: (Moment::ZERO, Duration::ZERO),
         }
     }
 
     /// Returns the expiry of this node's VIP lease, or `None` if it is not the holder.
     pub fn held_until(&self) -> Option<Moment> {
-        self.tenure.map(|tenure| tenure.until)
+        self.tenure.map(|active| active.until)
     }
 
     /// Advances the state machine and returns the actions to execute. Call every few milliseconds
     /// and whenever an input changes.
-    pub fn step(&mut self, sight: &Sight) -> Vec<Action> {
-        self.watch_fitness(sight);
-        self.leads = sight.leads.map(|term| match self.leads {
+    pub fn step(&mut self, inputs: &Inputs) -> Vec<Action> {
+        self.track_health(inputs);
+        self.leads = inputs.leads.map(|term| match self.leads {
             Some((before, since)) if before == term => (term, since),
-            _ => (term, sight.now),
+            _ => (term, inputs.now),
         });
-        let lease = self.entitlement(sight);
+        let lease = self.valid_lease(inputs);
         let mut actions = Vec::new();
         match self.tenure {
-            Some(tenure) => {
-                let reason = self.reason_to_release(&tenure, lease, sight);
+            Some(active) => {
+                let reason = self.reason_to_release(&active, lease, inputs);
                 match (reason, lease) {
-                    (Some(reason), _) => self.release(tenure, reason, sight, &mut actions),
-                    (None, Some((_, until))) => self.prolong(tenure, until, sight, &mut actions),
-                    (None, None) => self.release(tenure, Reason::Lapsed, sight, &mut actions),
+                    (Some(reason), _) => self.release(active, reason, inputs, &mut actions),
+                    (None, Some((_, until))) => self.renew(active, until, inputs, &mut actions),
+                    (None, None) => self.release(active, Reason::Lapsed, inputs, &mut actions),
                 }
             }
             None => {
-                if let Some((term, until)) = lease.filter(|(term, until)| self.may_take(*term, *until, sight))
+                if let Some((term, until)) =
+                    lease.filter(|(term, until)| self.may_acquire(*term, *until, inputs))
                 {
-                    self.acquire(term, until, sight, &mut actions);
-                } else if (sight.leaving
-                    || (self.is_impatient(sight) || sight.now < self.shy.0) && sight.other_fit)
-                    && sight.leads.is_some_and(|term| self.given_away != Some(term))
+                    self.acquire(term, until, inputs, &mut actions);
+                } else if (inputs.leaving
+                    || (self.unhealthy_too_long(inputs) || inputs.now < self.backoff.0) && inputs.other_fit)
+                    && inputs.leads.is_some_and(|term| self.handed_over_term != Some(term))
                 {
-                    self.give_away(sight, &mut actions);
+                    self.request_transfer(inputs, &mut actions);
                 }
             }
         }
@@ -163,100 +164,101 @@ impl Holder {
 
     /// Returns the term and expiry of the lease, if this node leads and its quorum acknowledgement
     /// is recent enough.
-    fn entitlement(&self, sight: &Sight) -> Option<(u64, Moment)> {
-        let until = self.lease.end(sight.acked?);
-        Some((sight.leads?, until)).filter(|_| sight.now < until)
+    fn valid_lease(&self, inputs: &Inputs) -> Option<(u64, Moment)> {
+        let until = self.lease.end(inputs.acked?);
+        Some((inputs.leads?, until)).filter(|_| inputs.now < until)
     }
 
-    fn may_take(&self, term: u64, until: Moment, sight: &Sight) -> bool {
-        let worthwhile = sight.now + WORTHWHILE < until;
-        let alone = self.leads.is_some_and(|(_, since)| sight.now >= since + self.succession);
+    fn may_acquire(&self, term: u64, until: Moment, inputs: &Inputs) -> bool {
+        let worthwhile = inputs.now + MIN_LEASE_REMAINING < until;
+        let predecessor_expired = self.leads.is_some_and(|(_, since)| inputs.now >= since + self.succession);
         worthwhile
-            && alone
-            && sight.now >= self.shy.0
-            && sight.fit
-            && !sight.leaving
+            && predecessor_expired
+            && inputs.now >= self.backoff.0
+            && inputs.fit
+            && !inputs.leaving
             && term >= self.term
-            && self.given_away != Some(term)
+            && self.handed_over_term != Some(term)
     }
 
     fn reason_to_release(
         &self,
-        tenure: &Tenure,
+        active: &ActiveLease,
         lease: Option<(u64, Moment)>,
-        sight: &Sight,
+        inputs: &Inputs,
     ) -> Option<Reason> {
-        if lease.is_none_or(|(term, _)| term != tenure.term) || sight.now >= tenure.until {
+        if lease.is_none_or(|(term, _)| term != active.term) || inputs.now >= active.until {
             Some(Reason::Lapsed)
-        } else if !sight.guarded {
+        } else if !inputs.guarded {
             Some(Reason::Unguarded)
-        } else if sight.leaving {
+        } else if inputs.leaving {
             Some(Reason::Leaving)
-        } else if self.is_impatient(sight) && sight.other_fit {
+        } else if self.unhealthy_too_long(inputs) && inputs.other_fit {
             Some(Reason::Unfit)
         } else {
             None
         }
     }
 
-    fn acquire(&mut self, term: u64, until: Moment, sight: &Sight, actions: &mut Vec<Action>) {
+    fn acquire(&mut self, term: u64, until: Moment, inputs: &Inputs, actions: &mut Vec<Action>) {
         let mut announcer = Announcer::default();
-        announcer.due(sight.now);
-        if !sight.guarded {
+        announcer.due(inputs.now);
+        if !inputs.guarded {
             actions.push(Action::Rebuild);
         }
         actions.extend([Action::Guard(until), Action::Address, Action::Announce, Action::Acquired(term)]);
         self.term = term;
-        self.tenure = Some(Tenure { term, since: sight.now, until, refreshed: sight.now, announcer });
+        self.tenure = Some(ActiveLease { term, since: inputs.now, until, refreshed: inputs.now, announcer });
     }
 
-    fn prolong(&mut self, mut tenure: Tenure, until: Moment, sight: &Sight, actions: &mut Vec<Action>) {
-        if until >= tenure.until + GAIN {
-            tenure.until = until;
+    fn renew(&mut self, mut active: ActiveLease, until: Moment, inputs: &Inputs, actions: &mut Vec<Action>) {
+        if until >= active.until + MIN_RENEWAL_GAIN {
+            active.until = until;
             actions.push(Action::Guard(until));
         }
-        if sight.now >= tenure.refreshed + REFRESH {
-            tenure.refreshed = sight.now;
+        if inputs.now >= active.refreshed + ADDRESS_REFRESH_INTERVAL {
+            active.refreshed = inputs.now;
             actions.push(Action::Address);
         }
-        if sight.stirred {
-            tenure.announcer.burst();
+        if inputs.stirred {
+            active.announcer.burst();
         }
-        if tenure.announcer.due(sight.now) {
+        if active.announcer.due(inputs.now) {
             actions.push(Action::Announce);
         }
-        self.tenure = Some(tenure);
+        self.tenure = Some(active);
     }
 
-    fn release(&mut self, tenure: Tenure, reason: Reason, sight: &Sight, actions: &mut Vec<Action>) {
+    fn release(&mut self, active: ActiveLease, reason: Reason, inputs: &Inputs, actions: &mut Vec<Action>) {
         self.tenure = None;
         if reason == Reason::Unguarded {
-            let (first, last) = SHY;
-            let pause = if sight.now >= tenure.since + TRUSTED { Duration::ZERO } else { self.shy.1 };
-            self.shy = (sight.now + pause, (pause * 2).clamp(first, last));
+            let (first, last) = GUARD_LOSS_BACKOFF;
+            let pause =
+                if inputs.now >= active.since + BACKOFF_RESET_TIME { Duration::ZERO } else { self.backoff.1 };
+            self.backoff = (inputs.now + pause, (pause * 2).clamp(first, last));
         }
-        actions.extend([Action::Close, Action::Remove, Action::Released(tenure.term, reason)]);
+        actions.extend([Action::Close, Action::Remove, Action::Released(active.term, reason)]);
         if matches!(reason, Reason::Unfit | Reason::Leaving) {
-            self.give_away(sight, actions);
+            self.request_transfer(inputs, actions);
         }
     }
 
     /// Requests a leadership transfer. The VIPs must not be held, because a transfer bypasses
     /// leases.
-    fn give_away(&mut self, sight: &Sight, actions: &mut Vec<Action>) {
-        self.given_away = sight.leads;
+    fn request_transfer(&mut self, inputs: &Inputs, actions: &mut Vec<Action>) {
+        self.handed_over_term = inputs.leads;
         actions.push(Action::Transfer);
     }
 
-    /// Returns whether this node has been unhealthy for at least `PATIENCE`.
-    fn is_impatient(&self, sight: &Sight) -> bool {
-        self.unfit_since.is_some_and(|since| sight.now >= since + PATIENCE)
+    /// Returns whether this node has been unhealthy for at least `UNHEALTHY_GRACE`.
+    fn unhealthy_too_long(&self, inputs: &Inputs) -> bool {
+        self.unhealthy_since.is_some_and(|since| inputs.now >= since + UNHEALTHY_GRACE)
     }
 
-    fn watch_fitness(&mut self, sight: &Sight) {
-        self.unfit_since = match (sight.fit, self.unfit_since) {
+    fn track_health(&mut self, inputs: &Inputs) {
+        self.unhealthy_since = match (inputs.fit, self.unhealthy_since) {
             (true, _) => None,
-            (false, since) => since.or(Some(sight.now)),
+            (false, since) => since.or(Some(inputs.now)),
         };
     }
 }

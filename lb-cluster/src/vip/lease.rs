@@ -5,9 +5,9 @@ use std::time::Duration;
 
 /// Fraction of the election timeout used for the lease. Leases cannot overlap even if each clock
 /// drifts by 8%.
-const PART: (u32, u32) = (4, 5);
+const LEASE_FRACTION: (u32, u32) = (4, 5);
 /// Maximum delay with which the nftables guard closes after its deadline.
-pub(super) const LATENESS: Duration = Duration::from_millis(15);
+pub(super) const MAX_GUARD_DELAY: Duration = Duration::from_millis(15);
 
 /// Duration of the VIP lease in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct Lease(Duration);
 impl Lease {
     /// Derives the lease from the maximum election timeout E: 0.8 E - 15 ms.
     pub fn new(election: Duration) -> Self {
-        Self((election * PART.0 / PART.1).saturating_sub(LATENESS))
+        Self((election * LEASE_FRACTION.0 / LEASE_FRACTION.1).saturating_sub(MAX_GUARD_DELAY))
     }
 
     /// Returns the expiry of a lease based on a request sent at `acked`.

@@ -6,22 +6,24 @@
 //! excludes any other leader until A + E on the voters' clocks. The lease ends earlier, to allow
 //! for clock drift and for the guard closing slightly late.
 
+pub mod agent;
 mod announce;
-mod farewell;
-mod grip;
+mod backend;
+mod drain;
 mod holder;
-pub mod keeper;
 pub mod kernel;
 mod lease;
 mod preference;
 
+#[doc(hidden)]
+pub use crate::compat::vip::*;
 pub use announce::Announcer;
-pub use grip::Grip;
-pub use holder::{Action, Holder, Reason, Sight};
+pub use backend::DefaultVipBackend;
+pub use holder::{Action, Holder, Inputs, Reason};
 pub use lease::Lease;
 pub use preference::{Peer, Preference};
 
-use kernel::{Connection, Place};
+use kernel::{Connection, VipLocation};
 use std::time::{Duration, Instant};
 
 /// Reading of a node's monotonic clock, as an offset from an arbitrary origin.
@@ -29,7 +31,7 @@ pub type Moment = Duration;
 
 /// Backend that executes the VIP state machine's actions in order. Methods do not block; `sense`
 /// reports the results.
-pub trait Hands: Send {
+pub trait VipBackend: Send {
     /// Installs the guard in the closed state.
     fn rebuild(&mut self);
     /// Opens the guard until `until`.
@@ -43,7 +45,7 @@ pub trait Hands: Send {
     /// Announces the VIPs by gratuitous ARP or neighbour advertisement.
     fn announce(&mut self);
     /// Returns the backend's current status.
-    fn sense(&mut self) -> Sense;
+    fn sense(&mut self) -> VipStatus;
     /// Starts a check of whether this node can serve traffic. A later `sense` reports the result.
     fn look(&mut self) {}
     /// Advances a graceful drain requested `_since` ago, and returns true once the VIPs may be
@@ -56,7 +58,7 @@ pub trait Hands: Send {
         false
     }
     /// Returns each VIP with the MAC address of its interface, or an empty list if unknown.
-    fn places(&mut self) -> Vec<Place> {
+    fn places(&mut self) -> Vec<VipLocation> {
         Vec::new()
     }
     /// Releases the VIPs but keeps their established connections until `_until`. Call again to
@@ -75,19 +77,19 @@ pub trait Hands: Send {
         Box::new(Vec::new)
     }
     /// Starts relaying packets of non-local connections to the previous holder at `_places`.
-    fn relay(&mut self, _places: &[Place]) {}
+    fn relay(&mut self, _places: &[VipLocation]) {}
     /// Registers connections that remain on the previous holder.
     fn name(&mut self, _connections: &[Connection]) {}
     /// Marks the list of relayed connections as complete. Packets of all others are delivered
     /// locally.
     fn settle(&mut self) {}
     /// Stops relaying to the node at `_places`, or to all nodes if the list is empty.
-    fn relay_no_more(&mut self, _places: &[Place]) {}
+    fn relay_no_more(&mut self, _places: &[VipLocation]) {}
 }
 
 /// Status reported by a VIP backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sense {
+pub struct VipStatus {
     /// Whether the guard is installed and accepted the last command.
     pub guarded: bool,
     /// Whether all commands have taken effect, so that a closed guard is really closed.

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Initial and maximum time for which a preferred node must be healthy before it gets the VIPs.
-const WAITS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+const HOLD_OFF_RANGE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
 /// Time without a move to a preferred node after which the wait resets.
-const FORGIVEN: Duration = Duration::from_secs(1200);
+const BACKOFF_RESET_TIME: Duration = Duration::from_secs(1200);
 
 /// Candidate for the VIPs, as seen by the current holder.
 #[derive(Clone, Copy, Debug)]
@@ -31,12 +31,12 @@ pub struct Peer<'a> {
 pub struct Preference {
     order: Vec<String>,
     /// Per peer: start of its current healthy period.
-    fit_since: BTreeMap<NodeId, Moment>,
+    healthy_since: BTreeMap<NodeId, Moment>,
     /// Number of moves to preferred nodes, and (below) when it last changed and how many no longer
     /// count for the backoff.
     moves: u32,
     changed: Moment,
-    forgiven: u32,
+    expired_moves: u32,
 }
 
 impl Preference {
@@ -50,14 +50,14 @@ impl Preference {
     pub fn remember(&mut self, now: Moment, moves: u32) {
         if moves != self.moves {
             (self.moves, self.changed) = (moves, now);
-        } else if now >= self.changed + FORGIVEN {
-            self.forgiven = moves;
+        } else if now >= self.changed + BACKOFF_RESET_TIME {
+            self.expired_moves = moves;
         }
     }
 
     /// Clears the peers' health history. Call while this node is not the holder.
     pub fn rest(&mut self) {
-        self.fit_since.clear();
+        self.healthy_since.clear();
     }
 
     /// Returns the node to which the holder `me` should hand the VIPs now, if any.
@@ -72,11 +72,11 @@ impl Preference {
             return None;
         }
         let wait = self.wait();
-        let before = std::mem::take(&mut self.fit_since);
+        let before = std::mem::take(&mut self.healthy_since);
         let mut best: Option<(usize, NodeId, Moment)> = None;
         for peer in peers.filter(|peer| peer.fit) {
             let since = before.get(&peer.node).copied().unwrap_or(now);
-            self.fit_since.insert(peer.node, since);
+            self.healthy_since.insert(peer.node, since);
             let rank = self.rank(peer.name);
             if rank < own && best.is_none_or(|(least, ..)| rank < least) {
                 best = Some((rank, peer.node, since));
@@ -92,8 +92,8 @@ impl Preference {
     }
 
     fn wait(&self) -> Duration {
-        let (first, longest) = WAITS;
-        let doublings = self.moves.saturating_sub(self.forgiven).min(16);
+        let (first, longest) = HOLD_OFF_RANGE;
+        let doublings = self.moves.saturating_sub(self.expired_moves).min(16);
         (first * (1 << doublings)).min(longest)
     }
 }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_better_node_waits_until_it_was_fit_for_a_while() {
+    fn preferred_node_must_stay_healthy_first() {
         let mut preference = prefers();
         assert_eq!(preference.better(s(0), "c", peers(false, true)), None);
         assert_eq!(preference.better(s(9), "c", peers(false, true)), None);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_is_waited_for_so_that_connections_are_cut_once() {
+    fn handover_waits_for_the_best_healthy_node() {
         let mut preference = prefers();
         assert_eq!(preference.better(s(0), "c", peers(false, true)), None);
         assert_eq!(preference.better(s(1), "c", peers(true, true)), None);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_keeps_them_and_nobody_is_better_without_an_order() {
+    fn no_handover_from_best_node_or_without_preferences() {
         assert_eq!(prefers().better(s(0), "a", peers(true, true)), None);
         let mut none = Preference::default();
         for now in 0..60 {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn each_move_doubles_the_wait_up_to_ten_minutes_until_it_is_forgiven() {
+    fn wait_doubles_per_move_up_to_a_cap_then_resets() {
         let mut preference = prefers();
         let mut waits = Vec::new();
         for moves in 0..9 {

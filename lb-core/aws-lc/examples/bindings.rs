@@ -18,7 +18,7 @@ const HEADERS: [&str; 4] = ["ssl", "ssl3", "tls1", "dtls1"];
 
 /// Additional types to generate: argument types, macro-generated types, and types that are opaque
 /// in libcrypto's bindings.
-const TYPES: [&str; 7] = [
+const EXTRA_TYPES: [&str; 7] = [
     "SRTP_PROTECTION_PROFILE",
     "SSL_client_hello_cb_fn",
     "SSL_psk_client_cb_func",
@@ -29,7 +29,7 @@ const TYPES: [&str; 7] = [
 ];
 
 /// Substrings that identify a symbol as TLS-related.
-const MARKS: [&str; 6] = ["SSL", "ssl", "TLS", "PSK", "SRTP", "OPENSSL"];
+const TLS_NAME_MARKERS: [&str; 6] = ["SSL", "ssl", "TLS", "PSK", "SRTP", "OPENSSL"];
 
 const HEAD: &str = "//! What `ssl.h` of AWS-LC declares and callers use, as `examples/bindings.rs` writes it; the rest is the other half's.
 #![allow(missing_docs, non_camel_case_types, non_snake_case, non_upper_case_globals)]
@@ -42,23 +42,23 @@ fn main() -> Result<(), Box<dyn Error>> {
     let library = arguments.next().ok_or("the first argument is the folder of aws-lc-sys")?;
     let mut used = BTreeSet::new();
     for folder in arguments {
-        read(&folder, &mut used)?;
+        collect_identifiers(&folder, &mut used)?;
     }
     let mut declared = BTreeSet::new();
     for header in HEADERS {
         let file = library.join(format!("aws-lc/include/openssl/{header}.h"));
-        declared.extend(words(&fs::read_to_string(file)?).map(str::to_owned));
+        declared.extend(identifiers(&fs::read_to_string(file)?).map(str::to_owned));
     }
     let other = fs::read_to_string(library.join("src/x86_64_unknown_linux_gnu_crypto.rs"))?;
     let defined = |line: &str| {
         let kinds = ["pub fn ", "pub const ", "pub type ", "pub struct ", "pub union "];
         let rest = kinds.iter().find_map(|kind| line.trim_start().strip_prefix(kind))?;
-        words(rest).next().map(str::to_owned)
+        identifiers(rest).next().map(str::to_owned)
     };
     let other: BTreeSet<String> = other.lines().filter_map(defined).collect();
-    let is_wanted = |name: &&String| !other.contains(*name) && MARKS.iter().any(|mark| name.contains(mark));
+    let is_wanted = |name: &&String| !other.contains(*name) && TLS_NAME_MARKERS.iter().any(|mark| name.contains(mark));
     let wanted = used.intersection(&declared).filter(is_wanted).map(String::as_str);
-    let bindings = wanted.chain(TYPES).fold(builder(&library), bindgen::Builder::allowlist_item);
+    let bindings = wanted.chain(EXTRA_TYPES).fold(builder(&library), bindgen::Builder::allowlist_item);
     println!("{HEAD}\n{}", bindings.generate()?);
     Ok(())
 }
@@ -79,18 +79,18 @@ fn builder(library: &Path) -> bindgen::Builder {
 }
 
 /// Collects the identifiers of all Rust sources under `folder`.
-fn read(folder: &Path, all: &mut BTreeSet<String>) -> Result<(), Box<dyn Error>> {
+fn collect_identifiers(folder: &Path, all: &mut BTreeSet<String>) -> Result<(), Box<dyn Error>> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {
-            read(&path, all)?;
+            collect_identifiers(&path, all)?;
         } else if path.extension().is_some_and(|end| end == "rs") {
-            all.extend(words(&fs::read_to_string(path)?).map(str::to_owned));
+            all.extend(identifiers(&fs::read_to_string(path)?).map(str::to_owned));
         }
     }
     Ok(())
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
+fn identifiers(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty())
 }

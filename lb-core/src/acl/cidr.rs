@@ -20,7 +20,7 @@ impl Networks {
                 Some(Network::V4(low, high)) => v4.push((low, high)),
                 Some(Network::V6(low, high)) => v6.push((low, high)),
                 None if resolve => {
-                    for address in look_up(pattern)? {
+                    for address in resolve_host(pattern)? {
                         match address {
                             IpAddr::V4(address) => v4.push((address.into(), address.into())),
                             IpAddr::V6(address) => v6.push((address.into(), address.into())),
@@ -47,14 +47,15 @@ impl Networks {
             }
             IpAddr::V6(address) => {
                 self.v6.contains(address.into())
-                    || (!self.v4.is_empty() && carried(address).is_some_and(|v4| self.v4.contains(v4.into())))
+                    || (!self.v4.is_empty()
+                        && embedded_ipv4(address).is_some_and(|v4| self.v4.contains(v4.into())))
             }
         }
     }
 }
 
 /// Returns the IPv4 address embedded in a mapped, compatible or 6to4 IPv6 address.
-pub(crate) fn carried(address: Ipv6Addr) -> Option<Ipv4Addr> {
+pub(crate) fn embedded_ipv4(address: Ipv6Addr) -> Option<Ipv4Addr> {
     if let [0x2002, high, low, ..] = address.segments() {
         return Some(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)));
     }
@@ -112,11 +113,11 @@ fn ipv4(text: &str) -> Option<Ipv4Addr> {
         return None;
     }
     let high = first.iter().enumerate().fold(0, |value, (index, part)| value | part << (24 - 8 * index));
-    let room = 32 - 8 * first.len();
-    (u64::from(*last) < 1 << room).then(|| Ipv4Addr::from(high | last))
+    let remaining_bits = 32 - 8 * first.len();
+    (u64::from(*last) < 1 << remaining_bits).then(|| Ipv4Addr::from(high | last))
 }
 
-fn look_up(name: &str) -> Result<Vec<IpAddr>, String> {
+fn resolve_host(name: &str) -> Result<Vec<IpAddr>, String> {
     let found = (name, 0).to_socket_addrs().map_err(|_| not_an_address(name))?;
     Ok(found.map(|address| address.ip()).collect())
 }
@@ -132,7 +133,7 @@ mod tests {
 
     /// The expected results were recorded from HAProxy 2.6.12.
     #[test]
-    fn families_meet_as_in_haproxy() {
+    fn mixed_address_families_match_as_in_haproxy() {
         for (pattern, address, holds) in [
             ("10.0.0.0/8", "10.1.1.1", true),
             ("10.0.0.0/255.0.0.0", "10.1.1.1", true),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Condition {
     /// Result of the condition when an alternative matches: true for `if`, false for `unless`.
-    wanted: bool,
+    result_on_match: bool,
     /// Alternatives (OR), each a list of terms that must all match (AND).
     any_of: Box<[Box<[Term]>]>,
 }
@@ -34,26 +34,27 @@ impl Condition {
                 terms.iter().map(|term| Term::compile(term, condition, context, place)).collect();
             any_of.push(terms?);
         }
-        Some(Self { wanted: !condition.unless, any_of: any_of.into() })
+        Some(Self { result_on_match: !condition.unless, any_of: any_of.into() })
     }
 
     /// Returns whether the condition is true, so that its rule applies.
     #[inline]
     pub fn holds(&self, exchange: &Exchange) -> bool {
-        self.any_of.iter().any(|terms| terms.iter().all(|term| term.holds(exchange))) == self.wanted
+        self.any_of.iter().any(|terms| terms.iter().all(|term| term.holds(exchange))) == self.result_on_match
     }
 }
 
 impl Condition {
     /// Returns indexable ACLs of which at least one must match for the condition to be true, and
     /// which no side effect precedes. Returns `None` if there is no such set.
-    pub(super) fn decisive(&self) -> Option<Vec<&Arc<Acl>>> {
+    pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
         let mut tests = Vec::new();
-        for terms in self.any_of.iter().filter(|_| self.wanted) {
-            let harmless = terms.iter().take_while(|term| !term.any_of.iter().any(|test| test.is_active()));
-            let asks =
-                |term: &&Term| !term.negated && term.any_of.iter().all(|test| test.question().is_some());
-            tests.extend(harmless.into_iter().find(asks)?.any_of.iter());
+        for terms in self.any_of.iter().filter(|_| self.result_on_match) {
+            let pure_terms =
+                terms.iter().take_while(|term| !term.any_of.iter().any(|test| test.has_side_effects()));
+            let is_indexable =
+                |term: &&Term| !term.negated && term.any_of.iter().all(|test| test.lookup_key().is_some());
+            tests.extend(pure_terms.into_iter().find(is_indexable)?.any_of.iter());
         }
         (!tests.is_empty()).then_some(tests)
     }
@@ -101,7 +102,7 @@ impl Condition {
                 break;
             }
         }
-        best.negated(!self.wanted)
+        best.negated(!self.result_on_match)
     }
 }
 
@@ -131,7 +132,7 @@ impl Term {
     ) -> Option<Self> {
         let any_of = match &term.test {
             model::Test::Anonymous(test) => vec![Arc::new(Acl::compile(test, context, place)?)],
-            model::Test::Named(name) => named(name, condition, context, place)?,
+            model::Test::Named(name) => compile_named_acl(name, condition, context, place)?,
         };
         Some(Self { negated: term.negated, any_of: any_of.into() })
     }
@@ -144,7 +145,7 @@ impl Term {
 
 /// Compiles the section's `acl` lines of that name, or else the predefined ACL. Results are cached
 /// by name and place.
-fn named(
+fn compile_named_acl(
     name: &str,
     condition: &model::Condition,
     context: &mut Context<'_>,

@@ -12,9 +12,9 @@ use std::sync::Arc;
 pub struct Map {
     index: Index<Value>,
     /// Whether values are templates filled with the capture groups of the key's regex (`regm`).
-    composed: bool,
+    expands_groups: bool,
     /// ID of the most recently inserted key.
-    last: u64,
+    last_id: u64,
 }
 
 /// A map value, converted to the output type.
@@ -54,7 +54,7 @@ impl Map {
     pub fn new(matcher: &str) -> Result<Self, String> {
         let index = Index::new(matcher, false);
         let index = index.ok_or_else(|| format!("matching method '{matcher}' is not supported yet"))?;
-        Ok(Self { index, composed: matcher == "regm", last: 0 })
+        Ok(Self { index, expands_groups: matcher == "regm", last_id: 0 })
     }
 
     /// Appends a key and its value.
@@ -62,8 +62,8 @@ impl Map {
     /// # Errors
     /// Fails if the key is not a valid pattern for the match method.
     pub fn insert(&mut self, key: &[u8], value: Sample<'static>) -> Result<(), String> {
-        self.last += 1;
-        self.index.put(&raw::text(key).into(), self.last, value.into())
+        self.last_id += 1;
+        self.index.put(&raw::text(key).into(), self.last_id, value.into())
     }
 
     /// Inserts a pattern list entry, or updates its value.
@@ -101,7 +101,7 @@ impl Map {
     /// Returns the value of the key that matches the sample.
     #[inline]
     pub fn find<'a>(&'a self, sample: &Sample<'a>) -> Option<Sample<'a>> {
-        if !self.composed {
+        if !self.expands_groups {
             return self.index.find(sample).map(|(_, value)| value.sample());
         }
         let composed = self.index.compose(sample, |pattern, text, value| match value {

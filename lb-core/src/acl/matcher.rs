@@ -5,7 +5,7 @@ use super::cidr::Networks;
 use super::index::Index;
 use super::pattern::Pattern;
 use super::ranges::{Ranges, parse_ranges, parse_versions};
-use super::strings::{Exact, Fold, Prefixes, Substrings};
+use super::strings::{Exact, FoldedText, Prefixes, Substrings};
 use super::words::Words;
 use crate::sample::{Sample, Type};
 use haproxy_cfg_parser::raw;
@@ -25,31 +25,31 @@ pub struct Options {
 pub(super) const DOTTED: &str = "dotted";
 
 /// Name and constructor of a match method.
-pub(super) struct Row {
+pub(super) struct MatcherSpec {
     /// Name as written after `-m`.
     pub(super) name: &'static str,
     build: fn(&[&str], Options) -> Result<Matcher, String>,
 }
 
-pub(super) const ROWS: &[Row] = &[
-    Row { name: "found", build: |_, _| Ok(Matcher::Found) },
-    Row { name: "bool", build: |_, _| Ok(Matcher::Bool) },
-    Row { name: "int", build: |patterns, _| Ok(Matcher::Int(parse_ranges(patterns)?)) },
-    Row { name: "len", build: |patterns, _| Ok(Matcher::Length(parse_ranges(patterns)?)) },
-    Row {
+pub(super) const MATCHER_SPECS: &[MatcherSpec] = &[
+    MatcherSpec { name: "found", build: |_, _| Ok(Matcher::Found) },
+    MatcherSpec { name: "bool", build: |_, _| Ok(Matcher::Bool) },
+    MatcherSpec { name: "int", build: |patterns, _| Ok(Matcher::Int(parse_ranges(patterns)?)) },
+    MatcherSpec { name: "len", build: |patterns, _| Ok(Matcher::Length(parse_ranges(patterns)?)) },
+    MatcherSpec {
         name: "ip",
         build: |patterns, options| Ok(Matcher::Ip(Networks::parse(patterns, options.resolve)?)),
     },
-    Row { name: "bin", build: |patterns, _| Ok(Matcher::Bytes(Exact::new(unhex(patterns)?, false))) },
-    Row {
+    MatcherSpec { name: "bin", build: |patterns, _| Ok(Matcher::Bytes(Exact::new(unhex(patterns)?, false))) },
+    MatcherSpec {
         name: "str",
         build: |patterns, options| Ok(Matcher::Exact(Exact::new(bytes(patterns), options.ignore_case))),
     },
-    Row {
+    MatcherSpec {
         name: "beg",
         build: |patterns, options| Ok(Matcher::Prefix(Prefixes::new(bytes(patterns), options.ignore_case))),
     },
-    Row {
+    MatcherSpec {
         name: "end",
         build: |patterns, options| {
             let reversed =
@@ -57,21 +57,21 @@ pub(super) const ROWS: &[Row] = &[
             Ok(Matcher::Suffix(Prefixes::new(reversed, options.ignore_case)))
         },
     },
-    Row {
+    MatcherSpec {
         name: "sub",
         build: |patterns, options| {
             Ok(Matcher::Substring(Box::new(Substrings::new(patterns, options.ignore_case)?)))
         },
     },
-    Row {
+    MatcherSpec {
         name: "dir",
         build: |patterns, options| Ok(Matcher::Words(Words::new(patterns, b"/?", options.ignore_case))),
     },
-    Row {
+    MatcherSpec {
         name: "dom",
         build: |patterns, options| Ok(Matcher::Words(Words::new(patterns, b"/?.:", options.ignore_case))),
     },
-    Row {
+    MatcherSpec {
         name: "reg",
         build: |patterns, options| {
             let patterns: Result<Vec<_>, _> =
@@ -79,8 +79,8 @@ pub(super) const ROWS: &[Row] = &[
             Ok(Matcher::Regex(patterns?))
         },
     },
-    Row { name: "auth", build: |patterns, _| Ok(Matcher::Group(Exact::new(bytes(patterns), false))) },
-    Row {
+    MatcherSpec { name: "auth", build: |patterns, _| Ok(Matcher::Group(Exact::new(bytes(patterns), false))) },
+    MatcherSpec {
         name: "method",
         build: |patterns, options| Ok(Matcher::Method(methods(patterns), options.ignore_case)),
     },
@@ -129,9 +129,9 @@ impl Matcher {
         if name == DOTTED {
             return Ok(Self::Int(parse_versions(patterns)?));
         }
-        let row = ROWS.iter().find(|row| row.name == name);
-        let row = row.ok_or_else(|| format!("matching method '{name}' is not supported yet"))?;
-        (row.build)(patterns, options)
+        let spec = MATCHER_SPECS.iter().find(|spec| spec.name == name);
+        let spec = spec.ok_or_else(|| format!("matching method '{name}' is not supported yet"))?;
+        (spec.build)(patterns, options)
     }
 
     /// Returns whether the sample matches any pattern.
@@ -148,7 +148,7 @@ impl Matcher {
             Self::Exact(set) | Self::Group(set) => text(sample).is_some_and(|text| set.contains(&text)),
             Self::Prefix(set) => text(sample).is_some_and(|text| set.any_prefix_of(&text)),
             Self::Suffix(set) => text(sample).is_some_and(|text| {
-                let fold = Fold::reversed(&text, set.longest());
+                let fold = FoldedText::reversed(&text, set.longest());
                 set.any_prefix_of(&fold)
             }),
             Self::Substring(set) => text(sample).is_some_and(|text| set.any_in(&text)),

@@ -7,11 +7,11 @@
 mod cidr;
 mod condition;
 mod index;
+mod lookup_key;
 mod map;
 mod matcher;
 mod pattern;
 mod predefined;
-mod question;
 mod ranges;
 mod reference;
 pub mod selector;
@@ -23,7 +23,7 @@ mod versions;
 mod view;
 mod words;
 
-pub(crate) use cidr::carried;
+pub(crate) use cidr::embedded_ipv4;
 pub use condition::{Condition, Outcome};
 pub use map::Map;
 pub use matcher::Matcher;
@@ -36,6 +36,6 @@ pub use view::{AclView, MapView};
 
 /// Returns whether the match method (`-m NAME`) or ACL flag is implemented.
 pub fn supports(name: &str) -> bool {
-    matcher::ROWS.iter().any(|row| row.name == name)
+    matcher::MATCHER_SPECS.iter().any(|row| row.name == name)
         || matches!(name, "-i" | "-f" | "-m" | "-n" | "-M" | "-u" | "--" | "-F")
 }

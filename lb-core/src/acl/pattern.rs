@@ -19,12 +19,12 @@ enum Engine {
 }
 
 /// Maximum number of backtracking steps per match.
-const STEPS: usize = 1_000_000;
+const BACKTRACK_LIMIT: usize = 1_000_000;
 
 /// Parses a regex without compiling it, which is much faster. Returns `None` if it is invalid or
 /// needs backtracking; [`Pattern::new`] distinguishes the two cases.
 pub(super) fn parse(text: &str, ignore_case: bool) -> Option<Hir> {
-    let text = &as_escapes(text);
+    let text = &escape_raw_bytes(text);
     let parser = &mut ParserBuilder::new();
     parser.unicode(false).utf8(false).case_insensitive(ignore_case).build().parse(&translate(text)).ok()
 }
@@ -32,7 +32,7 @@ pub(super) fn parse(text: &str, ignore_case: bool) -> Option<Hir> {
 impl Pattern {
     /// Compiles a regex. The error describes why it is invalid.
     pub fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
-        let text = &as_escapes(text);
+        let text = &escape_raw_bytes(text);
         let syntax = translate(text);
         let linear = regex::bytes::RegexBuilder::new(&syntax)
             .unicode(false)
@@ -44,7 +44,7 @@ impl Pattern {
             Err(error) => error.to_string(),
         };
         let flagged = if ignore_case { format!("(?i){syntax}") } else { syntax.into_owned() };
-        match fancy_regex::RegexBuilder::new(&flagged).backtrack_limit(STEPS).build() {
+        match fancy_regex::RegexBuilder::new(&flagged).backtrack_limit(BACKTRACK_LIMIT).build() {
             Ok(regex) => Ok(Self(Engine::Backtracking(Box::new(regex)))),
             Err(_) => {
                 Err(format!("regex '{text}' is invalid: {}", reason.lines().last().unwrap_or_default()))
@@ -142,7 +142,7 @@ fn expand(with: &[u8], text: &[u8], groups: &[Option<(usize, usize)>], out: &mut
 }
 
 /// Rewrites non-UTF-8 bytes of a pattern as `\xNN` escapes.
-fn as_escapes(text: &str) -> Cow<'_, str> {
+fn escape_raw_bytes(text: &str) -> Cow<'_, str> {
     if let Cow::Borrowed(_) = raw::bytes(text) {
         return Cow::Borrowed(text);
     }
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pcre_is_read_as_pcre() {
+    fn pcre_syntax_is_translated() {
         for (pattern, text, holds) in [
             ("^a.c$", "abc", true),
             (r"a\/b", "a/b", true),

@@ -3,9 +3,10 @@
 use haproxy_cfg_parser::model::{AclTest, Arg, Call, Expr, Place};
 
 /// ACL name, sample fetch, fetch argument, match method and patterns.
-type Row = (&'static str, &'static str, Option<&'static str>, Option<&'static str>, &'static [&'static str]);
+type PredefinedAcl =
+    (&'static str, &'static str, Option<&'static str>, Option<&'static str>, &'static [&'static str]);
 
-const ROWS: &[Row] = &[
+const PREDEFINED_ACLS: &[PredefinedAcl] = &[
     ("FALSE", "always_false", None, None, &[]),
     ("HTTP", "req.proto_http", None, None, &[]),
     ("HTTP_1.0", "req.ver", None, Some("str"), &["1.0"]),
@@ -33,7 +34,8 @@ const ROWS: &[Row] = &[
 
 /// Returns the definition of the predefined ACL with this name.
 pub(super) fn acl(name: &str, place: &Place) -> Option<AclTest> {
-    let (_, fetch, argument, matcher, patterns) = *ROWS.iter().find(|(known, ..)| *known == name)?;
+    let (_, fetch, argument, matcher, patterns) =
+        *PREDEFINED_ACLS.iter().find(|(known, ..)| *known == name)?;
     let args = argument.into_iter().map(|text| Arg::Str(text.to_owned())).collect();
     Some(AclTest {
         expr: Expr {

@@ -100,7 +100,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn operators_hold_for_what_follows() {
+    fn operators_apply_to_following_values() {
         for (patterns, value, holds) in [
             (&["ge", "3", "lt", "2"][..], 1, true),
             (&["gt", "3", "10"], 2, false),
@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn equals_the_linear_walk(ranges: Vec<(i8, i8)>, value: i8) {
+        fn agrees_with_linear_search(ranges: Vec<(i8, i8)>, value: i8) {
             let linear = ranges.iter().any(|(low, high)| (*low..=*high).contains(&value));
             prop_assert_eq!(Ranges::new(ranges).contains(value), linear);
         }

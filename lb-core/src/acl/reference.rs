@@ -5,7 +5,7 @@
 //! for its match method. A change swaps in a new compiled set, so requests read without locking.
 //! Entries are versioned, and only the current version is matched.
 
-use super::versions::{Unseen, Versions};
+use super::versions::{PendingChanges, Versions};
 use super::view::{MapView, View};
 use crate::sample::Type;
 use haproxy_cfg_parser::model;
@@ -27,11 +27,11 @@ pub struct Reference {
     map: AtomicBool,
     acl: AtomicBool,
     /// Hash of the entries as loaded from the configuration.
-    content: AtomicU64,
+    content_hash: AtomicU64,
     /// Whether the runtime API has modified the list.
     edited: AtomicBool,
     /// Serialises writers until a change has reached all views.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
     versions: Mutex<Versions>,
     views: Mutex<Vec<Weak<dyn View>>>,
 }
@@ -56,9 +56,9 @@ impl Reference {
             id: AtomicU32::new(0),
             map: AtomicBool::new(false),
             acl: AtomicBool::new(false),
-            content: AtomicU64::new(0),
+            content_hash: AtomicU64::new(0),
             edited: AtomicBool::new(false),
-            writing: Mutex::new(()),
+            write_lock: Mutex::new(()),
             versions: Mutex::default(),
             views: Mutex::default(),
         }
@@ -129,18 +129,20 @@ impl Reference {
     /// # Errors
     /// Returns the reason why the change was rejected.
     pub fn change<T>(&self, change: impl FnOnce(&mut Versions) -> Result<T, String>) -> Result<T, String> {
-        let _writing = lock(&self.writing);
-        let (done, unseen) = {
+        let _writing = lock(&self.write_lock);
+        let (done, pending) = {
             let mut versions = self.versions();
-            (change(&mut versions), versions.take_unseen())
+            (change(&mut versions), versions.take_pending())
         };
         if done.is_ok() {
             self.edited.store(true, Ordering::Relaxed);
         }
-        match unseen {
-            Unseen::Edits(edits) if edits.is_empty() => {}
-            Unseen::Edits(edits) => self.all_views().iter().for_each(|view| view.update(self, &edits)),
-            Unseen::All => self.all_views().iter().for_each(|view| view.rebuild()),
+        match pending {
+            PendingChanges::Edits(edits) if edits.is_empty() => {}
+            PendingChanges::Edits(edits) => {
+                self.all_views().iter().for_each(|view| view.update(self, &edits))
+            }
+            PendingChanges::All => self.all_views().iter().for_each(|view| view.rebuild()),
         }
         done
     }
@@ -153,25 +155,25 @@ impl Reference {
     /// Returns the file, expression and initial content hash, which identify the list across
     /// reloads.
     pub(crate) fn origin(&self) -> (Option<&str>, &str, u64) {
-        (self.file.as_deref(), &self.title, self.content.load(Ordering::Relaxed))
+        (self.file.as_deref(), &self.title, self.content_hash.load(Ordering::Relaxed))
     }
 
     /// Copies the runtime-modified entries from `known`, a list with the same origin.
     pub(crate) fn inherit(&self, known: &Self) {
-        let _writing = lock(&self.writing);
+        let _writing = lock(&self.write_lock);
         let versions = known.versions().clone();
         *lock(&self.versions) = versions;
         self.edited.store(true, Ordering::Relaxed);
         self.all_views().iter().for_each(|view| view.rebuild());
     }
 
-    fn note_content(&self) {
+    fn store_content_hash(&self) {
         // The hash must be deterministic, because cluster nodes compare it.
         let mut hasher = Xxh3::new();
         for entry in self.versions().entries() {
             (&entry.key, &entry.value).hash(&mut hasher);
         }
-        self.content.store(hasher.finish(), Ordering::Relaxed);
+        self.content_hash.store(hasher.finish(), Ordering::Relaxed);
     }
 
     fn all_views(&self) -> Vec<Arc<dyn View>> {
@@ -179,7 +181,7 @@ impl Reference {
     }
 
     /// Returns the existing map view with this match method and output type, if any.
-    pub(super) fn known_map(&self, matcher: &str, output: Type) -> Option<Arc<MapView>> {
+    pub(super) fn find_map_view(&self, matcher: &str, output: Type) -> Option<Arc<MapView>> {
         self.all_views().into_iter().find_map(|view| view.as_map(matcher, output))
     }
 
@@ -252,7 +254,7 @@ impl References {
         all.sort_by(|one, other| one.place.cmp(&other.place));
         for (reference, id) in all.iter().zip(0..) {
             reference.id.store(id, Ordering::Relaxed);
-            reference.note_content();
+            reference.store_content_hash();
         }
         all
     }
@@ -267,12 +269,12 @@ mod tests {
 
     /// Test view that counts the edits and rebuilds it receives.
     #[derive(Default)]
-    struct Told {
+    struct CountingView {
         edits: AtomicUsize,
         rebuilds: AtomicUsize,
     }
 
-    impl View for Told {
+    impl View for CountingView {
         fn check(&self, _: &str, _: Option<&str>) -> Result<(), String> {
             Ok(())
         }
@@ -288,13 +290,13 @@ mod tests {
     }
 
     #[test]
-    fn views_look_at_what_changed_and_at_all_of_it_once_in_a_transaction() {
+    fn views_get_single_edits_and_one_rebuild_per_commit() {
         let place = model::Place { file: "a.cfg".into(), line: 1 };
         let list = Reference::new(Some("a.map"), "", place);
         list.versions().fill((0..100).map(|number| (format!("k{number}"), Some("v".to_owned()))));
-        let told = Arc::new(Told::default());
-        list.attach(&told, true);
-        let seen = || (told.edits.load(Ordering::Relaxed), told.rebuilds.load(Ordering::Relaxed));
+        let view = Arc::new(CountingView::default());
+        list.attach(&view, true);
+        let seen = || (view.edits.load(Ordering::Relaxed), view.rebuilds.load(Ordering::Relaxed));
         list.change(|versions| versions.set("k7", "w")).unwrap();
         list.change(|versions| versions.add(None, "new", Some("v"), "map")).unwrap();
         list.change(|versions| versions.delete("k8")).unwrap();

@@ -7,7 +7,7 @@
 use super::Reference;
 use super::condition::Condition;
 use super::index::Index;
-use super::question::Question;
+use super::lookup_key::LookupKey;
 use super::test::Acl;
 use super::versions::Edit;
 use super::view::View;
@@ -19,24 +19,24 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Minimum number of ACLs on the same sample and match method that justifies a shared index.
-const WORTH: usize = 8;
+const MIN_GROUP_SIZE: usize = 8;
 
 /// Index over a list of conditions, grouped by sample expression and match method.
 pub struct Selector {
     groups: Box<[Arc<Group>]>,
     /// Positions of the conditions that belong to no group, in ascending order.
-    others: Box<[u32]>,
+    ungrouped: Box<[u32]>,
 }
 
 /// ACLs that differ only in their patterns.
 struct Group {
-    question: Question,
+    key: LookupKey,
     /// Each ACL with the position of its condition in the list.
     tests: Vec<(u32, Arc<Acl>)>,
     /// Index from all patterns to condition positions; `None` if any pattern cannot be indexed.
     index: ArcSwapOption<Index<()>>,
     /// Held while the index is rebuilt.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 /// State of an iteration over a list of conditions.
@@ -57,8 +57,8 @@ impl Walk {
 
 impl fmt::Debug for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let groups: Vec<_> = self.groups.iter().map(|group| (&group.question, group.tests.len())).collect();
-        f.debug_struct("Selector").field("groups", &groups).field("others", &self.others.len()).finish()
+        let groups: Vec<_> = self.groups.iter().map(|group| (&group.key, group.tests.len())).collect();
+        f.debug_struct("Selector").field("groups", &groups).field("others", &self.ungrouped.len()).finish()
     }
 }
 
@@ -67,24 +67,24 @@ impl Selector {
     /// work.
     pub fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
         let tests: Vec<Option<Vec<&Arc<Acl>>>> =
-            conditions.map(|condition| condition.and_then(Condition::decisive)).collect();
-        if tests.len() < WORTH {
+            conditions.map(|condition| condition.and_then(Condition::required_acls)).collect();
+        if tests.len() < MIN_GROUP_SIZE {
             return None;
         }
-        let mut counts: HashMap<&Question, usize> = HashMap::new();
-        for question in tests.iter().flatten().flatten().filter_map(|test| test.question()) {
+        let mut counts: HashMap<&LookupKey, usize> = HashMap::new();
+        for question in tests.iter().flatten().flatten().filter_map(|test| test.lookup_key()) {
             *counts.entry(question).or_default() += 1;
         }
-        counts.retain(|_, count| *count >= WORTH);
-        let mut groups: HashMap<&Question, Vec<(u32, Arc<Acl>)>> = HashMap::new();
+        counts.retain(|_, count| *count >= MIN_GROUP_SIZE);
+        let mut groups: HashMap<&LookupKey, Vec<(u32, Arc<Acl>)>> = HashMap::new();
         let mut others = Vec::new();
-        for (place, tests) in (0..).zip(&tests) {
-            let known = |test: &&Arc<Acl>| test.question().is_some_and(|asked| counts.contains_key(asked));
+        for (position, tests) in (0..).zip(&tests) {
+            let known = |test: &&Arc<Acl>| test.lookup_key().is_some_and(|asked| counts.contains_key(asked));
             match tests.as_ref().filter(|tests| tests.iter().all(known)) {
-                None => others.push(place),
+                None => others.push(position),
                 Some(tests) => tests.iter().for_each(|test| {
-                    if let Some(question) = test.question() {
-                        groups.entry(question).or_default().push((place, Arc::clone(test)));
+                    if let Some(question) = test.lookup_key() {
+                        groups.entry(question).or_default().push((position, Arc::clone(test)));
                     }
                 }),
             }
@@ -94,17 +94,17 @@ impl Selector {
         }
         let groups =
             groups.into_iter().map(|(question, tests)| Group::new(question.clone(), tests)).collect();
-        Some(Box::new(Self { groups, others: others.into() }))
+        Some(Box::new(Self { groups, ungrouped: others.into() }))
     }
 
     /// Returns the first position at or after `from` whose condition may be true.
     pub fn next(&self, from: usize, walk: &mut Walk, exchange: &Exchange) -> Option<usize> {
         let found = walk.found.get_or_insert_with(|| self.find(exchange));
-        let after = |places: &[u32]| {
-            let first = places.partition_point(|place| (*place as usize) < from);
-            places.get(first).map(|place| *place as usize)
+        let after = |positions: &[u32]| {
+            let first = positions.partition_point(|position| (*position as usize) < from);
+            positions.get(first).map(|position| *position as usize)
         };
-        match (after(found), after(&self.others)) {
+        match (after(found), after(&self.ungrouped)) {
             (Some(one), Some(other)) => Some(one.min(other)),
             (one, other) => one.or(other),
         }
@@ -138,9 +138,9 @@ pub fn next(
 }
 
 impl Group {
-    fn new(question: Question, tests: Vec<(u32, Arc<Acl>)>) -> Arc<Self> {
-        let group = Self { question, tests, index: ArcSwapOption::empty(), writing: Mutex::new(()) };
-        group.index.store(group.arrange());
+    fn new(key: LookupKey, tests: Vec<(u32, Arc<Acl>)>) -> Arc<Self> {
+        let group = Self { key, tests, index: ArcSwapOption::empty(), write_lock: Mutex::new(()) };
+        group.index.store(group.build_index());
         let group = Arc::new(group);
         for list in group.tests.iter().flat_map(|(_, test)| test.lists()) {
             // The runtime API can modify inline patterns too.
@@ -149,17 +149,18 @@ impl Group {
         group
     }
 
-    fn arrange(&self) -> Option<Arc<Index<()>>> {
-        let mut index = Index::new(self.question.matcher, self.question.ignore_case)?;
+    fn build_index(&self) -> Option<Arc<Index<()>>> {
+        let mut index = Index::new(self.key.matcher, self.key.ignore_case)?;
         let mut count = 0_u32;
-        for (place, test) in &self.tests {
+        for (position, test) in &self.tests {
             for list in test.lists() {
                 for entry in list.versions().entries() {
-                    if entry.key.trim_matches(['/', '?', '.', ':']).is_empty() && self.question.cuts() {
+                    if entry.key.trim_matches(['/', '?', '.', ':']).is_empty() && self.key.trims_delimiters()
+                    {
                         return None;
                     }
                     // The low 32 bits distinguish entries of the same condition.
-                    index.put(&entry.key, u64::from(*place) << 32 | u64::from(count), ()).ok()?;
+                    index.put(&entry.key, u64::from(*position) << 32 | u64::from(count), ()).ok()?;
                     count += 1;
                 }
             }
@@ -170,9 +171,9 @@ impl Group {
     fn find(&self, exchange: &Exchange, found: &mut SmallVec<[u32; 16]>) {
         let Some((_, first)) = self.tests.first() else { return };
         match &*self.index.load() {
-            None => found.extend(self.tests.iter().map(|(place, _)| *place)),
-            Some(index) => first.each(exchange, &mut |sample| {
-                index.each(&sample, &mut |at| found.push((at >> 32) as u32));
+            None => found.extend(self.tests.iter().map(|(position, _)| *position)),
+            Some(index) => first.for_each_sample(exchange, &mut |sample| {
+                index.for_each_match(&sample, &mut |at| found.push((at >> 32) as u32));
             }),
         }
     }
@@ -188,8 +189,8 @@ impl View for Group {
     }
 
     fn rebuild(&self) {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        self.index.store(self.arrange());
+        let _writing = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        self.index.store(self.build_index());
     }
 
     fn find(&self, _: &str) -> Option<String> {

@@ -7,19 +7,19 @@ use std::collections::HashSet;
 use std::ops::Deref;
 
 /// Largest pattern count for which a linear scan beats a hash set.
-const FEW: usize = 8;
+const MAX_LINEAR_SCAN: usize = 8;
 
 /// Lowercased or reversed copy of a lookup key, kept on the stack when short.
-pub(super) struct Fold(SmallVec<[u8; 128]>);
+pub(super) struct FoldedText(SmallVec<[u8; 128]>);
 
-impl Deref for Fold {
+impl Deref for FoldedText {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Fold {
+impl FoldedText {
     pub(super) fn lower(text: &[u8]) -> Self {
         Self(text.iter().map(u8::to_ascii_lowercase).collect())
     }
@@ -44,7 +44,7 @@ impl Exact {
     pub fn new(patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
         let longest = patterns.iter().map(Vec::len).max().unwrap_or(0);
         let mut patterns: Vec<Box<[u8]>> = patterns.into_iter().map(Vec::into_boxed_slice).collect();
-        if patterns.len() <= FEW {
+        if patterns.len() <= MAX_LINEAR_SCAN {
             return Self { few: patterns, many: HashSet::new(), ignore_case, longest };
         }
         if ignore_case {
@@ -64,7 +64,7 @@ impl Exact {
         // Checking the length first bounds the cost of lowercasing by the longest pattern.
         text.len() <= self.longest
             && if self.ignore_case {
-                self.many.contains(&*Fold::lower(text))
+                self.many.contains(&*FoldedText::lower(text))
             } else {
                 self.many.contains(text)
             }
@@ -110,7 +110,7 @@ impl Prefixes {
             return if self.ignore_case { start.eq_ignore_ascii_case(only) } else { *start == **only };
         }
         let start = text.get(..self.longest).unwrap_or(text);
-        if self.ignore_case { self.search(&Fold::lower(start)) } else { self.search(start) }
+        if self.ignore_case { self.search(&FoldedText::lower(start)) } else { self.search(start) }
     }
 
     fn search(&self, text: &[u8]) -> bool {
@@ -165,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sets_equal_the_linear_walk(patterns in patterns(), text in "[abAB]{0,6}", ignore_case: bool) {
+        fn sets_agree_with_linear_search(patterns in patterns(), text in "[abAB]{0,6}", ignore_case: bool) {
             let fold = |text: &str| if ignore_case { text.to_ascii_lowercase() } else { text.to_owned() };
             let bytes: Vec<Vec<u8>> = patterns.iter().map(|pattern| pattern.as_bytes().to_vec()).collect();
             let (text, folded): (String, Vec<String>) = (fold(&text), patterns.iter().map(|p| fold(p)).collect());

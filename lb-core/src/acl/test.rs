@@ -1,8 +1,8 @@
 //! A single ACL: a sample expression matched against patterns.
 
+use super::lookup_key::{self, LookupKey};
 use super::matcher::{self, Matcher};
-use super::question::{self, Question};
-use super::view::FEW;
+use super::view::MAX_SMALL_SET;
 use super::{AclView, Reference};
 use crate::exchange::Exchange;
 use crate::plan::Context;
@@ -17,9 +17,9 @@ pub struct Acl {
     patterns: Patterns,
     /// Key for grouping with similar ACLs in a selector. `None` if the ACL cannot be indexed or has
     /// many patterns of its own.
-    question: Option<Question>,
+    lookup_key: Option<LookupKey>,
     /// Whether evaluating the expression has side effects.
-    is_active: bool,
+    has_side_effects: bool,
 }
 
 #[derive(Debug)]
@@ -62,9 +62,14 @@ impl Acl {
         };
         match patterns {
             Ok(patterns) => {
-                let few = test.files.is_empty() && (1..=FEW).contains(&test.patterns.len());
-                let question = Question::of(test, name).filter(|_| few);
-                Some(Self { expr, patterns, question, is_active: question::is_active(&test.expr) })
+                let few = test.files.is_empty() && (1..=MAX_SMALL_SET).contains(&test.patterns.len());
+                let lookup_key = LookupKey::of(test, name).filter(|_| few);
+                Some(Self {
+                    expr,
+                    patterns,
+                    lookup_key,
+                    has_side_effects: lookup_key::has_side_effects(&test.expr),
+                })
             }
             Err(reason) => {
                 context.error(&test.expr.place, reason);
@@ -83,13 +88,13 @@ impl Acl {
     }
 
     /// Returns the key under which a selector can group this ACL with others, if any.
-    pub(super) fn question(&self) -> Option<&Question> {
-        self.question.as_ref()
+    pub(super) fn lookup_key(&self) -> Option<&LookupKey> {
+        self.lookup_key.as_ref()
     }
 
     /// Returns whether the ACL has side effects, in which case its evaluation must not be skipped.
-    pub(super) fn is_active(&self) -> bool {
-        self.is_active
+    pub(super) fn has_side_effects(&self) -> bool {
+        self.has_side_effects
     }
 
     /// Returns the ACL's pattern lists.
@@ -101,9 +106,9 @@ impl Acl {
     }
 
     /// Calls the callback with every occurrence of the sample.
-    pub(super) fn each(&self, exchange: &Exchange, see: &mut dyn FnMut(Sample<'_>)) {
+    pub(super) fn for_each_sample(&self, exchange: &Exchange, visit: &mut dyn FnMut(Sample<'_>)) {
         self.expr.any(exchange, &mut |sample| {
-            see(sample);
+            visit(sample);
             false
         });
     }
@@ -125,7 +130,10 @@ fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, S
     let mut lists = Vec::with_capacity(test.files.len() + 1);
     for (file, lines) in &test.files {
         lists.push(context.references.file(file, &test.expr.place, || {
-            Ok(lines.iter().map(|line| if test.map { entry(line) } else { (line.clone(), None) }).collect())
+            Ok(lines
+                .iter()
+                .map(|line| if test.map { split_map_line(line) } else { (line.clone(), None) })
+                .collect())
         })?);
     }
     // Create the inline list even if it is empty, because the runtime API may add to it.
@@ -134,7 +142,7 @@ fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, S
 }
 
 /// Splits a map file line into key and value.
-fn entry(line: &str) -> (String, Option<String>) {
+fn split_map_line(line: &str) -> (String, Option<String>) {
     let line = line.trim_ascii();
     let (key, value) = line.split_at(line.find(|c: char| c.is_ascii_whitespace()).unwrap_or(line.len()));
     (key.to_owned(), Some(value.trim_ascii().to_owned()))

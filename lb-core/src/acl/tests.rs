@@ -15,7 +15,7 @@ fn holds(condition: &str, value: &str) -> bool {
 }
 
 #[test]
-fn conditions_hold_as_in_haproxy() {
+fn conditions_match_as_in_haproxy() {
     let mut wrong = Vec::new();
     for line in RECORD.lines().filter(|line| !line.starts_with('#')) {
         let [condition, value, expected] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
@@ -28,7 +28,7 @@ fn conditions_hold_as_in_haproxy() {
 }
 
 #[test]
-fn named_ones_and_unless() {
+fn named_acls_and_unless() {
     for (lines, denied) in [
         (" acl a path /x\n acl a path /p/q\n http-request deny if a", true),
         (" acl a path /x\n http-request deny unless a", true),
@@ -44,10 +44,10 @@ fn named_ones_and_unless() {
 }
 
 #[test]
-fn files_hold_any_bytes_and_may_begin_with_a_mark() {
-    let folder = std::env::temp_dir().join(format!("lb-acl-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let file = |name: &str| folder.join(name).display().to_string();
+fn pattern_files_accept_non_utf8_bytes_and_a_bom() {
+    let directory = std::env::temp_dir().join(format!("lb-acl-{}", std::process::id()));
+    std::fs::create_dir_all(&directory).unwrap();
+    let file = |name: &str| directory.join(name).display().to_string();
     let (map, list) = (file("a.map"), file("a.lst"));
     std::fs::write(&map, b"\xEF\xBB\xBF/caf\xE9 one\n/b two\n").unwrap();
     std::fs::write(&list, b"\xEF\xBB\xBF/caf\xE9\n/b\n").unwrap();
@@ -65,5 +65,5 @@ fn files_hold_any_bytes_and_may_begin_with_a_mark() {
             }
         }
     }
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
 }

@@ -25,7 +25,7 @@ pub struct Versions {
     next: u32,
     last_id: u64,
     entries: BTreeMap<u32, Entries>,
-    unseen: Unseen,
+    pending: PendingChanges,
 }
 
 /// The entries of one version.
@@ -37,7 +37,7 @@ struct Entries {
 
 /// Changes to the current version since the views were last updated.
 #[derive(Clone, Debug)]
-pub(super) enum Unseen {
+pub(super) enum PendingChanges {
     /// Individual edits, in order.
     Edits(Vec<Edit>),
     /// Any entry may have changed, so views must be rebuilt.
@@ -53,14 +53,14 @@ pub(super) enum Edit {
     Drop(Entry),
 }
 
-impl Default for Unseen {
+impl Default for PendingChanges {
     fn default() -> Self {
         Self::Edits(Vec::new())
     }
 }
 
-impl Unseen {
-    fn note(&mut self, edit: Edit) {
+impl PendingChanges {
+    fn record(&mut self, edit: Edit) {
         if let Self::Edits(edits) = self {
             edits.push(edit);
         }
@@ -80,7 +80,7 @@ impl Entries {
 
     /// Returns the IDs of the entries that a command argument designates, by key or by ID
     /// (`#0x1f`).
-    fn named(&self, word: &str) -> SmallVec<[u64; 1]> {
+    fn select_ids(&self, word: &str) -> SmallVec<[u64; 1]> {
         let mut ids: SmallVec<[u64; 1]> = self.ids(word).into();
         ids.extend(by_id(word).filter(|id| self.by_id.contains_key(id) && !self.ids(word).contains(id)));
         ids
@@ -97,7 +97,7 @@ impl Entries {
         Some(entry)
     }
 
-    /// Removes and returns the entries that [`Self::named`] would select.
+    /// Removes and returns the entries that [`Self::select_ids`] would select.
     fn take(&mut self, word: &str) -> Vec<Entry> {
         let ids = self.by_key.remove(word).unwrap_or_default();
         let mut taken: Vec<Entry> = ids.iter().filter_map(|id| self.by_id.remove(id)).collect();
@@ -142,21 +142,21 @@ impl Versions {
 
     /// Returns the entry with this ID in the current version.
     pub(super) fn entry(&self, id: u64) -> Option<&Entry> {
-        self.now()?.by_id.get(&id)
+        self.current_entries()?.by_id.get(&id)
     }
 
     /// Returns whether the current version contains the key.
     pub fn has(&self, key: &str) -> bool {
-        self.now().is_some_and(|entries| entries.by_key.contains_key(key))
+        self.current_entries().is_some_and(|entries| entries.by_key.contains_key(key))
     }
 
-    fn now(&self) -> Option<&Entries> {
+    fn current_entries(&self) -> Option<&Entries> {
         self.entries.get(&self.current)
     }
 
     /// Returns and clears the changes accumulated since the previous call.
-    pub(super) fn take_unseen(&mut self) -> Unseen {
-        std::mem::take(&mut self.unseen)
+    pub(super) fn take_pending(&mut self) -> PendingChanges {
+        std::mem::take(&mut self.pending)
     }
 
     /// Loads initial entries into the current version. Must be called before any view is attached.
@@ -164,14 +164,14 @@ impl Versions {
         for (key, value) in entries {
             self.push(self.current, &key, value.as_deref());
         }
-        self.unseen = Unseen::default();
+        self.pending = PendingChanges::default();
     }
 
     fn push(&mut self, version: u32, key: &str, value: Option<&str>) {
         self.last_id += 1;
         let entry = Entry { id: self.last_id, key: key.into(), value: value.map(Arc::from) };
         if version == self.current {
-            self.unseen.note(Edit::Put(entry.clone()));
+            self.pending.record(Edit::Put(entry.clone()));
         }
         self.entries.entry(version).or_default().push(entry);
     }
@@ -200,18 +200,18 @@ impl Versions {
     /// # Errors
     /// Fails if no entry matches.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let ids = self.now().map(|entries| entries.named(key)).unwrap_or_default();
-        self.give(&ids, value)
+        let ids = self.current_entries().map(|entries| entries.select_ids(key)).unwrap_or_default();
+        self.set_values(&ids, value)
     }
 
-    fn give(&mut self, ids: &[u64], value: &str) -> Result<(), String> {
+    fn set_values(&mut self, ids: &[u64], value: &str) -> Result<(), String> {
         let entries = self.entries.get_mut(&self.current).filter(|_| !ids.is_empty());
         let entries = entries.ok_or("entry not found.")?;
         let value: Arc<str> = value.into();
         for id in ids {
             if let Some(entry) = entries.by_id.get_mut(id) {
                 entry.value = Some(Arc::clone(&value));
-                self.unseen.note(Edit::Put(entry.clone()));
+                self.pending.record(Edit::Put(entry.clone()));
             }
         }
         Ok(())
@@ -223,14 +223,14 @@ impl Versions {
     /// Fails if no entry matches.
     pub fn delete(&mut self, key: &str) -> Result<(), String> {
         let taken = self.entries.get_mut(&self.current).map(|entries| entries.take(key)).unwrap_or_default();
-        self.dropped(taken)
+        self.record_removals(taken)
     }
 
-    fn dropped(&mut self, entries: Vec<Entry>) -> Result<(), String> {
+    fn record_removals(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         if entries.is_empty() {
             return Err("Key not found.".into());
         }
-        entries.into_iter().for_each(|entry| self.unseen.note(Edit::Drop(entry)));
+        entries.into_iter().for_each(|entry| self.pending.record(Edit::Drop(entry)));
         Ok(())
     }
 
@@ -239,7 +239,7 @@ impl Versions {
         let version = version.unwrap_or(self.current);
         self.entries.remove(&version);
         if version == self.current {
-            self.unseen = Unseen::All;
+            self.pending = PendingChanges::All;
         }
     }
 
@@ -271,14 +271,14 @@ impl Versions {
     /// Converts an entry ID (`#0x1f`) of the current version to its key and its index among entries
     /// with that key. IDs are node-local, so other cluster nodes identify the entry this way.
     pub fn ordinal(&self, id: &str) -> Option<(String, u32)> {
-        let (id, entries) = (by_id(id)?, self.now()?);
+        let (id, entries) = (by_id(id)?, self.current_entries()?);
         let key = &entries.by_id.get(&id)?.key;
         let before = entries.ids(key).iter().position(|known| *known == id)?;
         Some((key.to_string(), u32::try_from(before).ok()?))
     }
 
     fn nth(&self, key: &str, nth: u32) -> Option<u64> {
-        self.now()?.ids(key).get(usize::try_from(nth).ok()?).copied()
+        self.current_entries()?.ids(key).get(usize::try_from(nth).ok()?).copied()
     }
 
     /// Sets the value of the `nth` entry with this key, counting from 0.
@@ -287,7 +287,7 @@ impl Versions {
     /// Fails if there is no such entry.
     pub fn set_nth(&mut self, key: &str, nth: u32, value: &str) -> Result<(), String> {
         let id = self.nth(key, nth).ok_or("entry not found.")?;
-        self.give(&[id], value)
+        self.set_values(&[id], value)
     }
 
     /// Removes the `nth` entry with this key, counting from 0.
@@ -297,7 +297,7 @@ impl Versions {
     pub fn delete_nth(&mut self, key: &str, nth: u32) -> Result<(), String> {
         let id = self.nth(key, nth).ok_or("Key not found.")?;
         let taken = self.entries.get_mut(&self.current).and_then(|entries| entries.remove(id));
-        self.dropped(taken.into_iter().collect())
+        self.record_removals(taken.into_iter().collect())
     }
 
     /// Sets the current and latest version numbers, keeping only the current version's entries.
@@ -318,7 +318,7 @@ impl Versions {
         }
         self.current = version;
         self.entries = self.entries.split_off(&version);
-        self.unseen = Unseen::All;
+        self.pending = PendingChanges::All;
         Ok(())
     }
 }
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_replace_one_another_whole() {
+    fn commit_replaces_all_entries() {
         let mut versions = Versions::default();
         versions.fill([("a".into(), None), ("b".into(), None)]);
         assert!(versions.add(Some(1), "x", None, "map").is_err());
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_go_by_their_place_among_those_of_a_key() {
+    fn entries_are_addressed_by_key_and_index() {
         let mut versions = Versions::default();
         versions.fill(["a", "b", "a"].map(|key| (key.to_owned(), Some("1".to_owned()))));
         assert_eq!(versions.ordinal("#0x3"), Some(("a".to_owned(), 1)));
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_go_by_key_or_id() {
+    fn entries_are_addressed_by_key_or_id() {
         let mut versions = Versions::default();
         versions.fill([("a".into(), Some("1".into())), ("a".into(), Some("2".into())), ("b".into(), None)]);
         versions.set("#0x2", "3").unwrap();

@@ -48,7 +48,7 @@ pub struct MapView {
     matcher: &'static str,
     output: Type,
     reference: Arc<Reference>,
-    now: ArcSwap<Map>,
+    current: ArcSwap<Map>,
 }
 
 impl MapView {
@@ -58,13 +58,13 @@ impl MapView {
     /// # Errors
     /// Fails if an entry has an invalid key or value.
     pub fn new(reference: &Arc<Reference>, matcher: &'static str, output: Type) -> Result<Arc<Self>, String> {
-        if let Some(known) = reference.known_map(matcher, output) {
+        if let Some(known) = reference.find_map_view(matcher, output) {
             return Ok(known);
         }
         let mut map = Map::new(matcher)?;
         reference.versions().entries().try_for_each(|entry| map.put(entry, output))?;
-        let now = ArcSwap::from_pointee(map);
-        let view = Arc::new(Self { matcher, output, reference: Arc::clone(reference), now });
+        let current = ArcSwap::from_pointee(map);
+        let view = Arc::new(Self { matcher, output, reference: Arc::clone(reference), current });
         reference.attach(&view, true);
         Ok(view)
     }
@@ -72,7 +72,7 @@ impl MapView {
     /// Returns the value of the key that matches the sample.
     #[inline]
     pub fn value(&self, sample: &Sample<'_>) -> Option<Sample<'static>> {
-        self.now.load().find(sample).map(Sample::into_owned)
+        self.current.load().find(sample).map(Sample::into_owned)
     }
 }
 
@@ -86,7 +86,7 @@ impl View for MapView {
     }
 
     fn update(&self, _: &Reference, edits: &[Edit]) {
-        let mut map = Map::clone(&self.now.load());
+        let mut map = Map::clone(&self.current.load());
         for edit in edits {
             match edit {
                 Edit::Put(entry) if map.put(entry, self.output).is_ok() => {}
@@ -94,7 +94,7 @@ impl View for MapView {
                 Edit::Put(entry) | Edit::Drop(entry) => map.remove(entry),
             }
         }
-        self.now.store(Arc::new(map));
+        self.current.store(Arc::new(map));
     }
 
     fn rebuild(&self) {
@@ -103,13 +103,13 @@ impl View for MapView {
             // An entry that fails to parse is omitted.
             let _ = map.put(entry, self.output);
         }
-        retire(self.now.swap(Arc::new(map)));
+        retire(self.current.swap(Arc::new(map)));
     }
 
     fn find(&self, text: &str) -> Option<String> {
         let index = if matches!(self.matcher, "str" | "beg" | "ip") { "tree" } else { "list" };
         let head = format!("type={}, case=sensitive", self.matcher);
-        let id = self.now.load().entry(&Sample::str(&raw::bytes(text)));
+        let id = self.current.load().entry(&Sample::str(&raw::bytes(text)));
         let versions = self.reference.versions();
         Some(match id.and_then(|id| versions.entry(id)) {
             None => format!("{head}, found=no"),
@@ -133,23 +133,23 @@ pub struct AclView {
     matcher: &'static str,
     options: matcher::Options,
     references: Vec<Arc<Reference>>,
-    now: ArcSwap<Matcher>,
+    current: ArcSwap<Matcher>,
     /// Serialises updates, because several lists may change concurrently.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 /// Maximum size of a small pattern set, which is recompiled after each change instead of being
 /// updated incrementally.
-pub(super) const FEW: usize = 64;
+pub(super) const MAX_SMALL_SET: usize = 64;
 
 /// Combines a list's index and an entry's ID into an ID that is unique across lists.
-fn numbered(list: usize, id: u64) -> u64 {
+fn combined_id(list: usize, id: u64) -> u64 {
     (list as u64) << 48 | id
 }
 
 impl fmt::Debug for AclView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("AclView").field(&**self.now.load()).finish()
+        f.debug_tuple("AclView").field(&**self.current.load()).finish()
     }
 }
 
@@ -163,8 +163,8 @@ impl AclView {
         matcher: &'static str,
         options: matcher::Options,
     ) -> Result<Arc<Self>, String> {
-        let now = ArcSwap::from_pointee(build(&references, matcher, options)?);
-        let view = Arc::new(Self { matcher, options, references, now, writing: Mutex::new(()) });
+        let current = ArcSwap::from_pointee(build(&references, matcher, options)?);
+        let view = Arc::new(Self { matcher, options, references, current, write_lock: Mutex::new(()) });
         for reference in &view.references {
             reference.attach(&view, false);
         }
@@ -178,7 +178,7 @@ impl AclView {
     /// Returns the current compiled patterns.
     #[inline]
     pub fn patterns(&self) -> Guard<Arc<Matcher>> {
-        self.now.load()
+        self.current.load()
     }
 }
 
@@ -199,13 +199,13 @@ fn index<'a>(
     matcher: &str,
     options: matcher::Options,
 ) -> Option<Index<()>> {
-    if matcher == "int" || lists.clone().flat_map(Versions::entries).nth(FEW).is_none() {
+    if matcher == "int" || lists.clone().flat_map(Versions::entries).nth(MAX_SMALL_SET).is_none() {
         return None;
     }
     let mut index = Index::new(matcher, options.ignore_case)?;
     for (number, list) in lists.enumerate() {
         for entry in list.entries() {
-            index.put(&entry.key, numbered(number, entry.id), ()).ok()?;
+            index.put(&entry.key, combined_id(number, entry.id), ()).ok()?;
         }
     }
     Some(index)
@@ -217,8 +217,8 @@ impl View for AclView {
     }
 
     fn update(&self, list: &Reference, edits: &[Edit]) {
-        let writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut now = Arc::clone(&self.now.load());
+        let writing = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut now = Arc::clone(&self.current.load());
         let Matcher::Many(index) = &*now else {
             drop(writing);
             return self.rebuild();
@@ -229,20 +229,20 @@ impl View for AclView {
         {
             for edit in edits {
                 match edit {
-                    Edit::Put(entry) => drop(index.put(&entry.key, numbered(number, entry.id), ())),
-                    Edit::Drop(entry) => index.remove(&entry.key, numbered(number, entry.id)),
+                    Edit::Put(entry) => drop(index.put(&entry.key, combined_id(number, entry.id), ())),
+                    Edit::Drop(entry) => index.remove(&entry.key, combined_id(number, entry.id)),
                 }
             }
         }
         now = Arc::new(Matcher::Many(index));
-        self.now.store(now);
+        self.current.store(now);
     }
 
     fn rebuild(&self) {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         // Every entry has already been validated.
         if let Ok(matcher) = build(&self.references, self.matcher, self.options) {
-            let old = self.now.swap(Arc::new(matcher));
+            let old = self.current.swap(Arc::new(matcher));
             if matches!(*old, Matcher::Many(_)) {
                 retire(old);
             }
@@ -256,7 +256,7 @@ impl View for AclView {
         let head = format!("type={}, case={case}", self.matcher);
         let text = raw::bytes(text);
         let sample = Sample::str(&text);
-        let many = match &**self.now.load() {
+        let many = match &**self.current.load() {
             Matcher::Many(index) => Some(index.find(&sample).map(|(number, ())| number)),
             _ => None,
         };
@@ -264,10 +264,10 @@ impl View for AclView {
             let versions = reference.versions();
             let found = match many {
                 Some(number) => number
-                    .and_then(|number| number.checked_sub(numbered(list, 0)))
+                    .and_then(|number| number.checked_sub(combined_id(list, 0)))
                     .and_then(|id| versions.entry(id))
                     .map(|entry| &*entry.key),
-                None => best(
+                None => best_match(
                     versions.entries().map(|entry| (&*entry.key, &*entry.key)),
                     self.matcher,
                     fold,
@@ -284,7 +284,7 @@ impl View for AclView {
 
 /// Returns the matching entry: the longest prefix or most specific network, otherwise the first.
 /// Scans linearly, so it is only for runtime API commands.
-fn best<'a, T>(
+fn best_match<'a, T>(
     entries: impl Iterator<Item = (&'a str, T)>,
     matcher: &str,
     ignore_case: bool,
@@ -343,12 +343,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_that_change_one_by_one_are_those_read_at_once(
+        fn incremental_updates_match_a_full_rebuild(
             edits in edits(), texts in proptest::collection::vec("[12./]{1,8}", 1..8), many: bool,
         ) {
             let (list, lines) = (list(), list());
             if many {
-                let more = (0..FEW).map(|number| (format!("9{number}"), Some("v".to_owned())));
+                let more = (0..MAX_SMALL_SET).map(|number| (format!("9{number}"), Some("v".to_owned())));
                 list.versions().fill(more);
             }
             let maps = |list: &Arc<Reference>| -> Vec<_> {
@@ -360,21 +360,21 @@ mod tests {
                 MATCHERS.iter().filter_map(|matcher| AclView::new(lists.clone(), matcher, options).ok()).collect()
             };
             let (changed_maps, changed_acls) = (maps(&list), acls(&list));
-            for (what, key, value) in edits {
-                let _ = list.change(|versions| match what {
+            for (operation, key, value) in edits {
+                let _ = list.change(|versions| match operation {
                     0 => versions.set(&key, &value),
                     1 => versions.delete(&key),
                     _ => versions.add(None, &key, Some(&value), "map"),
                 });
             }
-            let anew = self::list();
-            anew.inherit(&list);
+            let rebuilt = self::list();
+            rebuilt.inherit(&list);
             for text in &texts {
                 let sample = Sample::str(text.as_bytes());
-                for (changed, read) in changed_maps.iter().zip(maps(&anew)) {
+                for (changed, read) in changed_maps.iter().zip(maps(&rebuilt)) {
                     prop_assert_eq!(changed.value(&sample), read.value(&sample), "{} {}", read.matcher, text);
                 }
-                for (changed, read) in changed_acls.iter().zip(acls(&anew)) {
+                for (changed, read) in changed_acls.iter().zip(acls(&rebuilt)) {
                     let holds = |view: &AclView| view.patterns().matches(sample.clone());
                     prop_assert_eq!(holds(changed), holds(&read), "{} {}", read.matcher, text);
                     let patterns: Vec<_> =

@@ -59,7 +59,7 @@ mod tests {
 
     /// The expected results were recorded from HAProxy 2.6.12.
     #[test]
-    fn words_stand_between_delimiters() {
+    fn words_match_only_between_delimiters() {
         for (word, text, dir, dom) in [
             ("b", "/a/b/c", true, true),
             ("b", "b", true, true),

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_texts_of_authorities_are_taken() {
+    fn malformed_key_id_or_mac_key_is_rejected() {
         let read =
             |id: &str, key: &str| Binding::new(id.as_bytes(), key.as_bytes(), "HS256").map(|read| read.key);
         assert_eq!(read("kid-1", "-_8"), Ok(vec![0xfb, 0xff]));

@@ -1,7 +1,7 @@
 //! ACME client that orders and renews certificates (manual 3.13, RFC 8555).
 
-mod awaited;
 mod binding;
+mod dns_challenge;
 mod order;
 mod renewal_info;
 pub(crate) mod run;
@@ -10,8 +10,8 @@ mod storage;
 
 use crate::clock::unix_seconds;
 use crate::tls::{Connector, KeyType, Provenance, Store};
-use awaited::Awaited;
 pub(crate) use binding::Binding;
+use dns_challenge::PendingRecords;
 use openssl::x509::X509;
 use schedule::{Current, Schedule};
 use std::collections::{HashMap, HashSet};
@@ -21,13 +21,13 @@ use tokio::task::AbortHandle;
 
 /// The ACME challenge type used to validate domains.
 #[derive(Debug)]
-pub(crate) enum Proof {
+pub(crate) enum ChallengeType {
     /// `http-01` (RFC 8555 8.3), answered from entries in `map`.
     Http { map: Option<String> },
     /// `dns-01` (RFC 8555 8.4). An operator or external program creates the TXT record.
     Dns {
         /// Settings passed on to the external program: `provider-name` and `acme-vars`.
-        told: Vec<(&'static str, String)>,
+        provider_settings: Vec<(&'static str, String)>,
     },
 }
 
@@ -42,8 +42,8 @@ pub struct Section {
     pub(crate) account_key: Option<Vec<u8>>,
     pub(crate) binding: Option<Binding>,
     /// Key type of the ordered certificates.
-    pub(crate) kind: KeyType,
-    pub(crate) proof: Proof,
+    pub(crate) key_type: KeyType,
+    pub(crate) proof: ChallengeType,
     /// TLS settings for connections to the ACME server.
     pub(crate) connector: Option<Arc<Connector>>,
     pub(crate) certificates: Vec<Certificate>,
@@ -79,11 +79,11 @@ pub(crate) struct Progress {
     /// URL of an ACME directory that returned 503, and the end of its `Retry-After` period.
     outage: Mutex<Option<(String, i64)>>,
     /// `dns-01` records that are still being deployed.
-    awaited: Awaited,
+    pending_records: PendingRecords,
     /// Wakes the renewal tasks when a renewal is forced or an order ends.
-    bell: watch::Sender<()>,
+    wakeup: watch::Sender<()>,
     /// Serialises access to the ACME server, one certificate at a time.
-    turn: tokio::sync::Mutex<()>,
+    server_lock: tokio::sync::Mutex<()>,
 }
 
 impl Section {
@@ -92,7 +92,7 @@ impl Section {
     }
 
     /// Returns the directory and domains that the configuration specifies for `certificate`.
-    fn wanted(&self, certificate: &Certificate) -> Provenance {
+    fn configured_order(&self, certificate: &Certificate) -> Provenance {
         Provenance::new(&self.directory, &certificate.domains)
     }
 
@@ -105,11 +105,9 @@ impl Section {
             provenance: pair.parts.provenance.as_ref(),
             id: renewal_info::certificate_id(&pair.certificate),
         };
-        Some(
-            self.with_schedule(&certificate.name, |schedule| {
-                schedule.due(&current, &self.wanted(certificate))
-            }),
-        )
+        Some(self.with_schedule(&certificate.name, |schedule| {
+            schedule.due(&current, &self.configured_order(certificate))
+        }))
     }
 
     /// Forces an immediate renewal. Returns `false` if this section does not manage the
@@ -119,7 +117,7 @@ impl Section {
         if is_known {
             self.with_schedule(name, Schedule::force);
             *lock(&self.progress.outage) = None;
-            self.progress.bell.send_replace(());
+            self.progress.wakeup.send_replace(());
         }
         is_known
     }
@@ -127,7 +125,7 @@ impl Section {
     /// Marks the `dns-01` record for `name` as deployed and returns the CLI response, or `None` if
     /// no such challenge is pending.
     pub(crate) fn record_ready(&self, certificate: &str, name: &str) -> Option<Result<String, String>> {
-        self.progress.awaited.ready(certificate, name)
+        self.progress.pending_records.mark_ready(certificate, name)
     }
 
     /// Returns the output of `acme status`, one line per certificate.
@@ -141,9 +139,9 @@ impl Section {
             let (section, expires) = (&self.name, date(end));
             let next = match running.contains(name) {
                 true => "-\t-".to_owned(),
-                false => format!("{}\t{}", date(due.max(now)), span(due - now)),
+                false => format!("{}\t{}", date(due.max(now)), format_duration(due - now)),
             };
-            Some(format!("{name}\t{section}\t{state}\t{expires}\t{}\t{next}\n", span(end - now)))
+            Some(format!("{name}\t{section}\t{state}\t{expires}\t{}\t{next}\n", format_duration(end - now)))
         };
         self.certificates.iter().filter_map(line).collect()
     }
@@ -154,7 +152,7 @@ fn date(seconds: i64) -> String {
 }
 
 /// Formats a duration as in `12d 3h04m05s`.
-fn span(seconds: i64) -> String {
+fn format_duration(seconds: i64) -> String {
     let seconds = seconds.max(0);
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
     format!("{days}d {hours}h{minutes:02}m{:02}s", seconds % 60)
@@ -165,9 +163,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_haproxys() {
-        assert_eq!(span(2461 * 86_400 + 18 * 3600 + 33 * 60 + 6), "2461d 18h33m06s");
-        assert_eq!(span(-5), "0d 0h00m00s");
+    fn time_formats_match_haproxy() {
+        assert_eq!(format_duration(2461 * 86_400 + 18 * 3600 + 33 * 60 + 6), "2461d 18h33m06s");
+        assert_eq!(format_duration(-5), "0d 0h00m00s");
         assert_eq!(date(2_010_586_560), "2033-09-17T16:16:00Z");
     }
 }

@@ -2,17 +2,17 @@
 
 use super::Binding;
 use crate::http_client::{Request, Response};
-use crate::tls::{Account, Connector, KeyType, encode, request};
+use crate::tls::{Account, Connector, KeyType, create_csr, encode};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::time::Duration;
 
 /// Interval between status polls when the server sends no `Retry-After`.
-const PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of status polls per order or authorisation.
-const LOOKS: usize = 60;
+const MAX_POLLS: usize = 60;
 /// Maximum number of attempts for a request that is rejected with `badNonce`.
-const ATTEMPTS: usize = 10;
+const MAX_NONCE_ATTEMPTS: usize = 10;
 
 /// Limit on the size of a response, in bytes.
 pub(super) const MAX_RESPONSE: usize = 1 << 20;
@@ -21,13 +21,13 @@ pub(super) const MAX_RESPONSE: usize = 1 << 20;
 const JOSE: &str = "application/jose+json";
 
 /// Parameters of a certificate order.
-pub(super) struct Wanted<'a> {
+pub(super) struct OrderParams<'a> {
     pub(super) directory: &'a str,
     pub(super) contact: Option<&'a str>,
     pub(super) account: &'a Account,
     pub(super) binding: Option<&'a Binding>,
     pub(super) names: &'a [String],
-    pub(super) kind: &'a KeyType,
+    pub(super) key_type: &'a KeyType,
     pub(super) connector: Option<&'a Connector>,
     /// ACME challenge type: `http-01` or `dns-01`.
     pub(super) challenge: &'a str,
@@ -37,7 +37,7 @@ pub(super) struct Wanted<'a> {
     pub(super) retry_after: &'a Cell<Option<(u16, Duration)>>,
 }
 
-impl Wanted<'_> {
+impl OrderParams<'_> {
     async fn send(&self, request: Request<'_>) -> Result<Response, String> {
         let response = Request { connector: self.connector, ..request }.send(MAX_RESPONSE).await?;
         self.retry_after
@@ -47,11 +47,11 @@ impl Wanted<'_> {
 }
 
 /// Deploys responses to ACME challenges.
-pub(super) trait Prover {
-    /// Deploys the response to one challenge. `print` is the account key's JWK thumbprint.
-    async fn prove(&self, challenge: &Challenge, print: &str) -> Result<(), String>;
+pub(super) trait ChallengeSolver {
+    /// Deploys the response to one challenge. `thumbprint` is the account key's JWK thumbprint.
+    async fn deploy(&self, challenge: &Challenge, thumbprint: &str) -> Result<(), String>;
     /// Waits until all challenge responses are deployed.
-    async fn ready(&self);
+    async fn wait_ready(&self);
 }
 
 /// A pending challenge for one domain.
@@ -66,8 +66,8 @@ pub(super) struct Challenge {
 }
 
 /// Client state for one order with an ACME server.
-struct Talk<'a> {
-    wanted: &'a Wanted<'a>,
+struct AcmeClient<'a> {
+    wanted: &'a OrderParams<'a>,
     directory: Value,
     /// Anti-replay nonce for the next request.
     nonce: Option<String>,
@@ -79,89 +79,89 @@ struct Talk<'a> {
 ///
 /// # Errors
 /// Returns the reason if the CA does not issue the certificate.
-pub(super) async fn order(wanted: &Wanted<'_>, prover: &impl Prover) -> Result<String, String> {
-    let answer = wanted.send(Request::get(wanted.directory)).await?;
-    if answer.status != 200 {
-        return Err(format!("{} answers {}", wanted.directory, answer.status));
+pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolver) -> Result<String, String> {
+    let response = wanted.send(Request::get(wanted.directory)).await?;
+    if response.status != 200 {
+        return Err(format!("{} answers {}", wanted.directory, response.status));
     }
-    let mut talk = Talk { wanted, directory: body(&answer)?, nonce: None, account: None };
-    talk.account = Some(talk.register().await?);
+    let mut client = AcmeClient { wanted, directory: body(&response)?, nonce: None, account: None };
+    client.account = Some(client.register().await?);
     let names: Vec<Value> = wanted.names.iter().map(|name| json!({ "type": "dns", "value": name })).collect();
-    let url = talk.place("newOrder")?;
+    let url = client.directory_url("newOrder")?;
     let mut renewal = None;
-    if let Some(id) = wanted.replaces.filter(|_| talk.directory.get("renewalInfo").is_some()) {
+    if let Some(id) = wanted.replaces.filter(|_| client.directory.get("renewalInfo").is_some()) {
         // A server refuses `replaces` for a certificate of another account or one already replaced.
-        let result = talk.post(&url, &json!({ "identifiers": names, "replaces": id }).to_string()).await;
+        let result = client.post(&url, &json!({ "identifiers": names, "replaces": id }).to_string()).await;
         renewal = Some(result).filter(|result| result.is_ok() || wanted.retry_after.get().is_some());
     }
-    let answer = match renewal {
+    let response = match renewal {
         Some(result) => result?,
-        None => talk.post(&url, &json!({ "identifiers": names }).to_string()).await?,
+        None => client.post(&url, &json!({ "identifiers": names }).to_string()).await?,
     };
-    let place = answer.header("location").ok_or("the order has no address")?.to_owned();
-    let order = body(&answer)?;
+    let order_url = response.header("location").ok_or("the order has no address")?.to_owned();
+    let order = body(&response)?;
     let mut open = Vec::new();
     for authorization in order["authorizations"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        open.extend(talk.challenge(authorization).await?);
+        open.extend(client.challenge(authorization).await?);
     }
-    let print = wanted.account.thumbprint()?;
+    let thumbprint = wanted.account.thumbprint()?;
     for challenge in &open {
-        prover.prove(challenge, &print).await?;
+        prover.deploy(challenge, &thumbprint).await?;
     }
     if !open.is_empty() {
-        prover.ready().await;
+        prover.wait_ready().await;
     }
     for Challenge { urls: (challenge, authorization), .. } in open {
-        talk.post(&challenge, "{}").await?;
-        talk.until(&authorization, &["valid"]).await?;
+        client.post(&challenge, "{}").await?;
+        client.poll_until(&authorization, &["valid"]).await?;
     }
-    talk.until(&place, &["ready", "valid"]).await?;
-    let (request, key) = request(wanted.names, wanted.kind)?;
+    client.poll_until(&order_url, &["ready", "valid"]).await?;
+    let (request, key) = create_csr(wanted.names, wanted.key_type)?;
     let finalize = text(&order, "finalize")?;
-    talk.post(&finalize, &json!({ "csr": encode(&request) }).to_string()).await?;
-    let order = talk.until(&place, &["valid"]).await?;
-    let chain = talk.post(&text(&order, "certificate")?, "").await?;
+    client.post(&finalize, &json!({ "csr": encode(&request) }).to_string()).await?;
+    let order = client.poll_until(&order_url, &["valid"]).await?;
+    let chain = client.post(&text(&order, "certificate")?, "").await?;
     Ok(format!("{}\n{key}", String::from_utf8_lossy(&chain.body).trim_end()))
 }
 
-impl Talk<'_> {
+impl AcmeClient<'_> {
     /// Returns the URL that the ACME directory lists under `name`.
-    fn place(&self, name: &str) -> Result<String, String> {
+    fn directory_url(&self, name: &str) -> Result<String, String> {
         text(&self.directory, name)
     }
 
     /// Registers the account, or finds the existing one, and returns its URL.
     async fn register(&mut self) -> Result<String, String> {
-        let address = |answer: &Response| answer.header("location").map(str::to_owned);
-        let url = self.place("newAccount")?;
+        let address = |response: &Response| response.header("location").map(str::to_owned);
+        let url = self.directory_url("newAccount")?;
         let contact =
             self.wanted.contact.map(|address| vec![format!("mailto:{address}")]).unwrap_or_default();
-        let mut wish = json!({ "termsOfServiceAgreed": true, "contact": contact });
+        let mut payload = json!({ "termsOfServiceAgreed": true, "contact": contact });
         if let Some(binding) = self.wanted.binding {
             // Some CAs accept an external account binding only once, so check for an existing
             // account first.
-            if let Ok(answer) = self.post(&url, &json!({ "onlyReturnExisting": true }).to_string()).await
-                && let Some(address) = address(&answer)
+            if let Ok(response) = self.post(&url, &json!({ "onlyReturnExisting": true }).to_string()).await
+                && let Some(address) = address(&response)
             {
                 return Ok(address);
             }
-            wish["externalAccountBinding"] = binding.sign(&url, &self.wanted.account.public()?);
+            payload["externalAccountBinding"] = binding.sign(&url, &self.wanted.account.public()?);
         }
-        let answer = self.post(&url, &wish.to_string()).await?;
-        address(&answer).ok_or_else(|| "the account has no address".into())
+        let response = self.post(&url, &payload.to_string()).await?;
+        address(&response).ok_or_else(|| "the account has no address".into())
     }
 
     /// Sends a signed request. An empty payload makes it a POST-as-GET.
     async fn post(&mut self, url: &str, payload: &str) -> Result<Response, String> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_NONCE_ATTEMPTS {
             let nonce = match self.nonce.take() {
                 Some(nonce) => nonce,
                 None => {
-                    let answer = self
+                    let response = self
                         .wanted
-                        .send(Request { method: "HEAD", ..Request::get(&self.place("newNonce")?) })
+                        .send(Request { method: "HEAD", ..Request::get(&self.directory_url("newNonce")?) })
                         .await?;
-                    answer.header("replay-nonce").ok_or("the server gives no nonce")?.to_owned()
+                    response.header("replay-nonce").ok_or("the server gives no nonce")?.to_owned()
                 }
             };
             // The URL and nonce are inserted into the signed JSON header unescaped, so prevent
@@ -171,16 +171,18 @@ impl Talk<'_> {
                 return Err("the server's addresses and numbers have characters that none may have".into());
             }
             let message = self.wanted.account.sign((url, &nonce), self.account.as_deref(), payload)?;
-            let answer = self.wanted.send(Request::post(url, JOSE, message.as_bytes())).await?;
-            self.nonce = answer.header("replay-nonce").map(str::to_owned);
-            if (200..300).contains(&answer.status) {
-                return Ok(answer);
+            let response = self.wanted.send(Request::post(url, JOSE, message.as_bytes())).await?;
+            self.nonce = response.header("replay-nonce").map(str::to_owned);
+            if (200..300).contains(&response.status) {
+                return Ok(response);
             }
-            let problem = body(&answer).unwrap_or_default();
+            let problem = body(&response).unwrap_or_default();
             let kind = problem["type"].as_str().unwrap_or_default();
             if !kind.ends_with(":badNonce") {
                 let detail = problem["detail"].as_str().unwrap_or_default();
-                return Err(format!("{url} answers {} {kind} {detail}", answer.status).trim_end().to_owned());
+                return Err(format!("{url} answers {} {kind} {detail}", response.status)
+                    .trim_end()
+                    .to_owned());
             }
         }
         Err("the server refuses its own nonces".into())
@@ -188,8 +190,8 @@ impl Talk<'_> {
 
     /// Fetches an authorisation and returns its challenge, or `None` if it is already valid.
     async fn challenge(&mut self, url: &str) -> Result<Option<Challenge>, String> {
-        let answer = self.post(url, "").await?;
-        let authorization = body(&answer)?;
+        let response = self.post(url, "").await?;
+        let authorization = body(&response)?;
         if authorization["status"] == "valid" {
             return Ok(None);
         }
@@ -209,16 +211,16 @@ impl Talk<'_> {
         Ok(Some(Challenge {
             name,
             token,
-            authorization: String::from_utf8_lossy(&answer.body).into_owned(),
+            authorization: String::from_utf8_lossy(&response.body).into_owned(),
             urls: (text(challenge, "url")?, url.to_owned()),
         }))
     }
 
     /// Polls `url` until its status is one of `states`.
-    async fn until(&mut self, url: &str, states: &[&str]) -> Result<Value, String> {
-        for _ in 0..LOOKS {
-            let answer = self.post(url, "").await?;
-            let found = body(&answer)?;
+    async fn poll_until(&mut self, url: &str, states: &[&str]) -> Result<Value, String> {
+        for _ in 0..MAX_POLLS {
+            let response = self.post(url, "").await?;
+            let found = body(&response)?;
             match found["status"].as_str().unwrap_or_default() {
                 state if states.contains(&state) => return Ok(found),
                 "invalid" => {
@@ -229,16 +231,17 @@ impl Talk<'_> {
                 }
                 _ => {}
             }
-            let pause =
-                answer.retry_after().map_or(PAUSE, |delay| Duration::from_secs(delay.as_secs().clamp(1, 60)));
+            let pause = response
+                .retry_after()
+                .map_or(POLL_INTERVAL, |delay| Duration::from_secs(delay.as_secs().clamp(1, 60)));
             tokio::time::sleep(pause).await;
         }
         Err(format!("{url} is not decided in time"))
     }
 }
 
-fn body(answer: &Response) -> Result<Value, String> {
-    serde_json::from_slice(&answer.body).map_err(|error| format!("the answer is no JSON: {error}"))
+fn body(response: &Response) -> Result<Value, String> {
+    serde_json::from_slice(&response.body).map_err(|error| format!("the answer is no JSON: {error}"))
 }
 
 fn text(value: &Value, name: &str) -> Result<String, String> {

@@ -1,7 +1,7 @@
 //! Background tasks that order certificates when they are due.
 
-use super::order::{Challenge, Prover, Wanted, order};
-use super::{Certificate, Progress, Proof, Section, lock, renewal_info, storage};
+use super::order::{Challenge, ChallengeSolver, OrderParams, order};
+use super::{Certificate, ChallengeType, Progress, Section, lock, renewal_info, storage};
 use crate::clock::unix_seconds;
 use crate::process;
 use crate::tls::encode;
@@ -16,11 +16,11 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// A change that an ACME task applies to the running plan.
-pub(crate) enum Deed {
+pub(crate) enum AcmeAction {
     /// Adds an `http-01` response: map name, token and account key thumbprint.
-    Proof(String, String, String),
+    AddChallenge(String, String, String),
     /// Removes an `http-01` response: map name and token.
-    Withdrawal(String, String),
+    RemoveChallenge(String, String),
     /// Installs a certificate: its name and PEM text.
     Certificate(String, String),
     /// Publishes an event to external programs.
@@ -28,17 +28,17 @@ pub(crate) enum Deed {
 }
 
 /// Callback that applies a change to the running plan.
-pub(crate) type Maker = Rc<dyn Fn(Deed) -> Pin<Box<dyn Future<Output = Result<(), String>>>>>;
+pub(crate) type ApplyAction = Rc<dyn Fn(AcmeAction) -> Pin<Box<dyn Future<Output = Result<(), String>>>>>;
 
 /// Callback that returns whether this node orders certificates on behalf of the cluster.
-pub(crate) type Speaks = Rc<dyn Fn() -> bool>;
+pub(crate) type IsLeader = Rc<dyn Fn() -> bool>;
 
 /// Delay before the first order, so that the listeners can serve challenges by then.
-const START: Duration = Duration::from_secs(1);
+const STARTUP_DELAY: Duration = Duration::from_secs(1);
 /// Maximum interval between checks for a due renewal, in seconds.
-const PAUSE: u64 = 12 * 3600;
+const MAX_CHECK_INTERVAL: u64 = 12 * 3600;
 /// Interval in seconds at which a follower checks whether it must take over a due order.
-const WATCH: u64 = 5;
+const TAKEOVER_CHECK_INTERVAL: u64 = 5;
 /// Seconds until a failed write of a certificate is repeated.
 const WRITE_RETRY: u64 = 60;
 
@@ -57,8 +57,8 @@ impl Tasks {
         &mut self,
         generation: u64,
         sections: &[Arc<Section>],
-        make: &Maker,
-        speaks: &Speaks,
+        apply: &ApplyAction,
+        is_leader: &IsLeader,
     ) {
         if self.generation.replace(generation) == Some(generation) {
             return;
@@ -70,12 +70,12 @@ impl Tasks {
             let is_managed = |name: &String| section.certificates.iter().any(|known| known.name == *name);
             lock(&section.progress.schedules).retain(|name, _| is_managed(name));
             let tasks = (0..section.certificates.len()).map(|index| {
-                crate::task::spawn_local(keep(
+                crate::task::spawn_local(run_renewals(
                     Arc::downgrade(section),
                     index,
-                    if generation == 0 { START } else { Duration::ZERO },
-                    Rc::clone(make),
-                    Rc::clone(speaks),
+                    if generation == 0 { STARTUP_DELAY } else { Duration::ZERO },
+                    Rc::clone(apply),
+                    Rc::clone(is_leader),
                 ))
             });
             self.running.extend(tasks);
@@ -91,11 +91,14 @@ impl Tasks {
             let section = sections.iter().find(|section| Arc::ptr_eq(&section.progress, state));
             lock(&state.running).retain(|name, (order, task)| {
                 let is_wanted = section.is_some_and(|section| {
-                    section.certificates.iter().any(|one| one.name == *name && section.wanted(one) == *order)
+                    section
+                        .certificates
+                        .iter()
+                        .any(|one| one.name == *name && section.configured_order(one) == *order)
                 });
                 if !is_wanted {
                     task.abort();
-                    state.awaited.forget(name);
+                    state.pending_records.forget(name);
                 }
                 is_wanted
             });
@@ -111,7 +114,13 @@ impl Drop for Tasks {
 }
 
 /// Renews one certificate of a section when it is due, and keeps its file up to date.
-async fn keep(section: Weak<Section>, index: usize, delay: Duration, make: Maker, speaks: Speaks) {
+async fn run_renewals(
+    section: Weak<Section>,
+    index: usize,
+    delay: Duration,
+    apply: ApplyAction,
+    is_leader: IsLeader,
+) {
     let mut file = File::default();
     if let Some(section) = section.upgrade() {
         // An unusable key is reported with the first order.
@@ -120,23 +129,27 @@ async fn keep(section: Weak<Section>, index: usize, delay: Duration, make: Maker
     tokio::time::sleep(delay).await;
     while let Some(section) = section.upgrade() {
         let Some(certificate) = section.certificates.get(index) else { return };
-        let (mut bell, mut replaced) = (section.progress.bell.subscribe(), section.store.changed.subscribe());
+        let (mut wakeup, mut replaced) =
+            (section.progress.wakeup.subscribe(), section.store.changed.subscribe());
         file.update(&section, certificate).await;
         let next_poll = poll_renewal_info(&section, certificate).await;
         let due = section.due(certificate).unwrap_or(i64::MAX);
         // In a cluster the leader orders and replicates; `acme renew` orders on the node that receives it.
-        let may_order = speaks() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
+        let may_order =
+            is_leader() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
         let mut wait = match due <= unix_seconds() {
             // The running order wakes this task when it ends.
-            true if lock(&section.progress.running).contains_key(&certificate.name) => PAUSE,
+            true if lock(&section.progress.running).contains_key(&certificate.name) => MAX_CHECK_INTERVAL,
             true if may_order => {
-                let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&make)));
-                let order = (section.wanted(certificate), task.abort_handle());
+                let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&apply)));
+                let order = (section.configured_order(certificate), task.abort_handle());
                 lock(&section.progress.running).insert(certificate.name.clone(), order);
-                PAUSE
+                MAX_CHECK_INTERVAL
             }
-            true => WATCH,
-            false => u64::try_from(due.min(next_poll) - unix_seconds()).unwrap_or(0).clamp(1, PAUSE),
+            true => TAKEOVER_CHECK_INTERVAL,
+            false => {
+                u64::try_from(due.min(next_poll) - unix_seconds()).unwrap_or(0).clamp(1, MAX_CHECK_INTERVAL)
+            }
         };
         if file.is_failing {
             wait = wait.min(WRITE_RETRY);
@@ -144,7 +157,7 @@ async fn keep(section: Weak<Section>, index: usize, delay: Duration, make: Maker
         drop(section);
         tokio::select! {
             () = tokio::time::sleep(Duration::from_secs(wait)) => {}
-            Ok(()) = bell.changed() => {}
+            Ok(()) = wakeup.changed() => {}
             Ok(()) = replaced.changed() => {}
         }
     }
@@ -171,7 +184,7 @@ impl File {
                 let path = &certificate.path;
                 let text =
                     format!("acme: cannot write '{path}': {error}. The next start will order it again.");
-                process::tell(Severity::Warning, &text);
+                process::report(Severity::Warning, &text);
             }
         }
     }
@@ -198,27 +211,31 @@ async fn poll_renewal_info(section: &Section, certificate: &Certificate) -> i64 
     if next_poll > unix_seconds() {
         return next_poll;
     }
-    let _turn = section.progress.turn.lock().await;
+    let _turn = section.progress.server_lock.lock().await;
     let suggestion = renewal_info::poll(section, id, window).await;
     section.with_schedule(&certificate.name, |schedule| schedule.suggestion.insert(suggestion).next_poll)
 }
 
 /// Orders a certificate, then records and logs the result.
-async fn attempt(section: Arc<Section>, index: usize, make: Maker) {
+async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction) {
     let Some(certificate) = section.certificates.get(index) else { return };
-    let (name, wanted, retry_after) = (&certificate.name, section.wanted(certificate), Cell::default());
-    let result = renew(&section, certificate, &make, &retry_after).await;
+    let (name, wanted, retry_after) =
+        (&certificate.name, section.configured_order(certificate), Cell::default());
+    let result = renew(&section, certificate, &apply, &retry_after).await;
     lock(&section.progress.running).remove(name);
-    section.progress.bell.send_replace(());
+    section.progress.wakeup.send_replace(());
     match result {
         Ok(()) => {
             if section.with_schedule(name, |schedule| schedule.succeeded(wanted, unix_seconds())) {
                 let text = format!(
                     "acme: {name}: the previous certificate was due as soon as it was issued; check the clock."
                 );
-                process::tell(Severity::Warning, &text);
+                process::report(Severity::Warning, &text);
             }
-            process::tell(Severity::Notice, &format!("acme: {name}: Successful update of the certificate."));
+            process::report(
+                Severity::Notice,
+                &format!("acme: {name}: Successful update of the certificate."),
+            );
         }
         Err(why) => {
             let (status, retry_after) =
@@ -228,7 +245,7 @@ async fn attempt(section: Arc<Section>, index: usize, make: Maker) {
             if status == Some(503) {
                 *lock(&section.progress.outage) = Some((section.directory.clone(), unix_seconds() + delay));
             }
-            process::tell(Severity::Warning, &format!("acme: {name}: {why}, retrying in {delay}s."));
+            process::report(Severity::Warning, &format!("acme: {name}: {why}, retrying in {delay}s."));
         }
     }
 }
@@ -236,11 +253,11 @@ async fn attempt(section: Arc<Section>, index: usize, make: Maker) {
 async fn renew(
     section: &Section,
     certificate: &Certificate,
-    make: &Maker,
+    apply: &ApplyAction,
     retry_after: &Cell<Option<(u16, Duration)>>,
 ) -> Result<(), String> {
     let (name, hosts) = (certificate.name.as_str(), &certificate.domains);
-    let turn = section.progress.turn.lock().await;
+    let turn = section.progress.server_lock.lock().await;
     let outage =
         lock(&section.progress.outage).clone().filter(|(directory, _)| *directory == section.directory);
     if let Some(left @ 1..) = outage.map(|(_, end)| end - unix_seconds()) {
@@ -249,95 +266,109 @@ async fn renew(
     }
     let account = storage::account(section).await?;
     let replaces = renewal_id(section, certificate);
-    let proofs = Proofs { section, name, make, turn: RefCell::new(Some(turn)), tokens: RefCell::default() };
-    let wanted = Wanted {
+    let proofs = SectionSolver {
+        section,
+        name,
+        apply,
+        server_lock: RefCell::new(Some(turn)),
+        tokens: RefCell::default(),
+    };
+    let wanted = OrderParams {
         directory: &section.directory,
         contact: section.contact.as_deref(),
         account: &account,
         binding: section.binding.as_ref(),
         names: hosts,
-        kind: &section.kind,
+        key_type: &section.key_type,
         connector: section.connector.as_deref(),
         challenge: match section.proof {
-            Proof::Http { .. } => "http-01",
-            Proof::Dns { .. } => "dns-01",
+            ChallengeType::Http { .. } => "http-01",
+            ChallengeType::Dns { .. } => "dns-01",
         },
         replaces: replaces.as_deref(),
         retry_after,
     };
     let text = order(&wanted, &proofs).await;
-    proofs.end().await;
-    make(Deed::Certificate(name.to_owned(), section.wanted(certificate).comment() + &text?)).await?;
-    make(Deed::Event(format!("acme newcert {name}\n"))).await
+    proofs.clean_up().await;
+    apply(AcmeAction::Certificate(name.to_owned(), section.configured_order(certificate).comment() + &text?))
+        .await?;
+    apply(AcmeAction::Event(format!("acme newcert {name}\n"))).await
 }
 
 /// Deploys the challenge responses for one certificate.
-struct Proofs<'a> {
+struct SectionSolver<'a> {
     section: &'a Section,
     /// Name of the certificate.
     name: &'a str,
-    make: &'a Maker,
+    apply: &'a ApplyAction,
     /// Exclusive access to the ACME server; released while waiting for DNS records.
-    turn: RefCell<Option<tokio::sync::MutexGuard<'a, ()>>>,
+    server_lock: RefCell<Option<tokio::sync::MutexGuard<'a, ()>>>,
     /// Tokens added to the `http-01` map, to be removed after the order.
     tokens: RefCell<Vec<String>>,
 }
 
-impl Prover for Proofs<'_> {
-    async fn prove(&self, challenge: &Challenge, print: &str) -> Result<(), String> {
+impl ChallengeSolver for SectionSolver<'_> {
+    async fn deploy(&self, challenge: &Challenge, thumbprint: &str) -> Result<(), String> {
         match &self.section.proof {
-            Proof::Http { map: Some(map) } => {
+            ChallengeType::Http { map: Some(map) } => {
                 let token = challenge.token.clone();
                 self.tokens.borrow_mut().push(token.clone());
-                (self.make)(Deed::Proof(map.clone(), token, print.to_owned())).await
+                (self.apply)(AcmeAction::AddChallenge(map.clone(), token, thumbprint.to_owned())).await
             }
-            Proof::Http { map: None } => Err("the section has no 'map' for answers to challenges".into()),
-            Proof::Dns { told } => {
-                self.section.progress.awaited.add(self.name, &challenge.name);
-                (self.make)(Deed::Event(announce(self.name, challenge, print, told))).await
+            ChallengeType::Http { map: None } => {
+                Err("the section has no 'map' for answers to challenges".into())
+            }
+            ChallengeType::Dns { provider_settings: settings } => {
+                self.section.progress.pending_records.add(self.name, &challenge.name);
+                (self.apply)(AcmeAction::Event(announce(self.name, challenge, thumbprint, settings))).await
             }
         }
     }
 
-    async fn ready(&self) {
+    async fn wait_ready(&self) {
         // Let other orders proceed: deploying a DNS record may have to wait for an operator.
-        drop(self.turn.take());
-        self.section.progress.awaited.all(self.name).await;
-        let next = self.section.progress.turn.lock().await;
-        self.turn.replace(Some(next));
+        drop(self.server_lock.take());
+        self.section.progress.pending_records.wait_all(self.name).await;
+        let next = self.section.progress.server_lock.lock().await;
+        self.server_lock.replace(Some(next));
     }
 }
 
-impl Proofs<'_> {
+impl SectionSolver<'_> {
     /// Removes the challenge responses once the order has ended.
-    async fn end(self) {
-        self.section.progress.awaited.forget(self.name);
-        let Proof::Http { map: Some(map) } = &self.section.proof else { return };
+    async fn clean_up(self) {
+        self.section.progress.pending_records.forget(self.name);
+        let ChallengeType::Http { map: Some(map) } = &self.section.proof else { return };
         for token in self.tokens.take() {
             // A runtime API command may already have deleted the entry.
-            let _ = (self.make)(Deed::Withdrawal(map.clone(), token)).await;
+            let _ = (self.apply)(AcmeAction::RemoveChallenge(map.clone(), token)).await;
         }
     }
 }
 
 /// Logs the TXT record that a `dns-01` challenge requires, and returns the `acme deploy` event for
 /// external programs.
-fn announce(certificate: &str, challenge: &Challenge, print: &str, told: &[(&str, String)]) -> String {
+fn announce(
+    certificate: &str,
+    challenge: &Challenge,
+    thumbprint: &str,
+    settings: &[(&str, String)],
+) -> String {
     let Challenge { name, token, authorization, .. } = challenge;
-    let record = encode(&Sha256::digest(format!("{token}.{print}")));
-    process::tell(
+    let record = encode(&Sha256::digest(format!("{token}.{thumbprint}")));
+    process::report(
         Severity::Notice,
         &format!(
             "acme: {certificate}: dns-01 requires to set the \"_acme-challenge.{name}\" TXT record to \"{record}\" and use the \
              \"acme challenge_ready {certificate} domain {name}\" command over the CLI"
         ),
     );
-    let told = told.iter().map(|(word, value)| {
+    let settings = settings.iter().map(|(word, value)| {
         let value = value.replace('\\', "\\\\").replace('"', "\\\"");
         format!("{word} \"{value}\"\n")
     });
     format!(
-        "acme deploy {certificate} thumbprint {print}\n{}dns-01-record \"{record}\"\n{authorization}\n",
-        told.collect::<String>()
+        "acme deploy {certificate} thumbprint {thumbprint}\n{}dns-01-record \"{record}\"\n{authorization}\n",
+        settings.collect::<String>()
     )
 }

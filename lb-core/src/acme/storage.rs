@@ -3,7 +3,7 @@
 use super::{Certificate, Section, lock};
 use crate::privileged::{self, Operation};
 use crate::process;
-use crate::tls::{Account, Pair};
+use crate::tls::{Account, CertifiedKey};
 use haproxy_cfg_parser::Severity;
 use std::collections::BTreeMap;
 use std::io;
@@ -22,24 +22,24 @@ pub(super) async fn account(section: &Section) -> Result<Account, String> {
     if let Some(pem) = lock(&GENERATED).get(path) {
         return parse(pem);
     }
-    let (account, pem) = Account::create(&section.kind)?;
+    let (account, pem) = Account::create(&section.key_type)?;
     lock(&GENERATED).insert(path.clone(), pem.clone());
     let name = &section.name;
-    process::tell(
+    process::report(
         Severity::Notice,
         &format!("acme: generate account key '{path}' for acme section '{name}'."),
     );
     if let Err(error) = privileged::write(Operation::Create, path, pem).await {
         let text =
             format!("acme: cannot write '{path}': {error}. The next start will register another account.");
-        process::tell(Severity::Warning, &text);
+        process::report(Severity::Warning, &text);
     }
     Ok(account)
 }
 
 /// Writes a certificate, its chain and its key to one file, so that a crash cannot separate them.
 /// A separate key file is updated afterwards for other programs.
-pub(super) async fn write(certificate: &Certificate, pair: &Pair) -> io::Result<()> {
+pub(super) async fn write(certificate: &Certificate, pair: &CertifiedKey) -> io::Result<()> {
     privileged::write(Operation::Replace, &certificate.path, pair.parts.text()?.into_bytes()).await?;
     if let Some(path) = &certificate.key_path {
         privileged::write(Operation::Replace, path, pair.key.private_key_to_pem_pkcs8()?).await?;

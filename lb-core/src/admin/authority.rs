@@ -10,14 +10,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Time allowed for a command to be committed before it fails with an error.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(1900);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// The result of applying a change, with an error message on failure.
 pub type Applied = Result<(), String>;
 
 /// Identifies the session that requested a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct By {
+pub struct Requester {
     /// The socket on which the command arrived, as written in the configuration.
     pub socket: String,
     /// The client connected to that socket.
@@ -29,7 +29,8 @@ pub struct By {
 pub trait Authority: Send + Sync {
     /// Commits a change and returns once this node has applied it. Gives up if the change is not
     /// committed by `deadline`.
-    async fn propose(&self, stage: &Stage, change: Change, by: &By, deadline: Instant) -> Applied;
+    async fn propose(&self, stage: &ActivePlan, change: Change, by: &Requester, deadline: Instant)
+    -> Applied;
 
     /// Waits until this node has applied every change that any node acknowledged before the call,
     /// so that subsequent reads are not stale.
@@ -55,7 +56,7 @@ pub trait Authority: Send + Sync {
     }
 
     /// Called once just before the engine starts. The plan may be modified from then on.
-    fn begin(&self, _stage: &Arc<Stage>) {}
+    fn begin(&self, _stage: &Arc<ActivePlan>) {}
 
     /// Called after a reload has activated a new plan.
     fn reloaded(&self) {}
@@ -67,7 +68,13 @@ pub struct Local;
 
 #[async_trait]
 impl Authority for Local {
-    async fn propose(&self, stage: &Stage, change: Change, _by: &By, _deadline: Instant) -> Applied {
+    async fn propose(
+        &self,
+        stage: &ActivePlan,
+        change: Change,
+        _by: &Requester,
+        _deadline: Instant,
+    ) -> Applied {
         stage.with(|plan| change.apply(plan))
     }
 }
@@ -77,16 +84,16 @@ impl Authority for Local {
 /// A change either completes before a reload copies the runtime state, or is applied to the new
 /// plan.
 #[derive(Debug)]
-pub struct Stage {
+pub struct ActivePlan {
     plan: Arc<ArcSwap<Plan>>,
     /// Held while the plan is being modified or replaced.
-    turn: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
-impl Stage {
+impl ActivePlan {
     /// Wraps the shared pointer to the active plan.
     pub fn new(plan: Arc<ArcSwap<Plan>>) -> Self {
-        Self { plan, turn: Mutex::new(()) }
+        Self { plan, write_lock: Mutex::new(()) }
     }
 
     /// Returns the active plan for reading.
@@ -96,14 +103,14 @@ impl Stage {
 
     /// Runs `change` on the active plan, blocking reloads until it returns.
     pub fn with<T>(&self, change: impl FnOnce(&Plan) -> T) -> T {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         change(&self.plan.load())
     }
 
     /// Activates `plan` after `succeed` has transferred the runtime state to it. Returns the
     /// previous plan.
     pub(crate) fn replace(&self, plan: &Arc<Plan>, succeed: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         succeed(&self.plan.load(), plan);
         self.plan.swap(Arc::clone(plan))
     }

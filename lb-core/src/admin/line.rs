@@ -22,9 +22,9 @@ pub fn commands(line: &str) -> Vec<&str> {
     commands
 }
 
-/// Returns true if the input `said` starts with the command name `words`.
-pub(crate) fn is_named(words: &[&str], said: &[String]) -> bool {
-    said.len() >= words.len() && words.iter().zip(said).all(|(name, word)| name == word)
+/// Returns true if the input `input` starts with the command name `words`.
+pub(crate) fn matches_command(words: &[&str], input: &[String]) -> bool {
+    input.len() >= words.len() && words.iter().zip(input).all(|(name, word)| name == word)
 }
 
 /// Splits a command into words. A backslash escapes the next character.

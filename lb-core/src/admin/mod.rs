@@ -11,23 +11,26 @@ mod line;
 mod session;
 mod suggest;
 
+#[doc(hidden)]
+pub use crate::compat::admin::*;
 pub use crate::server::ServerState;
-pub(crate) use authority::PATIENCE;
-pub use authority::{Applied, Authority, By, Local, Stage};
+pub(crate) use authority::COMMIT_TIMEOUT;
+pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
 pub use change::{
-    Change, PatternEdit, TAKEN, Value, added_servers, pristine_lists, renumber_patterns, settle_patterns,
+    Change, PatternEdit, VERSION_CONFLICT, Value, added_servers, pristine_lists, renumber_patterns,
+    settle_patterns,
 };
 pub use haproxy_cfg_parser::model::Level;
-pub(crate) use line::is_named;
+pub(crate) use line::matches_command;
 pub use line::{commands, payload};
-pub use session::{End, Guest, resume, serve};
+pub use session::{ClientInfo, End, resume, serve};
 
 use crate::compile::Plan;
 use crate::extension::Extension;
-use crate::roll::{self, Identity};
 use crate::server::Server;
+use crate::sessions::{self, Identity};
 use crate::stats::Process;
-use crate::thread::Errands;
+use crate::thread::Mailboxes;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,11 +38,11 @@ use std::time::Duration;
 /// The state that runtime API sessions read and modify.
 pub struct Context {
     /// Access to the active plan.
-    pub stage: Arc<Stage>,
+    pub stage: Arc<ActivePlan>,
     /// Returns every plan that is still in use, starting with the active one.
     pub plans: Box<dyn Fn() -> Vec<Arc<Plan>> + Send + Sync>,
     /// Mailboxes for running closures on the traffic threads.
-    pub errands: Errands,
+    pub errands: Mailboxes,
     /// Process-wide information and statistics.
     pub process: Arc<Process>,
     /// Commits and applies changes, either locally or through the cluster.
@@ -57,7 +60,7 @@ impl Context {
     /// returned future completes once they have handled it.
     pub fn end_sessions(&self, servers: &[Arc<Server>]) -> impl Future<Output = ()> + Send + 'static {
         let servers: Vec<_> = servers.iter().map(Identity::of).collect();
-        let asked = self.errands.ask(move || roll::cut(|row| servers.contains(&row.server)));
+        let asked = self.errands.ask(move || sessions::kill(|row| servers.contains(&row.server)));
         async move {
             asked.await;
         }

@@ -1,8 +1,8 @@
 //! A connection to a `stats socket`.
 
-use super::authority::{Applied, By, PATIENCE};
-use super::change::TAKEN;
-use super::command::{self, Action, Call, Command, Outcome, Severity, Trust, Watch};
+use super::authority::{Applied, COMMIT_TIMEOUT, Requester};
+use super::change::VERSION_CONFLICT;
+use super::command::{self, Action, Call, Command, Outcome, RestrictedMode, RingSubscription, Severity};
 use super::{Authority, Change, Context, Level, Local, line, suggest};
 use crate::compile::Plan;
 use crate::extension::{self, LONGEST_PAYLOAD};
@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Command that a new process sends to take over the listening sockets. It must be alone on its
 /// line and is not listed by `help`.
-const SOCKETS: &str = "_getsocks";
+const GET_SOCKETS: &str = "_getsocks";
 
 /// The behaviour of a session after it has processed a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,18 +37,18 @@ pub enum End {
 
 /// The identity and privileges of a runtime API client.
 #[derive(Clone, Debug, Default)]
-pub struct Guest {
+pub struct ClientInfo {
     /// The privilege level, which determines the permitted commands.
     pub level: Level,
     /// Whether the client may change replicated cluster state (`cluster-write`).
     pub shares: bool,
     /// The socket and peer that identify the client.
-    pub by: By,
+    pub by: Requester,
 }
 
 /// Execution parameters of one command.
 #[derive(Clone, Copy)]
-struct Terms<'a> {
+struct ExecOptions<'a> {
     /// Whether the command applies to all cluster nodes.
     shared: bool,
     /// The reason why this node's state may lag behind the cluster, if any.
@@ -58,9 +58,9 @@ struct Terms<'a> {
 }
 
 /// Prefix that restricts a command to this node.
-const HERE: &str = "@local";
+const LOCAL_PREFIX: &str = "@local";
 /// Error for a socket that is not allowed to change cluster state.
-const UNSHARED: &str = "Other nodes would change, too, which this socket may not ask for: its 'stats socket' line needs \
+const NEEDS_CLUSTER_WRITE: &str = "Other nodes would change, too, which this socket may not ask for: its 'stats socket' line needs \
                         'cluster-write'.";
 /// Error for a line and payload that do not fit in the buffer.
 const TOO_BIG: &str = "The command line is too big for the buffer size. Please change tune.bufsize in the \
@@ -68,17 +68,17 @@ const TOO_BIG: &str = "The command line is too big for the buffer size. Please c
 /// Error for a client whose privilege level is too low.
 const DENIED: &str = "Permission denied";
 /// Maximum number of words in a command.
-const MOST_WORDS: usize = 64;
+const MAX_ARGS: usize = 64;
 /// How long to keep discarding client input after the last response.
 const LINGER: Duration = Duration::from_secs(1);
 /// Maximum attempts to allocate a map or ACL version while other sessions prepare one concurrently.
-const ATTEMPTS: usize = 8;
+const MAX_PREPARE_ATTEMPTS: usize = 8;
 
 struct Session<'a> {
     context: &'a Context,
     level: Level,
-    shares: bool,
-    by: By,
+    cluster_write: bool,
+    by: Requester,
     mode: Mode,
     /// Whether the prompt shows the uptime.
     timed: bool,
@@ -87,7 +87,7 @@ struct Session<'a> {
     experimental: bool,
     expert: bool,
     /// Ring subscription of `show events -w`. Once set, no further commands are processed.
-    watch: Option<Watch>,
+    watch: Option<RingSubscription>,
 }
 
 /// Serves one connection: a single line, or any number of lines in interactive mode. `level` is the
@@ -99,7 +99,7 @@ pub async fn serve<S>(stream: S, level: Level, context: &Context) -> io::Result<
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let guest = Guest { level, shares: true, by: By::default() };
+    let guest = ClientInfo { level, shares: true, by: Requester::default() };
     resume(stream, guest, context, Vec::new()).await
 }
 
@@ -107,14 +107,14 @@ where
 ///
 /// # Errors
 /// See [`serve`].
-pub async fn resume<S>(stream: S, guest: Guest, context: &Context, said: Vec<u8>) -> io::Result<End>
+pub async fn resume<S>(stream: S, guest: ClientInfo, context: &Context, said: Vec<u8>) -> io::Result<End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let session = Session {
         context,
         level: guest.level,
-        shares: guest.shares,
+        cluster_write: guest.shares,
         by: guest.by,
         mode: Mode::Once,
         timed: false,
@@ -132,7 +132,7 @@ struct Input {
     line: String,
     payload: Option<String>,
     /// Number of buffer bytes consumed.
-    taken: usize,
+    consumed: usize,
 }
 
 impl Session<'_> {
@@ -144,17 +144,17 @@ impl Session<'_> {
         loop {
             // Process every complete line in the buffer before reading again.
             while let Some(input) = self.next(&buffer) {
-                buffer.drain(..input.taken);
-                if input.line.trim() == SOCKETS {
+                buffer.drain(..input.consumed);
+                if input.line.trim() == GET_SOCKETS {
                     return Ok(End::Sockets);
                 }
-                let end = self.answer(&input.line, input.payload.as_deref(), &mut stream).await?;
+                let end = self.run_line(&input.line, input.payload.as_deref(), &mut stream).await?;
                 if let Some(watch) = self.watch.take() {
                     return follow(stream, watch).await.map(|()| End::Over);
                 }
                 // Only interactive sessions accept more than one line.
                 if end || self.mode == Mode::Once {
-                    return part(stream, !buffer.is_empty()).await;
+                    return close_session(stream, !buffer.is_empty()).await;
                 }
             }
             if self.mode == Mode::Prompt && in_payload(&buffer) {
@@ -162,10 +162,10 @@ impl Session<'_> {
             }
             stream.flush().await?;
             if buffer.len() >= self.context.bufsize
-                && let Some(text) = self.refuses_more(&buffer)
+                && let Some(text) = self.oversize_error(&buffer)
             {
                 stream.write_all(text.as_bytes()).await?;
-                return part(stream, true).await;
+                return close_session(stream, true).await;
             }
             match tokio::time::timeout(self.timeout, stream.read_buf(&mut buffer)).await {
                 Err(_) | Ok(Ok(0)) => return Ok(End::Over),
@@ -182,7 +182,7 @@ impl Session<'_> {
         let text = String::from_utf8_lossy(buffer.get(..end)?).into_owned();
         let text = text.trim_end_matches('\r');
         let Some((command, pattern)) = line::payload(text) else {
-            return Some(Input { line: text.to_owned(), payload: None, taken: end + 1 });
+            return Some(Input { line: text.to_owned(), payload: None, consumed: end + 1 });
         };
         let first = end + 1;
         let mut start = first;
@@ -194,7 +194,7 @@ impl Session<'_> {
             if text.strip_suffix(b"\r").unwrap_or(text) == pattern.as_bytes() {
                 let lines = buffer.get(first..start - end - 1)?;
                 let payload = Some(String::from_utf8_lossy(lines).into_owned());
-                return Some(Input { line: command.to_owned(), payload, taken: start });
+                return Some(Input { line: command.to_owned(), payload, consumed: start });
             }
         }
     }
@@ -202,7 +202,7 @@ impl Session<'_> {
     /// Returns the error for a command that has outgrown the buffer, or `None` to keep reading.
     /// Only commands that modify cluster state, sent by an authorised client, may have a longer
     /// payload.
-    fn refuses_more(&self, buffer: &[u8]) -> Option<String> {
+    fn oversize_error(&self, buffer: &[u8]) -> Option<String> {
         let first = memchr::memchr(b'\n', buffer).and_then(|end| buffer.get(..end));
         let text = String::from_utf8_lossy(first.unwrap_or_default());
         let said = line::payload(text.trim_end_matches('\r')).map_or("", |(said, _)| said);
@@ -210,7 +210,7 @@ impl Session<'_> {
         let text = match self.context.extension.command(&words).filter(|command| command.writes) {
             None => return Some(TOO_BIG.to_owned()),
             Some(command) if command.level > self.level => DENIED.to_owned(),
-            Some(_) if !self.shares => UNSHARED.to_owned(),
+            Some(_) if !self.cluster_write => NEEDS_CLUSTER_WRITE.to_owned(),
             Some(_) if buffer.len() < LONGEST_PAYLOAD => return None,
             Some(_) => format!("The command and its payload are longer than {LONGEST_PAYLOAD} bytes."),
         };
@@ -218,7 +218,7 @@ impl Session<'_> {
     }
 
     /// Runs all commands of a line and sends their output. Returns true if the session ends.
-    async fn answer(
+    async fn run_line(
         &mut self,
         line: &str,
         payload: Option<&str>,
@@ -284,17 +284,17 @@ impl Session<'_> {
         if words.is_empty() {
             return Ok(false);
         }
-        if words.len() > MOST_WORDS {
-            let text = format!("Too many arguments. Commands must have at most {MOST_WORDS} arguments.");
+        if words.len() > MAX_ARGS {
+            let text = format!("Too many arguments. Commands must have at most {MAX_ARGS} arguments.");
             self.message(3, &text, out);
             return Ok(false);
         }
-        let here = words.first().is_some_and(|word| word == HERE);
-        let words = if here { words.get(1..).unwrap_or_default() } else { words };
+        let local = words.first().is_some_and(|word| word == LOCAL_PREFIX);
+        let words = if local { words.get(1..).unwrap_or_default() } else { words };
         let extension = &self.context.extension;
         let Some(command) = command::find(words) else {
             match extension.command(words) {
-                Some(added) => self.execute_added(added, here, words, payload, out).await,
+                Some(added) => self.execute_extension(added, local, words, payload, out).await,
                 None => self.message(6, &suggest::unknown(words, extension), out),
             }
             return Ok(false);
@@ -303,7 +303,7 @@ impl Session<'_> {
             self.message(3, "This command is restricted to experimental mode only.", out);
             return Ok(false);
         }
-        if command::is_for_experts(words) && !self.expert {
+        if command::is_expert(words) && !self.expert {
             self.message(3, "This command is restricted to expert mode only.", out);
             return Ok(false);
         }
@@ -311,30 +311,30 @@ impl Session<'_> {
             self.message(3, DENIED, out);
             return Ok(false);
         }
-        let deadline = Instant::now() + PATIENCE;
-        let shared = !here && self.context.authority.is_shared();
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let shared = !local && self.context.authority.is_shared();
         let stale = if shared && command::is_shared(words) {
             self.context.authority.catch_up(deadline).await.err()
         } else {
             None
         };
-        let terms = Terms { shared, stale: stale.as_deref(), deadline };
-        let mut outcome = self.run_command(command, words, payload, terms).await;
-        for _ in 1..ATTEMPTS {
-            if !matches!(&outcome, Outcome::Error(text) if text == TAKEN) {
+        let options = ExecOptions { shared, stale: stale.as_deref(), deadline };
+        let mut outcome = self.run_command(command, words, payload, options).await;
+        for _ in 1..MAX_PREPARE_ATTEMPTS {
+            if !matches!(&outcome, Outcome::Error(text) if text == VERSION_CONFLICT) {
                 break;
             }
-            outcome = self.run_command(command, words, payload, terms).await;
+            outcome = self.run_command(command, words, payload, options).await;
         }
         match outcome {
             Outcome::Dump(text) => out.push_str(&text),
             Outcome::Info(text) => self.message(6, &text, out),
             Outcome::Error(text) => self.message(3, &text, out),
-            Outcome::Later(later) => match later.await {
+            Outcome::Deferred(later) => match later.await {
                 Ok(text) => out.push_str(&text),
                 Err(text) => self.message(3, &text, out),
             },
-            Outcome::SaidLater(later) => match later.await {
+            Outcome::DeferredInfo(later) => match later.await {
                 Ok(text) => self.message(6, &text, out),
                 Err(text) => self.message(3, &text, out),
             },
@@ -343,15 +343,15 @@ impl Session<'_> {
                 return Ok(true);
             }
             Outcome::Session(action) => return Ok(self.act(action, out)),
-            Outcome::Pieces(pieces) => self.send_pieces(pieces, out, stream).await?,
-            Outcome::PiecesLater(later) => match later.await {
+            Outcome::Chunks(pieces) => self.send_pieces(pieces, out, stream).await?,
+            Outcome::DeferredChunks(later) => match later.await {
                 Ok(pieces) => self.send_pieces(pieces, out, stream).await?,
                 Err(text) => self.message(3, &text, out),
             },
             // `run_command` has already proposed these changes.
-            Outcome::Change(_) | Outcome::Said(..) => {}
+            Outcome::Change(_) | Outcome::ChangeWithMessage(..) => {}
         }
-        if let Some(why) = stale.filter(|_| command::says_when_stale(words)) {
+        if let Some(why) = stale.filter(|_| command::warns_if_stale(words)) {
             out.push_str(&format!("# this may be old: {why}\n"));
         }
         Ok(false)
@@ -363,30 +363,30 @@ impl Session<'_> {
         command: &Command,
         words: &[String],
         payload: Option<&str>,
-        terms: Terms<'_>,
+        options: ExecOptions<'_>,
     ) -> Outcome {
-        let shared = terms.shared;
+        let shared = options.shared;
         let plan = self.context.stage.plan();
         let args = words.get(command.words.len()..).unwrap_or_default();
         let call = Call { context: self.context, plan: &plan, level: self.level, shared, args, payload };
         let (change, said) = match (command.run)(&call) {
             Outcome::Change(change) => (change, Outcome::Dump(String::new())),
-            Outcome::Said(change, text) => (change, Outcome::Info(text)),
+            Outcome::ChangeWithMessage(change, text) => (change, Outcome::Info(text)),
             outcome => return outcome,
         };
-        match self.propose(&plan, change, terms).await {
+        match self.propose(&plan, change, options).await {
             Ok(()) => said,
             Err(text) => Outcome::Error(text),
         }
     }
 
     /// Applies a change, either cluster-wide or on this node only.
-    async fn propose(&self, plan: &Plan, change: Change, terms: Terms<'_>) -> Applied {
-        let Terms { shared, stale, deadline } = terms;
+    async fn propose(&self, plan: &Plan, change: Change, options: ExecOptions<'_>) -> Applied {
+        let ExecOptions { shared, stale, deadline } = options;
         let stage = &self.context.stage;
         if !shared || !change.is_shared() {
             let edit = match &change {
-                Change::Tls(edit) if shared && self.shares => Some(edit.clone()),
+                Change::Tls(edit) if shared && self.cluster_write => Some(edit.clone()),
                 _ => None,
             };
             Local.propose(stage, change, &self.by, deadline).await?;
@@ -395,8 +395,10 @@ impl Session<'_> {
             }
             return Ok(());
         }
-        if !self.shares {
-            return Err(format!("{UNSHARED} '{HERE}' before a command changes this node only."));
+        if !self.cluster_write {
+            return Err(format!(
+                "{NEEDS_CLUSTER_WRITE} '{LOCAL_PREFIX}' before a command changes this node only."
+            ));
         }
         if let Some(why) = stale {
             return Err(format!("Not committed: {why}. Nothing was changed."));
@@ -405,10 +407,10 @@ impl Session<'_> {
     }
 
     /// Runs a command added by the embedding program.
-    async fn execute_added(
+    async fn execute_extension(
         &self,
         command: &extension::Command,
-        here: bool,
+        local: bool,
         words: &[String],
         payload: Option<&str>,
         out: &mut String,
@@ -416,13 +418,15 @@ impl Session<'_> {
         if command.level > self.level {
             return self.message(3, DENIED, out);
         }
-        if command.writes && here {
-            let text =
-                format!("'{HERE}' cannot stand before '{}': all nodes change.", command.words.join(" "));
+        if command.writes && local {
+            let text = format!(
+                "'{LOCAL_PREFIX}' cannot stand before '{}': all nodes change.",
+                command.words.join(" ")
+            );
             return self.message(3, &text, out);
         }
-        if command.writes && !self.shares {
-            return self.message(3, UNSHARED, out);
+        if command.writes && !self.cluster_write {
+            return self.message(3, NEEDS_CLUSTER_WRITE, out);
         }
         let args = words.get(command.words.len()..).unwrap_or_default().iter().cloned();
         match (command.run)(args.chain(payload.map(str::to_owned)).collect()).await {
@@ -433,12 +437,12 @@ impl Session<'_> {
 
     fn act(&mut self, action: Action, out: &mut String) -> bool {
         match action {
-            Action::Trust(Trust::Experimental, Some(on)) => self.experimental = on,
-            Action::Trust(Trust::Expert, Some(on)) => self.expert = on,
-            Action::Trust(trust, None) => {
+            Action::RestrictedMode(RestrictedMode::Experimental, Some(on)) => self.experimental = on,
+            Action::RestrictedMode(RestrictedMode::Expert, Some(on)) => self.expert = on,
+            Action::RestrictedMode(trust, None) => {
                 let (name, on) = match trust {
-                    Trust::Experimental => ("experimental-mode", self.experimental),
-                    Trust::Expert => ("expert-mode", self.expert),
+                    RestrictedMode::Experimental => ("experimental-mode", self.experimental),
+                    RestrictedMode::Expert => ("expert-mode", self.expert),
                 };
                 self.message(6, &format!("{name} is {}", if on { "ON" } else { "OFF" }), out);
             }
@@ -495,21 +499,27 @@ fn is_silent(words: &[String]) -> bool {
     matches!(words, [mode, _, quiet] if quiet == "-" && matches!(mode.as_str(), "expert-mode" | "experimental-mode"))
 }
 
-/// Closes a session. If the client may still be sending (`talks`), discards its input for a while:
+/// Closes a session. If the client may still be sending (`drain_input`), discards its input for a while:
 /// closing with unread data resets the connection, which could lose the response.
-async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin, talks: bool) -> io::Result<End> {
+async fn close_session(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    drain_input: bool,
+) -> io::Result<End> {
     stream.flush().await?;
     stream.shutdown().await?;
-    if talks {
+    if drain_input {
         let mut dropped = vec![0; 4096];
-        let hear = async { while stream.read(&mut dropped).await.is_ok_and(|read| read > 0) {} };
-        let _ = tokio::time::timeout(LINGER, hear).await;
+        let drain = async { while stream.read(&mut dropped).await.is_ok_and(|read| read > 0) {} };
+        let _ = tokio::time::timeout(LINGER, drain).await;
     }
     Ok(End::Over)
 }
 
 /// Streams ring messages until the client sends any input or closes the connection.
-async fn follow(mut stream: impl AsyncRead + AsyncWrite + Unpin, mut watch: Watch) -> io::Result<()> {
+async fn follow(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut watch: RingSubscription,
+) -> io::Result<()> {
     let mut said = [0];
     loop {
         tokio::select! {

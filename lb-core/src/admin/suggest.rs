@@ -22,7 +22,7 @@ pub(super) fn unknown(words: &[String], extension: &Extension) -> String {
 
 /// One entry in the command list.
 #[derive(Clone, Copy)]
-struct Line {
+struct HelpEntry {
     words: &'static [&'static str],
     usage: &'static str,
     doc: &'static str,
@@ -30,13 +30,13 @@ struct Line {
 
 /// Returns all commands sorted by name, including extensions, and separately the commands that end
 /// every list.
-fn lines(extension: &Extension) -> (Vec<Line>, Vec<Line>) {
-    let own = COMMANDS.iter().map(|&Command { words, usage, doc, .. }| Line { words, usage, doc });
+fn lines(extension: &Extension) -> (Vec<HelpEntry>, Vec<HelpEntry>) {
+    let own = COMMANDS.iter().map(|&Command { words, usage, doc, .. }| HelpEntry { words, usage, doc });
     let mut named: Vec<_> = own.collect();
     let always = named.split_off(COMMANDS.len() - ALWAYS_SHOWN);
     if !extension.commands.is_empty() {
         let added = extension.commands.iter().map(|added| (added.words, added.usage, added.doc));
-        named.extend(added.map(|(words, usage, doc)| Line { words, usage, doc }));
+        named.extend(added.map(|(words, usage, doc)| HelpEntry { words, usage, doc }));
         named.sort_by_key(|line| line.words);
     }
     (named, always)
@@ -52,12 +52,12 @@ fn list(title: &str, words: &[String], extension: &Extension) -> String {
 }
 
 /// Maximum number of suggestions for a misspelt keyword.
-const OFFERED: usize = 5;
+const MAX_SUGGESTIONS: usize = 5;
 
 /// Returns the commands that share the longest prefix with `words`. If the next word matches none
 /// of them, returns the closest ones.
-fn matching<'a>(commands: &'a [Line], words: &[String]) -> Vec<&'a Line> {
-    let shared = |command: &Line| command.words.iter().zip(words).take_while(|(a, b)| a == b).count();
+fn matching<'a>(commands: &'a [HelpEntry], words: &[String]) -> Vec<&'a HelpEntry> {
+    let shared = |command: &HelpEntry| command.words.iter().zip(words).take_while(|(a, b)| a == b).count();
     let most = commands.iter().map(shared).max().unwrap_or(0);
     let near = commands.iter().filter(|command| shared(command) == most);
     let Some(word) = words.get(most).filter(|word| !word.is_empty()) else { return near.collect() };
@@ -78,7 +78,7 @@ fn matching<'a>(commands: &'a [Line], words: &[String]) -> Vec<&'a Line> {
         return near.collect();
     }
     ranked.sort_by_key(|(distance, _)| *distance);
-    let mut offered: Vec<_> = ranked.into_iter().take(OFFERED).map(|(_, command)| command).collect();
+    let mut offered: Vec<_> = ranked.into_iter().take(MAX_SUGGESTIONS).map(|(_, command)| command).collect();
     offered.sort_by_key(|command| command.words);
     offered
 }

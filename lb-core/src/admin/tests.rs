@@ -3,9 +3,9 @@
 mod backends;
 mod certificates;
 mod dynamic;
-mod shared;
+mod reload;
+mod replicated;
 mod states;
-mod succession;
 
 use super::*;
 use crate::extension;
@@ -15,16 +15,16 @@ use arc_swap::ArcSwap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 fn context() -> Context {
-    on(stats::tests::plan())
+    context_for(stats::tests::plan())
 }
 
 /// Builds a session context with `plan` as the active plan.
-fn on(plan: Arc<Plan>) -> Context {
+fn context_for(plan: Arc<Plan>) -> Context {
     let running = plan.clone();
     Context {
-        stage: Arc::new(Stage::new(Arc::new(ArcSwap::new(plan)))),
+        stage: Arc::new(ActivePlan::new(Arc::new(ArcSwap::new(plan)))),
         plans: Box::new(move || vec![running.clone()]),
-        errands: Errands::default(),
+        errands: Mailboxes::default(),
         process: stats::tests::process(),
         authority: Arc::new(Local),
         timeout: Duration::from_secs(10),
@@ -34,7 +34,7 @@ fn on(plan: Arc<Plan>) -> Context {
 }
 
 /// Sends all of `input`, closes the write side and returns the complete output.
-async fn ask_as(context: &Context, level: Level, input: &str) -> String {
+async fn run_as(context: &Context, level: Level, input: &str) -> String {
     let (mut near, far) = tokio::io::duplex(1 << 20);
     near.write_all(input.as_bytes()).await.unwrap();
     near.shutdown().await.unwrap();
@@ -47,13 +47,13 @@ async fn ask_as(context: &Context, level: Level, input: &str) -> String {
     out
 }
 
-async fn ask(input: &str) -> String {
-    ask_as(&context(), Level::Admin, input).await
+async fn run_admin(input: &str) -> String {
+    run_as(&context(), Level::Admin, input).await
 }
 
 /// Expected output was recorded from HAProxy 2.6.12, or from 3.2 where the two differ.
 #[tokio::test]
-async fn answers_are_haproxys() {
+async fn responses_match_haproxy() {
     for (input, expected) in [
         ("show cli level\n", "admin\n\n"),
         ("  show   cli  level  \n", "admin\n\n"),
@@ -125,12 +125,12 @@ async fn answers_are_haproxys() {
         ("set severity-output number;set weight be/q 3\n", "\n[3]: No such server.\n\n"),
         ("show cli level <<\nquit\n\nshow version\n", "admin\n\n"),
     ] {
-        assert_eq!(ask(input).await, expected, "{input}");
+        assert_eq!(run_admin(input).await, expected, "{input}");
     }
 }
 
 #[tokio::test]
-async fn levels_are_kept() {
+async fn privilege_levels_are_enforced() {
     for (level, input, denied) in [
         (Level::User, "set weight be/s1 1\n", true),
         (Level::User, "show env\n", true),
@@ -150,13 +150,13 @@ async fn levels_are_kept() {
         (Level::Operator, "clear counters all\n", true),
     ] {
         let context = context();
-        let answer = ask_as(&context, level, input).await;
+        let answer = run_as(&context, level, input).await;
         assert_eq!(answer == "Permission denied\n\n", denied, "{input} {answer}");
     }
 }
 
 #[tokio::test]
-async fn what_is_too_long_is_told_so() {
+async fn oversized_commands_are_rejected() {
     let big = "The command line is too big for the buffer size. Please change tune.bufsize in the configuration \
                to use a bigger command.\n";
     let many = "Too many arguments. Commands must have at most 64 arguments.\n\n";
@@ -166,29 +166,29 @@ async fn what_is_too_long_is_told_so() {
         (format!("show cli level{}\n", " a".repeat(62)), many),
         (format!("show cli level{}\n", " a".repeat(61)), "admin\n\n"),
     ] {
-        assert_eq!(ask(&input).await, expected);
+        assert_eq!(run_admin(&input).await, expected);
     }
 }
 
 #[tokio::test]
 async fn unknown_commands_get_a_hint() {
     let tail = "\n  help [<command>]                        : list matching or all commands\n  prompt ";
-    let answer = ask("set maxconn foo\n").await;
+    let answer = run_admin("set maxconn foo\n").await;
     let head = "Unknown command: 'set', but maybe one of the following ones is a better match:\n  \
                 set maxconn frontend <frontend> <value> : change a frontend's maxconn setting\n  \
                 set maxconn global <value>              : change the per-process maxconn setting\n  \
                 set maxconn server <bk>/<srv>           : change a server's maxconn setting";
     assert!(answer.starts_with(head) && answer.contains(tail), "{answer}");
-    let answer = ask("show inf\n").await;
+    let answer = run_admin("show inf\n").await;
     assert!(answer.contains("\n  show info ") && !answer.contains("show backend"), "{answer}");
-    let answer = ask("shwo version\n").await;
+    let answer = run_admin("shwo version\n").await;
     assert!(
         answer.starts_with(
             "Unknown command: 'shwo', but maybe one of the following ones is a better match:\n  show version"
         ),
         "{answer}"
     );
-    let answer = ask("help set server\n").await;
+    let answer = run_admin("help set server\n").await;
     assert!(answer.starts_with("The following commands are valid at this level:\n  set server "), "{answer}");
 }
 
@@ -197,9 +197,9 @@ async fn unknown_commands_get_a_hint() {
 async fn every_command_of_haproxy_is_known() {
     let context = context();
     for command in include_str!("testdata/commands-3.5.txt").lines() {
-        let answer = ask_as(&context, Level::Admin, &format!("{command}\n")).await;
+        let answer = run_as(&context, Level::Admin, &format!("{command}\n")).await;
         assert!(!answer.starts_with("Unknown command"), "{command}");
-        let refused = ask_as(&context, Level::User, &format!("{command}\n")).await;
+        let refused = run_as(&context, Level::User, &format!("{command}\n")).await;
         assert!(!refused.starts_with("Unknown command"), "{command}");
     }
 }
@@ -208,8 +208,8 @@ async fn every_command_of_haproxy_is_known() {
 async fn states_change() {
     let context = context();
     let state = async |line: &str| {
-        ask_as(&context, Level::Admin, line).await;
-        let text = ask_as(&context, Level::Admin, "show servers state be\n").await;
+        run_as(&context, Level::Admin, line).await;
+        let text = run_as(&context, Level::Admin, "show servers state be\n").await;
         text.lines().nth(2).unwrap().split(' ').skip(5).take(2).map(ToOwned::to_owned).collect::<Vec<_>>()
     };
     for (line, expected) in [
@@ -229,8 +229,8 @@ async fn states_change() {
 }
 
 #[tokio::test]
-async fn servers_state_is_haproxys() {
-    let text = ask("show servers state\n").await;
+async fn servers_state_matches_haproxy() {
+    let text = run_admin("show servers state\n").await;
     // Mask the time since the last state change.
     let timeless = |text: &str| -> Vec<String> {
         let mask = |line: &str| {
@@ -253,7 +253,7 @@ async fn counters_are_cleared() {
     counters.req_tot.add(7);
     plan.frontends[0].stats.current_max.store(9, std::sync::atomic::Ordering::Relaxed);
     let row = async |line: &str| {
-        let text = ask_as(&context, Level::Admin, line).await;
+        let text = run_as(&context, Level::Admin, line).await;
         let values: Vec<_> = text.lines().find(|line| line.starts_with("fe,")).unwrap().split(',').collect();
         (values[5].to_owned(), values[48].to_owned())
     };
@@ -263,7 +263,7 @@ async fn counters_are_cleared() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sessions_with_a_prompt_stay() {
+async fn interactive_sessions_stay_open() {
     let context = context();
     let (mut near, far) = tokio::io::duplex(1 << 16);
     let talk = async {
@@ -294,7 +294,7 @@ async fn sessions_with_a_prompt_stay() {
 #[tokio::test]
 async fn endless_lines_end_the_session() {
     let context = Context { bufsize: 100, ..context() };
-    let answer = ask_as(&context, Level::Admin, &"x".repeat(200)).await;
+    let answer = run_as(&context, Level::Admin, &"x".repeat(200)).await;
     assert!(answer.starts_with("The command line is too big"), "{answer}");
 }
 
@@ -312,7 +312,7 @@ fn commands_are_unique_and_sorted() {
 }
 
 #[tokio::test]
-async fn what_a_program_adds_is_found_listed_and_guarded() {
+async fn extension_commands_are_run_listed_and_access_checked() {
     let added = |words, usage, level| extension::Command {
         words,
         usage,
@@ -334,7 +334,7 @@ async fn what_a_program_adds_is_found_listed_and_guarded() {
     ];
     let extension = Arc::new(extension::Extension { commands, ..Default::default() });
     let context = Context { extension, ..context() };
-    let ask = |level, text| ask_as(&context, level, text);
+    let ask = |level, text| run_as(&context, level, text);
     assert_eq!(ask(Level::User, "show thing\n").await, "show thing was called\n\n");
     assert_eq!(ask(Level::User, "show thing parts\n").await, "show thing parts was called\n\n");
     assert_eq!(ask(Level::User, "show thing x\n").await, "no words are expected\n\n");
@@ -346,7 +346,7 @@ async fn what_a_program_adds_is_found_listed_and_guarded() {
 }
 
 #[tokio::test]
-async fn only_what_changes_all_nodes_takes_a_payload_beyond_the_buffer() {
+async fn only_cluster_writes_accept_payloads_beyond_bufsize() {
     let command = |words, writes| extension::Command {
         words,
         usage: "x",
@@ -363,7 +363,7 @@ async fn only_what_changes_all_nodes_takes_a_payload_beyond_the_buffer() {
     let context = Context { extension, ..context() };
     let text = "a line\n\n".repeat(10_000);
     let ask =
-        async |level, words: &str| ask_as(&context, level, &format!("{words} <<end\n{text}end\n")).await;
+        async |level, words: &str| run_as(&context, level, &format!("{words} <<end\n{text}end\n")).await;
     assert_eq!(ask(Level::Admin, "thing push now").await, "3 80000\n");
     assert_eq!(ask(Level::Admin, "get weight b/s;thing push").await, "No such backend.\n\n80000\n");
     assert_eq!(ask(Level::User, "thing push").await, "Permission denied\n");
@@ -374,7 +374,7 @@ async fn only_what_changes_all_nodes_takes_a_payload_beyond_the_buffer() {
 }
 
 #[test]
-fn changes_survive_the_wire() {
+fn changes_are_serializable() {
     let change = Change::Weight { backend: "b".into(), server: "s".into(), weight: 3 };
     assert_eq!(change.clone(), change);
     fn is_wire<T: serde::Serialize + serde::de::DeserializeOwned>() {}
@@ -406,12 +406,12 @@ async fn lists_of_patterns_are_changed_as_in_haproxy() {
     let (config, _) = parse(&[Source::new("m.cfg", text)], &SystemWorld::default());
     let (plan, _) = compile(&Arc::new(config), &crate::testing::options(None)).unwrap();
     std::fs::remove_dir_all(dir).unwrap();
-    let context = on(Arc::new(plan));
+    let context = context_for(Arc::new(plan));
     let mut wrong = Vec::new();
     for case in include_str!("testdata/patterns-2.6.12.txt").split("\n== ").skip(1) {
         let (command, expected) = case.split_once('\n').unwrap();
         let input = format!("{}\n", command.replace("\\n", "\n").replace("DIR", dir));
-        let answer = ask_as(&context, Level::Admin, &input).await.replace(dir, "DIR");
+        let answer = run_as(&context, Level::Admin, &input).await.replace(dir, "DIR");
         let nameless: Vec<String> = answer
             .lines()
             .map(|line| match line.split_once(' ') {
@@ -432,7 +432,7 @@ async fn lists_of_patterns_are_changed_as_in_haproxy() {
 
 /// Expected output was recorded from HAProxy 3.2.
 #[tokio::test]
-async fn names_and_those_who_track_change() {
+async fn fqdn_and_tracking_server_changes_match_haproxy() {
     let context = compiled(
         "resolvers dns\n nameserver d 127.0.0.1:5353\nbackend b\n server a 127.0.0.1:80 resolvers dns\n \
          server s _web._tcp.a.test resolvers dns\n server u 127.0.0.1:80 check\n server v 127.0.0.1:80 track u\n",
@@ -449,14 +449,14 @@ async fn names_and_those_who_track_change() {
         ("set server b/v state drain", ""),
         ("set server b/u health down", ""),
     ] {
-        assert_eq!(ask_as(&context, Level::Admin, &format!("{line}\n")).await.trim_end(), expected, "{line}");
+        assert_eq!(run_as(&context, Level::Admin, &format!("{line}\n")).await.trim_end(), expected, "{line}");
     }
 }
 
 #[tokio::test]
 async fn addresses_change() {
     let context = context();
-    let ask = async |line: &str| ask_as(&context, Level::Admin, line).await;
+    let ask = async |line: &str| run_as(&context, Level::Admin, line).await;
     // Expected output was recorded from HAProxy 3.2.
     for (line, expected) in [
         (
@@ -491,12 +491,12 @@ async fn addresses_change() {
 /// Compiles `text` and builds a session context for the resulting plan.
 fn compiled(text: &str) -> Context {
     let head = "defaults\n mode http\n timeout client 5s\n timeout server 5s\n timeout connect 5s\n";
-    on(Arc::new(crate::testing::plan(&format!("{head}{text}"), None).unwrap()))
+    context_for(Arc::new(crate::testing::plan(&format!("{head}{text}"), None).unwrap()))
 }
 
 /// Expected output was recorded from HAProxy 2.6.12.
 #[tokio::test]
-async fn rings_show_what_they_keep() {
+async fn show_events_dumps_ring_contents() {
     let context = compiled(
         "ring r\n description some\n maxlen 9\nfrontend f\n bind 127.0.0.1:80\n log ring@r local0\n",
     );
@@ -523,7 +523,7 @@ async fn rings_show_what_they_keep() {
              r          : type=buffer, 0 dropped, some\n\n",
         ),
     ] {
-        assert_eq!(ask_as(&context, Level::Admin, &format!("{line}\n")).await, expected, "{line}");
+        assert_eq!(run_as(&context, Level::Admin, &format!("{line}\n")).await, expected, "{line}");
     }
     // With `-w`, new messages are streamed immediately until the client sends input.
     let (mut near, far) = tokio::io::duplex(1 << 16);
@@ -564,7 +564,7 @@ async fn frontends_close_and_open() {
         ("get var sess.x", "Variable not found."),
         ("get var proc.admin_test", "proc.admin_test: type=str value=<a b>"),
     ] {
-        let answer = ask_as(&context, Level::Admin, &format!("{line}\n")).await;
+        let answer = run_as(&context, Level::Admin, &format!("{line}\n")).await;
         assert_eq!(answer.trim_end(), expected, "{line}");
     }
 }
@@ -573,8 +573,8 @@ async fn frontends_close_and_open() {
 #[tokio::test]
 async fn a_new_fqdn_is_visible_to_the_next_command() {
     let config = "resolvers r\n nameserver n 127.0.0.1:53\nbackend b\n server s 127.0.0.1:80 resolvers r\n";
-    let context = on(Arc::new(crate::testing::plan(config, None).unwrap()));
+    let context = context_for(Arc::new(crate::testing::plan(config, None).unwrap()));
     let state =
-        ask_as(&context, Level::Admin, "set server b/s fqdn new.example;show servers state b\n").await;
+        run_as(&context, Level::Admin, "set server b/s fqdn new.example;show servers state b\n").await;
     assert!(state.contains(" new.example 80 "), "{state}");
 }

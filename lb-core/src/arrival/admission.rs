@@ -2,7 +2,7 @@
 //! "tcp-request connection", "tcp-request session", 5.1 "accept-proxy").
 
 use super::Arrival;
-use super::handshake::{encrypt, shake};
+use super::handshake::{handshake, wrap_in_tls};
 use crate::exchange::{Cause, Exchange, Phase, Times};
 use crate::process;
 use crate::proxy::{Frontend, ProxyCounters};
@@ -15,7 +15,7 @@ use std::time::Instant;
 
 /// Runs all admission steps, including the TLS handshake. Returns `None` if the connection must be
 /// closed.
-pub(crate) async fn enter(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
+pub(crate) async fn admit_boxed(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     let rules = &arrival.frontend.rules;
     let prelude = arrival.session.as_ref().is_some_and(|session| session.listener.has_prelude());
     if !prelude && rules.tcp_request_connection.is_empty() && rules.tcp_request_session.is_empty() {
@@ -23,43 +23,43 @@ pub(crate) async fn enter(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         return Some(arrival);
     }
     // Boxed to keep the task small for connections without rules.
-    Box::pin(examine(arrival)).await
+    Box::pin(run_admission(arrival)).await
 }
 
-async fn examine(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
+async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     let frontend = Arc::clone(&arrival.frontend);
-    if !begin(&mut arrival, &frontend).await {
+    if !admit_connection(&mut arrival, &frontend).await {
         return None;
     }
     let endpoint = arrival.session.as_ref().and_then(|session| session.listener.tls.clone());
     if let Some(endpoint) = endpoint {
-        arrival = Box::new(encrypt(*arrival, &endpoint)?);
-        if let Err(failure) = shake(&mut arrival, &frontend).await {
+        arrival = Box::new(wrap_in_tls(*arrival, &endpoint)?);
+        if let Err(failure) = handshake(&mut arrival, &frontend).await {
             if !(failure.is_silent() && frontend.options.dontlognull) {
                 log(&mut arrival, &frontend, &failure.to_string());
             }
             return None;
         }
     }
-    settle(&mut arrival, &frontend).then_some(arrival)
+    admit_session(&mut arrival, &frontend).then_some(arrival)
 }
 
 /// Admits a cleartext connection in place. Returns `false` if it must be closed.
 pub async fn admit(arrival: &mut Arrival) -> bool {
     let frontend = Arc::clone(&arrival.frontend);
-    begin(arrival, &frontend).await && settle(arrival, &frontend)
+    admit_connection(arrival, &frontend).await && admit_session(arrival, &frontend)
 }
 
 /// Runs the connection rules and reads any NetScaler and PROXY headers. Returns `false` if the
 /// connection is rejected.
-async fn begin(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
-    if !pass(arrival, frontend, &frontend.rules.tcp_request_connection, |c| &c.dcon) {
+async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
+    if !run_rules(arrival, frontend, &frontend.rules.tcp_request_connection, |c| &c.dcon) {
         // Nothing has been read yet, so a reset loses no data.
         arrival.io.reset_on_close();
         return false;
     }
-    for kind in expected(arrival).into_iter().flatten() {
-        if let Err(refusal) = introduced(kind, arrival, frontend).await {
+    for kind in expected_headers(arrival).into_iter().flatten() {
+        if let Err(refusal) = read_header(kind, arrival, frontend).await {
             if let Some(session) = &mut arrival.session {
                 session.fault = Some(refusal.fault(kind));
             }
@@ -74,10 +74,10 @@ async fn begin(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
 }
 
 /// Runs the session rules. Returns `false` if the connection is rejected.
-fn settle(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
-    if !pass(arrival, frontend, &frontend.rules.tcp_request_session, |c| &c.dses) {
+fn admit_session(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
+    if !run_rules(arrival, frontend, &frontend.rules.tcp_request_session, |c| &c.dses) {
         let is_encrypted = arrival.session.as_ref().is_some_and(|session| session.tls.is_some());
-        if is_encrypted || expected(arrival).iter().any(Option::is_some) {
+        if is_encrypted || expected_headers(arrival).iter().any(Option::is_some) {
             // HAProxy 2.6 logs "Success" for a connection that had no error but was rejected by a
             // rule.
             log(arrival, frontend, "Success");
@@ -92,7 +92,7 @@ fn settle(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
 }
 
 /// Returns the headers expected at the start of the connection, in wire order.
-fn expected(arrival: &Arrival) -> [Option<Kind>; 2] {
+fn expected_headers(arrival: &Arrival) -> [Option<Kind>; 2] {
     let Some(session) = &arrival.session else { return [None; 2] };
     let listener = &session.listener;
     let netscaler = session.expects.netscaler || listener.accept_netscaler.is_some();
@@ -103,7 +103,7 @@ fn expected(arrival: &Arrival) -> [Option<Kind>; 2] {
 }
 
 /// Reads a PROXY or NetScaler header and copies its addresses to the session.
-async fn introduced(kind: Kind, arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Refusal> {
+async fn read_header(kind: Kind, arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Refusal> {
     let Some(session) = &mut arrival.session else { return Err(Refusal::Failed) };
     let timeouts = &frontend.timeouts;
     arrival.deadline.after(session.accepted, timeouts.client_hs.or(timeouts.client));
@@ -128,7 +128,7 @@ async fn introduced(kind: Kind, arrival: &mut Arrival, frontend: &Frontend) -> R
 
 /// Runs a ruleset. Returns `false` and increments the `refused` counter if it rejects the
 /// connection.
-fn pass(
+fn run_rules(
     arrival: &mut Arrival,
     frontend: &Arc<Frontend>,
     rules: &Ruleset,

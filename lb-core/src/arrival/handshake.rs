@@ -5,14 +5,14 @@ use super::Arrival;
 use crate::clock;
 use crate::net::{Io, Tls};
 use crate::proxy::Frontend;
-use crate::tls::{Endpoint, Facts, Failure, LibraryError};
+use crate::tls::{Endpoint, Failure, LibraryError, SessionInfo};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
 /// Wraps the connection in TLS. Returns `None` if allocation fails or `maxsslconn` is reached.
-pub(super) fn encrypt(arrival: Arrival, endpoint: &Endpoint) -> Option<Arrival> {
-    if arrival.plan.is_full_of_tls() {
+pub(super) fn wrap_in_tls(arrival: Arrival, endpoint: &Endpoint) -> Option<Arrival> {
+    if arrival.plan.is_at_tls_limit() {
         return None;
     }
     let Arrival { io, deadline, session, plan, frontend, counted, tenure } = arrival;
@@ -30,7 +30,7 @@ pub(super) fn encrypt(arrival: Arrival, endpoint: &Endpoint) -> Option<Arrival> 
 }
 
 /// Performs the TLS handshake and stores the session information and any error in the session.
-pub(super) async fn shake(arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Failure> {
+pub(super) async fn handshake(arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Failure> {
     let Arrival { io: Io::Tls(tls), deadline, session: Some(session), plan, .. } = arrival else {
         return Ok(());
     };
@@ -50,7 +50,7 @@ pub(super) async fn shake(arrival: &mut Arrival, frontend: &Frontend) -> Result<
     if done.is_ok() && !tls.ssl().session_reused() {
         plan.tls_keys[0].count(clock::millis());
     }
-    let mut facts = Facts::of(tls.ssl(), reason);
+    let mut facts = SessionInfo::of(tls.ssl(), reason);
     facts.early = tls.has_early();
     session.tls = Some(Arc::new(facts));
     if let Err(failure) = &done {

@@ -4,11 +4,11 @@ mod admission;
 mod handshake;
 
 pub use admission::admit;
-pub(crate) use admission::enter;
+pub(crate) use admission::admit_boxed;
 
 use crate::exchange::Session;
+use crate::lease::LeaseTerm;
 use crate::net::{Deadline, Io};
-use crate::permit::Tenure;
 use crate::plan::Plan;
 use crate::process;
 use crate::proxy::{Frontend, Listener, ProxyStats};
@@ -36,12 +36,12 @@ pub struct Arrival {
     pub counted: Counted,
     /// VIP lease term during which the connection may be served. `None` if the destination is not a
     /// VIP.
-    pub tenure: Option<Tenure>,
+    pub tenure: Option<LeaseTerm>,
 }
 
 thread_local! {
     /// Number of connections accepted by this thread.
-    static NUMBER: Cell<u64> = const { Cell::new(0) };
+    static ACCEPTED_COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
 impl Arrival {
@@ -53,7 +53,7 @@ impl Arrival {
         frontend: Arc<Frontend>,
         io: Io,
         ends: (Option<SocketAddr>, Option<SocketAddr>),
-        tenure: Option<Tenure>,
+        tenure: Option<LeaseTerm>,
     ) -> Self {
         let counted = Counted::new(&plan, &listener, &frontend);
         let socket = match &io {
@@ -61,7 +61,7 @@ impl Arrival {
             _ => Weak::new(),
         };
         let session = Box::new(Session {
-            number: NUMBER.replace(NUMBER.get() + 1),
+            number: ACCEPTED_COUNT.replace(ACCEPTED_COUNT.get() + 1),
             socket,
             src: ends.0,
             dst: ends.1,

@@ -87,7 +87,7 @@ impl Balance {
             table: ArcSwap::from_pointee(Table::default()),
             cursor: AtomicU32::new(0),
         };
-        balance.rearrange(servers);
+        balance.rebuild_table(servers);
         Ok(balance)
     }
 
@@ -124,8 +124,8 @@ impl Balance {
     ) -> Choice {
         let Some(farm) = servers.first().map(|server| &server.farm) else { return Choice::Nobody };
         let mut table = self.table.load();
-        if table.changes != farm.changes() || table.until.is_some_and(|until| clock::millis() >= until) {
-            self.rearrange(servers);
+        if table.changes != farm.changes() || table.expires_at.is_some_and(|until| clock::millis() >= until) {
+            self.rebuild_table(servers);
             table = self.table.load();
         }
         if table.members.is_empty() {
@@ -135,7 +135,7 @@ impl Balance {
         // requests go first.
         let in_turn =
             matches!(self.algorithm, Algorithm::RoundRobin | Algorithm::StaticRoundRobin | Algorithm::First);
-        if in_turn && farm.waiting() > 0 && !farm.all_wait() {
+        if in_turn && farm.waiting() > 0 && !farm.is_fully_queued() {
             return Choice::Full;
         }
         let chosen = match &self.algorithm {
@@ -164,7 +164,7 @@ impl Balance {
     }
 
     /// Returns whether selecting again for the same request may yield a different server.
-    pub(crate) fn spreads(&self) -> bool {
+    pub(crate) fn varies_on_retry(&self) -> bool {
         !matches!(self.algorithm, Algorithm::Hash { .. })
     }
 
@@ -206,7 +206,7 @@ impl Balance {
         matches!(self.algorithm, Algorithm::Hash { .. } | Algorithm::LeastConnections)
     }
 
-    fn rearrange(&self, servers: &[Arc<Server>]) {
+    fn rebuild_table(&self, servers: &[Arc<Server>]) {
         let mut table = Table::of(servers, self.all_backups, self.is_dynamic());
         match &self.algorithm {
             Algorithm::RoundRobin => table.slots = roundrobin::schedule(&table.weights()),

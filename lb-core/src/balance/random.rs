@@ -50,7 +50,7 @@ fn load(server: &Server, other: &Server) -> u64 {
 
 fn draw<'a>(table: &Table, servers: &'a [Arc<Server>], avoid: Option<&Server>) -> Option<&'a Arc<Server>> {
     // Multiply-shift maps the random number to `0..len` as uniformly as a modulo would.
-    let start = (u128::from(number()) * table.slots.len() as u128) >> 64;
+    let start = (u128::from(next_random()) * table.slots.len() as u128) >> 64;
     let (before, after) = table.slots.split_at_checked(usize::try_from(start).ok()?)?;
     let mut walk = after.iter().chain(before).filter_map(|index| servers.get(*index as usize));
     let drawn = walk.next()?;
@@ -63,7 +63,7 @@ fn draw<'a>(table: &Table, servers: &'a [Arc<Server>], avoid: Option<&Server>) -
 }
 
 /// Returns a non-cryptographic random number (SplitMix64, seeded per thread).
-fn number() -> u64 {
+fn next_random() -> u64 {
     thread_local! {
         static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0));
     }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A server waiting for its next turn. The field order defines the scheduling priority.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Due {
+struct ScheduleEntry {
     /// Earliest turn at which the server is due.
     turn: u32,
     /// Tie-breaker derived from the rounding error of `turn`, in units of `1/weight`; always
@@ -37,13 +37,13 @@ pub(super) fn schedule(weights: &[(u32, u32)]) -> Vec<u32> {
     let mut fresh = weights.to_vec();
     fresh.sort_by_key(|(_, weight)| Reverse(*weight));
     fresh.reverse();
-    let mut waiting: BinaryHeap<Reverse<Due>> = BinaryHeap::new();
+    let mut waiting: BinaryHeap<Reverse<ScheduleEntry>> = BinaryHeap::new();
     let mut turns = Vec::with_capacity(total as usize);
     for turn in 0..total {
         let none_due = waiting.peek().is_none_or(|Reverse(first)| first.turn > turn);
         let mut next = match if none_due { fresh.pop() } else { None } {
             Some((index, weight)) => {
-                Due { turn, lag: 0, served: 0, remainder: 0, left: weight, index, weight }
+                ScheduleEntry { turn, lag: 0, served: 0, remainder: 0, left: weight, index, weight }
             }
             None => match waiting.pop() {
                 Some(Reverse(due)) => due,

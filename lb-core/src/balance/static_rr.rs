@@ -63,7 +63,7 @@ mod tests {
     use proptest::prelude::*;
 
     /// Naive reference implementation that recomputes every server's share for every slot.
-    fn walked(weights: &[(u32, u32)]) -> Vec<u32> {
+    fn reference_map(weights: &[(u32, u32)]) -> Vec<u32> {
         let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
         let mut taken = vec![0; weights.len()];
         let mut slots = Vec::new();
@@ -78,9 +78,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn equals_the_walk(weights in proptest::collection::vec(1..9_u32, 0..12)) {
+        fn map_matches_reference_implementation(weights in proptest::collection::vec(1..9_u32, 0..12)) {
             let weights: Vec<_> = (0..).zip(weights).collect();
-            prop_assert_eq!(map(&weights), walked(&weights));
+            prop_assert_eq!(map(&weights), reference_map(&weights));
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct Table {
     /// Factor applied to all weights, so that servers in slow start can have a fraction of theirs.
     pub(super) scale: u32,
     /// During a slow start: time of the next weight change, in milliseconds since process start.
-    pub(super) until: Option<u64>,
+    pub(super) expires_at: Option<u64>,
     /// Consistent hashing ring: `(point, server index)` pairs, sorted by point.
     pub(super) ring: Vec<(u32, u32)>,
 }
@@ -49,21 +49,21 @@ impl Table {
         if members.is_empty() {
             members = usable(true).take(if all_backups { usize::MAX } else { 1 }).collect();
         }
-        let warming = |member: &Member| servers.get(member.index as usize)?.warms_in();
-        let until = if dynamic { members.iter().filter_map(warming).min() } else { None };
-        let scale = if until.is_some() { STEPS } else { 1 };
-        if until.is_some() {
+        let warming = |member: &Member| servers.get(member.index as usize)?.next_weight_update_in();
+        let expires_at = if dynamic { members.iter().filter_map(warming).min() } else { None };
+        let scale = if expires_at.is_some() { STEPS } else { 1 };
+        if expires_at.is_some() {
             for member in &mut members {
                 let warmth = servers.get(member.index as usize).map_or(STEPS, |server| server.warmth());
                 member.weight *= warmth;
             }
         }
-        let until = until.map(|millis| clock::millis() + millis);
+        let expires_at = expires_at.map(|millis| clock::millis() + millis);
         for (server, index) in servers.iter().zip(0u32..) {
             let rotating = members.binary_search_by_key(&index, |member| member.index).is_ok();
             server.rotating.store(rotating, Ordering::Relaxed);
         }
-        Self { changes, members, scale, until, ..Self::default() }
+        Self { changes, members, scale, expires_at, ..Self::default() }
     }
 
     /// Returns `(index, weight)` pairs, with the weights divided by their greatest common divisor.

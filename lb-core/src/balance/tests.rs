@@ -16,7 +16,7 @@ fn balance(algorithm: &'static str, args: &[&str]) -> model::Balance {
 }
 
 /// Creates a balancer and servers `s1`, `s2`, ... with the given weights.
-fn farm(
+fn balancer(
     algorithm: &'static str,
     args: &[&str],
     hash_type: model::HashType,
@@ -38,13 +38,13 @@ fn choose(balance: &Balance, servers: &[Arc<Server>], hash: Option<u32>) -> Opti
 }
 
 fn turns(algorithm: &'static str, weights: &[u32], count: usize) -> String {
-    let (balance, servers) = farm(algorithm, &[], model::HashType::default(), weights);
+    let (balance, servers) = balancer(algorithm, &[], model::HashType::default(), weights);
     (0..count).map(|_| choose(&balance, &servers, None).unwrap().name[1..].to_owned()).collect()
 }
 
 /// The expected sequences were recorded from HAProxy 2.6.12.
 #[test]
-fn turns_are_haproxys() {
+fn round_robin_order_matches_haproxy() {
     for (weights, roundrobin, static_rr) in [
         (&[1, 1, 1][..], "123123", "123123"),
         (&[1, 2], "221221", "122122"),
@@ -73,7 +73,7 @@ fn turns_are_haproxys() {
 /// Replays hash placements recorded from HAProxy 2.6.12 with server weights 1, 2 and 3. Columns:
 /// algorithm and hash type, target, header, source address, server.
 #[test]
-fn placements_are_haproxys() {
+fn hash_placements_match_haproxy() {
     let record = include_str!("testdata/placements-2.6.12.tsv");
     let mut wrong = HashMap::<&str, Vec<String>>::new();
     for line in record.lines() {
@@ -105,7 +105,7 @@ fn placements_are_haproxys() {
                 "hdr"
             }
         };
-        let (balance, servers) = farm(name, &args, hash_type, &[1, 2, 3]);
+        let (balance, servers) = balancer(name, &args, hash_type, &[1, 2, 3]);
         let latin1 = |text: &str| text.chars().map(|c| c as u8).collect::<Vec<u8>>();
         let mut request = Request::default();
         request.set_target(&latin1(target));
@@ -140,7 +140,7 @@ fn placements_are_haproxys() {
 
 #[test]
 fn least_connections_take_turns_among_equals() {
-    let (balance, servers) = farm("leastconn", &[], model::HashType::default(), &[1, 1, 1]);
+    let (balance, servers) = balancer("leastconn", &[], model::HashType::default(), &[1, 1, 1]);
     let names: String =
         (0..6).map(|_| choose(&balance, &servers, None).unwrap().name[1..].to_owned()).collect();
     assert_eq!(names, "123123");
@@ -189,7 +189,7 @@ fn backups_serve_when_no_other_can() {
 #[test]
 fn a_failed_server_is_avoided_unless_alone() {
     for algorithm in ["roundrobin", "static-rr", "leastconn", "first", "random"] {
-        let (balance, servers) = farm(algorithm, &[], model::HashType::default(), &[1, 1]);
+        let (balance, servers) = balancer(algorithm, &[], model::HashType::default(), &[1, 1]);
         for _ in 0..20 {
             let Choice::Server(server) = balance.choose(&servers, || None, Some(&servers[0])) else {
                 panic!()
@@ -205,7 +205,7 @@ fn a_failed_server_is_avoided_unless_alone() {
 #[test]
 fn the_ring_moves_few_keys() {
     let hash_type = model::HashType { consistent: true, ..Default::default() };
-    let (balance, servers) = farm("uri", &[], hash_type, &[10; 10]);
+    let (balance, servers) = balancer("uri", &[], hash_type, &[10; 10]);
     let Algorithm::Hash { placement, .. } = &balance.algorithm else { panic!() };
     let place = || -> Vec<u32> {
         (0..5000u32)
@@ -241,7 +241,7 @@ fn the_balance_factor_bounds_the_load() {
 }
 
 #[test]
-fn without_a_line_it_draws() {
+fn default_algorithm_is_random() {
     let servers = testing::servers(&[1], |_| {});
     let balance = Balance::new(&testing::proxy(), &servers, None).unwrap();
     assert_eq!(balance.name(), "random");
@@ -254,7 +254,7 @@ proptest! {
     #[test]
     fn shares_are_exact(weights in prop::collection::vec(1u32..=20, 1..6), stat in any::<bool>()) {
         let (balance, servers) =
-            farm(if stat { "static-rr" } else { "roundrobin" }, &[], model::HashType::default(), &weights);
+            balancer(if stat { "static-rr" } else { "roundrobin" }, &[], model::HashType::default(), &weights);
         let total: u32 = weights.iter().sum();
         let mut counts = vec![0u32; weights.len()];
         for turn in 1..=3 * total {
@@ -270,7 +270,7 @@ proptest! {
     /// Random selection is approximately proportional to the weights.
     #[test]
     fn draws_follow_weights(weights in prop::collection::vec(1u32..=5, 2..5)) {
-        let (balance, servers) = farm("random", &["1"], model::HashType::default(), &weights);
+        let (balance, servers) = balancer("random", &["1"], model::HashType::default(), &weights);
         let total: u32 = weights.iter().sum();
         let mut counts = vec![0u32; weights.len()];
         for _ in 0..4000 {
@@ -291,7 +291,7 @@ proptest! {
         consistent in any::<bool>(),
     ) {
         let hash_type = model::HashType { consistent, ..Default::default() };
-        let (balance, servers) = farm(algorithm, &[], hash_type, &[1, 3, 2, 5]);
+        let (balance, servers) = balancer(algorithm, &[], hash_type, &[1, 3, 2, 5]);
         for (at, what, hash) in steps {
             let server = &servers[at];
             match what {
@@ -313,7 +313,7 @@ proptest! {
 /// With `hash-key addr`, proxies that list the same servers in a different order send a key to the
 /// same address.
 #[test]
-fn servers_are_known_by_where_they_are() {
+fn hash_key_addr_is_independent_of_server_order() {
     let addresses: Vec<std::net::SocketAddr> =
         ["127.0.0.1:80", "127.0.0.2:80", "127.0.0.3:81", "[::1]:80"].map(|text| text.parse().unwrap()).into();
     let farm = |key, order: &[usize]| {

@@ -14,18 +14,18 @@ use crate::rule::Message;
 use crate::service::{Answer, Service};
 use bytes::Bytes;
 use haproxy_cfg_parser::model;
-use object::{Draft, Key};
+use object::{Key, PendingObject};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use store::Store;
 use vary::Selectors;
 
 /// Default `max-age`, in seconds.
-const MAX_AGE: u64 = 60;
+const DEFAULT_MAX_AGE: u64 = 60;
 /// Default `max-secondary-entries`.
-const VARIANTS: u64 = 10;
+const DEFAULT_MAX_VARIANTS: u64 = 10;
 /// Object sizes are rounded up to blocks of this many bytes, as in HAProxy.
-const BLOCK: usize = 1024;
+const BLOCK_SIZE: usize = 1024;
 
 /// A response cache, declared by a `cache` section.
 #[derive(Debug)]
@@ -41,11 +41,11 @@ impl Cache {
     pub(crate) fn all(config: &model::Config, previous: &[Arc<Self>]) -> Vec<Arc<Self>> {
         let known = |spec: &model::Cache| {
             let same = |known: &&Arc<Self>| {
-                let said = |cache: &model::Cache| {
+                let settings = |cache: &model::Cache| {
                     let sizes = (cache.total_max_size, cache.max_object_size, cache.max_secondary_entries);
                     (cache.name.clone(), sizes, cache.max_age, cache.process_vary)
                 };
-                said(&known.spec) == said(spec)
+                settings(&known.spec) == settings(spec)
             };
             previous.iter().find(same).cloned()
         };
@@ -62,14 +62,14 @@ impl Cache {
     }
 
     /// Returns the maximum size of a cacheable body.
-    pub(crate) fn largest(&self) -> usize {
-        let said = self.spec.max_object_size.and_then(|size| usize::try_from(size).ok());
-        said.unwrap_or(self.size() / 256)
+    pub(crate) fn max_object_size(&self) -> usize {
+        let settings = self.spec.max_object_size.and_then(|size| usize::try_from(size).ok());
+        settings.unwrap_or(self.size() / 256)
     }
 
     /// Returns the maximum time that an object may stay cached.
     pub(crate) fn max_age(&self) -> Duration {
-        Duration::from_secs(self.spec.max_age.unwrap_or(MAX_AGE))
+        Duration::from_secs(self.spec.max_age.unwrap_or(DEFAULT_MAX_AGE))
     }
 
     /// Returns whether responses with a `Vary` header are cached (`process-vary`).
@@ -82,30 +82,31 @@ impl Cache {
         let now = Instant::now();
         let store = self.lock();
         let fits =
-            |object: &&Arc<Object>| object.expires > now && object.vary.fits(&exchange.request.headers);
+            |object: &&Arc<Object>| object.expires > now && object.vary.matches(&exchange.request.headers);
         store.variants(key).iter().rev().find(fits).cloned()
     }
 
     /// Stores an object, replacing any with the same key and variant. Evicts the oldest objects if
     /// the cache is full.
-    pub(crate) fn put(&self, draft: Draft, body: Bytes) {
+    pub(crate) fn put(&self, draft: PendingObject, body: Bytes) {
         let object = draft.finish(body);
         if object.size() > self.size() {
             return;
         }
-        let most = usize::try_from(self.spec.max_secondary_entries.unwrap_or(VARIANTS)).unwrap_or(usize::MAX);
-        self.lock().insert(object, most, self.size());
+        let max_variants = usize::try_from(self.spec.max_secondary_entries.unwrap_or(DEFAULT_MAX_VARIANTS))
+            .unwrap_or(usize::MAX);
+        self.lock().insert(object, max_variants, self.size());
     }
 
     /// Invalidates all variants of a key after a request has modified the resource.
-    pub(crate) fn forget(&self, key: &Key) {
+    pub(crate) fn invalidate(&self, key: &Key) {
         self.lock().remove_if(key, |_| true);
     }
 
     /// Returns the cached objects and the number of free blocks.
     pub fn content(&self) -> (Vec<Arc<Object>>, usize) {
         let store = self.lock();
-        let free = self.size().saturating_sub(store.used()) / BLOCK;
+        let free = self.size().saturating_sub(store.used()) / BLOCK_SIZE;
         (store.objects().cloned().collect(), free)
     }
 
@@ -121,11 +122,11 @@ pub struct Caching {
     pub(crate) cache: Arc<Cache>,
     pub(crate) key: Key,
     /// Whether the request allows its response to be stored.
-    pub(crate) is_plain: bool,
+    pub(crate) is_storable: bool,
     /// Whether the request must bypass all caches, for both lookup and storage.
     pub(crate) is_private: bool,
     /// Response to store once its body is complete.
-    pub(crate) draft: Option<Box<Draft>>,
+    pub(crate) draft: Option<Box<PendingObject>>,
     /// Cached object to respond with, unless a later rule intercepts the request.
     pub(crate) hit: Option<Arc<Object>>,
     /// Request headers at the time of the lookup; later rules may change the request.
@@ -149,7 +150,7 @@ impl Caching {
         Some(Self {
             cache: Arc::clone(cache),
             key: key.into(),
-            is_plain: false,
+            is_storable: false,
             is_private: false,
             draft: None,
             hit: None,
@@ -179,7 +180,8 @@ impl Service for Hit {
     fn answer(self: Arc<Self>, exchange: &Exchange, _: Option<&[u8]>) -> Answer {
         let object = &self.0;
         let age = object.age().as_secs().to_string();
-        let mut message = Message::new(if object.is_known(&exchange.request.headers) { 304 } else { 200 });
+        let mut message =
+            Message::new(if object.is_not_modified(&exchange.request.headers) { 304 } else { 200 });
         message.headers.clone_from(&object.headers);
         let message = message.header("age", age);
         Answer::Message(match message.status {

@@ -1,7 +1,7 @@
 //! Rules for which requests may be served from a cache and which responses may be stored (RFC 9111
 //! 3).
 
-use super::object::{Draft, date, opaque};
+use super::object::{PendingObject, opaque, parse_http_date};
 use super::vary::Vary;
 use super::{Cache, Caching, Key};
 use crate::clock::unix_seconds;
@@ -20,18 +20,18 @@ static PRAGMA: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"pragma"))
 
 /// Cache operations that a request permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Leave {
+pub(crate) struct CachePermissions {
     /// Whether the request may be served from the cache.
-    pub(crate) answer: bool,
+    pub(crate) lookup: bool,
     /// Whether the response may be stored.
-    pub(crate) keep: bool,
+    pub(crate) store: bool,
 }
 
 /// Initial age and remaining freshness lifetime of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lifetime {
     age: Duration,
-    stays: Duration,
+    ttl: Duration,
 }
 
 /// Splits at every comma, even inside quotes, so that a stray quote cannot hide a directive.
@@ -73,7 +73,7 @@ fn seconds(headers: &Headers, name: &str) -> Option<u64> {
 }
 
 /// Decides whether the request may be served from a cache and whether its response may be stored.
-pub(crate) fn may_use(exchange: &Exchange) -> Leave {
+pub(crate) fn may_use(exchange: &Exchange) -> CachePermissions {
     let request = &exchange.request;
     let headers = &request.headers;
     let is_shared = headers.first_of(HeaderId::Authorization).is_none() && request.version > Version::Http10;
@@ -86,14 +86,14 @@ pub(crate) fn may_use(exchange: &Exchange) -> Leave {
         ),
         None => (has_pragma_no_cache(headers), false),
     };
-    Leave {
-        answer: is_shared && is_read && !bypasses,
-        keep: is_shared && request.method == Method::Get && !no_store,
+    CachePermissions {
+        lookup: is_shared && is_read && !bypasses,
+        store: is_shared && request.method == Method::Get && !no_store,
     }
 }
 
 /// Returns how long a response may be stored at `now` (seconds since 1970), or `None` if it must not be.
-fn lifetime(headers: &Headers, longest: Duration, now: i64) -> Option<Lifetime> {
+fn lifetime(headers: &Headers, max_age: Duration, now: i64) -> Option<Lifetime> {
     // `private="..."` and `no-cache="..."` count like the unqualified forms (RFC 9111 5.2.2.4).
     if has_any(headers, &["no-store", "no-cache", "private"]) || has_pragma_no_cache(headers) {
         return None;
@@ -101,29 +101,29 @@ fn lifetime(headers: &Headers, longest: Duration, now: i64) -> Option<Lifetime> 
     let age = headers.values(&AGE).next().map_or(Some(0), delta_seconds)?;
     let until_expires = || {
         // An invalid date is in the past (RFC 9111 5.3).
-        let expires = headers.values(&EXPIRES).map(|text| date(text).unwrap_or(0)).min()?;
-        let sent = headers.values(&DATE).next().and_then(date).unwrap_or(now);
+        let expires = headers.values(&EXPIRES).map(|text| parse_http_date(text).unwrap_or(0)).min()?;
+        let sent = headers.values(&DATE).next().and_then(parse_http_date).unwrap_or(now);
         let left = (expires - sent - age.cast_signed()).min(expires - now);
         Some(u64::try_from(left).unwrap_or(0))
     };
     let explicit = seconds(headers, "s-maxage").or_else(|| seconds(headers, "max-age"));
     let has_validator = headers.contains(&ETAG) || headers.contains(&MODIFIED);
-    let stays = match explicit.map(|fresh| fresh.saturating_sub(age)).or_else(until_expires) {
-        Some(fresh) => Duration::from_secs(fresh).min(longest),
-        None if has_validator => longest.saturating_sub(Duration::from_secs(age)),
+    let ttl = match explicit.map(|fresh| fresh.saturating_sub(age)).or_else(until_expires) {
+        Some(fresh) => Duration::from_secs(fresh).min(max_age),
+        None if has_validator => max_age.saturating_sub(Duration::from_secs(age)),
         None => return None,
     };
-    (!stays.is_zero()).then_some(Lifetime { age: Duration::from_secs(age), stays })
+    (!ttl.is_zero()).then_some(Lifetime { age: Duration::from_secs(age), ttl })
 }
 
 /// Returns the head to store in `cache`, or `None` if the response must not be stored.
-pub(crate) fn may_store(cache: &Cache, caching: &Caching, exchange: &Exchange) -> Option<Draft> {
+pub(crate) fn may_store(cache: &Cache, caching: &Caching, exchange: &Exchange) -> Option<PendingObject> {
     let response = &exchange.response;
     let headers = &response.headers;
     if response.status != 200 || response.version < Version::Http11 {
         return None;
     }
-    let Lifetime { age, stays } = lifetime(headers, cache.max_age(), unix_seconds())?;
+    let Lifetime { age, ttl } = lifetime(headers, cache.max_age(), unix_seconds())?;
     let vary = Vary::of(&caching.selectors, headers)?;
     if vary != Vary::default() && !cache.varies() {
         return None;
@@ -131,14 +131,14 @@ pub(crate) fn may_store(cache: &Cache, caching: &Caching, exchange: &Exchange) -
     let own = |name: &[u8]| matches!(name, b"age" | b"content-length" | b"transfer-encoding" | b"connection");
     let kept = headers.iter().filter(|(name, _)| !own(name));
     let key: Key = caching.key.clone();
-    Some(Draft {
+    Some(PendingObject {
         key,
         vary,
-        tag: headers.values(&ETAG).next().map(|tag| opaque(tag).to_vec()),
-        modified: headers.values(&MODIFIED).chain(headers.values(&DATE)).next().and_then(date),
+        etag: headers.values(&ETAG).next().map(|tag| opaque(tag).to_vec()),
+        modified: headers.values(&MODIFIED).chain(headers.values(&DATE)).next().and_then(parse_http_date),
         headers: kept.map(|(name, value)| (HeaderKey::new(name), value.to_vec())).collect(),
         age,
-        stays,
+        ttl,
     })
 }
 
@@ -174,8 +174,8 @@ mod tests {
             for (name, value) in lines.split('|').filter_map(|line| line.split_once(": ")) {
                 headers.append(name.as_bytes(), value.as_bytes());
             }
-            let stays = lifetime(&headers, Duration::from_secs(60), NOW).map(|found| found.stays.as_secs());
-            assert_eq!(stays, expected, "{lines}");
+            let ttl = lifetime(&headers, Duration::from_secs(60), NOW).map(|found| found.ttl.as_secs());
+            assert_eq!(ttl, expected, "{lines}");
         }
     }
 }

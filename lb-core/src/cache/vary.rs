@@ -10,7 +10,7 @@ static ORIGIN: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"origin"))
 static VARY: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"vary"));
 
 /// Recognised content codings. A response that varies by encoding and uses any other is not cached.
-const KNOWN: [&[u8]; 12] = [
+const KNOWN_CODINGS: [&[u8]; 12] = [
     b"aes128gcm",
     b"br",
     b"compress",
@@ -71,10 +71,13 @@ impl Vary {
     }
 
     /// Returns whether the stored response may be served for this request.
-    pub(super) fn fits(&self, request: &Headers) -> bool {
+    pub(super) fn matches(&self, request: &Headers) -> bool {
         self.referer.as_ref().is_none_or(|lines| request.values_of(HeaderId::Referer).eq(lines))
             && self.origin.as_ref().is_none_or(|lines| request.values(&ORIGIN).eq(lines))
-            && self.codings.as_ref().is_none_or(|codings| codings.iter().all(|coding| takes(request, coding)))
+            && self
+                .codings
+                .as_ref()
+                .is_none_or(|codings| codings.iter().all(|coding| accepts_coding(request, coding)))
     }
 }
 
@@ -82,7 +85,7 @@ impl Vary {
 fn codings(response: &Headers) -> Option<Vec<Vec<u8>>> {
     let all: Vec<Vec<u8>> =
         response.values(&ENCODING).flat_map(list_elements).map(<[u8]>::to_ascii_lowercase).collect();
-    let known = all.iter().all(|coding| KNOWN.contains(&&coding[..]));
+    let known = all.iter().all(|coding| KNOWN_CODINGS.contains(&&coding[..]));
     match all.is_empty() {
         true => Some(vec![b"identity".to_vec()]),
         false => known.then_some(all),
@@ -91,7 +94,7 @@ fn codings(response: &Headers) -> Option<Vec<Vec<u8>>> {
 
 /// Returns whether `Accept-Encoding` allows the coding, by name or through `*`. `identity` is
 /// allowed unless explicitly refused.
-fn takes(request: &Headers, coding: &[u8]) -> bool {
+fn accepts_coding(request: &Headers, coding: &[u8]) -> bool {
     // Without `Accept-Encoding`, any coding is acceptable (RFC 9110 12.5.3).
     if !request.contains(&ACCEPT) {
         return true;

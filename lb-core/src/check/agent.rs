@@ -2,7 +2,7 @@
 
 /// A parsed agent response line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Words<'a> {
+pub(super) struct AgentReply<'a> {
     /// `up`, `down`, `stopped` or `fail` as received, and whether it means up.
     pub(super) health: Option<(&'a str, bool)>,
     /// `ready`, `drain` or `maint`.
@@ -26,8 +26,8 @@ pub(super) enum Administrative {
 }
 
 /// Parses an agent's response line. The last word of each kind takes precedence.
-pub(super) fn read(line: &str) -> Words<'_> {
-    let mut words = Words::default();
+pub(super) fn parse(line: &str) -> AgentReply<'_> {
+    let mut words = AgentReply::default();
     let mut rest = line;
     loop {
         rest = rest.trim_start_matches([' ', '\t', ',']);
@@ -83,13 +83,13 @@ mod tests {
 
     #[test]
     fn words_in_any_order() {
-        let words = read("drain, 50%\tmaxconn:30 Up foo bar # going away");
+        let words = parse("drain, 50%\tmaxconn:30 Up foo bar # going away");
         assert_eq!(words.health, Some(("Up", true)));
         assert_eq!(words.admin, Some(Administrative::Drain));
         assert_eq!((words.weight, words.maxconn), (Some("50%"), Some("30")));
         assert_eq!((words.unknown, words.comment), (Some("foo"), "going away"));
-        assert_eq!(read("up down").health, Some(("down", false)));
-        assert_eq!(read(""), Words::default());
+        assert_eq!(parse("up down").health, Some(("down", false)));
+        assert_eq!(parse(""), AgentReply::default());
     }
 
     #[test]
@@ -105,8 +105,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_line_is_read(line in "\\PC*", number in "[0-9%x]*") {
-            read(&line);
+        fn parser_never_panics(line in "\\PC*", number in "[0-9%x]*") {
+            parse(&line);
             let _ = weight(&number, 100, true);
         }
     }

@@ -7,7 +7,7 @@ use crate::log::{LEVEL_ALERT, LEVEL_EMERG, LEVEL_INFO, LEVEL_NOTICE, Logger};
 use crate::mail::Mailbox;
 use crate::process;
 use crate::proxy::ProxyStats;
-use crate::server::{Cause, Lineup, Operational, Server};
+use crate::server::{Cause, Operational, Server, ServerList};
 use haproxy_cfg_parser::Severity;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -28,7 +28,7 @@ pub struct Announcer {
     /// The backend's statistics counters.
     pub stats: Arc<ProxyStats>,
     /// The backend's servers. Weak, because they hold this announcer.
-    pub servers: Weak<Lineup>,
+    pub servers: Weak<ServerList>,
 }
 
 /// Figures reported with a server state change.
@@ -73,8 +73,8 @@ impl Announcer {
         }
     }
 
-    fn say(&self, level: u8, mail: Option<u8>, text: &str) {
-        process::tell(Severity::Warning, text);
+    fn emit(&self, level: u8, mail: Option<u8>, text: &str) {
+        process::report(Severity::Warning, text);
         if let Some(logger) = &self.logger {
             logger.send(level, text.as_bytes());
         }
@@ -84,7 +84,7 @@ impl Announcer {
     }
 
     /// Logs a check result if `option log-health-checks` is set.
-    pub(super) fn check(&self, server: &Server, agent: bool, report: &Report, health: &Health) {
+    pub(super) fn log_check(&self, server: &Server, agent: bool, report: &Report, health: &Health) {
         if !self.log_checks {
             return;
         }
@@ -105,11 +105,11 @@ impl Announcer {
             server.name,
             report.describe()
         );
-        self.say(LEVEL_NOTICE, Some(LEVEL_INFO), &text);
+        self.emit(LEVEL_NOTICE, Some(LEVEL_INFO), &text);
     }
 
     /// Logs a change of a server's operational state.
-    pub(crate) fn turned(
+    pub(crate) fn log_operational_change(
         &self,
         server: &Server,
         was_stopping: bool,
@@ -122,19 +122,23 @@ impl Announcer {
             Operational::Stopping => "is stopping",
             Operational::Starting | Operational::Running => "is UP",
         };
-        let text =
-            format!("{} {verb}{}{}.", title(server), cause.describe(server), self.balance(server, to, moved));
+        let text = format!(
+            "{} {verb}{}{}.",
+            title(server),
+            cause.describe(server),
+            self.describe_counts(server, to, moved)
+        );
         let (level, mail) = match to {
             Operational::Stopped if !was_stopping => (LEVEL_ALERT, Some(LEVEL_ALERT)),
             Operational::Stopping => (LEVEL_NOTICE, None),
             _ => (LEVEL_NOTICE, Some(LEVEL_NOTICE)),
         };
-        self.say(level, mail, &text);
-        self.look(moved.before);
+        self.emit(level, mail, &text);
+        self.update_availability(moved.before);
     }
 
     /// Formats the message suffix with the remaining server counts and the requeued requests.
-    fn balance(&self, server: &Server, to: Operational, moved: Moved) -> String {
+    fn describe_counts(&self, server: &Server, to: Operational, moved: Moved) -> String {
         let (active, backup) = self.in_use();
         let on_backup = if active == 0 && backup > 0 { " Running on backup." } else { "" };
         let (requests, queued) = (moved.requests, server.queued.load(Relaxed));
@@ -152,12 +156,12 @@ impl Announcer {
 
     /// Updates the statistics when the backend loses its last server or regains one, and logs the
     /// loss.
-    pub(crate) fn look(&self, before: (u32, u32)) {
+    pub(crate) fn update_availability(&self, before: (u32, u32)) {
         let (had, has) = (before != (0, 0), self.in_use() != (0, 0));
         if had && !has {
             self.stats.changed.store(clock::millis(), Relaxed);
             self.stats.downs.fetch_add(1, Relaxed);
-            process::tell(
+            process::report(
                 Severity::Alert,
                 &format!("{} '{}' has no server available!", self.kind, self.name),
             );
@@ -174,16 +178,16 @@ impl Announcer {
     }
 
     /// Logs a change of administrative state, at alert level if `alert` is set.
-    pub(crate) fn administrative(
+    pub(crate) fn log_admin_change(
         &self,
         server: &Server,
         words: &str,
         alert: bool,
         moved: Option<(Operational, Moved)>,
     ) {
-        let balance = moved.map_or_else(String::new, |(to, moved)| self.balance(server, to, moved));
+        let balance = moved.map_or_else(String::new, |(to, moved)| self.describe_counts(server, to, moved));
         let level = if alert { LEVEL_ALERT } else { LEVEL_NOTICE };
-        self.say(level, None, &format!("{} {words}{balance}.", title(server)));
+        self.emit(level, None, &format!("{} {words}{balance}.", title(server)));
     }
 }
 

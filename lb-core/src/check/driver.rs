@@ -1,8 +1,8 @@
 //! Schedules checks: one task per server and check kind, all on the control thread.
 
 use super::agent::{self, Administrative};
-use super::script::run::{self, Subject};
-use super::{Asked, Method, Probe, ProbePolicy, Report, Status, Wake, Watch, pace};
+use super::script::run::{self, CheckTarget};
+use super::{CheckContext, CheckSpec, Method, Probe, ProbePolicy, Report, Status, Wake, pace};
 use crate::plan::Plan;
 use crate::proxy::Backend;
 use crate::server::{Operational, Server, ServerState};
@@ -21,21 +21,21 @@ pub(crate) struct Drivers {
     started: Instant,
     tasks: JoinSet<()>,
     /// Tasks keyed by server uid and by whether they run an agent check.
-    running: HashMap<(usize, bool), Running>,
+    running: HashMap<(usize, bool), CheckTask>,
 }
 
-struct Running {
+struct CheckTask {
     server: Arc<Server>,
     task: AbortHandle,
-    orders: Rc<RefCell<Orders>>,
+    config: Rc<RefCell<TaskConfig>>,
 }
 
 /// Configuration of a check task. A reload may replace it between two checks.
 #[derive(Clone)]
-struct Orders {
+struct TaskConfig {
     plan: Arc<Plan>,
     backend: Arc<Backend>,
-    watch: Arc<Watch>,
+    watch: Arc<CheckSpec>,
 }
 
 impl Drivers {
@@ -52,13 +52,13 @@ impl Drivers {
             for watch in backend.watches.load().iter() {
                 let key = (watch.server.uid, watch.agent);
                 let (plan, backend, watch) = (Arc::clone(plan), Arc::clone(backend), Arc::clone(watch));
-                let orders = Orders { plan, backend, watch };
+                let config = TaskConfig { plan, backend, watch };
                 match before.remove(&key) {
                     Some(running) => {
-                        running.orders.replace(orders);
+                        running.config.replace(config);
                         self.running.insert(key, running);
                     }
-                    None => new.push(orders),
+                    None => new.push(config),
                 }
             }
         }
@@ -68,29 +68,29 @@ impl Drivers {
         }
         while self.tasks.try_join_next().is_some() {}
         let interval =
-            |orders: &Orders| orders.watch.probe().map_or(Duration::ZERO, |probe| probe.interval(false));
+            |config: &TaskConfig| config.watch.probe().map_or(Duration::ZERO, |probe| probe.interval(false));
         let intervals: Vec<Duration> = new.iter().map(interval).collect();
-        let delays = pace::first(&intervals, plan.checks.max_spread);
-        for (orders, delay) in new.into_iter().zip(delays) {
-            self.begin(orders, delay);
+        let delays = pace::initial_delays(&intervals, plan.checks.max_spread);
+        for (config, delay) in new.into_iter().zip(delays) {
+            self.spawn(config, delay);
         }
     }
 
-    fn begin(&mut self, orders: Orders, delay: Duration) {
-        let (server, agent) = (Arc::clone(&orders.watch.server), orders.watch.agent);
+    fn spawn(&mut self, config: TaskConfig, delay: Duration) {
+        let (server, agent) = (Arc::clone(&config.watch.server), config.watch.agent);
         let key = (server.uid, agent);
-        if let Some(probe) = orders.watch.probe().filter(|_| !agent) {
-            probe.share(self.policy.is_shared());
+        if let Some(probe) = config.watch.probe().filter(|_| !agent) {
+            probe.set_shared(self.policy.is_shared());
         }
-        let orders = Rc::new(RefCell::new(orders));
-        let (own, policy, started) = (Rc::clone(&orders), Arc::clone(&self.policy), self.started);
+        let config = Rc::new(RefCell::new(config));
+        let (own, policy, started) = (Rc::clone(&config), Arc::clone(&self.policy), self.started);
         let held = Arc::clone(&server);
         let task = self.tasks.spawn_local(async move {
             if let Some(probe) = if agent { &server.agent } else { &server.check } {
                 Driver { server: &server, probe, orders: own, started }.run(delay, &*policy).await;
             }
         });
-        self.running.insert(key, Running { server: held, task, orders });
+        self.running.insert(key, CheckTask { server: held, task, config });
     }
 }
 
@@ -105,21 +105,21 @@ impl Drop for Drivers {
 struct Driver<'a> {
     server: &'a Arc<Server>,
     probe: &'a Probe,
-    orders: Rc<RefCell<Orders>>,
+    orders: Rc<RefCell<TaskConfig>>,
     started: Instant,
 }
 
 /// Guard that marks a check as in progress until it is dropped.
-struct Busy<'a>(&'a Probe);
+struct InProgressGuard<'a>(&'a Probe);
 
-impl<'a> Busy<'a> {
+impl<'a> InProgressGuard<'a> {
     fn new(probe: &'a Probe) -> Self {
         probe.running.store(true, Relaxed);
         Self(probe)
     }
 }
 
-impl Drop for Busy<'_> {
+impl Drop for InProgressGuard<'_> {
     fn drop(&mut self) {
         self.0.running.store(false, Relaxed);
     }
@@ -132,30 +132,34 @@ impl Driver<'_> {
         let mut due = probe.due().unwrap_or_else(|| Instant::now() + delay);
         // Until this time, a check that repeats the previous outcome does not move the health
         // counter.
-        let mut counts = due;
+        let mut counts_from = due;
         loop {
             probe.set_due(due);
             due = self.wait(due, policy).await;
-            counts = counts.min(due);
-            let orders = self.orders.borrow().clone();
-            let watch = &orders.watch;
-            let asked = Asked { server, probe, watch };
+            counts_from = counts_from.min(due);
+            let config = self.orders.borrow().clone();
+            let watch = &config.watch;
+            let asked = CheckContext { server, probe, watch };
             if !probe.is_active() {
                 policy.rests(server, probe.agent);
             }
             if !probe.is_active() || !policy.wants(asked) {
-                due = later(due, probe.pace.inter);
+                due = next_due_after_skip(due, probe.pace.inter);
                 continue;
             }
-            let busy = Busy::new(probe);
+            let busy = InProgressGuard::new(probe);
             // Boxed so that idle tasks stay small and successive checks reuse the same memory.
             let mut early = false;
-            let report = Box::pin(self.check(&orders, watch, |mut report| {
+            let report = Box::pin(self.check(&config, watch, |mut report| {
                 // An unscheduled check that finishes after the next one is due replaces that check.
-                early = Instant::now() < counts && probe.last().outcome == report.status.outcome();
+                early = Instant::now() < counts_from && probe.last().outcome == report.status.outcome();
                 report.early = early;
                 // Apply the reply before closing: an agent may take the close as confirmation.
-                if watch.agent && probe.is_active() { self.heed(&orders.backend, report) } else { report }
+                if watch.agent && probe.is_active() {
+                    self.apply_agent_reply(&config.backend, report)
+                } else {
+                    report
+                }
             }))
             .await;
             drop(busy);
@@ -172,9 +176,9 @@ impl Driver<'_> {
                 continue;
             }
             let interval = probe.interval(server.state() == Operational::Stopped);
-            let next = pace::spread(interval, orders.plan.checks.spread, fastrand::f64());
-            due = self.started + pace::together(self.started.elapsed() + next, interval);
-            counts = due;
+            let next = pace::spread(interval, config.plan.checks.spread, fastrand::f64());
+            due = self.started + pace::align_to_slot(self.started.elapsed() + next, interval);
+            counts_from = due;
         }
     }
 
@@ -185,45 +189,50 @@ impl Driver<'_> {
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(due.into()) => return due,
-                () = probe.hurry.notified() => {}
+                () = probe.wakeup.notified() => {}
             }
             if let Some(report) = probe.take_observed().filter(|_| probe.is_active()) {
                 let watch = Arc::clone(&self.orders.borrow().watch);
-                policy.found(Asked { server: self.server, probe, watch: &watch }, &report);
+                policy.found(CheckContext { server: self.server, probe, watch: &watch }, &report);
             }
-            if probe.is_asked(Wake::Look) && probe.is_active() {
+            if probe.take_wake_request(Wake::Look) && probe.is_active() {
                 let watch = Arc::clone(&self.orders.borrow().watch);
-                policy.look(Asked { server: self.server, probe, watch: &watch });
+                policy.look(CheckContext { server: self.server, probe, watch: &watch });
             }
-            if probe.is_asked(Wake::Soon) {
+            if probe.take_wake_request(Wake::Soon) {
                 let soon = self.server.config.check.fastinter.unwrap_or(probe.pace.inter);
                 due = due.min(Instant::now() + soon);
             }
-            if probe.is_asked(Wake::Now) {
+            if probe.take_wake_request(Wake::Now) {
                 return due;
             }
         }
     }
 
-    async fn check(&self, orders: &Orders, watch: &Watch, heed: impl FnOnce(Report) -> Report) -> Report {
-        let Orders { plan, backend, .. } = orders;
+    async fn check(
+        &self,
+        config: &TaskConfig,
+        watch: &CheckSpec,
+        on_report: impl FnOnce(Report) -> Report,
+    ) -> Report {
+        let TaskConfig { plan, backend, .. } = config;
         let script = match &watch.method {
             Method::Script(script) => script,
             Method::External(program) => {
-                return heed(program.run(self.server, backend, self.probe.pace.inter).await);
+                return on_report(program.run(self.server, backend, self.probe.pace.inter).await);
             }
         };
-        let exchange = script.evaluates().then(|| {
+        let exchange = script.is_dynamic().then(|| {
             let mut exchange = plan.checks.exchange();
             exchange.backend = Some(Arc::clone(backend));
             exchange.server = Some(Arc::clone(self.server));
             exchange
         });
-        let subject = Subject {
+        let subject = CheckTarget {
             server: self.server,
             address: watch.address.as_ref(),
             port: watch.port,
-            introduces: watch.introduces,
+            proxy_header: watch.introduces,
             health: !watch.agent,
             timeouts: &backend.timeouts,
             inter: self.probe.pace.inter,
@@ -231,11 +240,11 @@ impl Driver<'_> {
             max_headers: plan.max_headers,
             exchange,
         };
-        run::run(script, subject, heed).await
+        run::run(script, subject, on_report).await
     }
 
     /// Applies an agent's reply to the server and returns the report to log.
-    fn heed(&self, backend: &Backend, report: Report) -> Report {
+    fn apply_agent_reply(&self, backend: &Backend, report: Report) -> Report {
         let (server, probe) = (self.server, self.probe);
         let line = match report.status {
             Status::Checked => String::from_utf8_lossy(&report.info).into_owned(),
@@ -243,7 +252,7 @@ impl Driver<'_> {
             Status::Unknown => return Report { status: probe.last().report.status, ..report },
             _ => return report,
         };
-        let words = agent::read(&line);
+        let words = agent::parse(&line);
         if let Some((_, up)) = words.health {
             probe.set_health(|health| health.set(if up { health.top() } else { 0 }));
         }
@@ -282,7 +291,7 @@ impl Driver<'_> {
 }
 
 /// Returns the next due time of a skipped check, preserving its offset from other checks.
-fn later(due: Instant, inter: Duration) -> Instant {
+fn next_due_after_skip(due: Instant, inter: Duration) -> Instant {
     let now = Instant::now();
     if due > now { due } else { (due + inter).max(now) }
 }

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const UNUSED: &str = "NOT_USED";
 
 /// Grace period between SIGTERM and SIGKILL.
-const PATIENCE: Duration = Duration::from_millis(100);
+const KILL_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// Configuration of an external check program.
 #[derive(Debug)]
@@ -43,13 +43,13 @@ impl External {
         };
         let report = match self.command(server, backend).spawn() {
             // As in HAProxy, a program that cannot be executed counts as exit code 255.
-            Err(_) => verdict(Some(255)),
+            Err(_) => exit_report(Some(255)),
             Ok(child) => {
-                let mut child = Kept(child);
-                match tokio::time::timeout(limit, ended(&mut child.0)).await {
-                    Ok(exit) => verdict(exit.and_then(|exit| exit.code())),
+                let mut child = KillOnDrop(child);
+                match tokio::time::timeout(limit, wait_for_exit(&mut child.0)).await {
+                    Ok(exit) => exit_report(exit.and_then(|exit| exit.code())),
                     Err(_) => {
-                        end(&mut child.0).await;
+                        terminate(&mut child.0).await;
                         Report::new(Status::ProgramTimeout, "")
                     }
                 }
@@ -99,9 +99,9 @@ impl External {
 }
 
 /// Kills the child process on drop, because a reload may cancel its check.
-struct Kept(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Kept {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if !matches!(self.0.try_wait(), Ok(Some(_))) {
             // Errors mean that the child has already exited.
@@ -113,7 +113,7 @@ impl Drop for Kept {
 
 /// Waits for the child to exit, or returns `None` if waiting fails. Polls, because a notification
 /// would require a process-wide SIGCHLD handler.
-async fn ended(child: &mut Child) -> Option<ExitStatus> {
+async fn wait_for_exit(child: &mut Child) -> Option<ExitStatus> {
     let mut pause = Duration::from_millis(1);
     loop {
         match child.try_wait() {
@@ -126,19 +126,19 @@ async fn ended(child: &mut Child) -> Option<ExitStatus> {
 }
 
 /// Sends SIGTERM to a child that timed out, and SIGKILL if it does not exit.
-async fn end(child: &mut Child) {
+async fn terminate(child: &mut Child) {
     if let Ok(id) = i32::try_from(child.id()) {
         // The child may have just exited.
         let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
     }
-    if tokio::time::timeout(PATIENCE, ended(child)).await.is_err() {
+    if tokio::time::timeout(KILL_GRACE_PERIOD, wait_for_exit(child)).await.is_err() {
         let _ = child.kill();
-        ended(child).await;
+        wait_for_exit(child).await;
     }
 }
 
 /// Converts an exit code to a check report. `None` means that a signal killed the program.
-fn verdict(code: Option<i32>) -> Report {
+fn exit_report(code: Option<i32>) -> Report {
     match code {
         Some(0) => Report::new(Status::ProgramOk, ""),
         code => Report::new(Status::ProgramError, "").with_code(code.unwrap_or(-1)),

@@ -99,7 +99,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_is_assumed() {
+    fn init_state_sets_the_counter() {
         for (state, up, results) in [
             (InitState::FullyUp, true, &[false, false, false][..]),
             (InitState::Up, true, &[false]),

@@ -14,23 +14,25 @@ mod pace;
 mod policy;
 mod probe;
 mod script;
-mod shown;
 mod status;
+mod status_text;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::check::*;
 pub use announce::{Announcer, Moved};
 pub use external::External;
 pub use health::Health;
 pub use observe::Event;
 pub use pace::Pace;
-pub use policy::{Asked, ProbePolicy, Unconditional};
-pub(crate) use probe::RISE;
+pub use policy::{CheckContext, ProbePolicy, Unconditional};
+pub(crate) use probe::DEFAULT_RISE;
 pub use probe::{Last, Observed, Probe, Wake};
 pub use script::Script;
 pub(crate) use script::{agent as agent_script, checks as check_script};
-pub(crate) use shown::shown;
 pub use status::{Outcome, Report, Status};
+pub(crate) use status_text::status_text;
 
 use crate::exchange::{Exchange, Session, Times};
 use crate::plan::fingerprint;
@@ -43,7 +45,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Configuration of one server's health check or agent check.
 #[derive(Clone, Debug)]
-pub struct Watch {
+pub struct CheckSpec {
     /// The checked server.
     pub server: Arc<Server>,
     /// Whether this is an agent check rather than a health check.
@@ -57,12 +59,12 @@ pub struct Watch {
     /// PROXY protocol header sent at the start of a check, unless the script overrides it.
     pub introduces: Option<Style>,
     /// Fingerprint of the check settings shared by all servers of the backend.
-    pub(crate) common: u64,
+    pub(crate) backend_fingerprint: u64,
     /// Cached result of [`Self::definition`].
-    pub(crate) defined: OnceLock<u64>,
+    pub(crate) cached_definition: OnceLock<u64>,
 }
 
-impl Watch {
+impl CheckSpec {
     /// Returns the runtime state of this check.
     pub fn probe(&self) -> Option<&Probe> {
         if self.agent { self.server.agent.as_deref() } else { self.server.check.as_deref() }
@@ -72,7 +74,9 @@ impl Watch {
     /// on all nodes.
     pub fn definition(&self) -> u64 {
         let line = &self.server.config;
-        *self.defined.get_or_init(|| fingerprint(&(self.common, &line.check, &line.others, line.ssl)))
+        *self
+            .cached_definition
+            .get_or_init(|| fingerprint(&(self.backend_fingerprint, &line.check, &line.others, line.ssl)))
     }
 
     /// Returns a string that identifies the check's current target address and port.

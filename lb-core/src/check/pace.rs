@@ -5,11 +5,11 @@ use haproxy_cfg_parser::model::CheckOptions;
 use std::time::Duration;
 
 /// Default interval between checks.
-const INTER: Duration = Duration::from_secs(2);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of slots per interval. Checks due in the same slot run together.
-const SLOTS: u128 = 64;
+const SLOTS_PER_INTERVAL: u128 = 64;
 /// Intervals shorter than this are ignored when spreading the initial checks.
-const SHORT: Duration = Duration::from_secs(1);
+const MIN_SPREAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A server's check intervals: `inter`, `fastinter` and `downinter` (manual 5.2 "inter").
 #[derive(Clone, Copy, Debug)]
@@ -23,13 +23,13 @@ pub struct Pace {
 impl Pace {
     /// Returns the intervals for health checks.
     pub fn of_health(options: &CheckOptions) -> Self {
-        let inter = options.inter.unwrap_or(INTER);
+        let inter = options.inter.unwrap_or(DEFAULT_INTERVAL);
         Self { inter, fast: options.fastinter.unwrap_or(inter), down: options.downinter.unwrap_or(inter) }
     }
 
     /// Returns the intervals for agent checks.
     pub fn of_agent(options: &CheckOptions) -> Self {
-        let inter = options.agent.inter.or(options.inter).unwrap_or(INTER);
+        let inter = options.agent.inter.or(options.inter).unwrap_or(DEFAULT_INTERVAL);
         Self { inter, fast: inter, down: inter }
     }
 
@@ -55,8 +55,8 @@ pub fn spread(interval: Duration, percent: u32, random: f64) -> Duration {
 
 /// Rounds a due time to the nearest slot, moving it by less than 1% of the interval. Batching
 /// checks keeps thousands of them from waking this process and the servers one by one.
-pub fn together(due: Duration, interval: Duration) -> Duration {
-    let slot = interval.as_nanos() / SLOTS;
+pub fn align_to_slot(due: Duration, interval: Duration) -> Duration {
+    let slot = interval.as_nanos() / SLOTS_PER_INTERVAL;
     let late = due.as_nanos().checked_rem(slot).unwrap_or_default();
     let nanos = |part: u128| Duration::from_nanos(u64::try_from(part).unwrap_or(u64::MAX));
     if late * 2 < slot { due.saturating_sub(nanos(late)) } else { due.saturating_add(nanos(slot - late)) }
@@ -65,12 +65,17 @@ pub fn together(due: Duration, interval: Duration) -> Duration {
 /// Returns each check's initial delay. The checks are spread in order over their own interval, or
 /// over the shortest interval of at least one second if that is longer (manual 3.1
 /// "max-spread-checks").
-pub fn first(intervals: &[Duration], most: Option<Duration>) -> Vec<Duration> {
-    let shortest = intervals.iter().copied().filter(|interval| *interval >= SHORT).min().unwrap_or_default();
+pub fn initial_delays(intervals: &[Duration], max_spread: Option<Duration>) -> Vec<Duration> {
+    let shortest = intervals
+        .iter()
+        .copied()
+        .filter(|interval| *interval >= MIN_SPREAD_INTERVAL)
+        .min()
+        .unwrap_or_default();
     let count = u32::try_from(intervals.len()).unwrap_or(u32::MAX).max(1);
-    let most = most.filter(|most| !most.is_zero()).unwrap_or(Duration::MAX);
+    let max_spread = max_spread.filter(|max_spread| !max_spread.is_zero()).unwrap_or(Duration::MAX);
     let delay = |(interval, position): (&Duration, u32)| {
-        shortest.max(*interval).min(most).mul_f64(f64::from(position) / f64::from(count))
+        shortest.max(*interval).min(max_spread).mul_f64(f64::from(position) / f64::from(count))
     };
     intervals.iter().zip(0..).map(delay).collect()
 }
@@ -99,18 +104,18 @@ mod tests {
 
     #[test]
     fn first_checks_are_spread() {
-        assert_eq!(first(&[ms(2000); 4], None), [ms(0), ms(500), ms(1000), ms(1500)]);
-        assert_eq!(first(&[ms(2000); 2], Some(ms(100))), [ms(0), ms(50)]);
-        assert_eq!(first(&[ms(100), ms(100)], None), [ms(0), ms(50)]);
-        assert_eq!(first(&[ms(100), ms(4000), ms(2000)], None)[2].as_millis(), 1333);
+        assert_eq!(initial_delays(&[ms(2000); 4], None), [ms(0), ms(500), ms(1000), ms(1500)]);
+        assert_eq!(initial_delays(&[ms(2000); 2], Some(ms(100))), [ms(0), ms(50)]);
+        assert_eq!(initial_delays(&[ms(100), ms(100)], None), [ms(0), ms(50)]);
+        assert_eq!(initial_delays(&[ms(100), ms(4000), ms(2000)], None)[2].as_millis(), 1333);
     }
 
     proptest! {
         #[test]
-        fn together_means_little_later_or_sooner(due in 0_u64..1_000_000, interval in 0_u64..10_000) {
-            let found = together(ms(due), ms(interval));
+        fn alignment_moves_checks_by_under_one_percent(due in 0_u64..1_000_000, interval in 0_u64..10_000) {
+            let found = align_to_slot(ms(due), ms(interval));
             prop_assert!(found.abs_diff(ms(due)) <= ms(interval) / 100);
-            prop_assert_eq!(together(found, ms(interval)), found, "it stays in its place");
+            prop_assert_eq!(align_to_slot(found, ms(interval)), found, "it stays in its place");
         }
 
         #[test]
@@ -124,7 +129,7 @@ mod tests {
         fn first_checks_come_within_their_interval(intervals in prop::collection::vec(100_u64..5000, 1..50)) {
             let intervals: Vec<_> = intervals.into_iter().map(ms).collect();
             let longest = intervals.iter().copied().max().unwrap_or_default();
-            for delay in first(&intervals, None) {
+            for delay in initial_delays(&intervals, None) {
                 prop_assert!(delay < longest);
             }
         }

@@ -1,19 +1,19 @@
 //! Check policies: which node runs a check and how its result is applied, standalone or in a
 //! cluster.
 
-use super::{Probe, Report, Watch};
+use super::{CheckSpec, Probe, Report};
 use crate::server::Server;
 use std::sync::Arc;
 
 /// The server and check that a policy callback refers to.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct CheckContext<'a> {
     /// The checked server.
     pub server: &'a Arc<Server>,
     /// Runtime state of the check.
     pub probe: &'a Probe,
     /// Configuration of the check.
-    pub watch: &'a Watch,
+    pub watch: &'a CheckSpec,
 }
 
 /// Decides whether this node checks a server, and handles the results. Called on the control
@@ -26,17 +26,17 @@ pub trait ProbePolicy: Send + Sync {
     }
 
     /// Returns whether this node should run the check that is now due.
-    fn wants(&self, _asked: Asked<'_>) -> bool {
+    fn wants(&self, _asked: CheckContext<'_>) -> bool {
         true
     }
 
     /// Handles the result of a check run on this node.
-    fn found(&self, asked: Asked<'_>, report: &Report) {
+    fn found(&self, asked: CheckContext<'_>, report: &Report) {
         asked.server.checked(asked.probe, report);
     }
 
     /// Re-evaluates a server, as requested through [`Probe::ask`].
-    fn look(&self, _asked: Asked<'_>) {}
+    fn look(&self, _asked: CheckContext<'_>) {}
 
     /// Returns whether other nodes can reach a server that is down on this node.
     fn is_up_elsewhere(&self, _server: &Server) -> bool {

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// Default values of `rise` and `fall`.
-pub(crate) const RISE: u32 = 2;
-const FALL: u32 = 3;
+pub(crate) const DEFAULT_RISE: u32 = 2;
+const DEFAULT_FALL: u32 = 3;
 /// Default `error-limit`: the number of consecutive errors that triggers `on-error`.
-const ERROR_LIMIT: u32 = 10;
+const DEFAULT_ERROR_LIMIT: u32 = 10;
 
 /// Runtime state of one server's health check or agent check.
 #[derive(Debug)]
@@ -36,11 +36,11 @@ pub struct Probe {
     /// Whether check results, including `observe` results, are shared with other nodes.
     shared: AtomicBool,
     /// Pending requests to the check task, as [`Wake`] bits.
-    asked: AtomicU8,
+    wake_requests: AtomicU8,
     /// Pending `observe` result for the check task to process.
     observed: Mutex<Option<Report>>,
     /// Wakes the check task.
-    pub(crate) hurry: Notify,
+    pub(crate) wakeup: Notify,
     /// Due time of the next check, once scheduled.
     due: Mutex<Option<Instant>>,
     last: Mutex<Last>,
@@ -72,7 +72,7 @@ pub struct Last {
 impl Probe {
     /// Creates the health check state, or returns `None` if health checks are not configured.
     pub fn of_health(options: &CheckOptions) -> Option<Self> {
-        let health = Health::new(options.rise.unwrap_or(RISE), options.fall.unwrap_or(FALL));
+        let health = Health::new(options.rise.unwrap_or(DEFAULT_RISE), options.fall.unwrap_or(DEFAULT_FALL));
         options.enabled.then(|| Self::new(false, Pace::of_health(options), health))
     }
 
@@ -90,9 +90,9 @@ impl Probe {
             running: AtomicBool::new(false),
             failures: AtomicU64::new(0),
             shared: AtomicBool::new(false),
-            asked: AtomicU8::new(0),
+            wake_requests: AtomicU8::new(0),
             observed: Mutex::default(),
-            hurry: Notify::new(),
+            wakeup: Notify::new(),
             due: Mutex::default(),
             last: Mutex::new(Last { health, report: Report::default(), outcome: Outcome::Unknown }),
         }
@@ -130,17 +130,17 @@ impl Probe {
 
     /// Wakes the check task with a request.
     pub fn ask(&self, wake: Wake) {
-        self.asked.fetch_or(wake as u8, Relaxed);
-        self.hurry.notify_one();
+        self.wake_requests.fetch_or(wake as u8, Relaxed);
+        self.wakeup.notify_one();
     }
 
     /// Clears a pending `wake` request and returns whether it was set.
-    pub(crate) fn is_asked(&self, wake: Wake) -> bool {
-        self.asked.fetch_and(!(wake as u8), Relaxed) & wake as u8 != 0
+    pub(crate) fn take_wake_request(&self, wake: Wake) -> bool {
+        self.wake_requests.fetch_and(!(wake as u8), Relaxed) & wake as u8 != 0
     }
 
     /// Sets whether results are shared with other nodes.
-    pub(crate) fn share(&self, shared: bool) {
+    pub(crate) fn set_shared(&self, shared: bool) {
         self.shared.store(shared, Relaxed);
     }
 
@@ -150,7 +150,7 @@ impl Probe {
     }
 
     /// Adopts another node's report and sets the counter to fully up or fully down.
-    fn assume(&self, up: bool, report: &Report) {
+    fn adopt_result(&self, up: bool, report: &Report) {
         let mut last = self.lock();
         let value = if up { last.health.top() } else { 0 };
         last.health.set(value);
@@ -171,20 +171,20 @@ impl Probe {
 
     /// Copies the check state from the same server in the previous plan. Results and schedule are
     /// copied only if `healthy` is set, which means that the check is unchanged.
-    pub(crate) fn inherit(&self, known: &Self, healthy: bool) {
-        self.enabled.store(known.enabled.load(Relaxed), Relaxed);
-        self.failures.store(known.failures.load(Relaxed), Relaxed);
+    pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
+        self.enabled.store(previous.enabled.load(Relaxed), Relaxed);
+        self.failures.store(previous.failures.load(Relaxed), Relaxed);
         if healthy {
-            self.paused.store(known.paused.load(Relaxed), Relaxed);
-            *self.lock() = known.last();
-            if let Some(due) = known.due() {
+            self.paused.store(previous.paused.load(Relaxed), Relaxed);
+            *self.lock() = previous.last();
+            if let Some(due) = previous.due() {
                 self.set_due(due);
             }
         }
     }
 
     /// Records a result. Returns the updated counter and whether the result should be logged.
-    fn take(&self, report: &Report) -> (Health, bool) {
+    fn record(&self, report: &Report) -> (Health, bool) {
         let mut last = self.lock();
         let before = last.report.status;
         last.report = report.clone();
@@ -231,12 +231,12 @@ impl Server {
             probe.lock().report = report.clone();
             return;
         }
-        let (health, worth_a_line) = probe.take(report);
+        let (health, should_log) = probe.record(report);
         if report.status.outcome() >= Outcome::Passed {
             self.observed.errors.store(0, Relaxed);
         }
-        if worth_a_line && let Some(farm) = self.farm.announcer() {
-            farm.check(self, probe.agent, report, &health);
+        if should_log && let Some(farm) = self.farm.announcer() {
+            farm.log_check(self, probe.agent, report, &health);
         }
     }
 
@@ -261,7 +261,7 @@ impl Server {
     pub fn adopt(self: &Arc<Self>, probe: &Probe, to: Operational, report: &Report) -> bool {
         let up = to != Operational::Stopped;
         if probe.lock().health.is_up() != up {
-            probe.assume(up, report);
+            probe.adopt_result(up, report);
         }
         let agent_allows = self.agent.as_ref().is_none_or(|agent| agent.allows_up());
         (!up || agent_allows) && self.turn(to, self.cause(report))
@@ -276,8 +276,8 @@ impl Server {
     /// Returns the cause to log with a state change.
     fn cause<'a>(&self, report: &'a Report) -> Cause<'a> {
         // Do not repeat the reason if the check result has already been logged.
-        let told = self.farm.announcer().is_some_and(|announcer| announcer.tells_checks());
-        if told { Cause::Unsaid } else { Cause::Check(report) }
+        let already_logged = self.farm.announcer().is_some_and(|announcer| announcer.tells_checks());
+        if already_logged { Cause::Unsaid } else { Cause::Check(report) }
     }
 
     /// Records an event from live traffic (`observe`). Costs two loads if the server is not
@@ -285,7 +285,7 @@ impl Server {
     #[inline]
     pub fn observe(self: &Arc<Self>, event: Event) {
         if let Some(probe) = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed)) {
-            self.experience(probe, event);
+            self.record_traffic_event(probe, event);
         }
         if let Some(layer) = self.config.check.observe {
             match event.is_error(layer) {
@@ -299,7 +299,7 @@ impl Server {
     }
 
     /// Timestamps a local traffic event as evidence for the cluster's health decision.
-    fn experience(&self, probe: &Probe, event: Event) {
+    fn record_traffic_event(&self, probe: &Probe, event: Event) {
         let at = match event {
             Event::GoodResponse => &self.observed.answered,
             Event::NotConnected | Event::BrokenPipe => &self.observed.unreached,
@@ -334,7 +334,7 @@ impl Server {
     fn observe_error(self: &Arc<Self>, event: Event) {
         let Some(probe) = &self.check else { return };
         let errors = self.observed.errors.fetch_add(1, Relaxed) + 1;
-        if errors < self.config.check.error_limit.unwrap_or(ERROR_LIMIT) {
+        if errors < self.config.check.error_limit.unwrap_or(DEFAULT_ERROR_LIMIT) {
             return;
         }
         let reaction = Reaction::from(self.config.check.on_error.unwrap_or_default());
@@ -344,7 +344,7 @@ impl Server {
             let report = Report::new(Status::Observed, text);
             if probe.shared.load(Relaxed) {
                 *probe.observed.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
-                probe.hurry.notify_one();
+                probe.wakeup.notify_one();
             } else {
                 self.checked(probe, &report);
             }

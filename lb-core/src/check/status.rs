@@ -48,7 +48,7 @@ pub enum Status {
 }
 
 impl Status {
-    const fn row(self) -> (Outcome, &'static str, &'static str) {
+    const fn properties(self) -> (Outcome, &'static str, &'static str) {
         use Outcome::{Conditional, Failed, Neutral, Passed, Unknown};
         match self {
             Self::Unknown => (Unknown, "UNK", "Unknown"),
@@ -75,17 +75,17 @@ impl Status {
 
     /// Returns this status's effect on the server.
     pub const fn outcome(self) -> Outcome {
-        self.row().0
+        self.properties().0
     }
 
     /// Returns the short name, such as `L4OK`.
     pub const fn code(self) -> &'static str {
-        self.row().1
+        self.properties().1
     }
 
     /// Returns the description, such as `Layer4 check passed`.
     pub const fn text(self) -> &'static str {
-        self.row().2
+        self.properties().2
     }
 
     /// Returns whether this status comes with a protocol code.
@@ -151,7 +151,7 @@ pub struct Report {
     pub status: Status,
     /// Protocol code, such as an HTTP status or an exit code.
     pub code: i32,
-    /// Description of the result, truncated to [`INFO`] bytes.
+    /// Description of the result, truncated to [`MAX_INFO_LEN`] bytes.
     pub info: Vec<u8>,
     /// Duration of the check in milliseconds; `None` for results from `observe`.
     pub duration: Option<u64>,
@@ -162,13 +162,13 @@ pub struct Report {
 }
 
 /// Maximum length of a report's description, in bytes.
-pub const INFO: usize = 127;
+pub const MAX_INFO_LEN: usize = 127;
 
 impl Report {
     /// Creates a report without a protocol code.
     pub fn new(status: Status, info: impl Into<Vec<u8>>) -> Self {
         let mut info = info.into();
-        info.truncate(info.iter().position(|byte| *byte == 0).unwrap_or(INFO).min(INFO));
+        info.truncate(info.iter().position(|byte| *byte == 0).unwrap_or(MAX_INFO_LEN).min(MAX_INFO_LEN));
         Self { status, info, ..Self::default() }
     }
 
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_read_as_haproxy_writes_them() {
+    fn report_format_matches_haproxy() {
         let report =
             Report { duration: Some(3), ..Report::new(Status::L7Status, "a \"b\" <\r\u{e9}").with_code(503) };
         assert_eq!(
@@ -232,11 +232,11 @@ mod tests {
             ", reason: Layer7 wrong status, code: 503, info: \"a <22>b<22> <3C><0D><C3><A9>\", check duration: 3ms"
         );
         assert_eq!(Report::new(Status::L4Timeout, "").describe(), ", reason: Layer4 timeout");
-        assert_eq!(Report::new(Status::L4Ok, [b'x'; 300]).info.len(), INFO);
+        assert_eq!(Report::new(Status::L4Ok, [b'x'; 300]).info.len(), MAX_INFO_LEN);
     }
 
     #[test]
-    fn configurations_name_statuses() {
+    fn status_names_are_parsed() {
         for name in [
             "L4OK", "L4TOUT", "L4CON", "L6OK", "L6TOUT", "L6RSP", "L7TOUT", "L7RSP", "L7OK", "L7OKC", "L7STS",
         ] {
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_back() {
+    fn status_numbers_round_trip() {
         let known: Vec<_> = (0..=u8::MAX).filter_map(Status::of).collect();
         assert_eq!(known.len(), 19);
         assert!(known.iter().all(|status| Status::of(*status as u8) == Some(*status)));

@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::driver::Drivers;
-use super::{Asked, Event, ProbePolicy, Report, Status, Wake};
+use super::{CheckContext, Event, ProbePolicy, Report, Status, Wake};
 use crate::clock;
 use crate::compile::Plan;
 use crate::server::testing::servers;
@@ -16,7 +16,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 /// Creates a server that a single traffic error marks down.
-fn observed() -> Arc<Server> {
+fn observed_server() -> Arc<Server> {
     let edit = |line: &mut haproxy_cfg_parser::model::ServerLine| {
         line.check.enabled = true;
         line.check.observe = Some(Observe::Layer7);
@@ -35,40 +35,42 @@ fn tick() {
 }
 
 #[test]
-fn what_traffic_shows_waits_for_the_policy_where_results_are_shared() {
-    let server = observed();
+fn shared_observe_results_are_deferred_to_the_policy() {
+    let server = observed_server();
     let probe = server.check.as_deref().unwrap();
-    probe.share(true);
+    probe.set_shared(true);
     server.observe(Event::BadResponse);
     assert_eq!(server.state(), Operational::Running);
     assert_eq!(probe.take_observed().map(|report| report.status), Some(Status::Observed));
     assert_eq!(probe.take_observed(), None);
-    probe.share(false);
+    probe.set_shared(false);
     server.observe(Event::BadResponse);
     assert_eq!(server.state(), Operational::Stopped);
 }
 
 #[test]
-fn the_last_word_of_traffic_counts() {
-    let server = observed();
+fn latest_traffic_event_wins() {
+    let server = observed_server();
     let probe = server.check.as_deref().unwrap();
     server.observe(Event::GoodResponse);
     assert_eq!((server.answered(), server.unreached()), (None, None), "nobody asks for it");
-    probe.share(true);
+    probe.set_shared(true);
     server.observe(Event::GoodResponse);
-    assert!(server.answered().is_some() && server.unreached().is_none() && !probe.is_asked(Wake::Look));
+    assert!(
+        server.answered().is_some() && server.unreached().is_none() && !probe.take_wake_request(Wake::Look)
+    );
     tick();
     server.observe(Event::NotConnected);
     assert!(server.answered().is_none() && server.unreached().is_some());
-    assert!(probe.is_asked(Wake::Look) && !probe.is_asked(Wake::Look));
+    assert!(probe.take_wake_request(Wake::Look) && !probe.take_wake_request(Wake::Look));
     tick();
     server.observe(Event::GoodResponse);
     assert!(server.answered().is_some() && server.unreached().is_none());
 }
 
 #[test]
-fn what_others_have_agreed_on_is_taken_with_its_words() {
-    let server = observed();
+fn agreed_state_is_adopted_with_its_report() {
+    let server = observed_server();
     let probe = server.check.as_deref().unwrap();
     assert!(server.adopt(probe, Operational::Stopped, &Report::new(Status::L4Connect, "refused")));
     assert_eq!((server.state(), probe.last().health.value()), (Operational::Stopped, 0));
@@ -79,15 +81,15 @@ fn what_others_have_agreed_on_is_taken_with_its_words() {
 }
 
 /// Policy that requests another check as soon as one ends, until `checks` have run.
-struct Impatient {
+struct BackToBackPolicy {
     checks: AtomicUsize,
     /// For each check: whether it counted, and the health counter afterwards.
     found: Mutex<Vec<(bool, u32)>>,
     done: tokio::sync::Notify,
 }
 
-impl ProbePolicy for Impatient {
-    fn found(&self, asked: Asked<'_>, report: &Report) {
+impl ProbePolicy for BackToBackPolicy {
+    fn found(&self, asked: CheckContext<'_>, report: &Report) {
         asked.server.checked(asked.probe, report);
         self.found.lock().unwrap().push((!report.early, asked.probe.last().health.value()));
         if self.checks.fetch_sub(1, Relaxed) > 1 {
@@ -99,17 +101,17 @@ impl ProbePolicy for Impatient {
 }
 
 /// Runs `checks` back-to-back checks on one server whose counter starts at `health`.
-fn hurried(port: u16, health: u32, checks: usize) -> (Arc<Server>, Vec<(bool, u32)>) {
+fn run_back_to_back(port: u16, health: u32, checks: usize) -> (Arc<Server>, Vec<(bool, u32)>) {
     let text = format!("backend b\n server s 127.0.0.1:{port} check inter 1h rise 2 fall 3\n");
     let plan = Arc::new(plan(&text, None).unwrap());
     let server = Arc::clone(&plan.backends.load()[0].servers.load()[0]);
     server.check.as_deref().unwrap().set_health(|counter| counter.set(health));
-    (server, driven(&plan, checks))
+    (server, run_checks(&plan, checks))
 }
 
 /// Runs `checks` checks on a plan's servers and returns the recorded results.
-fn driven(plan: &Arc<Plan>, checks: usize) -> Vec<(bool, u32)> {
-    let policy = Arc::new(Impatient {
+fn run_checks(plan: &Arc<Plan>, checks: usize) -> Vec<(bool, u32)> {
+    let policy = Arc::new(BackToBackPolicy {
         checks: AtomicUsize::new(checks),
         found: Mutex::default(),
         done: tokio::sync::Notify::new(),
@@ -124,7 +126,7 @@ fn driven(plan: &Arc<Plan>, checks: usize) -> Vec<(bool, u32)> {
 }
 
 #[test]
-fn an_agent_is_heeded_before_its_connection_ends() {
+fn agent_reply_is_applied_before_the_connection_closes() {
     let agent = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = agent.local_addr().unwrap().port();
     let words = format!("weight 100 agent-check agent-port {port} agent-inter 1h");
@@ -137,17 +139,17 @@ fn an_agent_is_heeded_before_its_connection_ends() {
         let _ = wire.read(&mut [0]);
         server.weight.load(Relaxed)
     });
-    driven(&plan, 1);
+    run_checks(&plan, 1);
     assert_eq!(weight_at_the_end.join().unwrap(), 75);
 }
 
 #[test]
-fn checks_that_are_asked_for_before_their_time_do_not_count_again() {
+fn early_checks_do_not_count_towards_rise_or_fall() {
     // A bound socket that is not listening reserves the port and refuses connections.
     let refuses = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     refuses.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     let port = refuses.local_addr().unwrap().as_socket_ipv4().unwrap().port();
-    let (server, found) = hurried(port, 4, 5);
+    let (server, found) = run_back_to_back(port, 4, 5);
     assert_eq!(found, [(true, 3), (false, 3), (false, 3), (false, 3), (false, 3)]);
     assert_eq!(
         server.state(),
@@ -155,6 +157,6 @@ fn checks_that_are_asked_for_before_their_time_do_not_count_again() {
         "three checks in a row of their own time are its `fall`"
     );
     refuses.listen(9).unwrap();
-    let (_, found) = hurried(port, 0, 3);
+    let (_, found) = run_back_to_back(port, 0, 3);
     assert_eq!(found, [(true, 1), (false, 1), (false, 1)], "nor towards `rise`");
 }

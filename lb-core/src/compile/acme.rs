@@ -2,7 +2,7 @@
 
 use super::default_path::rebase;
 use super::{Context, Options, http_client};
-use crate::acme::{Binding, Certificate, Proof, Section, lock};
+use crate::acme::{Binding, Certificate, ChallengeType, Section, lock};
 use crate::tls::{KeyType, Store, hosts};
 use haproxy_cfg_parser::model::{Acme, Config};
 use std::path::Path;
@@ -82,14 +82,14 @@ fn section(
 ) -> Result<Section, String> {
     let directory = acme.directory.clone().unwrap_or_default();
     let proof = match acme.challenge {
-        None | Some("http-01") => Proof::Http {
+        None | Some("http-01") => ChallengeType::Http {
             map: acme.texts.iter().rfind(|(name, _)| *name == "map").map(|(_, map)| map.clone()),
         },
         Some("dns-01") => {
             let told = ["provider-name", "acme-vars"].into_iter().filter_map(|word| {
                 acme.texts.iter().rfind(|(name, _)| *name == word).map(|(_, value)| (word, value.clone()))
             });
-            Proof::Dns { told: told.collect() }
+            ChallengeType::Dns { provider_settings: told.collect() }
         }
         Some(_) => return Err("lb proves names by 'challenge http-01' and 'challenge dns-01' alone".into()),
     };
@@ -105,7 +105,7 @@ fn section(
         account_path,
         account_key,
         binding: binding(acme, options, context)?,
-        kind: match is_rsa {
+        key_type: match is_rsa {
             true => KeyType::Rsa(acme.bits.unwrap_or(2048)),
             false => KeyType::Curve(acme.curves.clone().unwrap_or_else(|| "P-384".into())),
         },
@@ -128,7 +128,7 @@ fn account(
     config: &Config,
 ) -> (String, Option<Vec<u8>>) {
     let name = acme.account_key.clone().unwrap_or_else(|| format!("{}.account.key", acme.name));
-    let below_base = store.defaults.certificate(&name);
+    let below_base = store.defaults.certificate_path(&name);
     let existing = [&below_base, &name]
         .into_iter()
         .find_map(|path| Some((rebase(config, path), Some(options.world.read(Path::new(path)).ok()?))));

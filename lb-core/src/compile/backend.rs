@@ -1,23 +1,23 @@
 //! Compiles a proxy section into a backend and its servers.
 
 use super::frontend::{forward_for, rules};
-use super::ids::Ids;
+use super::ids::IdAllocator;
 use super::page::page;
 use super::tls::connector;
-use super::way::{pool_name, tlvs, way};
+use super::transport::{pool_name, tlvs, transport_options};
 use super::{Context, Options, check, condition, fingerprint, registry, server_address};
 use crate::acl::Selector;
 use crate::balance::{Balance, KeyFn, key_of};
-use crate::connect::Way;
+use crate::connect::TransportOptions;
 use crate::forwarded::Forwarded;
 use crate::log::Format;
 use crate::net::Probes;
 
 use crate::proxy::{Backend, Compression, ProxyStats, RetryOn, Rules, Stick, UseServer};
-use crate::resolve::{self, Start};
+use crate::resolve::{self, InitialAddress};
 use crate::rule::{Kind, Replies, Ruleset};
 use crate::sample::{Expr, Place};
-use crate::server::{Farm, Lineup, Server, ServerAddress, persistence};
+use crate::server::{Server, ServerAddress, ServerList, ServerPool, persistence};
 use crate::tls::Connector;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::Severity;
@@ -47,7 +47,7 @@ pub(super) fn backend(
     let redispatch = proxy.options.redispatch.is_some_and(|interval| interval != 0);
     let farm = match previous {
         Some(previous) => Arc::clone(&previous.farm),
-        None => Farm::new(Arc::clone(&stats), fullconn, redispatch),
+        None => ServerPool::new(Arc::clone(&stats), fullconn, redispatch),
     };
     let servers = servers(proxy, previous, &farm, options, context);
     let watches = check::watches(proxy, &servers, context);
@@ -60,7 +60,7 @@ pub(super) fn backend(
             return None;
         }
     };
-    let lineup = Arc::new(Lineup::new(servers.clone()));
+    let lineup = Arc::new(ServerList::new(servers.clone()));
     let announcer = Arc::new(check::announcer(proxy, &stats, &lineup, context));
     let use_server: Vec<UseServer> =
         proxy.use_server.iter().filter_map(|rule| use_server(rule, &servers, context)).collect();
@@ -96,7 +96,9 @@ pub(super) fn backend(
         filters: context.filters.clone(),
         stick: Stick::compile_all(proxy, context).into_iter().collect(),
         servers: lineup,
-        discoveries: registry::discoveries(context.config, proxy, previous, |line| directory(line, context)),
+        discoveries: registry::discoveries(context.config, proxy, previous, |line| {
+            discovery_connector(line, context)
+        }),
         watches: ArcSwap::from_pointee(watches.into_iter().map(Arc::new).collect()),
         checks: fingerprint(&proxy.checks),
         announcer,
@@ -106,7 +108,7 @@ pub(super) fn backend(
         retry_on: retry_on(&proxy.retry_on),
         cookie: cookie(proxy, context),
         // As in HAProxy, `dispatch` and `transparent` connections are never shared between clients.
-        http_reuse: match nameless(proxy) {
+        http_reuse: match implicit_target(proxy) {
             Some(_) => model::HttpReuse::Never,
             None => proxy.http_reuse.unwrap_or_default(),
         },
@@ -118,7 +120,7 @@ pub(super) fn backend(
 }
 
 /// Compiles the TLS configuration of a `discover` line with an `https` URL.
-fn directory(line: &model::Discover, context: &mut Context<'_>) -> Option<Arc<Connector>> {
+fn discovery_connector(line: &model::Discover, context: &mut Context<'_>) -> Option<Arc<Connector>> {
     let (kind, ca_file) = match &line.directory {
         Directory::Kubernetes(service) if service.url.starts_with("https:") => {
             ("kubernetes", service.ca_file.as_deref())
@@ -139,7 +141,7 @@ fn rdp_cookie(proxy: &model::Proxy) -> Option<Vec<u8>> {
 fn servers(
     proxy: &model::Proxy,
     previous: Option<&Backend>,
-    farm: &Arc<Farm>,
+    farm: &Arc<ServerPool>,
     options: &Options<'_>,
     context: &mut Context<'_>,
 ) -> Vec<Arc<Server>> {
@@ -147,8 +149,8 @@ fn servers(
     // Servers are recreated if the backend's check settings have changed.
     let same_checks = previous.is_some_and(|previous| previous.checks == fingerprint(&proxy.checks));
     let mut servers = Vec::new();
-    let mut ids = Ids::new(proxy.servers.iter().filter_map(|line| line.id), 1);
-    let lines = unnamed(proxy, context).map_or_else(|| proxy.servers.clone(), |line| vec![line]);
+    let mut ids = IdAllocator::new(proxy.servers.iter().filter_map(|line| line.id), 1);
+    let lines = implicit_server(proxy, context).map_or_else(|| proxy.servers.clone(), |line| vec![line]);
     for line in &lines {
         // Clone the `server` line only if it has to be modified; otherwise share it with the
         // configuration.
@@ -166,7 +168,7 @@ fn servers(
             }
             None => line,
         };
-        if let Err(reason) = way(&line, context) {
+        if let Err(reason) = transport_options(&line, context) {
             context.error(&line.place, format!("'server {}' : {reason}", line.name));
             continue;
         }
@@ -189,7 +191,7 @@ fn servers(
         };
         for (nth, name) in line.names().into_iter().enumerate() {
             // Only the first server of a template gets the configured `id`.
-            let id = ids.of(line.id.filter(|_| nth == 0));
+            let id = ids.assign(line.id.filter(|_| nth == 0));
             let config = match name == line.name {
                 true => Arc::clone(&line),
                 false => {
@@ -205,7 +207,7 @@ fn servers(
                 // TLS servers are always recreated because their certificate files may have
                 // changed.
                 && tls.is_none()
-                && registry::is_same(known, &config, id)
+                && registry::is_unchanged(known, &config, id)
                 && (kept.is_some() || at_start.as_ref() == Some(&known.start))
             {
                 servers.push(Arc::clone(known));
@@ -213,10 +215,11 @@ fn servers(
             }
             // The state file only applies to new servers; a running server's state is more recent.
             let saved = context.states.get(&name).filter(|_| known.is_none()).cloned();
-            let last = saved.as_ref().map(|saved| (saved, resolve::start(&line, saved.ip, context)));
+            let last =
+                saved.as_ref().map(|saved| (saved, resolve::initial_address(&line, saved.ip, context)));
             let address = match (kept, last, &at_start) {
                 (Some(kept), ..) => kept.address(),
-                (None, Some((saved, Start::Known(ServerAddress::Inet(address)))), _) => {
+                (None, Some((saved, InitialAddress::Known(ServerAddress::Inet(address)))), _) => {
                     ServerAddress::Inet(SocketAddr::new(address.ip(), saved.port))
                 }
                 // Keep the saved port, which may have been set through the runtime API.
@@ -228,7 +231,11 @@ fn servers(
             };
             let mut server = Server::new(config, &proxy.name, id, address, Arc::clone(farm), options.threads);
             let pool_name = pool_name(&line, context);
-            server.way = Way { tls: tls.clone(), pool_name, ..way(&line, context).unwrap_or_default() };
+            server.way = TransportOptions {
+                tls: tls.clone(),
+                pool_name,
+                ..transport_options(&line, context).unwrap_or_default()
+            };
             server.tlvs = tlvs(&line, context).unwrap_or_default();
             if let Some(known) = known {
                 server.counters = Arc::clone(&known.counters);
@@ -248,8 +255,8 @@ fn servers(
 
 /// Synthesises the `server` line for `dispatch` or `option transparent`. As in HAProxy, both only
 /// apply without `balance`.
-fn unnamed(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<model::ServerLine>> {
-    let (name, address) = nameless(proxy)?;
+fn implicit_server(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<model::ServerLine>> {
+    let (name, address) = implicit_target(proxy)?;
     if !proxy.servers.is_empty() {
         let text = format!(
             "proxy '{}' : '{name}' beside servers is not supported by lb; write it as a server, and name the 'balance'.",
@@ -262,7 +269,7 @@ fn unnamed(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<model:
 }
 
 /// Returns the name and address of the implicit server for `dispatch` or `option transparent`.
-fn nameless(proxy: &model::Proxy) -> Option<(&'static str, Address)> {
+fn implicit_target(proxy: &model::Proxy) -> Option<(&'static str, Address)> {
     let transparent = || {
         proxy.others.iter().any(|(name, ..)| *name == "transparent")
             || proxy.options.others.iter().any(|(name, _)| *name == "option transparent")
@@ -284,15 +291,15 @@ fn address(
     let titled = |name: &str| format!("'server {}/{name}'", proxy.name);
     // `init-addr last` applies only if the state file has an address for every server of this line.
     let last = line.names().iter().map(|name| context.states.get(name)?.ip).min();
-    let start = resolve::start(line, last.flatten(), context);
+    let start = resolve::initial_address(line, last.flatten(), context);
     let refuse = |context: &mut Context<'_>, message: String| {
         context.error(&line.place, message);
         None
     };
     match &line.address {
         Address::Inet { host: Host::Name(host), .. } => match start {
-            Start::Known(address) => Some(address),
-            Start::Later { port, tried } => {
+            InitialAddress::Known(address) => Some(address),
+            InitialAddress::Deferred { port, tried } => {
                 for name in line.names().iter().filter(|_| tried) {
                     let title = titled(name);
                     let text = format!("{title} : could not resolve address '{host}', disabling server.");
@@ -300,7 +307,7 @@ fn address(
                 }
                 Some(ServerAddress::Unresolved(port))
             }
-            Start::Failed | Start::NoName => {
+            InitialAddress::Failed | InitialAddress::NoName => {
                 context.unresolved = true;
                 for name in line.names() {
                     let title = titled(&name);

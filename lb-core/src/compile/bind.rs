@@ -1,9 +1,9 @@
 //! Compiles `bind` lines into listeners, one per address and port.
 
-use super::ids::Ids;
-use super::{BindSpec, Context, Held, Options, Plan, guid, registry, tls};
+use super::ids::IdAllocator;
+use super::{BindSpec, Context, Options, Plan, Vip, guid, registry, tls};
+use crate::lease::{Covered, ListenLeases};
 use crate::peers::Section;
-use crate::permit::{Covered, Permits};
 use crate::proxy::{Calls, Listener};
 use crate::tls::Endpoint;
 use haproxy_cfg_parser::model::{self, Address, Host, ProxyKind};
@@ -15,26 +15,26 @@ use std::sync::Arc;
 pub(super) fn binds(
     proxy: &model::Proxy,
     options: &Options<'_>,
-    permits: &Permits,
+    permits: &ListenLeases,
     context: &mut Context<'_>,
 ) -> Vec<BindSpec> {
     let kind = if proxy.kind == ProxyKind::Frontend { "frontend" } else { "proxy" };
     let backlog = proxy.backlog.unwrap_or_else(|| to_u32(proxy.maxconn.unwrap_or(options.maxconn)));
     let mut specs = Vec::new();
-    let mut ids = Ids::new(proxy.binds.iter().filter_map(|line| line.options.id), 1);
+    let mut ids = IdAllocator::new(proxy.binds.iter().filter_map(|line| line.options.id), 1);
     for line in &proxy.binds {
         let adjusted = with_unix_defaults(line, &context.config.global);
         let line = adjusted.as_ref().unwrap_or(line);
-        let held = Some((options.held, permits));
+        let vips = Some((options.held, permits));
         let counts = proxy.options.others.iter().any(|option| option.0 == "option socket-stats");
-        let side = Side {
+        let side = BindContext {
             kind,
             proxy: &proxy.name,
             backlog,
             level: None,
             previous: options.previous,
-            held,
-            counts: counts.then_some(options.threads),
+            vips,
+            stats_threads: counts.then_some(options.threads),
             tls: tls::endpoint(line, proxy, options, context),
             peers: None,
         };
@@ -74,17 +74,17 @@ fn with_unix_defaults(line: &model::Bind, global: &model::Global) -> Option<mode
 /// Compiles the listeners of the `stats socket` lines.
 pub(super) fn stats_sockets(global: &model::Global, previous: Option<&Plan>) -> Vec<BindSpec> {
     let mut specs = Vec::new();
-    let mut ids = Ids::new(global.stats_sockets.iter().filter_map(|line| line.bind.options.id), 1);
+    let mut ids = IdAllocator::new(global.stats_sockets.iter().filter_map(|line| line.bind.options.id), 1);
     for line in &global.stats_sockets {
         let level = Some(line.bind.options.level.unwrap_or_default());
-        let side = Side {
+        let side = BindContext {
             kind: "frontend",
             proxy: "GLOBAL",
             backlog: 10,
             level,
             previous,
-            held: None,
-            counts: None,
+            vips: None,
+            stats_threads: None,
             tls: None,
             peers: None,
         };
@@ -94,26 +94,30 @@ pub(super) fn stats_sockets(global: &model::Global, previous: Option<&Plan>) -> 
 }
 
 /// Compiles the listener on which a `peers` section accepts remote peers.
-pub(super) fn of_peers(section: &Arc<Section>, line: &model::Bind, previous: Option<&Plan>) -> Vec<BindSpec> {
+pub(super) fn peers_listeners(
+    section: &Arc<Section>,
+    line: &model::Bind,
+    previous: Option<&Plan>,
+) -> Vec<BindSpec> {
     let mut specs = Vec::new();
-    let side = Side {
+    let side = BindContext {
         kind: "peers",
         proxy: &section.name,
         backlog: 64,
         level: None,
         previous,
-        held: None,
-        counts: None,
+        vips: None,
+        stats_threads: None,
         // The `peers` section's own task performs the TLS handshake.
         tls: None,
         peers: Some(Arc::clone(section)),
     };
-    line_specs(line, side, &mut Ids::new(line.options.id.into_iter(), 1), &mut specs);
+    line_specs(line, side, &mut IdAllocator::new(line.options.id.into_iter(), 1), &mut specs);
     specs
 }
 
 /// Reports `cluster-write` on `bind` lines and `ssl` on `stats socket` lines.
-pub(super) fn misplaced(config: &model::Config) -> Vec<Diagnostic> {
+pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic> {
     let lines = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let wrong = lines.filter(|line| line.options.cluster_write);
     let finding = |line: &model::Bind| Diagnostic {
@@ -140,7 +144,7 @@ pub(super) fn misplaced(config: &model::Config) -> Vec<Diagnostic> {
 }
 
 /// Reports listening addresses of a type that HAProxy supports and lb does not.
-pub(super) fn foreign(config: &model::Config) -> Vec<Diagnostic> {
+pub(super) fn check_address_families(config: &model::Config) -> Vec<Diagnostic> {
     let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled).flat_map(|proxy| &proxy.binds);
     let lines = proxies().chain(config.global.stats_sockets.iter().map(|socket| &socket.bind));
     let addresses =
@@ -149,7 +153,7 @@ pub(super) fn foreign(config: &model::Config) -> Vec<Diagnostic> {
         let wrong;
         let why = match address {
             Address::Other(family, server) if family == "rhttp" => {
-                wrong = unreachable(config, server)?;
+                wrong = reverse_target_error(config, server)?;
                 &wrong
             }
             Address::Other(family, _) => match family.as_str() {
@@ -173,7 +177,7 @@ pub(super) fn foreign(config: &model::Config) -> Vec<Diagnostic> {
 }
 
 /// Validates the server named by an `rhttp@` address. Returns an error message if it is unusable.
-fn unreachable(config: &model::Config, text: &str) -> Option<String> {
+fn reverse_target_error(config: &model::Config, text: &str) -> Option<String> {
     let Some((backend, server)) = text.split_once('/') else {
         return Some(format!("Invalid server name: '{text}'"));
     };
@@ -184,11 +188,11 @@ fn unreachable(config: &model::Config, text: &str) -> Option<String> {
     let Some(line) = proxy.servers.iter().find(|line| line.name == server) else {
         return Some(format!("No such server: '{text}'"));
     };
-    let said = |name, value: &str| {
+    let has_option = |name, value: &str| {
         let words = line.others.iter().filter(|(known, _)| *known == name).flat_map(|(_, words)| words);
         words.flat_map(|word| word.split(',')).any(|word| word == value)
     };
-    (!said("proto", "h2") && !said("alpn", "h2")).then(|| {
+    (!has_option("proto", "h2") && !has_option("alpn", "h2")).then(|| {
         format!(
             "Cannot reverse connect with server '{text}' unless HTTP/2 is activated on it with either proto or alpn keyword"
         )
@@ -197,7 +201,7 @@ fn unreachable(config: &model::Config, text: &str) -> Option<String> {
 
 /// Returns the reverse HTTP settings of an `rhttp@` address, for which lb connects out instead of
 /// listening.
-fn calls(address: &Address, options: &model::BindOptions) -> Option<Calls> {
+fn reverse_http(address: &Address, options: &model::BindOptions) -> Option<Calls> {
     let Address::Other(family, text) = address else { return None };
     let (backend, server) = text.split_once('/').filter(|_| family == "rhttp")?;
     Some(Calls {
@@ -210,33 +214,35 @@ fn calls(address: &Address, options: &model::BindOptions) -> Option<Calls> {
 }
 
 /// Settings that a listener inherits from the section containing its `bind` line.
-struct Side<'a> {
+struct BindContext<'a> {
     kind: &'static str,
     proxy: &'a str,
     backlog: u32,
     level: Option<model::Level>,
     previous: Option<&'a Plan>,
     /// The VIPs and their listen leases.
-    held: Option<(&'a [Held], &'a Permits)>,
+    vips: Option<(&'a [Vip], &'a ListenLeases)>,
     /// The number of threads, if listeners have their own counters (`option socket-stats`).
-    counts: Option<usize>,
+    stats_threads: Option<usize>,
     /// The TLS endpoint, if the line has `ssl`.
     tls: Option<Arc<Endpoint>>,
     /// The `peers` section, if this listener accepts peers rather than clients.
     peers: Option<Arc<Section>>,
 }
 
-fn line_specs(line: &model::Bind, side: Side<'_>, ids: &mut Ids, specs: &mut Vec<BindSpec>) {
+fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, specs: &mut Vec<BindSpec>) {
     let mut guids = guid::of_listeners(line).into_iter();
     for (address, text) in &line.addresses {
         for (address, port) in each_port(address) {
-            let id = line.options.id.unwrap_or_else(|| ids.free());
-            let (name, shown) =
-                (line.options.name.clone().unwrap_or_else(|| format!("sock-{id}")), shown(&address, text));
+            let id = line.options.id.unwrap_or_else(|| ids.allocate());
+            let (name, shown) = (
+                line.options.name.clone().unwrap_or_else(|| format!("sock-{id}")),
+                display_address(&address, text),
+            );
             let maxconn = line.options.maxconn.map_or(0, to_u32);
-            let calls = calls(&address, &line.options);
+            let calls = reverse_http(&address, &line.options);
             let bound = bound(&address);
-            let (held, other) = match (side.held, bound) {
+            let (held, other) = match (side.vips, bound) {
                 (Some((all, permits)), Some(bound)) => {
                     let held = all.iter().find(|held| held.ip == bound.ip());
                     (held.map(|held| permits.of(held.ip)), None)
@@ -249,13 +255,13 @@ fn line_specs(line: &model::Bind, side: Side<'_>, ids: &mut Ids, specs: &mut Vec
             // The listener self-test connects locally, which does not work for a socket bound to an
             // `interface`.
             let probed = bound.filter(|_| held.is_some()).or_else(|| {
-                let held = side.held.filter(|_| other.is_some()).map(|(held, _)| held)?;
-                covering(&address, &line.options, held)
+                let held = side.vips.filter(|_| other.is_some()).map(|(held, _)| held)?;
+                wildcard_probe_address(&address, &line.options, held)
             });
             let probed = probed.filter(|_| line.options.interface.is_none());
             let listener = Listener {
                 connections: registry::listener_connections(side.previous, &name, &shown, maxconn),
-                stats: side.counts.map(|threads| {
+                stats: side.stats_threads.map(|threads| {
                     registry::listener_stats(side.previous, (side.proxy, &name, &shown), threads)
                 }),
                 guid: guids.next(),
@@ -267,8 +273,8 @@ fn line_specs(line: &model::Bind, side: Side<'_>, ids: &mut Ids, specs: &mut Vec
                 accept_proxy: line.options.accept_proxy,
                 accept_netscaler: line.options.accept_netscaler,
                 protocol: if calls.is_some() { Some(true) } else { protocol(&line.options) },
-                stays_tcp: stays_tcp(&line.options),
-                calls,
+                tcp_only: stays_tcp(&line.options),
+                reverse_http: calls,
                 tls: side.tls.clone(),
                 level: side.level,
                 peers: side.peers.clone(),
@@ -344,7 +350,11 @@ fn bound(address: &Address) -> Option<SocketAddr> {
 
 /// Returns the loopback address at which to probe a wildcard listener, if the listener covers any
 /// VIP.
-fn covering(address: &Address, options: &model::BindOptions, held: &[Held]) -> Option<SocketAddr> {
+fn wildcard_probe_address(
+    address: &Address,
+    options: &model::BindOptions,
+    held: &[Vip],
+) -> Option<SocketAddr> {
     let Address::Inet { host, ports, .. } = address else { return None };
     let (v4, v6) = match host {
         Host::Any | Host::AnyV4 => (true, false),
@@ -363,7 +373,7 @@ fn covering(address: &Address, options: &model::BindOptions, held: &[Held]) -> O
 }
 
 /// Formats an address for messages and statistics.
-fn shown(address: &Address, text: &str) -> String {
+fn display_address(address: &Address, text: &str) -> String {
     match address {
         Address::Inet { host: Host::Ip(ip), ports, .. } => format!("{ip}:{}", ports.0),
         Address::Inet { host: Host::AnyV6, ports, .. } => format!(":::{}", ports.0),

@@ -1,12 +1,12 @@
 //! Compiles a backend's health checks and its `track` relations.
 
-use super::{Context, Follows, Options, frontend, server_address};
-use crate::check::{Announcer, External, Method, Settings, Watch, agent_script, check_script};
+use super::{Context, Options, TrackingPairs, frontend, server_address};
+use crate::check::{Announcer, CheckSpec, External, Method, Settings, agent_script, check_script};
 use crate::log::{Identity, Logger, resolve};
 use crate::mail::Mailbox;
 use crate::proxy::{Backend, Listener, ProxyStats};
 use crate::proxy_protocol::Style;
-use crate::server::{Lineup, Server, ServerAddress, Ties};
+use crate::server::{KillRegistry, Server, ServerAddress, ServerList};
 use haproxy_cfg_parser::model::{self, Address, CheckKind, Config, Host, ProxyKind};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -19,41 +19,42 @@ pub(super) fn watches(
     proxy: &model::Proxy,
     servers: &[Arc<Server>],
     context: &mut Context<'_>,
-) -> Vec<Watch> {
+) -> Vec<CheckSpec> {
     let method =
         servers.iter().any(|server| server.check.is_some()).then(|| method(proxy, context)).flatten();
     let mut watches = Vec::new();
-    let common = crate::plan::fingerprint(&(&proxy.checks, proxy.timeouts.check, proxy.timeouts.connect));
+    let backend_fingerprint =
+        crate::plan::fingerprint(&(&proxy.checks, proxy.timeouts.check, proxy.timeouts.connect));
     for server in servers {
         let options = &server.config.check;
         let place = &server.config.place;
         if let (Some(_), Some(method)) = (&server.check, &method) {
             let address = target(options.addr.as_ref(), "addr", place, context);
             let method = method.clone();
-            watches.push(Watch {
+            watches.push(CheckSpec {
                 server: Arc::clone(server),
                 agent: false,
                 method,
-                introduces: introduces(server, address.is_none() && options.port.is_none()),
+                introduces: check_proxy_header(server, address.is_none() && options.port.is_none()),
                 address,
                 port: options.port,
-                common,
-                defined: OnceLock::new(),
+                backend_fingerprint,
+                cached_definition: OnceLock::new(),
             });
         }
         if server.agent.is_some() {
             let agent = &options.agent;
             let address = target(agent.addr.as_ref(), "agent-addr", place, context);
             let method = Method::Script(Arc::new(agent_script(agent.send.as_deref())));
-            watches.push(Watch {
+            watches.push(CheckSpec {
                 server: Arc::clone(server),
                 agent: true,
                 method,
                 address,
                 port: agent.port,
                 introduces: None,
-                common,
-                defined: OnceLock::new(),
+                backend_fingerprint,
+                cached_definition: OnceLock::new(),
             });
         }
     }
@@ -63,10 +64,10 @@ pub(super) fn watches(
 /// Returns the PROXY protocol settings for a server's health checks. Checks to the server's own
 /// address inherit them from its traffic. Checks to another address, and checks of dynamic servers,
 /// need `check-send-proxy`.
-fn introduces(server: &Server, own: bool) -> Option<Style> {
+fn check_proxy_header(server: &Server, own: bool) -> Option<Style> {
     let words = server.config.others.iter().rev().map(|(name, _)| *name);
-    let asked = words.into_iter().find(|name| matches!(*name, "check-send-proxy" | "no-check-send-proxy"));
-    if asked == Some("check-send-proxy") {
+    let explicit = words.into_iter().find(|name| matches!(*name, "check-send-proxy" | "no-check-send-proxy"));
+    if explicit == Some("check-send-proxy") {
         return Some(server.introduces.unwrap_or(Style { version: 1, ..Style::default() }));
     }
     server.introduces.filter(|_| own && !server.dynamic)
@@ -136,7 +137,7 @@ fn method(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Method> {
 pub(super) fn announcer(
     proxy: &model::Proxy,
     stats: &Arc<ProxyStats>,
-    servers: &Arc<Lineup>,
+    servers: &Arc<ServerList>,
     context: &mut Context<'_>,
 ) -> Announcer {
     let global = &context.config.global;
@@ -168,19 +169,22 @@ pub(crate) fn settings(config: &Config, options: &Options<'_>) -> Settings {
 
 /// Enables connection tracking on servers whose sessions `on-marked-down` or `on-marked-up` may
 /// shut down.
-pub(super) fn tie(backend: &Backend) {
+pub(super) fn enable_session_shutdown(backend: &Backend) {
     let servers = backend.servers.load();
     let backups = servers.iter().any(|server| server.config.check.shutdown_backup_sessions);
     for server in servers.iter() {
         if server.config.check.shutdown_sessions || (backups && server.config.backup) {
             // Already set if the server was carried over from the previous plan.
-            let _ = server.ties.set(Ties::default());
+            let _ = server.ties.set(KillRegistry::default());
         }
     }
 }
 
 /// Resolves all `track` options. Returns the (tracking, tracked) server pairs and any errors.
-pub(super) fn follows(config: &Config, backends: &[Arc<Backend>]) -> (Follows, Vec<(model::Place, String)>) {
+pub(super) fn resolve_tracking(
+    config: &Config,
+    backends: &[Arc<Backend>],
+) -> (TrackingPairs, Vec<(model::Place, String)>) {
     let all: Vec<Arc<Server>> =
         backends.iter().flat_map(|backend| Vec::clone(&backend.servers.load())).collect();
     let servers: HashMap<(&str, &str), &Arc<Server>> =

@@ -1,12 +1,12 @@
 //! Adds and deletes servers at runtime (management guide 9.3 "add server", "del server").
 
-use super::ids::Ids;
+use super::ids::IdAllocator;
 use super::tls::connector;
-use super::way::{pool_name, tlvs, way};
+use super::transport::{pool_name, tlvs, transport_options};
 use super::{Context, Plan, check, guid, supported};
-use crate::check::Watch;
-use crate::connect::Way;
-use crate::discover::{Discovery, Found, Step};
+use crate::check::CheckSpec;
+use crate::connect::TransportOptions;
+use crate::discover::{DiscoveredServer, Discovery, ServerChange};
 use crate::process;
 use crate::proxy::Backend;
 use crate::server::{Server, ServerAddress};
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Server keywords that HAProxy rejects on dynamic servers.
-const STATIC: &[&str] = &[
+const STATIC_ONLY_KEYWORDS: &[&str] = &[
     "enabled",
     "init-addr",
     "log-proto",
@@ -36,28 +36,28 @@ const STATIC: &[&str] = &[
     "tcp-ut",
 ];
 
-const TAKEN: &str = "Already exists a server with the same name in backend.";
+const DUPLICATE_NAME: &str = "Already exists a server with the same name in backend.";
 
 /// A compiled server that has not yet been inserted into its backend.
-struct Newcomer {
+struct PendingServer {
     server: Arc<Server>,
-    watches: Vec<Watch>,
+    watches: Vec<CheckSpec>,
     /// The server named by `track`, if any.
-    leader: Option<Arc<Server>>,
+    find_tracked: Option<Arc<Server>>,
 }
 
 /// The names and ids in use in a backend, collected once for a batch of new servers.
-struct Taken {
+struct NamesInUse {
     names: HashSet<String>,
-    ids: Ids,
+    ids: IdAllocator,
 }
 
-impl Taken {
+impl NamesInUse {
     fn of(backend: &Backend) -> Self {
         let servers = backend.servers.load();
         Self {
             names: servers.iter().map(|server| server.name.clone()).collect(),
-            ids: Ids::new(servers.iter().map(|server| server.id), 1),
+            ids: IdAllocator::new(servers.iter().map(|server| server.id), 1),
         }
     }
 }
@@ -72,25 +72,25 @@ pub(crate) fn check_server(
     name: &str,
     words: &[String],
 ) -> Result<(), String> {
-    newcomer(plan, backend, (name, words), false, &mut Taken::of(backend)).map(drop)
+    build_server(plan, backend, (name, words), false, &mut NamesInUse::of(backend)).map(drop)
 }
 
 /// Builds a server from the arguments that follow its name. Unless it was `discovered`, it starts
 /// in maintenance with its checks disabled.
-fn newcomer(
+fn build_server(
     plan: &Plan,
     backend: &Backend,
     (name, words): (&str, &[String]),
     discovered: bool,
-    taken: &mut Taken,
-) -> Result<Newcomer, String> {
+    taken: &mut NamesInUse,
+) -> Result<PendingServer, String> {
     if !backend.balance.is_dynamic() {
         return Err("Backend must use a dynamic load balancing to support dynamic servers.".into());
     }
     if !taken.names.insert(name.to_owned()) {
-        return Err(TAKEN.into());
+        return Err(DUPLICATE_NAME.into());
     }
-    let mut line = read(backend, name, words)?;
+    let mut line = parse_server_line(backend, name, words)?;
     let in_file = || plan.config.proxies.iter().find(|one| one.kind.is_backend() && one.name == backend.name);
     let section = backend.section.as_deref().or_else(in_file).ok_or("No such backend.")?;
     if line.source.is_none() {
@@ -104,7 +104,11 @@ fn newcomer(
     let mut context = Context::new(&plan.config, Some(section));
     context.store = Arc::clone(&plan.store);
     let pool_name = pool_name(&line, &mut context);
-    let way = Way { tls: connector(&line, section, &mut context)?, pool_name, ..way(&line, &context)? };
+    let way = TransportOptions {
+        tls: connector(&line, section, &mut context)?,
+        pool_name,
+        ..transport_options(&line, &context)?
+    };
     let tlvs = tlvs(&line, &mut context).unwrap_or_default();
     let address = address(&line)?;
     let id = id(backend, &line, taken)?;
@@ -112,21 +116,21 @@ fn newcomer(
     if discovered && line.check.track.is_some() {
         return Err("'track' is not for servers that come and go by themselves.".into());
     }
-    let leader = line.check.track.as_deref().map(|word| leader(plan, backend, word)).transpose()?;
+    let tracked = line.check.track.as_deref().map(|word| find_tracked(plan, backend, word)).transpose()?;
     let threads = plan.threads;
     let mut server = Server::new(line, &backend.name, id, address, Arc::clone(&backend.farm), threads);
     (server.way, server.tlvs) = (way, tlvs);
     server.dynamic = true;
     server.discovered = discovered;
     if !discovered {
-        server.await_commands();
+        server.init_dynamic();
     }
     let server = Arc::new(server);
     let watches = check::watches(section, &[Arc::clone(&server)], &mut context);
     if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {
         return Err(error.message.clone());
     }
-    Ok(Newcomer { server, watches, leader })
+    Ok(PendingServer { server, watches, find_tracked: tracked })
 }
 
 /// Adds a server, given the arguments that follow its name.
@@ -134,7 +138,11 @@ fn newcomer(
 /// # Errors
 /// Returns HAProxy's error message.
 pub(crate) fn add_server(plan: &Plan, backend: &Backend, name: &str, words: &[String]) -> Result<(), String> {
-    enter(plan, backend, vec![newcomer(plan, backend, (name, words), false, &mut Taken::of(backend))?])
+    insert_servers(
+        plan,
+        backend,
+        vec![build_server(plan, backend, (name, words), false, &mut NamesInUse::of(backend))?],
+    )
 }
 
 /// Adds discovered servers, which receive traffic at once. Returns one result per server.
@@ -142,20 +150,21 @@ pub(crate) fn add_discovered(
     plan: &Plan,
     backend: &Backend,
     line: &Discovery,
-    all: &[&Found],
+    all: &[&DiscoveredServer],
 ) -> Vec<Result<(), String>> {
     if all.is_empty() {
         return Vec::new();
     }
-    let (mut taken, mut newcomers, mut added) = (Taken::of(backend), Vec::new(), Vec::new());
-    let prepare = |found: &&Found| {
-        let newcomer = newcomer(plan, backend, (&found.name, &words(line, found.address)), true, &mut taken)?;
-        added.push((Arc::clone(&newcomer.server), found.weight));
-        newcomers.push(newcomer);
+    let (mut taken, mut pending_servers, mut added) = (NamesInUse::of(backend), Vec::new(), Vec::new());
+    let prepare = |found: &&DiscoveredServer| {
+        let pending =
+            build_server(plan, backend, (&found.name, &words(line, found.address)), true, &mut taken)?;
+        added.push((Arc::clone(&pending.server), found.weight));
+        pending_servers.push(pending);
         Ok(())
     };
     let results = all.iter().map(prepare).collect();
-    if let Err(why) = enter(plan, backend, newcomers) {
+    if let Err(why) = insert_servers(plan, backend, pending_servers) {
         return vec![Err(why); all.len()];
     }
     for (server, weight) in added {
@@ -179,8 +188,9 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
     for backend in plan.backends.load().iter() {
         for line in &backend.discoveries {
             let words = words(line, SocketAddr::from(([127, 0, 0, 1], 1)));
-            if let Err(why) = newcomer(plan, backend, ("discovered", &words), true, &mut Taken::of(backend))
-                && why != TAKEN
+            if let Err(why) =
+                build_server(plan, backend, ("discovered", &words), true, &mut NamesInUse::of(backend))
+                && why != DUPLICATE_NAME
             {
                 let message = format!("'discover' in backend '{}' : {why}", backend.name);
                 let place = Some(line.line.place.clone());
@@ -193,13 +203,13 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
 
 /// Carries discovered servers over to a new plan. A server whose settings are unchanged is reused;
 /// otherwise it is rebuilt and inherits state like a configured server.
-pub(super) fn carry(previous: &Plan, plan: &Plan) {
+pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
     for new in plan.backends.load().iter().filter(|new| !new.discoveries.is_empty()) {
         let Some(before) = previous.backends.find(&new.name) else { continue };
         let servers = super::registry::servers(Some(&before));
-        let mut watches: HashMap<usize, Vec<Watch>> = HashMap::new();
+        let mut watches: HashMap<usize, Vec<CheckSpec>> = HashMap::new();
         for watch in before.watches.load().iter() {
-            watches.entry(watch.server.uid).or_default().push(Watch::clone(watch));
+            watches.entry(watch.server.uid).or_default().push(CheckSpec::clone(watch));
         }
         for line in &new.discoveries {
             let same = before.checks == new.checks
@@ -208,25 +218,25 @@ pub(super) fn carry(previous: &Plan, plan: &Plan) {
             line.commit_connector();
             let present = line.present();
             let (mut kept, mut rebuilt) = (Vec::new(), Vec::new());
-            let taken = Taken::of(new);
+            let taken = NamesInUse::of(new);
             for found in &present {
                 match servers.get(&found.name).filter(|server| server.discovered) {
                     Some(known) if same && known.way.tls.is_none() && !taken.names.contains(&found.name) => {
                         let watches = watches.remove(&known.uid).unwrap_or_default();
-                        kept.push(Newcomer { server: Arc::clone(known), watches, leader: None });
+                        kept.push(PendingServer { server: Arc::clone(known), watches, find_tracked: None });
                     }
                     Some(_) => rebuilt.push(found),
                     None => {}
                 }
             }
             // Cannot fail: servers whose names are taken go to `rebuilt`, where the error is reported.
-            let _ = enter(plan, new, kept);
+            let _ = insert_servers(plan, new, kept);
             for (found, result) in rebuilt.iter().zip(add_discovered(plan, new, line, &rebuilt)) {
                 if let Err(why) = result {
                     let text =
                         format!("backend '{}': discover: server '{}' is lost: {why}", new.name, found.name);
-                    process::tell(Severity::Warning, &text);
-                    line.note(Step::Leave(found.name.clone()), false);
+                    process::report(Severity::Warning, &text);
+                    line.record(ServerChange::Drain(found.name.clone()), false);
                 }
             }
         }
@@ -234,29 +244,29 @@ pub(super) fn carry(previous: &Plan, plan: &Plan) {
 }
 
 /// Inserts servers into their backend, all or none.
-fn enter(plan: &Plan, backend: &Backend, newcomers: Vec<Newcomer>) -> Result<(), String> {
-    if newcomers.is_empty() {
+fn insert_servers(plan: &Plan, backend: &Backend, pending_servers: Vec<PendingServer>) -> Result<(), String> {
+    if pending_servers.is_empty() {
         return Ok(());
     }
-    for Newcomer { server, leader, .. } in &newcomers {
-        if let Some(leader) = leader {
-            server.set_tracked(Some(Arc::clone(leader)));
-            leader.add_tracker(server);
-            server.mirror(leader);
+    for PendingServer { server, find_tracked: tracked, .. } in &pending_servers {
+        if let Some(tracked) = tracked {
+            server.set_tracked(Some(Arc::clone(tracked)));
+            tracked.add_tracker(server);
+            server.copy_tracked_state(tracked);
         }
     }
     backend.servers.edit(|servers| {
-        let names: HashSet<&str> = newcomers.iter().map(|new| new.server.name.as_str()).collect();
+        let names: HashSet<&str> = pending_servers.iter().map(|new| new.server.name.as_str()).collect();
         if servers.iter().any(|known| names.contains(known.name.as_str())) {
-            return Err(TAKEN.to_owned());
+            return Err(DUPLICATE_NAME.to_owned());
         }
-        servers.extend(newcomers.iter().map(|new| Arc::clone(&new.server)));
+        servers.extend(pending_servers.iter().map(|new| Arc::clone(&new.server)));
         Ok(())
     })?;
-    check::tie(backend);
+    check::enable_session_shutdown(backend);
     backend.watches.rcu(|known| {
         let mut all = Vec::clone(known);
-        all.extend(newcomers.iter().flat_map(|new| &new.watches).cloned().map(Arc::new));
+        all.extend(pending_servers.iter().flat_map(|new| &new.watches).cloned().map(Arc::new));
         all
     });
     backend.farm.changed();
@@ -266,18 +276,18 @@ fn enter(plan: &Plan, backend: &Backend, newcomers: Vec<Newcomer>) -> Result<(),
 
 /// The reason why a server or backend cannot be deleted at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub(crate) enum DeleteBlocker {
     /// The condition persists until the operator intervenes.
-    Lasting(&'static str),
+    Permanent(&'static str),
     /// The condition clears by itself, for example when connections finish.
-    Passing(&'static str),
+    Transient(&'static str),
 }
 
-impl Obstacle {
+impl DeleteBlocker {
     /// Returns HAProxy's error message for this condition.
-    pub(crate) fn why(self) -> &'static str {
+    pub(crate) fn message(self) -> &'static str {
         match self {
-            Self::Lasting(why) | Self::Passing(why) => why,
+            Self::Permanent(why) | Self::Transient(why) => why,
         }
     }
 }
@@ -286,17 +296,19 @@ impl Obstacle {
 ///
 /// # Errors
 /// Returns the condition that prevents deletion.
-pub(crate) fn removable(plan: &Plan, server: &Server) -> Result<(), Obstacle> {
+pub(crate) fn removable(plan: &Plan, server: &Server) -> Result<(), DeleteBlocker> {
     if plan.pinned.contains(&server.uid) {
-        return Err(Obstacle::Lasting(
+        return Err(DeleteBlocker::Permanent(
             "This server cannot be removed at runtime due to other configuration elements pointing to it.",
         ));
     }
     if !server.in_maintenance() {
-        return Err(Obstacle::Lasting("Only servers in maintenance mode can be deleted."));
+        return Err(DeleteBlocker::Permanent("Only servers in maintenance mode can be deleted."));
     }
     if server.served.load(Relaxed) > 0 || server.queued.load(Relaxed) > 0 {
-        return Err(Obstacle::Passing("Server still has connections attached to it, cannot remove it."));
+        return Err(DeleteBlocker::Transient(
+            "Server still has connections attached to it, cannot remove it.",
+        ));
     }
     Ok(())
 }
@@ -309,7 +321,7 @@ pub(crate) fn delete_server(plan: &Plan, backend: &Backend, name: &str) -> Resul
     let gone = backend.servers.edit(|servers| {
         let at = servers.iter().position(|known| known.name == name).ok_or("No such server.")?;
         let server = servers.get(at).ok_or("No such server.")?;
-        removable(plan, server).map_err(Obstacle::why)?;
+        removable(plan, server).map_err(DeleteBlocker::message)?;
         Ok(servers.remove(at))
     })?;
     retire(plan, backend, &[gone]);
@@ -334,9 +346,9 @@ pub(crate) fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Serv
 fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     for gone in servers {
         gone.retired.store(true, Relaxed);
-        gone.way.tls.iter().for_each(|connector| plan.store.forget_server(connector));
-        if let Some(leader) = gone.tracked() {
-            leader.remove_tracker(gone);
+        gone.way.tls.iter().for_each(|connector| plan.store.unregister_connector(connector));
+        if let Some(tracked) = gone.tracked() {
+            tracked.remove_tracker(gone);
         }
     }
     backend.watches.rcu(|known| {
@@ -347,7 +359,7 @@ fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
 }
 
 /// Parses the arguments of `add server` as a `server` line.
-fn read(backend: &Backend, name: &str, words: &[String]) -> Result<ServerLine, String> {
+fn parse_server_line(backend: &Backend, name: &str, words: &[String]) -> Result<ServerLine, String> {
     if words.is_empty() {
         return Err("'server' expects <name> and <addr>[:<port>] as arguments.".into());
     }
@@ -363,7 +375,7 @@ fn read(backend: &Backend, name: &str, words: &[String]) -> Result<ServerLine, S
     }
     let text = format!("backend b\n mode {mode}\n server {}\n", words.join(" "));
     let (config, found) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
-    if let Some(used) = config.uses.first(|word| STATIC.contains(&word.name)) {
+    if let Some(used) = config.uses.first(|word| STATIC_ONLY_KEYWORDS.contains(&word.name)) {
         return Err(format!("'{}' option is not accepted for dynamic server", used.word.name));
     }
     let unmet = supported::check(&config);
@@ -420,10 +432,10 @@ fn address(line: &ServerLine) -> Result<ServerAddress, String> {
     }
 }
 
-fn id(backend: &Backend, line: &ServerLine, taken: &mut Taken) -> Result<u32, String> {
+fn id(backend: &Backend, line: &ServerLine, taken: &mut NamesInUse) -> Result<u32, String> {
     let servers = backend.servers.load();
     match line.id {
-        None => Ok(taken.ids.free()),
+        None => Ok(taken.ids.allocate()),
         Some(id) => match servers.iter().find(|server| server.id == id) {
             None => Ok(id),
             Some(known) => {
@@ -435,19 +447,19 @@ fn id(backend: &Backend, line: &ServerLine, taken: &mut Taken) -> Result<u32, St
 }
 
 /// Resolves the server named by `track`.
-fn leader(plan: &Plan, backend: &Backend, word: &str) -> Result<Arc<Server>, String> {
+fn find_tracked(plan: &Plan, backend: &Backend, word: &str) -> Result<Arc<Server>, String> {
     let (proxy, name) = word.split_once('/').unwrap_or((&backend.name, word));
     let found = plan.backends.find(proxy);
     let found = found.ok_or_else(|| format!("unable to find required proxy '{proxy}' for tracking."))?;
-    let leader = found.servers.find(name);
-    let leader = leader.ok_or_else(|| format!("unable to find required server '{name}' for tracking."))?;
-    if leader.dynamic {
+    let tracked = found.servers.find(name);
+    let tracked = tracked.ok_or_else(|| format!("unable to find required server '{name}' for tracking."))?;
+    if tracked.dynamic {
         return Err(format!("unable to use {proxy}/{name} for tracking as it is a dynamic server."));
     }
-    if leader.check.is_none() && leader.agent.is_none() && leader.tracked().is_none() {
+    if tracked.check.is_none() && tracked.agent.is_none() && tracked.tracked().is_none() {
         return Err(format!(
             "unable to use {proxy}/{name} for tracking as it does not have any check nor agent enabled."
         ));
     }
-    Ok(leader)
+    Ok(tracked)
 }

@@ -1,7 +1,7 @@
 //! Creates backends from named `defaults` sections at runtime, and deletes backends (management
 //! guide 9.3 "add backend", "del backend").
 
-use super::dynamic::{Obstacle, reason};
+use super::dynamic::{DeleteBlocker, reason};
 use super::{Context, Options, Plan, backend, frontend, guid, registry};
 use crate::proxy::Backend;
 use haproxy_cfg_parser::model::Mode;
@@ -86,20 +86,20 @@ pub(crate) fn add_backend(
 ///
 /// # Errors
 /// Returns the condition that prevents deletion.
-pub(crate) fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), Obstacle> {
-    if plan.named.contains(&backend.name) {
-        return Err(Obstacle::Lasting(
+pub(crate) fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlocker> {
+    if plan.referenced_backends.contains(&backend.name) {
+        return Err(DeleteBlocker::Permanent(
             "This backend cannot be removed at runtime due to other configuration elements pointing to it.",
         ));
     }
     if backend.is_published() {
-        return Err(Obstacle::Lasting("Backend must be unpublished prior to its deletion."));
+        return Err(DeleteBlocker::Permanent("Backend must be unpublished prior to its deletion."));
     }
     if !backend.servers.load().is_empty() {
-        return Err(Obstacle::Lasting("Only a backend without server can be deleted."));
+        return Err(DeleteBlocker::Permanent("Only a backend without server can be deleted."));
     }
     if backend.stats.current.load(Relaxed) > 0 {
-        return Err(Obstacle::Passing("Backend still has streams attached to it, cannot remove it."));
+        return Err(DeleteBlocker::Transient("Backend still has streams attached to it, cannot remove it."));
     }
     Ok(())
 }
@@ -112,7 +112,7 @@ pub(crate) fn delete_backend(plan: &Plan, name: &str) -> Result<(), String> {
     plan.backends.edit(|all| {
         let at = all.iter().position(|known| known.name == name).ok_or("No such backend.")?;
         let backend = all.get(at).ok_or("No such backend.")?;
-        backend_removable(plan, backend).map_err(Obstacle::why)?;
+        backend_removable(plan, backend).map_err(DeleteBlocker::message)?;
         all.remove(at);
         Ok(())
     })?;

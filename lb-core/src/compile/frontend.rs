@@ -32,7 +32,7 @@ pub(super) fn frontend(
         .collect();
     let switching: Vec<Switch> = proxy.use_backend.iter().filter_map(|rule| switch(rule, context)).collect();
     let unique_id = proxy.unique_id_format.as_ref().and_then(|(format, place)| {
-        if asks_for_id(format) {
+        if references_unique_id(format) {
             context.error(
                 place,
                 "'unique-id-format' : the id cannot be made from itself; leave '%ID' and 'unique-id' out.",
@@ -97,7 +97,7 @@ pub(super) fn frontend(
 
 /// Returns true if a format references the unique ID, which would make `unique-id-format`
 /// recursive.
-fn asks_for_id(format: &model::LogFormat) -> bool {
+fn references_unique_id(format: &model::LogFormat) -> bool {
     format.parts.iter().any(|part| match part {
         FormatPart::Text(_) => false,
         FormatPart::Alias { name, .. } => name == "ID",
@@ -185,11 +185,13 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
         proxy.error_log_format.as_ref().and_then(|(format, _)| Format::compile(format, context, Place::Log));
     Logging {
         logger,
-        asks_near: names(&format, &["bi", "bp"]) || context.asks_any("bc_src"),
+        asks_near: uses_alias(&format, &["bi", "bp"]) || context.asks_any("bc_src"),
         asks_far: context.asks_any("bc_dst"),
         asks_server_kernel: context.asks_any("bc_rtt"),
         asks_server_tls: context.asks_any("ssl_bc") || context.asks_any("ssl_s_"),
-        early: !http && !names(&format, &["B", "U", "Ta", "Td", "Tt", "Tu"]) && !fetches(&format),
+        early: !http
+            && !uses_alias(&format, &["B", "U", "Ta", "Td", "Tt", "Tu"])
+            && !has_expressions(&format),
         refusal: Format::compile(&Builtin::Refusal.format(), context, Place::Log),
         format: Format::compile(&format, context, Place::Log),
         error_format,
@@ -199,7 +201,7 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
 }
 
 /// Returns true if the format uses any of `aliases`.
-fn names(format: &model::LogFormat, aliases: &[&str]) -> bool {
+fn uses_alias(format: &model::LogFormat, aliases: &[&str]) -> bool {
     format.parts.iter().any(|part| match part {
         FormatPart::Alias { name, .. } => aliases.contains(&name.as_str()),
         _ => false,
@@ -207,6 +209,6 @@ fn names(format: &model::LogFormat, aliases: &[&str]) -> bool {
 }
 
 /// Returns true if the format contains sample expressions, which may need any data.
-fn fetches(format: &model::LogFormat) -> bool {
+fn has_expressions(format: &model::LogFormat) -> bool {
     format.parts.iter().any(|part| matches!(part, FormatPart::Expr { .. }))
 }

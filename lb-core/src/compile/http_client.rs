@@ -1,10 +1,10 @@
 //! The `httpclient.*` settings, and TLS configurations for lb's own requests.
 
 use super::Context;
-use super::tls::session;
+use super::tls::build_connector;
 use crate::http_client::{NameSources, Settings};
 use crate::resolve::{Families, Lookup, Resolvers};
-use crate::tls::{Connector, Names, Spoken};
+use crate::tls::{Connector, HttpUse, SniSources};
 use haproxy_cfg_parser::model::{Place, ServerLine};
 use std::path::Path;
 use std::sync::Arc;
@@ -66,6 +66,6 @@ pub(super) fn connector(
         vec![("verify", vec!["none".to_owned()])]
     };
     let line = ServerLine { ssl: true, others, ..ServerLine::blank(place.clone()) };
-    let names = Names { omits_ip_sni: true, ..Names::default() };
-    session(&line, names, Spoken { in_traffic: true, in_checks: false }, context)
+    let names = SniSources { omits_ip_sni: true, ..SniSources::default() };
+    build_connector(&line, names, HttpUse { in_traffic: true, in_checks: false }, context)
 }

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 
 /// Allocates IDs in configuration order.
 #[derive(Debug, Default)]
-pub(super) struct Ids {
+pub(super) struct IdAllocator {
     named: HashSet<u32>,
     next: u32,
 }
 
-impl Ids {
+impl IdAllocator {
     /// Creates an allocator that starts at `first` and skips `named`, the explicit IDs from
     /// anywhere in the configuration.
     pub(super) fn new(named: impl Iterator<Item = u32>, first: u32) -> Self {
@@ -18,7 +18,7 @@ impl Ids {
     }
 
     /// Allocates the next unused ID.
-    pub(super) fn free(&mut self) -> u32 {
+    pub(super) fn allocate(&mut self) -> u32 {
         while self.named.contains(&self.next) {
             self.next += 1;
         }
@@ -28,13 +28,13 @@ impl Ids {
 
     /// Returns the explicit ID if there is one, or allocates one. As in HAProxy, an explicit ID
     /// also advances the counter.
-    pub(super) fn of(&mut self, own: Option<u32>) -> u32 {
+    pub(super) fn assign(&mut self, own: Option<u32>) -> u32 {
         match own {
             Some(id) => {
                 self.next += 1;
                 id
             }
-            None => self.free(),
+            None => self.allocate(),
         }
     }
 }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_proxies_have_the_same() {
+    fn proxy_ids_are_unique() {
         let sections = ["frontend f1", "frontend f2\n id 1", "frontend f3\n id 2", "backend b"];
         let text = format!(
             "defaults\n timeout client 1s\n timeout connect 1s\n timeout server 1s\n{}\n",
@@ -58,14 +58,14 @@ mod tests {
 
     /// Expected IDs were recorded from HAProxy 3.2.
     #[test]
-    fn named_ones_are_left_to_their_lines() {
+    fn explicit_ids_are_reserved() {
         for (first, lines, expected) in [
             (2, &[None, Some(1), Some(2)][..], [3, 1, 2, 0, 0]),
             (2, &[None, Some(1), Some(2), None, Some(3)], [4, 1, 2, 7, 3]),
             (1, &[None, Some(1), Some(2), Some(9), None], [3, 1, 2, 9, 7]),
         ] {
-            let mut ids = Ids::new(lines.iter().flatten().copied(), first);
-            let given: Vec<u32> = lines.iter().map(|own| ids.of(*own)).collect();
+            let mut ids = IdAllocator::new(lines.iter().flatten().copied(), first);
+            let given: Vec<u32> = lines.iter().map(|own| ids.assign(*own)).collect();
             assert_eq!(given, expected[..lines.len()]);
         }
     }

@@ -9,47 +9,49 @@ mod default_path;
 mod dynamic;
 mod dynamic_backend;
 mod frontend;
+mod fullconn;
 mod grants;
-mod held;
 mod http_client;
+mod http_version;
 mod ids;
 mod otel;
 mod page;
 mod peers;
-mod reach;
 mod registry;
-mod saved;
 mod sections;
-mod speech;
+mod state_file;
 mod supported;
 mod tls;
+mod transport;
 mod variable;
-mod way;
+mod vip;
 
+#[doc(hidden)]
+pub use crate::compat::compile::*;
 #[cfg(test)]
 pub(crate) use check::settings as check_settings;
 pub(crate) use dynamic::{
-    Obstacle, add_discovered, add_server, check_server, delete_server, delete_servers, removable,
+    DeleteBlocker, add_discovered, add_server, check_server, delete_server, delete_servers, removable,
 };
 pub(crate) use dynamic_backend::{add_backend, backend_removable, delete_backend};
-pub use held::Held;
 pub use registry::succeed;
 pub use sections::sections;
 pub use supported::{Gap, Kind, Support, gaps, supports};
+pub(crate) use transport::constant_sni;
 pub(crate) use variable::evaluate;
-pub(crate) use way::fixed_name;
+pub use vip::Vip;
 
 pub use crate::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variables, fingerprint};
 
-use ids::Ids;
+use ids::IdAllocator;
 
 use crate::acl::{Condition, References};
 use crate::cache::Cache;
 use crate::http::{Cases, h2};
+use crate::lease::ListenLeases;
 use crate::log::{Outlet, Ring};
 use crate::peers::Section;
-use crate::permit::Permits;
-use crate::plan::{Follows, guid, server_address};
+use crate::plan::{TrackingPairs, guid, server_address};
 use crate::proxy::{Backend, Backends, Frontend, Listener, SwitchTarget};
 use crate::resolve::Resolvers;
 use crate::sample::Place;
@@ -76,7 +78,7 @@ pub struct Options<'a> {
     /// the plan itself is not modified.
     pub previous: Option<&'a Plan>,
     /// The VIPs, on which this node listens only while it has a lease in [`Plan::permits`].
-    pub held: &'a [Held],
+    pub held: &'a [Vip],
 }
 
 /// Default value of `tune.bufsize`.
@@ -106,15 +108,15 @@ pub fn compile(
         rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
         permits: registry::permits(options.previous, config),
         // In HAProxy, the internal proxy for `stats socket` takes the first ID.
-        ids: Ids::new(
+        ids: IdAllocator::new(
             config.proxies.iter().filter_map(|proxy| proxy.id),
             if config.global.stats_sockets.is_empty() { 1 } else { 2 },
         ),
         ..Compiler::default()
     };
-    compiler.findings.extend(held::check(config, options));
-    compiler.findings.extend(bind::misplaced(config));
-    compiler.findings.extend(bind::foreign(config));
+    compiler.findings.extend(vip::check(config, options));
+    compiler.findings.extend(bind::check_misplaced_keywords(config));
+    compiler.findings.extend(bind::check_address_families(config));
     compiler.findings.extend(guid::check(config));
     compiler.findings.extend(default_path::check(config, original.world));
     compiler.store = tls::store(config, options, &mut compiler.findings);
@@ -122,9 +124,9 @@ pub fn compile(
     let outlets = compiler.outlets(config, options);
     let peers = compiler.peers(config, options);
     compiler.cases = compiler.cases(config, options);
-    let reach = reach::reach(config, options);
+    let reach = fullconn::incoming_maxconn(config, options);
     for proxy in &config.proxies {
-        let id = compiler.ids.of(proxy.id);
+        let id = compiler.ids.assign(proxy.id);
         if !proxy.disabled {
             let reach = reach.get(proxy.name.as_str()).copied().unwrap_or_default();
             compiler.proxy(config, proxy, (id, reach), original);
@@ -140,25 +142,25 @@ pub fn compile(
             help: None,
         });
     }
-    compiler.findings.extend(tls::remarks(&compiler.store));
+    compiler.findings.extend(tls::store_diagnostics(&compiler.store));
     compiler.store.plan_updates();
     let http_client = compiler.http_client(config, options);
-    let follows = compiler.link(config);
+    let tracking = compiler.link(config);
     let (variables, found) = Variables::compile(config);
     compiler.findings.extend(found);
-    if compiler.findings.iter().any(|finding| finding.severity == Severity::Alert) {
+    if compiler.findings.iter().any(|diagnostic| diagnostic.severity == Severity::Alert) {
         // A line in `global` or `defaults` is compiled once per proxy that inherits it. Report each
         // diagnostic only once.
-        let mut told = HashSet::new();
-        compiler.findings.retain(|finding| {
-            finding.place.is_none() || told.insert((finding.place.clone(), finding.message.clone()))
+        let mut seen = HashSet::new();
+        compiler.findings.retain(|diagnostic| {
+            diagnostic.place.is_none() || seen.insert((diagnostic.place.clone(), diagnostic.message.clone()))
         });
         return Err(compiler.findings);
     }
     compiler.referred.extend(referred_by_acls(config));
-    let (pinned, named) = (compiler.pinned(&follows), compiler.named());
+    let (pinned, referenced_backends) = (compiler.pinned(&tracking), compiler.referenced_backends());
     let Compiler {
-        mut findings,
+        findings: mut diagnostics,
         binds,
         frontends,
         backends,
@@ -178,15 +180,15 @@ pub fn compile(
     let tune = &config.global.tune;
     let limits = &config.global.limits;
     let (bufsize, maxrewrite) = buffers(tune);
-    let asks = |fetch: &str| {
+    let uses_fetch = |fetch: &str| {
         config.uses.first(|word| word.class == Class::Fetch && word.name.starts_with(fetch)).is_some()
     };
     let plan = Plan {
         threads: options.threads.max(1),
         bufsize,
         maxrewrite,
-        shows_bodies: asks("req.body"),
-        shows_answers: asks("res.body"),
+        shows_bodies: uses_fetch("req.body"),
+        shows_answers: uses_fetch("res.body"),
         pipes: pipes(&config.global, options),
         max_headers: tune.http_maxhdr.unwrap_or(MAX_HEADERS),
         http2: http2(&config.global, "fe"),
@@ -211,14 +213,14 @@ pub fn compile(
         peers,
         outlets,
         checks: check::settings(config, options),
-        follows,
+        tracking,
         config: Arc::clone(config),
         saved: Mutex::new(saved),
         pinned,
-        named,
+        referenced_backends,
         directory,
         revised: tokio::sync::watch::Sender::new(()),
-        entrances: tokio::sync::watch::Sender::new(()),
+        frontend_changes: tokio::sync::watch::Sender::new(()),
         permit,
         permits,
         variables,
@@ -234,14 +236,14 @@ pub fn compile(
     }
     let wrong = dynamic::check_discoveries(&plan);
     if !wrong.is_empty() {
-        findings.extend(wrong);
-        return Err(findings);
+        diagnostics.extend(wrong);
+        return Err(diagnostics);
     }
     if options.previous.is_none() {
-        registry::settle(&plan);
+        registry::initialise(&plan);
     }
-    findings.extend(saved::counters(&plan, original));
-    Ok((plan, findings))
+    diagnostics.extend(state_file::preload_counters(&plan, original));
+    Ok((plan, diagnostics))
 }
 
 /// Returns the buffer size and the space reserved for header rewrites. The reserve is capped at
@@ -253,7 +255,7 @@ fn buffers(tune: &model::Tune) -> (usize, usize) {
 
 /// Returns the HTTP/2 limits for the client side (`fe`) or the server side (`be`).
 pub(super) fn http2(global: &model::Global, side: &str) -> h2::Limits {
-    let said = |name: &str| {
+    let setting = |name: &str| {
         let of =
             |name: String| global.http2.iter().rfind(|(known, _)| *known == name).map(|(_, value)| *value);
         let value = of(format!("tune.h2.{side}.{name}")).or_else(|| of(format!("tune.h2.{name}")));
@@ -261,13 +263,13 @@ pub(super) fn http2(global: &model::Global, side: &str) -> h2::Limits {
     };
     let (bufsize, maxrewrite) = buffers(&global.tune);
     h2::Limits {
-        streams: said("max-concurrent-streams").unwrap_or(100),
-        total: said("max-total-streams").unwrap_or(0),
-        window: said("initial-window-size").unwrap_or(65_536).max(1),
-        table: said("header-table-size").unwrap_or(4096),
+        streams: setting("max-concurrent-streams").unwrap_or(100),
+        total: setting("max-total-streams").unwrap_or(0),
+        window: setting("initial-window-size").unwrap_or(65_536).max(1),
+        table: setting("header-table-size").unwrap_or(4096),
         head: bufsize - maxrewrite,
         headers: global.tune.http_maxhdr.unwrap_or(MAX_HEADERS),
-        glitches: said("glitches-threshold").unwrap_or(0),
+        glitches: setting("glitches-threshold").unwrap_or(0),
     }
 }
 
@@ -326,7 +328,7 @@ struct Compiler {
     /// The loaded certificates and other TLS files.
     store: Arc<Store>,
     /// Cache of loaded server state files, by path.
-    states: HashMap<PathBuf, saved::File>,
+    states: HashMap<PathBuf, state_file::StateFile>,
     /// Servers whose initial state comes from a server state file.
     saved: Vec<(Saved, Arc<Server>)>,
     /// Whether any server hostname failed to resolve.
@@ -334,8 +336,8 @@ struct Compiler {
     /// Backend and server names referenced by expressions.
     referred: Vec<(String, String)>,
     /// Listen leases for the VIPs.
-    permits: Permits,
-    ids: Ids,
+    permits: ListenLeases,
+    ids: IdAllocator,
 }
 
 impl Compiler {
@@ -365,7 +367,8 @@ impl Compiler {
         context.read = Some(options.world);
         context.store = Arc::clone(&self.store);
         let previous = options.previous.map_or(&[][..], |plan| &plan.outlets);
-        let outlets = Outlet::all(&config.rings, &self.rings, previous, &way::of_ring, &mut context);
+        let outlets =
+            Outlet::all(&config.rings, &self.rings, previous, &transport::static_transport, &mut context);
         self.findings.append(&mut context.diagnostics);
         outlets
     }
@@ -395,7 +398,7 @@ impl Compiler {
         let mut context = Context::new(config, None);
         context.read = Some(options.world);
         context.store = Arc::clone(&self.store);
-        if let Err(text) = self.tables.tie() {
+        if let Err(text) = self.tables.link_write_to() {
             context.alert(text);
         }
         if config.cluster.is_none() {
@@ -407,7 +410,8 @@ impl Compiler {
         let sections = peers::sections(config, &self.tables, options, &mut context);
         self.findings.append(&mut context.diagnostics);
         let lines = sections.iter().filter_map(|(section, line)| Some((section, line.as_ref()?)));
-        self.binds.extend(lines.flat_map(|(section, line)| bind::of_peers(section, line, options.previous)));
+        self.binds
+            .extend(lines.flat_map(|(section, line)| bind::peers_listeners(section, line, options.previous)));
         sections.into_iter().map(|(section, _)| section).collect()
     }
 
@@ -435,7 +439,7 @@ impl Compiler {
         context.cases.clone_from(&self.cases);
         context.caches.clone_from(&self.caches);
         context.references = Arc::clone(&self.references);
-        let (states, wrong) = saved::load(config, proxy, &mut self.states, state_files);
+        let (states, wrong) = state_file::load(config, proxy, &mut self.states, state_files);
         context.states = states.cloned().unwrap_or_default();
         if let Some((severity, message)) = wrong {
             context.diagnostics.push(Diagnostic { severity, place: None, span: None, message, help: None });
@@ -483,7 +487,7 @@ impl Compiler {
 
     /// Returns the UIDs of servers that the configuration references, which therefore cannot be
     /// deleted.
-    fn pinned(&self, follows: &Follows) -> HashSet<usize> {
+    fn pinned(&self, follows: &TrackingPairs) -> HashSet<usize> {
         let mut pinned: HashSet<usize> = follows.iter().map(|(_, leader)| leader.uid).collect();
         for backend in &self.backends {
             pinned.extend(
@@ -496,7 +500,7 @@ impl Compiler {
     }
 
     /// Returns the names of backends that the configuration references.
-    fn named(&self) -> HashSet<String> {
+    fn referenced_backends(&self) -> HashSet<String> {
         let fixed = |frontend: &Arc<Frontend>| {
             let rules = frontend.switching.iter().filter_map(|switch| match &switch.target {
                 SwitchTarget::Fixed(_, name) => Some(name.clone()),
@@ -510,9 +514,9 @@ impl Compiler {
     }
 
     /// Links frontends to their backends. Returns the `track` relations between servers.
-    fn link(&mut self, config: &Config) -> Follows {
-        self.backends.iter().for_each(|backend| check::tie(backend));
-        let (follows, errors) = check::follows(config, &self.backends);
+    fn link(&mut self, config: &Config) -> TrackingPairs {
+        self.backends.iter().for_each(|backend| check::enable_session_shutdown(backend));
+        let (follows, errors) = check::resolve_tracking(config, &self.backends);
         for (place, text) in errors {
             self.findings.push(Diagnostic {
                 severity: Severity::Alert,

@@ -15,7 +15,7 @@ pub(super) fn filters<'a>(proxy: &'a Proxy, context: &mut Context<'a>) -> Box<[A
 }
 
 fn filter<'a>(proxy: &'a Proxy, line: &'a Otel, context: &mut Context<'a>) -> Option<Filter> {
-    others(line, context);
+    report_unsupported(line, context);
     if proxy.mode == Mode::Tcp {
         let scopes = line.scopes.iter().chain(line.groups.iter().flat_map(|group| &group.scopes));
         let uses = |scope: &&model::OtelScope| {
@@ -48,7 +48,7 @@ fn filter<'a>(proxy: &'a Proxy, line: &'a Otel, context: &mut Context<'a>) -> Op
 }
 
 /// Reports the filter's directives that are unrelated to tracing, which lb ignores or rejects.
-fn others(line: &Otel, context: &mut Context<'_>) {
+fn report_unsupported(line: &Otel, context: &mut Context<'_>) {
     for (other, place) in &line.others {
         let text = match other {
             OtelOther::DebugLevel => {
@@ -81,8 +81,8 @@ fn connector(setup: &Setup, line: &Otel, context: &mut Context<'_>) -> Option<Op
     if !http.url.starts_with("https:") {
         return Some(None);
     }
-    let verify = http.trusts.then_some(false);
-    let made = super::http_client::connector(&line.place, http.authority.as_deref(), verify, context);
+    let verify = http.skip_verify.then_some(false);
+    let made = super::http_client::connector(&line.place, http.ca_file.as_deref(), verify, context);
     made.map(Some)
         .map_err(|why| context.error(&line.place, format!("'filter opentelemetry' : {}: {why}", http.url)))
         .ok()

@@ -1,8 +1,8 @@
 //! Compiles `peers` sections: their members, their shared tables and the local listener.
 
-use super::{Context, Options, server_address, tls, way};
-use crate::connect::Way;
-use crate::peers::{self, Parts, Peer, Section};
+use super::{Context, Options, server_address, tls, transport};
+use crate::connect::TransportOptions;
+use crate::peers::{self, Peer, Section, SectionParts};
 use crate::plan::fingerprint;
 use crate::table::Tables;
 use haproxy_cfg_parser::model::{self, Bind, Config};
@@ -19,9 +19,9 @@ pub(super) fn sections(
     let local = peers::local(config);
     let mut sections = Vec::new();
     // The parser has already warned about sections without the local peer.
-    for peers in peers::joined(config) {
+    for peers in peers::local_sections(config) {
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else { continue };
-        let bind = peers.bind.clone().or_else(|| own_line(own, &peers.default_bind));
+        let bind = peers.bind.clone().or_else(|| local_bind(own, &peers.default_bind));
         let endpoint = bind.as_ref().and_then(|bind| {
             let proxy = model::Proxy { name: peers.name.clone(), ..model::Proxy::default() };
             tls::endpoint(bind, &proxy, options, context)
@@ -31,25 +31,26 @@ pub(super) fn sections(
             .iter()
             .filter_map(|line| peer(line, peers.shard(line, &local), bind.as_ref(), &local, context))
             .collect();
-        let said = fingerprint(&(&local, peers));
-        let new = Section::new(Parts {
+        let config_hash = fingerprint(&(&local, peers));
+        let new = Section::new(SectionParts {
             name: peers.name.clone(),
             local: local.clone(),
             peers: all,
             tables: tables.of_peers(&peers.name),
             endpoint,
-            said,
-            bell: tables.bell.subscribe(),
+            fingerprint: config_hash,
+            table_changed: tables.peers_notify.subscribe(),
         });
         let mut known = options.previous.into_iter().flat_map(|plan| &plan.peers);
-        let section = known.find(|known| known.says_as(&new)).map_or_else(|| Arc::new(new), Arc::clone);
+        let section =
+            known.find(|known| known.has_same_settings(&new)).map_or_else(|| Arc::new(new), Arc::clone);
         sections.push((section, bind));
     }
     sections
 }
 
 /// Synthesises the `bind` line implied by the local `peer` line.
-fn own_line(own: &model::Peer, defaults: &model::BindOptions) -> Option<Bind> {
+fn local_bind(own: &model::Peer, defaults: &model::BindOptions) -> Option<Bind> {
     let address = own.address.clone().filter(|_| own.listens)?;
     Some(Bind {
         addresses: vec![(address, own.name.clone())],
@@ -74,13 +75,13 @@ fn peer(
     };
     let address = address.map(|address| server_address(address, context)).transpose();
     let found = address.and_then(|address| {
-        let way: (Way, Option<String>) = way::of_ring(&line.server, context)?;
+        let way: (TransportOptions, Option<String>) = transport::static_transport(&line.server, context)?;
         Ok(Peer::new(line.name.clone(), address, way, shard))
     });
     match found {
         Ok(peer) => Some(peer),
         // The local address may be a file descriptor, which cannot be connected to.
-        Err(_) if is_own => Some(Peer::new(line.name.clone(), None, (Way::default(), None), 0)),
+        Err(_) if is_own => Some(Peer::new(line.name.clone(), None, (TransportOptions::default(), None), 0)),
         Err(reason) => {
             context.error(&line.place, format!("'peer {}' : {reason}.", line.name));
             None

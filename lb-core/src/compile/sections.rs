@@ -1,7 +1,7 @@
 //! Per-section hashes with which cluster nodes compare their configurations.
 
 use super::Plan;
-use crate::plan::said;
+use crate::plan::canonical_text;
 use haproxy_cfg_parser::model::ProxyKind;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,7 +18,7 @@ pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
             ProxyKind::Backend => "backend",
             ProxyKind::Listen => "listen",
         };
-        let text = said(&own);
+        let text = canonical_text(&own);
         (format!("{kind} {}", proxy.name), xxh3_64(without_names(&text, &nodes).as_bytes()))
     });
     let lists = plan.references.iter().filter_map(|list| Some((list.file.clone()?, list.origin().2)));

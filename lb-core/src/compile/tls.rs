@@ -2,7 +2,7 @@
 
 use super::{Context, Options};
 use crate::sample::{Expr, Place};
-use crate::tls::{Connector, Endpoint, Names, Spoken, Store, Wrong, is_kept};
+use crate::tls::{Connector, Endpoint, EndpointError, HttpUse, SniSources, Store, needs_capture};
 use haproxy_cfg_parser::model::{
     self, Arg, Bind, Call, CheckAction, CheckKind, CheckStep, Config, FormatPart, Mode, Proxy, ServerLine,
 };
@@ -18,7 +18,7 @@ pub(super) fn store(config: &Config, options: &Options<'_>, findings: &mut Vec<D
     }
     findings.append(&mut context.diagnostics);
     // Keep the cluster's ticket key seeds so that session tickets remain valid across a reload.
-    if let Some(seeds) = options.previous.and_then(|plan| plan.store.lines.seeds()) {
+    if let Some(seeds) = options.previous.and_then(|plan| plan.store.derived_ticket_keys.seeds()) {
         store.seed(&seeds);
     }
     Arc::new(store)
@@ -26,7 +26,7 @@ pub(super) fn store(config: &Config, options: &Options<'_>, findings: &mut Vec<D
 
 /// Converts the store's warnings, such as skipped companion files of certificates, into
 /// diagnostics.
-pub(super) fn remarks(store: &Store) -> Vec<Diagnostic> {
+pub(super) fn store_diagnostics(store: &Store) -> Vec<Diagnostic> {
     let finding = |(severity, text)| Diagnostic {
         severity,
         place: None,
@@ -51,7 +51,7 @@ pub(super) fn endpoint(
     let speaks_http = proxy.mode == Mode::Http;
     let addresses: Vec<&str> = line.addresses.iter().map(|address| address.1.as_str()).collect();
     let title = addresses.join(",");
-    let keeps = keeps(context);
+    let keeps = needs_captured_data(context);
     let compiled = Endpoint::compile(line, proxy, (speaks_http, keeps), &context.store, options.world);
     let mut wrong = |reason: String| {
         context.diagnostics.push(Diagnostic {
@@ -65,20 +65,20 @@ pub(super) fn endpoint(
     match compiled {
         Ok(endpoint) => {
             let endpoint = Arc::new(endpoint);
-            for text in endpoint.remarks() {
+            for text in endpoint.expiry_warnings() {
                 context.found(Severity::Notice, &line.place, text);
             }
-            context.store.follow(&endpoint);
+            context.store.register_endpoint(&endpoint);
             return Some(endpoint);
         }
-        Err(Wrong::Word(reason)) => {
-            let reason = apart(&reason, context);
+        Err(EndpointError::Keyword(reason)) => {
+            let reason = split_cause(&reason, context);
             context.error(&line.place, format!("'bind {title}' in section 'frontend' : {reason}"));
         }
-        Err(Wrong::Line(reason, end)) => {
+        Err(EndpointError::BindLine(reason, end)) => {
             wrong(format!("{reason} bind '{title}' at [{}]{end}", line.place));
         }
-        Err(Wrong::Need(reason)) => wrong(reason),
+        Err(EndpointError::Prerequisite(reason)) => wrong(reason),
     }
     None
 }
@@ -103,23 +103,23 @@ pub(super) fn connector(
         Expr::compile(name, context, Place::HttpRequestBackend)
             .ok_or("the 'sni' expression cannot be used here")
     });
-    let speaks_http = Spoken {
+    let speaks_http = HttpUse {
         in_traffic: proxy.mode == Mode::Http,
         in_checks: matches!(proxy.checks.kind, CheckKind::Http(_)),
     };
-    let says = line.others.iter().any(|(name, _)| *name == "sni-auto");
-    let asks = says || context.store.defaults.server.asks_host == Some(true);
-    if says && !speaks_http.in_traffic {
+    let explicit_sni_auto = line.others.iter().any(|(name, _)| *name == "sni-auto");
+    let sni_auto = explicit_sni_auto || context.store.defaults.server.asks_host == Some(true);
+    if explicit_sni_auto && !speaks_http.in_traffic {
         let text = "'sni-auto' has no effect in 'mode tcp', where requests have no host.";
         context.found(Severity::Notice, &line.place, text);
     }
-    let names = Names {
-        said: name.transpose()?,
-        host: if speaks_http.in_traffic && asks { host(line, context) } else { None },
-        checked: checked_host(&proxy.checks.kind),
+    let names = SniSources {
+        explicit: name.transpose()?,
+        host: if speaks_http.in_traffic && sni_auto { host(line, context) } else { None },
+        check_host: checked_host(&proxy.checks.kind),
         omits_ip_sni: false,
     };
-    session(line, names, speaks_http, context).map(Some)
+    build_connector(line, names, speaks_http, context).map(Some)
 }
 
 /// Compiles the expression that extracts the request's host, for `sni-auto`.
@@ -146,25 +146,25 @@ fn checked_host(kind: &CheckKind) -> Option<String> {
 ///
 /// # Errors
 /// Returns the reason why the `server` line is invalid.
-pub(super) fn session(
+pub(super) fn build_connector(
     line: &ServerLine,
-    names: Names,
-    spoken: Spoken,
+    names: SniSources,
+    spoken: HttpUse,
     context: &mut Context<'_>,
 ) -> Result<Arc<Connector>, String> {
     let system = SystemWorld::default();
     let world = context.read.unwrap_or(&system);
-    let keeps = keeps(context);
+    let keeps = needs_captured_data(context);
     let connector = Connector::compile(line, (names, spoken, keeps), &context.store, world)
-        .map_err(|reason| apart(&reason, context))?;
+        .map_err(|reason| split_cause(&reason, context))?;
     let connector = Arc::new(connector);
-    context.store.follow_server(&connector);
+    context.store.register_connector(&connector);
     Ok(connector)
 }
 
 /// Returns the first line of an error. Any further lines hold the cause and are recorded as a
 /// separate diagnostic.
-fn apart(reason: &str, context: &mut Context<'_>) -> String {
+fn split_cause(reason: &str, context: &mut Context<'_>) -> String {
     let (first, cause) =
         reason.split_once('\n').map_or((reason, None), |(first, cause)| (first, Some(cause)));
     if let Some(cause) = cause {
@@ -174,6 +174,6 @@ fn apart(reason: &str, context: &mut Context<'_>) -> String {
 }
 
 /// Returns true if any expression needs TLS session data that is only captured on demand.
-fn keeps(context: &Context<'_>) -> bool {
-    context.config.uses.first(|word| is_kept(word.name)).is_some()
+fn needs_captured_data(context: &Context<'_>) -> bool {
+    context.config.uses.first(|word| needs_capture(word.name)).is_some()
 }

@@ -47,7 +47,7 @@ mod tests {
     use crate::testing::{exchange, frontend};
 
     #[test]
-    fn they_are_there_before_the_first_connection() {
+    fn process_variables_are_set_before_first_connection() {
         let text = "global\n set-var proc.one int(5)\n set-var proc.two var(proc.one),add(1)\n set-var-fmt proc.three <%[var(proc.two)]>\nlisten f\n mode http\n bind 127.0.0.1:80\n";
         let exchange = exchange(frontend(text).unwrap(), b"");
         assert_eq!(exchange.var(VarKey::parse("proc.two").unwrap()), Some(Sample::Int(6)));

@@ -1,32 +1,34 @@
 //! Server connections: establishing new ones and pooling idle ones per thread.
 
-mod introduce;
+mod failure;
+mod h2_io;
+mod http_version;
 mod opening;
 pub mod pool;
+mod proxy_header;
 pub(crate) mod reversed;
 pub(crate) mod shared;
 mod source;
-mod speech;
-mod unopened;
-mod way;
-mod wire;
+mod transport;
 
-pub(crate) use introduce::identity;
-pub use introduce::introduction;
+#[doc(hidden)]
+pub use crate::compat::connect::*;
+pub use failure::ConnectFailure;
+pub(crate) use h2_io::H2Io;
+pub use http_version::HttpVersions;
 pub use lb_wire::connect::{ConnectError, Route, SocksFailure, dial, dial_briefly};
 pub use opening::open;
-pub(crate) use opening::{Header, Hello, NotOpened, Opening};
-pub use reversed::{Arrivals, Attachment};
+pub(crate) use opening::{ConnectParams, Header, OpenError, TlsParams};
+pub use proxy_header::proxy_header;
+pub(crate) use proxy_header::reuse_key;
+pub use reversed::{Attachment, ReverseConnections};
 pub use shared::Offers;
 pub use source::Source;
-pub use speech::Speech;
-pub use unopened::Unopened;
-pub use way::Way;
-pub(crate) use wire::Wire;
+pub use transport::TransportOptions;
 
 use crate::http::Link;
 use crate::net::Io;
-use crate::server::{Server, Slot, Tie};
+use crate::server::{KillHandle, Server, Slot};
 use std::sync::Arc;
 
 /// An active server connection or HTTP/2 stream, with the guards that account for it.
@@ -34,7 +36,7 @@ use std::sync::Arc;
 pub struct Upstream<L = Link> {
     /// Kill handle that closes the connection when the server goes down, if configured. Dropped
     /// before the connection.
-    pub tie: Option<Tie>,
+    pub tie: Option<KillHandle>,
     /// Connection or stream to the server.
     pub io: L,
     /// Guard that counts the connection as in use on this thread.

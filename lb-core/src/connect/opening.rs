@@ -1,20 +1,20 @@
 //! Opens server connections for traffic, health checks, rings and mailers: TCP connect, PROXY
 //! header, TLS handshake and initial data.
 
-use super::introduce::introduction;
+use super::proxy_header::proxy_header;
 use super::{ConnectError, Route, dial, dial_briefly};
 use crate::exchange::Exchange;
 use crate::net::{Deadline, Fail, Io, ServerAddress};
 use crate::proxy_protocol::{self, Style};
 use crate::server::Server;
-use crate::tls::{Connector, Failure, Protocols, Unshaken};
+use crate::tls::{Connector, Failure, HandshakeError, Protocols};
 use lb_wire::connect::classify;
 use std::net::SocketAddr;
 
 /// PROXY header to send at the start of a connection.
 pub(crate) enum Header {
     None,
-    /// Header serialised for a client by [`introduction`].
+    /// Header serialised for a client by [`proxy_header`].
     Written(Vec<u8>),
     /// Header without a client. Version 1 carries the connection's own addresses, as in HAProxy's
     /// health checks.
@@ -22,21 +22,21 @@ pub(crate) enum Header {
 }
 
 /// Parameters of the TLS handshake with a server.
-pub(crate) struct Hello<'a> {
+pub(crate) struct TlsParams<'a> {
     pub(crate) connector: &'a Connector,
     /// Server name for SNI.
     pub(crate) name: Option<String>,
     /// ALPN protocols that override those of the `server` line.
     pub(crate) protocols: Option<&'a Protocols>,
     /// Whether the initial data may be sent as TLS early data.
-    pub(crate) hurries: bool,
+    pub(crate) allow_early_data: bool,
 }
 
 /// Parameters for opening a server connection.
-pub(crate) struct Opening<'a> {
+pub(crate) struct ConnectParams<'a> {
     pub(crate) route: Route<'a>,
     pub(crate) header: Header,
-    pub(crate) tls: Option<Hello<'a>>,
+    pub(crate) tls: Option<TlsParams<'a>>,
     /// Set for health checks, whose connection may finish without ever blocking. The value is the
     /// `quiet` argument of [`dial_briefly`].
     pub(crate) brief: Option<bool>,
@@ -44,24 +44,24 @@ pub(crate) struct Opening<'a> {
 
 /// Why a connection could not be opened.
 #[derive(Debug)]
-pub(crate) enum NotOpened {
+pub(crate) enum OpenError {
     /// The transport connection failed.
     Connection(ConnectError),
     /// The transport connected, but the TLS handshake failed.
-    Session(Unshaken),
+    Session(HandshakeError),
 }
 
-impl From<NotOpened> for ConnectError {
-    fn from(reason: NotOpened) -> Self {
+impl From<OpenError> for ConnectError {
+    fn from(reason: OpenError) -> Self {
         match reason {
-            NotOpened::Connection(error) => error,
-            NotOpened::Session(Unshaken { why: Failure::Timeout, .. }) => Self::Timeout,
-            NotOpened::Session(failure) => Self::Refused(std::io::Error::other(failure.why.to_string())),
+            OpenError::Connection(error) => error,
+            OpenError::Session(HandshakeError { why: Failure::Timeout, .. }) => Self::Timeout,
+            OpenError::Session(failure) => Self::Refused(std::io::Error::other(failure.why.to_string())),
         }
     }
 }
 
-impl<'a> Opening<'a> {
+impl<'a> ConnectParams<'a> {
     /// Describes a connection without a PROXY header or TLS.
     pub(crate) fn plain(route: Route<'a>) -> Self {
         Self { route, header: Header::None, tls: None, brief: None }
@@ -69,15 +69,15 @@ impl<'a> Opening<'a> {
 
     /// Describes a connection to `server` for `exchange`, as configured on the `server` line.
     pub(crate) fn of(server: &'a Server, exchange: &Exchange) -> Self {
-        let header = introduction(server, exchange);
+        let header = proxy_header(server, exchange);
         let tls = server.way.encryption();
         Self {
             header: if header.is_empty() { Header::None } else { Header::Written(header) },
-            tls: tls.map(|tls| Hello {
+            tls: tls.map(|tls| TlsParams {
                 connector: tls,
                 name: tls.name(exchange),
                 protocols: server.way.speech.offered(exchange),
-                hurries: tls.hurries(exchange),
+                allow_early_data: tls.allows_early_data(exchange),
             }),
             ..Self::plain(server.route(exchange))
         }
@@ -88,11 +88,15 @@ impl<'a> Opening<'a> {
     ///
     /// # Errors
     /// Fails if the connection or the TLS handshake fails or exceeds the deadline.
-    pub(crate) async fn make(self, first: &[u8], deadline: &mut Deadline) -> Result<(Io, usize), NotOpened> {
+    pub(crate) async fn connect(
+        self,
+        first: &[u8],
+        deadline: &mut Deadline,
+    ) -> Result<(Io, usize), OpenError> {
         let Self { route, header, tls, brief } = self;
         // The payload cannot go with the connect if it must be encrypted or must follow a header
         // that is not built yet.
-        let early = if tls.as_ref().is_some_and(|hello| hello.hurries) { first } else { b"" };
+        let early = if tls.as_ref().is_some_and(|hello| hello.allow_early_data) { first } else { b"" };
         let first = if tls.is_some() || matches!(header, Header::Own(_)) { b"" } else { first };
         let (written, joined);
         let ahead = match &header {
@@ -111,36 +115,41 @@ impl<'a> Opening<'a> {
             Some(quiet) => dial_briefly(&route, ahead, quiet || more, deadline).await,
             None => dial(&route, ahead, deadline).await,
         };
-        let (mut io, sent) = dialled.map_err(NotOpened::Connection)?;
+        let (mut io, sent) = dialled.map_err(OpenError::Connection)?;
         let rest = match header {
             Header::None => Vec::new(),
             Header::Written(mut text) => text.split_off(sent.min(written)),
-            Header::Own(style) => own(style, &io, &route.to),
+            Header::Own(style) => local_header(style, &io, &route.to),
         };
         if !rest.is_empty() {
             match io.write_all(&rest, deadline).await {
                 Ok(()) => {}
                 // A health check detects this failure in its next step.
                 Err(_) if brief.is_some() => {}
-                Err(Fail::Timeout) => return Err(NotOpened::Connection(ConnectError::Timeout)),
-                Err(Fail::Io(error)) => return Err(NotOpened::Connection(classify(error))),
+                Err(Fail::Timeout) => return Err(OpenError::Connection(ConnectError::Timeout)),
+                Err(Fail::Io(error)) => return Err(OpenError::Connection(classify(error))),
             }
         }
         match tls {
             None => Ok((io, sent.saturating_sub(written))),
-            Some(hello) => hello.shake(io, early, deadline).await.map_err(NotOpened::Session),
+            Some(hello) => hello.handshake(io, early, deadline).await.map_err(OpenError::Session),
         }
     }
 }
 
-impl Hello<'_> {
-    async fn shake(self, io: Io, early: &[u8], deadline: &mut Deadline) -> Result<(Io, usize), Unshaken> {
+impl TlsParams<'_> {
+    async fn handshake(
+        self,
+        io: Io,
+        early: &[u8],
+        deadline: &mut Deadline,
+    ) -> Result<(Io, usize), HandshakeError> {
         self.connector.connect(io, (self.name.as_deref(), self.protocols), early, deadline).await
     }
 }
 
 /// Builds the PROXY header for a connection to `to` that has no client.
-fn own(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
+fn local_header(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
     let to = match to {
         ServerAddress::Inet(to) => Some(*to),
         _ => None,
@@ -162,5 +171,5 @@ pub async fn open(
     first: &[u8],
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
-    Opening::of(server, exchange).make(first, deadline).await.map_err(ConnectError::from)
+    ConnectParams::of(server, exchange).connect(first, deadline).await.map_err(ConnectError::from)
 }

@@ -3,10 +3,12 @@
 
 mod named;
 
+#[doc(hidden)]
+pub use crate::compat::connect_pool::*;
 use crate::net::Io;
 use crate::server::Server;
 use crate::thread::PerThread;
-use named::Named;
+use named::NamedPool;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -29,21 +31,21 @@ struct Idle {
     io: Io,
     since: Instant,
     /// The server's address change count when the connection was requested.
-    moves: u32,
+    address_changes: u32,
     /// Whether the connection has carried a second request.
     proven: bool,
 }
 
 /// Idle connections of one server on one thread. Each list ends with the most recently used.
 #[derive(Debug, Default)]
-struct Shelf {
+struct ThreadPool {
     proven: VecDeque<Idle>,
     fresh: VecDeque<Idle>,
     /// Connections restricted to requests with a matching reuse key. Allocated on first use.
-    named: Option<Box<Named>>,
+    named: Option<Box<NamedPool>>,
 }
 
-impl Shelf {
+impl ThreadPool {
     fn len(&self) -> usize {
         self.proven.len() + self.fresh.len() + self.named.as_ref().map_or(0, |named| named.len())
     }
@@ -55,7 +57,7 @@ impl Shelf {
         for kind in kinds.into_iter().flatten() {
             while let Some(mut idle) = kind.pop_back() {
                 uncount(server, 1);
-                if idle.moves == moves && idle.io.is_quiet() {
+                if idle.address_changes == moves && idle.io.is_quiet() {
                     return Some(idle);
                 }
             }
@@ -64,7 +66,7 @@ impl Shelf {
     }
 
     /// Drops connections that the server has closed, starting with the oldest.
-    fn drop_ended(&mut self, server: &Server) {
+    fn drop_closed(&mut self, server: &Server) {
         for kind in [&mut self.proven, &mut self.fresh] {
             while kind.front_mut().is_some_and(|idle| !idle.io.is_quiet()) {
                 kind.pop_front();
@@ -95,34 +97,34 @@ impl Shelf {
 /// Per-thread pools of one server's idle connections. A lock is only contended while another thread
 /// tries to take a connection.
 #[derive(Debug, Default)]
-pub struct Shelves(OnceLock<PerThread<Mutex<Shelf>>>);
+pub struct IdlePools(OnceLock<PerThread<Mutex<ThreadPool>>>);
 
-impl Shelves {
-    fn all(&self, server: &Server) -> &PerThread<Mutex<Shelf>> {
+impl IdlePools {
+    fn all(&self, server: &Server) -> &PerThread<Mutex<ThreadPool>> {
         self.0.get_or_init(|| PerThread::new(server.counters.iter().count()))
     }
 
     /// Returns the number of idle connections for each of `threads` threads.
     pub(crate) fn by_thread(&self, threads: usize) -> Vec<usize> {
-        let count = |shelf: &Mutex<Shelf>| shelf.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let count = |pool: &Mutex<ThreadPool>| pool.lock().unwrap_or_else(PoisonError::into_inner).len();
         // Avoid allocating: in a large backend, most servers may never have had an idle connection.
         self.0.get().map_or_else(|| vec![0; threads], |all| all.iter().map(count).collect())
     }
 
-    fn mine(&self, server: &Server) -> MutexGuard<'_, Shelf> {
+    fn mine(&self, server: &Server) -> MutexGuard<'_, ThreadPool> {
         // Poisoning can be ignored because the pool is always consistent.
         self.all(server).mine().lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// One thread's connection demand for one server.
-struct Need {
+struct Demand {
     server: Arc<Server>,
     /// The server's address change count at the last check.
-    moves: u32,
+    address_changes: u32,
     /// Smoothed peak of concurrently used connections on this thread, which is the target pool
     /// size.
-    need: usize,
+    target: usize,
     /// Peak of concurrently used connections since the last purge.
     peak: usize,
     used: usize,
@@ -130,7 +132,7 @@ struct Need {
 
 thread_local! {
     /// This thread's connection demand, indexed by the server's `uid`.
-    static NEEDS: RefCell<Vec<Option<Need>>> = const { RefCell::new(Vec::new()) };
+    static DEMANDS: RefCell<Vec<Option<Demand>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Maximum number of idle connections per server and thread.
@@ -138,45 +140,48 @@ const MAX_IDLE: usize = 4096;
 
 /// Number of keyed connections kept regardless of demand, because the number in use does not
 /// predict which keys will be requested.
-const FEW: usize = 5;
+const MIN_NAMED_IDLE: usize = 5;
 
 /// Default for `pool-purge-delay`, the time an idle connection is kept.
 pub(crate) const PURGE_DELAY: Duration = Duration::from_secs(5);
 
 /// Calls `f` with this thread's demand record for `server`, creating it on first use.
 #[inline]
-fn with_need<T>(server: &Arc<Server>, f: impl FnOnce(&mut Need) -> T) -> T {
-    NEEDS.with_borrow_mut(|needs| {
+fn with_demand<T>(server: &Arc<Server>, f: impl FnOnce(&mut Demand) -> T) -> T {
+    DEMANDS.with_borrow_mut(|needs| {
         if needs.len() <= server.uid {
             needs.resize_with(server.uid + 1, || None);
         }
-        let need = needs[server.uid].get_or_insert_with(|| Need {
+        let need = needs[server.uid].get_or_insert_with(|| Demand {
             server: Arc::clone(server),
-            moves: server.moves(),
-            need: 0,
+            address_changes: server.moves(),
+            target: 0,
             peak: 0,
             used: 0,
         });
-        need.follow();
+        need.drop_if_address_changed();
         f(need)
     })
 }
 
-impl Need {
+impl Demand {
     /// Closes idle connections to the server's previous address after an address change.
     #[inline]
-    fn follow(&mut self) {
+    fn drop_if_address_changed(&mut self) {
         let moves = self.server.moves();
-        if self.moves != moves {
-            self.moves = moves;
-            self.server.idle_connections.mine(&self.server).retain(&self.server, |idle| idle.moves == moves);
+        if self.address_changes != moves {
+            self.address_changes = moves;
+            self.server
+                .idle_connections
+                .mine(&self.server)
+                .retain(&self.server, |idle| idle.address_changes == moves);
         }
     }
 }
 
 /// Returns the number of idle connections on this thread.
 pub(crate) fn idle() -> usize {
-    NEEDS.with_borrow(|needs| {
+    DEMANDS.with_borrow(|needs| {
         needs.iter().flatten().map(|need| need.server.idle_connections.mine(&need.server).len()).sum()
     })
 }
@@ -197,7 +202,7 @@ impl InUse {
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        NEEDS.with_borrow_mut(|needs| {
+        DEMANDS.with_borrow_mut(|needs| {
             if let Some(Some(need)) = needs.get_mut(self.server) {
                 need.used = need.used.saturating_sub(1);
             }
@@ -208,10 +213,10 @@ impl Drop for InUse {
 /// Counts a connection to `server` as in use until the returned guard is dropped.
 #[inline]
 pub fn begin(server: &Arc<Server>) -> InUse {
-    with_need(server, |need| {
+    with_demand(server, |need| {
         need.used += 1;
         need.peak = need.peak.max(need.used);
-        InUse { server: server.uid, moves: need.moves }
+        InUse { server: server.uid, moves: need.address_changes }
     })
 }
 
@@ -219,27 +224,27 @@ pub fn begin(server: &Arc<Server>) -> InUse {
 /// thread.
 #[inline]
 pub fn take(server: &Arc<Server>, wanted: Wanted) -> Option<Io> {
-    find(server, |shelf| shelf.take(server, wanted))
+    find(server, |pool| pool.take(server, wanted))
 }
 
 /// Takes an open idle connection whose reuse key is `name`.
 pub(crate) fn take_named(server: &Arc<Server>, wanted: Wanted, name: &[u8]) -> Option<Io> {
-    find(server, |shelf| shelf.named.as_mut()?.take(server, wanted, name))
+    find(server, |pool| pool.named.as_mut()?.take(server, wanted, name))
 }
 
 #[inline]
-fn find(server: &Arc<Server>, mut take: impl FnMut(&mut Shelf) -> Option<Idle>) -> Option<Io> {
+fn find(server: &Arc<Server>, mut take: impl FnMut(&mut ThreadPool) -> Option<Idle>) -> Option<Io> {
     if server.idle.load(Ordering::Relaxed) == 0 {
         return None;
     }
-    let shelves = server.idle_connections.all(server);
+    let pools = server.idle_connections.all(server);
     let own = take(&mut server.idle_connections.mine(server));
     if let Some(idle) = own {
         return Some(idle.io);
     }
     // Skip locked pools. At worst this misses an idle connection, as if it had been returned too
     // late.
-    let taken = shelves.others().filter_map(|shelf| take(&mut *shelf.try_lock().ok()?)).next();
+    let taken = pools.others().filter_map(|pool| take(&mut *pool.try_lock().ok()?)).next();
     taken.and_then(|idle| idle.io.moved_here())
 }
 
@@ -248,12 +253,12 @@ fn find(server: &Arc<Server>, mut take: impl FnMut(&mut Shelf) -> Option<Idle>) 
 /// carried a second request.
 #[inline]
 pub fn give(server: &Arc<Server>, in_use: InUse, io: Io, proven: bool, now: Instant) {
-    give_named(server, in_use, io, proven, now, None);
+    release_named(server, in_use, io, proven, now, None);
 }
 
 /// Returns a connection to the pool like `give`, under the reuse key `name` if there is one.
 #[inline]
-pub(crate) fn give_named(
+pub(crate) fn release_named(
     server: &Arc<Server>,
     in_use: InUse,
     io: Io,
@@ -261,34 +266,34 @@ pub(crate) fn give_named(
     now: Instant,
     name: Option<Box<[u8]>>,
 ) {
-    let moves = in_use.moves;
+    let address_changes = in_use.moves;
     drop(in_use);
-    with_need(server, |need| {
-        let mut shelf = server.idle_connections.mine(server);
+    with_demand(server, |need| {
+        let mut pool = server.idle_connections.mine(server);
         let keeps = server.config.pool_purge_delay != Some(Duration::ZERO);
-        let few = if name.is_some() { FEW } else { 0 };
+        let few = if name.is_some() { MIN_NAMED_IDLE } else { 0 };
         let low = few.max(server.config.pool_low_conn.unwrap_or(0) as usize);
         let limit = server.config.pool_max_conn.and_then(|limit| u32::try_from(limit).ok());
-        let has_room = |shelf: &Shelf| {
-            let needed = need.used + shelf.len() < need.need.max(need.peak) || shelf.len() < low;
+        let has_room = |pool: &ThreadPool| {
+            let needed = need.used + pool.len() < need.target.max(need.peak) || pool.len() < low;
             let allowed = limit.is_none_or(|limit| server.idle.load(Ordering::Relaxed) < limit);
-            needed && allowed && keeps && shelf.len() < MAX_IDLE
+            needed && allowed && keeps && pool.len() < MAX_IDLE
         };
-        let same = need.moves == moves && !server.retired.load(Ordering::Relaxed);
-        if same && !has_room(&shelf) {
-            shelf.drop_ended(server);
+        let same = need.address_changes == address_changes && !server.retired.load(Ordering::Relaxed);
+        if same && !has_room(&pool) {
+            pool.drop_closed(server);
         }
-        if name.is_some() && same && keeps && !has_room(&shelf) {
+        if name.is_some() && same && keeps && !has_room(&pool) {
             // Evict another keyed connection: the most recent key is the most likely to be
             // requested again.
-            shelf.drop_named(server);
+            pool.drop_named(server);
         }
-        if same && has_room(&shelf) {
-            let idle = Idle { io, since: now, moves, proven };
+        if same && has_room(&pool) {
+            let idle = Idle { io, since: now, address_changes, proven };
             match name {
-                Some(name) => shelf.named.get_or_insert_default().put(name, idle),
-                None if proven => shelf.proven.push_back(idle),
-                None => shelf.fresh.push_back(idle),
+                Some(name) => pool.named.get_or_insert_default().put(name, idle),
+                None if proven => pool.proven.push_back(idle),
+                None => pool.fresh.push_back(idle),
             }
             server.idle.fetch_add(1, Ordering::Relaxed);
         } else {
@@ -300,32 +305,32 @@ pub(crate) fn give_named(
 /// Drops this thread's pooled connections that the server closed or that exceeded
 /// `pool-purge-delay`. Called about once a second.
 pub fn purge(now: Instant) {
-    NEEDS.with_borrow_mut(|needs| {
+    DEMANDS.with_borrow_mut(|needs| {
         for slot in needs.iter_mut() {
             let Some(need) = slot else { continue };
             let server = &need.server;
-            let mut shelf = server.idle_connections.mine(server);
+            let mut pool = server.idle_connections.mine(server);
             if need.used == 0 && server.retired.load(Ordering::Relaxed) {
-                shelf.retain(server, |_| false);
-                drop(shelf);
+                pool.retain(server, |_| false);
+                drop(pool);
                 *slot = None;
                 continue;
             }
-            need.need = need.used.max(need.need.midpoint(need.peak));
+            need.target = need.used.max(need.target.midpoint(need.peak));
             need.peak = need.used;
             let delay = server.config.pool_purge_delay.unwrap_or(PURGE_DELAY);
-            shelf.retain(server, |idle| {
+            pool.retain(server, |idle| {
                 now.saturating_duration_since(idle.since) < delay && idle.io.is_quiet()
             });
-            drop(shelf);
-            need.follow();
+            drop(pool);
+            need.drop_if_address_changed();
         }
     });
 }
 
 /// Drops all of this thread's idle connections.
 pub fn clear() {
-    NEEDS.with_borrow_mut(|needs| {
+    DEMANDS.with_borrow_mut(|needs| {
         for need in needs.drain(..).flatten() {
             need.server.idle_connections.mine(&need.server).retain(&need.server, |_| false);
         }
@@ -347,7 +352,7 @@ mod tests {
     use tokio::net::UnixStream;
 
     #[tokio::test]
-    async fn a_connection_takes_the_place_of_an_older_one_that_may_have_ended() {
+    async fn released_connection_replaces_a_closed_one() {
         let server = server(" server s 127.0.0.1:81");
         let (mut first, ended) = connected();
         drop(ended);
@@ -369,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_kept_where_the_limit_is_none() {
+    async fn pool_max_conn_zero_keeps_nothing() {
         let server = server(" server s 127.0.0.1:81 pool-max-conn 0");
         let (connection, _open) = connected();
         let in_use = begin(&server);
@@ -378,7 +383,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_has_carried_one_request_only_is_not_proven() {
+    async fn connection_with_one_request_is_not_proven() {
         let server = server(" server s 127.0.0.1:81");
         for proven in [true, false] {
             let (connection, _open) = connected();
@@ -389,14 +394,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_suits_some_requests_is_found_by_its_name_alone() {
+    async fn named_connection_is_only_found_by_its_name() {
         let server = server(" server s 127.0.0.1:81 pool-low-conn 3");
         let name = |text: &str| Some(text.as_bytes().into());
         let mut open = Vec::new();
         for text in ["a", "b"] {
             let (connection, there) = connected();
             open.push(there);
-            give_named(&server, begin(&server), connection, text == "b", Instant::now(), name(text));
+            release_named(&server, begin(&server), connection, text == "b", Instant::now(), name(text));
         }
         assert!(take(&server, Wanted::Any).is_none());
         assert!(take_named(&server, Wanted::Any, b"c").is_none());
@@ -407,10 +412,10 @@ mod tests {
         let (connection, there) = connected();
         open.push(there);
         let scarce = self::server(" server s 127.0.0.1:81 pool-max-conn 1");
-        give_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("a"));
+        release_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("a"));
         let (connection, there) = connected();
         open.push(there);
-        give_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("b"));
+        release_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("b"));
         assert!(take_named(&scarce, Wanted::Any, b"a").is_none());
         assert!(take_named(&scarce, Wanted::Any, b"b").is_some());
         assert_eq!(scarce.idle.load(Ordering::Relaxed), 0);
@@ -423,7 +428,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_thread_without_any_takes_one_of_another() {
+    async fn thread_with_empty_pool_takes_from_another_thread() {
         let server = server(" server s 127.0.0.1:81");
         server.idle_connections.0.set(PerThread::new(3)).unwrap();
         let (connection, mut open) = connected();

@@ -1,12 +1,12 @@
 //! Reverse HTTP (`rhttp@`): servers open HTTP/2 connections to lb, which then sends requests over
 //! them (manual 4.3 "attach-srv").
 
-use super::Wire;
+use super::H2Io;
 use crate::http::h2::{Shared, Stream};
+use crate::lease::LeaseTerm;
 use crate::net::{Deadline, Io};
-use crate::permit::Tenure;
 use crate::server::Server;
-use crate::thread::{Phase, phase, with_waker};
+use crate::thread::{Phase, phase, watch_phase};
 use std::future::poll_fn;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +25,7 @@ pub struct Attachment {
 
 /// A reverse connection and its pool name.
 #[derive(Debug)]
-struct Arrived {
+struct ReverseConnection {
     connection: Shared,
     name: Option<Box<[u8]>>,
 }
@@ -33,10 +33,10 @@ struct Arrived {
 /// Reverse connections opened by one server. Usable from all threads, regardless of which thread
 /// does their I/O.
 #[derive(Debug, Default)]
-pub struct Arrivals(Mutex<Vec<Arrived>>);
+pub struct ReverseConnections(Mutex<Vec<ReverseConnection>>);
 
-impl Arrivals {
-    fn all(&self) -> MutexGuard<'_, Vec<Arrived>> {
+impl ReverseConnections {
+    fn all(&self) -> MutexGuard<'_, Vec<ReverseConnection>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -48,37 +48,37 @@ impl Arrivals {
     }
 
     /// Removes a connection so that no further exchange uses it.
-    pub(crate) fn forget(&self, connection: &Shared) {
+    pub(crate) fn remove(&self, connection: &Shared) {
         self.all().retain(|known| !known.connection.is(connection));
     }
 }
 
 /// Task that performs the I/O of a reverse connection.
 struct Driver {
-    wire: Wire,
+    wire: H2Io,
     attachment: Attachment,
     /// Deadline for the peer's HTTP/2 preface.
     deadline: Deadline,
-    tenure: Option<Tenure>,
+    tenure: Option<LeaseTerm>,
     /// Whether the connection has been made available to exchanges.
     is_listed: bool,
 }
 
 /// Turns an accepted connection into a server connection and drives it. `received` holds the bytes
-/// already read, `patience` is the timeout for the peer's HTTP/2 preface, and `tenure` is the VIP
+/// already read, `timeout` is the timeout for the peer's HTTP/2 preface, and `tenure` is the VIP
 /// lease term.
 pub(crate) async fn serve(
     io: Io,
     received: &[u8],
     attachment: Attachment,
-    (patience, tenure): (Option<Duration>, Option<Tenure>),
+    (timeout, tenure): (Option<Duration>, Option<LeaseTerm>),
 ) {
-    let _woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
+    let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let connection = Shared::from_server(attachment.server.way.speech.limits, io);
     let deadline = Deadline::default();
-    let mut driver = Driver { wire: Wire::new(connection), attachment, deadline, tenure, is_listed: false };
-    driver.deadline.after(Instant::now(), patience);
-    driver.wire.take(received);
+    let mut driver = Driver { wire: H2Io::new(connection), attachment, deadline, tenure, is_listed: false };
+    driver.deadline.after(Instant::now(), timeout);
+    driver.wire.process(received);
     poll_fn(|cx| driver.poll(cx)).await;
 }
 
@@ -87,7 +87,7 @@ impl Driver {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.wire.connection.lock().drive(cx.waker());
         loop {
-            if self.tenure.as_ref().is_some_and(Tenure::is_over) {
+            if self.tenure.as_ref().is_some_and(LeaseTerm::is_over) {
                 if let Some(io) = self.wire.connection.io() {
                     io.reset_on_close();
                 }
@@ -112,10 +112,10 @@ impl Driver {
                 server
                     .arrivals
                     .all()
-                    .push(Arrived { connection: self.wire.connection.clone(), name: name.clone() });
+                    .push(ReverseConnection { connection: self.wire.connection.clone(), name: name.clone() });
             }
-            let heard = if is_flooded { Poll::Pending } else { self.wire.poll_hear(cx) };
-            match heard {
+            let received_more = if is_flooded { Poll::Pending } else { self.wire.poll_receive(cx) };
+            match received_more {
                 Poll::Ready(true) => {}
                 Poll::Ready(false) => return Poll::Ready(()),
                 Poll::Pending if self.deadline.poll(cx) => return Poll::Ready(()),
@@ -127,7 +127,7 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.attachment.server.arrivals.forget(&self.wire.connection);
+        self.attachment.server.arrivals.remove(&self.wire.connection);
         self.wire.connection.lock().lose();
     }
 }

@@ -1,9 +1,9 @@
 //! Multiplexed HTTP/2 connections to servers. Each is driven by a task on one thread, until a
 //! thread without a usable connection takes it over.
 
-use super::Wire;
-use super::introduce::identity;
+use super::H2Io;
 use super::pool::PURGE_DELAY;
+use super::proxy_header::reuse_key;
 use crate::exchange::Exchange;
 use crate::http::Link;
 use crate::http::h2::{Shared, Stream};
@@ -19,7 +19,7 @@ use std::time::Instant;
 
 /// Restriction on which exchanges may use a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
+enum Sharing {
     /// Only exchanges of the client connection with this number.
     Private(u64),
     /// Only exchanges of the client connection with this number, until one response has completed.
@@ -29,17 +29,17 @@ enum Use {
 }
 
 /// An HTTP/2 connection in this thread's pool.
-struct Kept {
+struct Pooled {
     connection: Shared,
     server: Arc<Server>,
     /// Destination address.
     to: ServerAddress,
-    /// Reuse key (see [`identity`]).
-    said: Box<[u8]>,
+    /// Reuse key (see [`reuse_key`]).
+    reuse_key: Box<[u8]>,
     marking: Marking,
-    may_use: Use,
+    may_use: Sharing,
     /// The connection's takeover count when this thread acquired it.
-    moves: u32,
+    takeovers: u32,
 }
 
 /// A connection that any thread may take over while it is idle.
@@ -47,7 +47,7 @@ struct Kept {
 struct Offer {
     connection: Shared,
     to: ServerAddress,
-    said: Box<[u8]>,
+    reuse_key: Box<[u8]>,
     marking: Marking,
 }
 
@@ -61,26 +61,26 @@ impl Offers {
     }
 }
 
-impl Kept {
+impl Pooled {
     /// Makes the connection available for takeover by other threads while it is idle.
     fn offer(&self) {
-        let (connection, to, said) = (self.connection.clone(), self.to.clone(), self.said.clone());
-        self.server.offers.all().push(Offer { connection, to, said, marking: self.marking });
+        let (connection, to, key) = (self.connection.clone(), self.to.clone(), self.reuse_key.clone());
+        self.server.offers.all().push(Offer { connection, to, reuse_key: key, marking: self.marking });
     }
 }
 
 thread_local! {
     /// This thread's HTTP/2 connections, indexed by the server's `uid`.
-    static KEPT: RefCell<Vec<Vec<Kept>>> = const { RefCell::new(Vec::new()) };
+    static POOL: RefCell<Vec<Vec<Pooled>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Calls `act` with this thread's connections to `server`.
-fn with_kept<T>(server: &Server, act: impl FnOnce(&mut Vec<Kept>) -> T) -> T {
-    KEPT.with_borrow_mut(|kept| {
-        if kept.len() <= server.uid {
-            kept.resize_with(server.uid + 1, Vec::new);
+fn with_pool<T>(server: &Server, act: impl FnOnce(&mut Vec<Pooled>) -> T) -> T {
+    POOL.with_borrow_mut(|pooled| {
+        if pooled.len() <= server.uid {
+            pooled.resize_with(server.uid + 1, Vec::new);
         }
-        act(&mut kept[server.uid])
+        act(&mut pooled[server.uid])
     })
 }
 
@@ -90,25 +90,25 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
         return server.arrivals.take(server.way.name(exchange).as_deref());
     }
     let first = exchange.session.requests == 1;
-    let own = with_kept(server, |kept| {
-        if kept.is_empty() {
+    let own = with_pool(server, |pooled| {
+        if pooled.is_empty() {
             return None;
         }
-        let (to, said) = (server.reach(exchange.dst()), identity(server, exchange));
+        let (to, key) = (server.reach(exchange.dst()), reuse_key(server, exchange));
         let own = exchange.session.number;
-        kept.iter().find_map(|kept| {
-            let may = match kept.may_use {
-                Use::Private(number) | Use::Unproven(number) => number == own,
+        pooled.iter().find_map(|pooled| {
+            let may = match pooled.may_use {
+                Sharing::Private(number) | Sharing::Unproven(number) => number == own,
                 // The server may be closing an idle connection, and a client's first request could
                 // not be retried.
-                Use::All => !first || reuse != HttpReuse::Safe || !kept.connection.lock().is_idle(),
+                Sharing::All => !first || reuse != HttpReuse::Safe || !pooled.connection.lock().is_idle(),
             };
             let suits = may
-                && Arc::ptr_eq(&kept.server, server)
-                && kept.to == to
-                && *kept.said == *said
-                && kept.marking == exchange.server_marking;
-            suits.then(|| kept.connection.open()).flatten()
+                && Arc::ptr_eq(&pooled.server, server)
+                && pooled.to == to
+                && *pooled.reuse_key == *key
+                && pooled.marking == exchange.server_marking;
+            suits.then(|| pooled.connection.open()).flatten()
         })
     });
     if own.is_some() || (first && reuse == HttpReuse::Safe) {
@@ -120,23 +120,23 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
 /// Moves an idle connection from another thread to this one and opens a stream on it.
 #[cold]
 fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
-    let (to, said) = (server.reach(exchange.dst()), identity(server, exchange));
+    let (to, key) = (server.reach(exchange.dst()), reuse_key(server, exchange));
     let marking = exchange.server_marking;
     let offers = server.offers.all();
     let mut suitable =
-        offers.iter().filter(|offer| offer.to == to && *offer.said == *said && offer.marking == marking);
+        offers.iter().filter(|offer| offer.to == to && *offer.reuse_key == *key && offer.marking == marking);
     let connection = suitable.find(|offer| offer.connection.take_over())?.connection.clone();
     drop(offers);
-    let kept = Kept {
+    let pooled = Pooled {
         connection: connection.clone(),
         server: Arc::clone(server),
         to,
-        said: said.into(),
+        reuse_key: key.into(),
         marking,
-        may_use: Use::All,
-        moves: connection.lock().moves(),
+        may_use: Sharing::All,
+        takeovers: connection.lock().moves(),
     };
-    with_kept(server, |all| all.push(kept));
+    with_pool(server, |all| all.push(pooled));
     let stream = connection.open();
     tokio::spawn(Driver::new(connection, Arc::clone(server)).run());
     stream
@@ -147,50 +147,52 @@ fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
 pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Stream {
     let connection = Shared::to_server(server.way.speech.limits, io);
     let number = exchange.session.number;
-    let kept = Kept {
+    let pooled = Pooled {
         connection: connection.clone(),
         server: Arc::clone(server),
         to: server.reach(exchange.dst()),
-        said: identity(server, exchange).into(),
+        reuse_key: reuse_key(server, exchange).into(),
         marking: exchange.server_marking,
         may_use: match reuse {
-            HttpReuse::Never => Use::Private(number),
-            HttpReuse::Safe | HttpReuse::Aggressive => Use::Unproven(number),
-            HttpReuse::Always => Use::All,
+            HttpReuse::Never => Sharing::Private(number),
+            HttpReuse::Safe | HttpReuse::Aggressive => Sharing::Unproven(number),
+            HttpReuse::Always => Sharing::All,
         },
-        moves: 0,
+        takeovers: 0,
     };
     // If the connection allows no stream at all, return a dummy stream that never receives data.
     let stream = connection.open().unwrap_or_else(|| connection.stream(usize::MAX));
-    if kept.may_use == Use::All {
-        kept.offer();
+    if pooled.may_use == Sharing::All {
+        pooled.offer();
     }
-    with_kept(server, |all| all.push(kept));
+    with_pool(server, |all| all.push(pooled));
     tokio::spawn(Driver::new(connection, Arc::clone(server)).run());
     stream
 }
 
 /// Records that a response completed on `stream`, which allows wider reuse. `bound` means that the
 /// server authenticated the connection, so other clients must not use it.
-pub(crate) fn proven(server: &Server, stream: &Stream, bound: bool) {
+pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
     if server.connects_itself() {
         if bound {
-            server.arrivals.forget(stream.shared());
+            server.arrivals.remove(stream.shared());
             stream.shared().lock().leave();
         }
         return;
     }
-    with_kept(server, |kept| {
-        let Some(kept) = kept.iter_mut().find(|kept| kept.connection.is(stream.shared())) else { return };
-        kept.may_use = match kept.may_use {
-            Use::Unproven(number) if bound => Use::Private(number),
-            Use::Unproven(_) => {
-                kept.offer();
-                Use::All
+    with_pool(server, |pooled| {
+        let Some(pooled) = pooled.iter_mut().find(|pooled| pooled.connection.is(stream.shared())) else {
+            return;
+        };
+        pooled.may_use = match pooled.may_use {
+            Sharing::Unproven(number) if bound => Sharing::Private(number),
+            Sharing::Unproven(_) => {
+                pooled.offer();
+                Sharing::All
             }
-            Use::All if bound => {
-                kept.connection.lock().leave();
-                Use::All
+            Sharing::All if bound => {
+                pooled.connection.lock().leave();
+                Sharing::All
             }
             other => other,
         };
@@ -199,24 +201,24 @@ pub(crate) fn proven(server: &Server, stream: &Stream, bound: bool) {
 
 /// Clears this thread's pool of HTTP/2 connections.
 pub(crate) fn clear() {
-    KEPT.take();
+    POOL.take();
 }
 
 /// Task that performs the I/O of one connection.
 struct Driver {
-    wire: Wire,
+    wire: H2Io,
     server: Arc<Server>,
     deadline: Deadline,
     /// Time since which the connection has been idle.
     idle: Option<Instant>,
     /// The connection's takeover count when this task started.
-    moves: u32,
+    takeovers: u32,
 }
 
 impl Driver {
     fn new(connection: Shared, server: Arc<Server>) -> Self {
-        let moves = connection.lock().moves();
-        Self { wire: Wire::new(connection), server, deadline: Deadline::default(), idle: None, moves }
+        let takeovers = connection.lock().moves();
+        Self { wire: H2Io::new(connection), server, deadline: Deadline::default(), idle: None, takeovers }
     }
 
     async fn run(mut self) {
@@ -227,7 +229,7 @@ impl Driver {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         {
             let mut connection = self.wire.connection.lock();
-            if connection.moves() != self.moves {
+            if connection.moves() != self.takeovers {
                 return Poll::Ready(());
             }
             connection.drive(cx.waker());
@@ -240,13 +242,13 @@ impl Driver {
             }
             let (is_flooded, is_idle) = (connection.is_flooded(), connection.is_idle());
             drop(connection);
-            if self.rest(is_idle) {
+            if self.update_idle(is_idle) {
                 continue;
             }
             if is_flooded {
                 return Poll::Pending;
             }
-            if !ready!(self.poll_hear(cx)) {
+            if !ready!(self.poll_receive(cx)) {
                 return Poll::Ready(());
             }
         }
@@ -254,7 +256,7 @@ impl Driver {
 
     /// Updates the idle count and timer. Returns `true` if the connection became idle and is being
     /// closed instead of pooled.
-    fn rest(&mut self, is_idle: bool) -> bool {
+    fn update_idle(&mut self, is_idle: bool) -> bool {
         if is_idle == self.idle.is_some() {
             return false;
         }
@@ -266,17 +268,17 @@ impl Driver {
         }
         let config = &self.server.config;
         let others = self.server.idle.fetch_add(1, Relaxed);
-        let most = config.pool_max_conn.and_then(|most| u32::try_from(most).ok());
+        let max_idle = config.pool_max_conn.and_then(|max_idle| u32::try_from(max_idle).ok());
         let now = Instant::now();
         self.idle = Some(now);
-        self.wire.rest();
+        self.wire.shrink();
         let delay = config.pool_purge_delay.unwrap_or(PURGE_DELAY);
         self.deadline.after(now, Some(delay));
         let mut connection = self.wire.connection.lock();
         // A `pool-purge-delay` of zero disables pooling.
         let is_wanted = connection.room() > 0
             && !delay.is_zero()
-            && most.is_none_or(|most| others < most)
+            && max_idle.is_none_or(|max_idle| others < max_idle)
             && !self.server.retired.load(Relaxed);
         if !is_wanted {
             connection.leave();
@@ -286,16 +288,16 @@ impl Driver {
 
     /// Reads more frames and enforces the idle timeout. Returns `false` when the connection has
     /// ended.
-    fn poll_hear(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        let heard = self.wire.poll_hear(cx);
-        if heard.is_pending() && self.idle.is_some() && self.deadline.poll(cx) {
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        let received = self.wire.poll_receive(cx);
+        if received.is_pending() && self.idle.is_some() && self.deadline.poll(cx) {
             let mut connection = self.wire.connection.lock();
             // If an earlier GOAWAY is still unsent, close without waiting for it.
-            let is_told = connection.is_left();
+            let was_closing = connection.is_left();
             connection.leave();
-            return Poll::Ready(!is_told);
+            return Poll::Ready(!was_closing);
         }
-        heard
+        received
     }
 }
 
@@ -305,7 +307,7 @@ impl Drop for Driver {
             self.server.idle.fetch_sub(1, Relaxed);
         }
         let mut connection = self.wire.connection.lock();
-        let is_taken = connection.moves() != self.moves;
+        let is_taken = connection.moves() != self.takeovers;
         if is_taken {
             // This task may hold the socket's read waker, so wake the new owner.
             connection.stir();
@@ -314,9 +316,11 @@ impl Drop for Driver {
         }
         drop(connection);
         // The thread-local may already be destroyed during thread exit.
-        let _ = KEPT.try_with(|kept| {
-            if let Some(kept) = kept.borrow_mut().get_mut(self.server.uid) {
-                kept.retain(|kept| !kept.connection.is(&self.wire.connection) || kept.moves != self.moves);
+        let _ = POOL.try_with(|pooled| {
+            if let Some(pooled) = pooled.borrow_mut().get_mut(self.server.uid) {
+                pooled.retain(|pooled| {
+                    !pooled.connection.is(&self.wire.connection) || pooled.takeovers != self.takeovers
+                });
             }
         });
         if !is_taken {
@@ -328,8 +332,8 @@ impl Drop for Driver {
 /// Wraps a new connection in a link for `exchange`: a stream for HTTP/2, otherwise the connection
 /// itself.
 #[inline]
-pub(crate) fn carry(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
-    if server.way.speech.is_shared(&io, exchange) {
+pub(crate) fn into_link(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
+    if server.way.speech.is_h2(&io, exchange) {
         Link::Stream(begin(server, io, exchange, reuse))
     } else {
         Link::Own(io)

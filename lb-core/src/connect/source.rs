@@ -13,12 +13,12 @@ pub struct Source {
     address: Option<SocketAddr>,
     ports: Option<Ports>,
     interface: Option<String>,
-    foreign: Option<Foreign>,
+    foreign: Option<UseSrc>,
 }
 
 /// Non-local source address for transparent proxying (`usesrc`).
 #[derive(Debug)]
-enum Foreign {
+enum UseSrc {
     Fixed(SocketAddr),
     /// The client's address and port.
     Client,
@@ -47,7 +47,7 @@ impl Source {
             }
             _ => return Err("an address that is no IP address is not supported by lb yet".into()),
         };
-        let foreign = source.usesrc.as_ref().and_then(|words| words.first()).map(|word| Foreign::read(word));
+        let foreign = source.usesrc.as_ref().and_then(|words| words.first()).map(|word| UseSrc::parse(word));
         Ok(Self { address, ports, interface: source.interface.clone(), foreign: foreign.transpose()? })
     }
 
@@ -58,14 +58,14 @@ impl Source {
 
     /// Returns whether the source address depends on the client or request, which restricts
     /// connection reuse.
-    pub(crate) fn is_personal(&self) -> bool {
-        !matches!(self.foreign, None | Some(Foreign::Fixed(_)))
+    pub(crate) fn is_client_specific(&self) -> bool {
+        !matches!(self.foreign, None | Some(UseSrc::Fixed(_)))
     }
 
     /// Returns whether the source address comes from a request header, and so may differ for each
     /// request.
-    pub(crate) fn is_by_request(&self) -> bool {
-        matches!(self.foreign, Some(Foreign::Header(_)))
+    pub(crate) fn is_request_specific(&self) -> bool {
+        matches!(self.foreign, Some(UseSrc::Header(_)))
     }
 
     /// Returns the source to bind for `exchange`, or for a health check if it is `None`.
@@ -80,8 +80,8 @@ impl Source {
     }
 }
 
-impl Foreign {
-    fn read(word: &str) -> Result<Self, String> {
+impl UseSrc {
+    fn parse(word: &str) -> Result<Self, String> {
         match word {
             "client" => return Ok(Self::Client),
             "clientip" => return Ok(Self::ClientIp),
@@ -117,15 +117,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_of_usesrc() {
-        assert!(matches!(Foreign::read("client"), Ok(Foreign::Client)));
-        assert!(matches!(Foreign::read("clientip"), Ok(Foreign::ClientIp)));
-        assert!(matches!(Foreign::read("hdr_ip(x-forwarded-for,-1)"), Ok(Foreign::Header(_))));
-        assert!(matches!(Foreign::read("hdr_ip(x)"), Ok(Foreign::Header(_))));
-        assert!(matches!(Foreign::read("127.0.0.9"), Ok(Foreign::Fixed(address)) if address.port() == 0));
-        assert!(matches!(Foreign::read("127.0.0.9:7"), Ok(Foreign::Fixed(address)) if address.port() == 7));
+    fn parses_usesrc_arguments() {
+        assert!(matches!(UseSrc::parse("client"), Ok(UseSrc::Client)));
+        assert!(matches!(UseSrc::parse("clientip"), Ok(UseSrc::ClientIp)));
+        assert!(matches!(UseSrc::parse("hdr_ip(x-forwarded-for,-1)"), Ok(UseSrc::Header(_))));
+        assert!(matches!(UseSrc::parse("hdr_ip(x)"), Ok(UseSrc::Header(_))));
+        assert!(matches!(UseSrc::parse("127.0.0.9"), Ok(UseSrc::Fixed(address)) if address.port() == 0));
+        assert!(matches!(UseSrc::parse("127.0.0.9:7"), Ok(UseSrc::Fixed(address)) if address.port() == 7));
         for wrong in ["", "clients", "hdr_ip(x,y)", "host.test"] {
-            assert!(Foreign::read(wrong).is_err(), "{wrong}");
+            assert!(UseSrc::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Consul discovery: follows the passing instances of a service with blocking queries (Consul HTTP
 //! API, "List Service Instances for Service" and "Blocking Queries").
 
-use super::{Discovery, Found, MAX_RESPONSE, plain};
+use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
 use crate::http_client::{self, Request};
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Maximum wait of a blocking query, in seconds. Consul adds up to 1/16 as jitter.
-const WAIT: u32 = 20;
+const BLOCKING_WAIT_SECS: u32 = 20;
 /// Time allowed for resolving all host names of one response.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limit on concurrent lookups, below the size of the resolver's queue.
@@ -26,7 +26,7 @@ pub(super) struct Service {
     /// The last known address of each host name in the current response.
     hosts: HashMap<String, IpAddr>,
     /// The servers of the last unfiltered response that no filtered response has listed since.
-    complete: Vec<Found>,
+    complete: Vec<DiscoveredServer>,
 }
 
 #[derive(Deserialize)]
@@ -73,10 +73,10 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the request fails or the response is unusable.
-    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
         let url = match self.index {
             0 => self.url.clone(),
-            index => format!("{}&index={index}&wait={WAIT}s", self.url),
+            index => format!("{}&index={index}&wait={BLOCKING_WAIT_SECS}s", self.url),
         };
         let headers: Vec<_> = self.token.iter().map(|token| ("X-Consul-Token", token.as_str())).collect();
         let before = std::mem::take(&mut self.index);
@@ -147,20 +147,24 @@ impl Instance {
 }
 
 /// Converts instances to servers. Also returns a warning if any had to be skipped.
-fn servers(instances: &[Instance], hosts: &HashMap<String, IpAddr>) -> (Vec<Found>, Option<String>) {
+fn servers(
+    instances: &[Instance],
+    hosts: &HashMap<String, IpAddr>,
+) -> (Vec<DiscoveredServer>, Option<String>) {
     let heaviest = instances.iter().filter_map(Instance::weight).max().unwrap_or(0).max(MAX_WEIGHT);
     let scale = |weight: u64| ((weight * MAX_WEIGHT + heaviest / 2) / heaviest).max(weight.min(1)) as u32;
     let (mut found, mut warning) = (Vec::new(), None);
     for instance in instances {
         // A service id is only unique on its node.
-        let name = plain(&format!("{}.{}", instance.node.node, instance.service.id));
+        let name = sanitise_name(&format!("{}.{}", instance.node.node, instance.service.id));
         let ip = instance.host().parse().ok().or_else(|| hosts.get(instance.host()).copied());
         match (ip, instance.service.port) {
             (_, 0) => warning = Some(format!("skipping '{name}', which has no port")),
             (None, _) => {
-                warning = Some(format!("skipping '{name}': cannot resolve '{}'", plain(instance.host())))
+                warning =
+                    Some(format!("skipping '{name}': cannot resolve '{}'", sanitise_name(instance.host())))
             }
-            (Some(ip), port) => found.push(Found {
+            (Some(ip), port) => found.push(DiscoveredServer {
                 name,
                 address: SocketAddr::new(ip, port),
                 weight: instance.weight().map(scale),

@@ -1,7 +1,7 @@
 //! Docker discovery: polls the Docker socket every two seconds for running containers with a label
 //! (Docker Engine API, "List containers").
 
-use super::{Discovery, Found, MAX_RESPONSE, plain};
+use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
 use crate::http_client::{Request, encode_query};
 use haproxy_cfg_parser::model::Docker;
 use serde::Deserialize;
@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Polling state for one `discover docker` directive.
 pub(super) struct Containers {
     line: Docker,
     url: String,
-    last: Option<Vec<Found>>,
+    last: Option<Vec<DiscoveredServer>>,
 }
 
 #[derive(Deserialize)]
@@ -52,32 +52,32 @@ impl Containers {
     ///
     /// # Errors
     /// Fails if a request fails or the response is unusable.
-    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
         loop {
             let socket = &*self.line.socket;
             let request = Request { socket: Some(socket), ..Request::get(&self.url) };
-            let told = |why: String| format!("docker at {socket}: {why}");
+            let with_context = |why: String| format!("docker at {socket}: {why}");
             // After a failure the next result is returned even if it is unchanged.
             let previous = self.last.take();
-            let answer = request.send(MAX_RESPONSE).await.map_err(told)?;
+            let answer = request.send(MAX_RESPONSE).await.map_err(with_context)?;
             if answer.status != 200 {
-                return Err(told(format!("status {}", answer.status)));
+                return Err(with_context(format!("status {}", answer.status)));
             }
-            let (there, warning) = read(&answer.body, &self.line).map_err(told)?;
+            let (discovered, warning) = read(&answer.body, &self.line).map_err(with_context)?;
             discovery.warn_once(warning);
-            self.last = Some(there.clone());
+            self.last = Some(discovered.clone());
             if self.last != previous {
-                return Ok(there);
+                return Ok(discovered);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Returns the usable containers, and a warning if the choice of network is ambiguous.
-fn read(body: &[u8], line: &Docker) -> Result<(Vec<Found>, Option<String>), String> {
+fn read(body: &[u8], line: &Docker) -> Result<(Vec<DiscoveredServer>, Option<String>), String> {
     let all: Vec<Container> = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let (mut there, mut warning) = (Vec::new(), None);
+    let (mut discovered, mut warning) = (Vec::new(), None);
     for container in all {
         if ["(unhealthy)", "(health: starting)"].iter().any(|health| container.status.ends_with(health)) {
             continue;
@@ -96,10 +96,14 @@ fn read(body: &[u8], line: &Docker) -> Result<(Vec<Found>, Option<String>), Stri
                     .into(),
             );
         }
-        there.push(Found { name: plain(name), address: SocketAddr::new(ip, line.port), weight: None });
+        discovered.push(DiscoveredServer {
+            name: sanitise_name(name),
+            address: SocketAddr::new(ip, line.port),
+            weight: None,
+        });
     }
-    there.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok((there, warning))
+    discovered.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok((discovered, warning))
 }
 
 #[cfg(test)]

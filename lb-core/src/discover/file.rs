@@ -1,21 +1,21 @@
 //! File discovery: one `NAME IP:PORT [weight N]` line per server. The file is polled for changes.
 
-use super::Found;
+use super::DiscoveredServer;
 use crate::privileged;
 use std::collections::HashSet;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polling state for one server list file.
-pub(super) struct Watched {
+pub(super) struct FileSource {
     path: String,
     /// Hash of the content that was read last.
     digest: Option<u128>,
 }
 
-impl Watched {
+impl FileSource {
     pub(super) fn new(path: &str) -> Self {
         Self { path: path.to_owned(), digest: None }
     }
@@ -24,7 +24,7 @@ impl Watched {
     ///
     /// # Errors
     /// Fails if the file cannot be read or is invalid.
-    pub(super) async fn next(&mut self) -> Result<Vec<Found>, String> {
+    pub(super) async fn next(&mut self) -> Result<Vec<DiscoveredServer>, String> {
         loop {
             let previous = self.digest.take();
             let content =
@@ -32,10 +32,10 @@ impl Watched {
             self.digest = Some(xxh3_128(&content));
             if self.digest != previous {
                 return decode(&content)
-                    .and_then(|text| read(&text))
+                    .and_then(|text| parse(&text))
                     .map_err(|why| format!("{}: {why}", self.path));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -53,7 +53,7 @@ fn decode(content: &[u8]) -> Result<String, String> {
 ///
 /// # Errors
 /// Reports the first invalid line. The whole file is rejected, because it may be half written.
-fn read(text: &str) -> Result<Vec<Found>, String> {
+fn parse(text: &str) -> Result<Vec<DiscoveredServer>, String> {
     let mut names = HashSet::new();
     let mut all = Vec::new();
     for (line, number) in text.lines().zip(1..) {
@@ -73,7 +73,7 @@ fn read(text: &str) -> Result<Vec<Found>, String> {
         if !names.insert(name) {
             return Err(wrong("the name stands in a line before"));
         }
-        all.push(Found { name: name.to_owned(), address, weight: weight.flatten() });
+        all.push(DiscoveredServer { name: name.to_owned(), address, weight: weight.flatten() });
     }
     Ok(all)
 }
@@ -86,14 +86,14 @@ mod tests {
     #[test]
     fn reads_files_as_editors_save_them() {
         let all =
-            read(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3").unwrap());
+            parse(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3").unwrap());
         assert_eq!(all.unwrap().iter().map(|found| &*found.name).collect::<Vec<_>>(), ["a", "b", "c"]);
         assert!(decode(b"\xff\xfea\0").unwrap_err().contains("UTF-16"));
     }
 
     #[test]
     fn lines_are_servers() {
-        let all = read("# two\n\n a 127.0.0.1:80\nb [::1]:81 weight 7 # here\n").unwrap();
+        let all = parse("# two\n\n a 127.0.0.1:80\nb [::1]:81 weight 7 # here\n").unwrap();
         let expected = [("a", "127.0.0.1:80", None), ("b", "[::1]:81", Some(7))];
         assert_eq!(all.len(), 2);
         for (found, (name, address, weight)) in all.iter().zip(expected) {
@@ -108,7 +108,7 @@ mod tests {
             ("a 127.0.0.1:80 weight 257", "line 1: a weight"),
             ("a 127.0.0.1:80\na 127.0.0.1:81", "line 2: the name"),
         ] {
-            assert!(read(text).unwrap_err().starts_with(why), "{text}");
+            assert!(parse(text).unwrap_err().starts_with(why), "{text}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Kubernetes discovery: lists and then watches a service's EndpointSlices for ready endpoints
 //! (Kubernetes API concepts, "Efficient detection of changes").
 
-use super::{Discovery, Found, MAX_RESPONSE, plain};
+use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
 use crate::http_client::{Lines, Request, encode_query};
 use crate::privileged;
 use haproxy_cfg_parser::model::Kubernetes;
@@ -117,13 +117,13 @@ impl Slices {
     ///
     /// # Errors
     /// Fails if a request fails or the response is unusable.
-    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
         if let Err(why) = self.await_change(discovery).await {
             // Events may have been missed, so the next call lists again.
             (self.version, self.watch) = (None, None);
             return Err(format!("{}: {why}", self.url));
         }
-        found(self.slices.values(), self.line.port.as_deref())
+        ready_servers(self.slices.values(), self.line.port.as_deref())
     }
 
     /// Updates the slices from a list or from one batch of events.
@@ -239,7 +239,10 @@ fn headers(token: &Option<String>) -> Vec<(&'static str, &str)> {
 
 /// Converts the ready endpoints to servers. A dual-stack endpoint appears once, with its IPv4
 /// address.
-fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Result<Vec<Found>, String> {
+fn ready_servers<'a>(
+    slices: impl Iterator<Item = &'a Slice>,
+    port: Option<&str>,
+) -> Result<Vec<DiscoveredServer>, String> {
     let (mut all, mut port_names) = (BTreeMap::new(), BTreeSet::new());
     for slice in slices {
         let ports = slice
@@ -248,7 +251,8 @@ fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Res
             .flatten()
             .filter(|known| known.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
         let mut ports = ports.filter(|known| port.is_none_or(|name| known.name.as_deref() == Some(name)));
-        port_names.extend(ports.clone().map(|known| plain(known.name.as_deref().unwrap_or_default())));
+        port_names
+            .extend(ports.clone().map(|known| sanitise_name(known.name.as_deref().unwrap_or_default())));
         let Some(port) = ports.find_map(|known| known.port) else { continue };
         for endpoint in slice.endpoints.iter().flatten().filter(|one| one.conditions.ready != Some(false)) {
             // An endpoint's addresses are interchangeable, so use the first.
@@ -258,8 +262,9 @@ fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Res
             };
             let name =
                 endpoint.target_ref.as_ref().map(|target| &target.name).filter(|name| !name.is_empty());
-            let name = name.map_or_else(|| plain(&ip.to_string()), |name| plain(name));
-            let found = Found { name: name.clone(), address: SocketAddr::new(ip, port), weight: None };
+            let name = name.map_or_else(|| sanitise_name(&ip.to_string()), |name| sanitise_name(name));
+            let found =
+                DiscoveredServer { name: name.clone(), address: SocketAddr::new(ip, port), weight: None };
             if slice.address_type == "IPv4" {
                 all.insert(name, found);
             } else {
@@ -292,11 +297,11 @@ mod tests {
         )
         .unwrap();
         let all = |port| {
-            let all = found(list.items.iter(), port).unwrap();
+            let all = ready_servers(list.items.iter(), port).unwrap();
             all.into_iter().map(|one| format!("{} {}", one.name, one.address)).collect::<Vec<_>>()
         };
         assert_eq!(all(Some("http")), ["127.0.0.4 127.0.0.4:80", "web-a 127.0.0.2:80"]);
-        assert!(found(list.items.iter(), None).unwrap_err().contains("(admin, http)"));
+        assert!(ready_servers(list.items.iter(), None).unwrap_err().contains("(admin, http)"));
         assert!(all(Some("absent")).is_empty());
     }
 }

@@ -21,7 +21,7 @@ const MAX_RESPONSE: usize = 64 << 20;
 
 /// A server reported by a discovery source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct DiscoveredServer {
     /// The server's name, unique within the source.
     pub name: String,
     /// The server's IP address and port.
@@ -32,27 +32,27 @@ pub struct Found {
 
 /// State of a discovered server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum ServerStatus {
     /// The server is in the backend.
     Serving,
     /// Removed from the source. Receives no new traffic and is deleted once its last connection
     /// closes.
-    Leaving,
+    Draining,
     /// Rejected by the backend. Retried when its entry in the source changes.
     Refused,
 }
 
 /// A change to apply to the backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ServerChange {
     /// Add a new server.
-    Add(Found),
+    Add(DiscoveredServer),
     /// Restore a server that was draining.
-    Return(Found),
+    Restore(DiscoveredServer),
     /// Change a server's address or weight.
-    Alter(Found),
+    Update(DiscoveredServer),
     /// Stop sending new traffic to a server.
-    Leave(String),
+    Drain(String),
     /// Delete a drained server if it has no connections.
     Delete(String),
 }
@@ -70,11 +70,11 @@ pub struct Discovery {
     staged_connector: ArcSwapOption<Connector>,
     /// The last warning about the source's data, which is not repeated.
     last_warning: Mutex<String>,
-    known: Mutex<BTreeMap<String, (Found, Place)>>,
+    known: Mutex<BTreeMap<String, (DiscoveredServer, ServerStatus)>>,
 }
 
 /// Replaces characters that are invalid in a server name with `_`.
-fn plain(name: &str) -> String {
+fn sanitise_name(name: &str) -> String {
     let plain =
         |c: char| if c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':') { c } else { '_' };
     name.chars().map(plain).collect()
@@ -114,65 +114,72 @@ impl Discovery {
     fn warn_once(&self, warning: Option<String>) {
         let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(text) = warning.as_ref().filter(|text| **text != *last) {
-            process::tell(Severity::Warning, &format!("backend '{}': discover: {text}.", self.backend));
+            process::report(Severity::Warning, &format!("backend '{}': discover: {text}.", self.backend));
         }
         *last = warning.unwrap_or_default();
     }
 
     /// Returns the changes that make the backend match the discovered servers, limited to `max`
     /// servers.
-    pub(crate) fn steps(&self, there: &[Found]) -> Vec<Step> {
+    pub(crate) fn diff(&self, discovered: &[DiscoveredServer]) -> Vec<ServerChange> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let there: BTreeMap<&str, &Found> = there.iter().map(|found| (&*found.name, found)).collect();
-        let there: BTreeMap<_, _> = there.into_iter().take(self.line.max).collect();
+        let discovered: BTreeMap<&str, &DiscoveredServer> =
+            discovered.iter().map(|found| (&*found.name, found)).collect();
+        let discovered: BTreeMap<_, _> = discovered.into_iter().take(self.line.max).collect();
         let mut steps = Vec::new();
-        for (name, &found) in &there {
+        for (name, &found) in &discovered {
             match known.get(*name) {
-                None => steps.push(Step::Add(found.clone())),
-                Some((before, Place::Refused)) if before != found => steps.push(Step::Add(found.clone())),
-                Some((_, Place::Leaving)) => steps.push(Step::Return(found.clone())),
-                Some((before, Place::Serving)) if before != found => steps.push(Step::Alter(found.clone())),
+                None => steps.push(ServerChange::Add(found.clone())),
+                Some((before, ServerStatus::Refused)) if before != found => {
+                    steps.push(ServerChange::Add(found.clone()))
+                }
+                Some((_, ServerStatus::Draining)) => steps.push(ServerChange::Restore(found.clone())),
+                Some((before, ServerStatus::Serving)) if before != found => {
+                    steps.push(ServerChange::Update(found.clone()))
+                }
                 Some(_) => {}
             }
         }
         // Removals come last, so that the backend is never empty when all servers are replaced.
-        for (name, (_, place)) in known.iter().filter(|(name, _)| !there.contains_key(name.as_str())) {
-            if *place == Place::Serving {
-                steps.push(Step::Leave(name.clone()));
+        for (name, (_, place)) in known.iter().filter(|(name, _)| !discovered.contains_key(name.as_str())) {
+            if *place == ServerStatus::Serving {
+                steps.push(ServerChange::Drain(name.clone()));
             }
-            steps.push(Step::Delete(name.clone()));
+            steps.push(ServerChange::Delete(name.clone()));
         }
         steps
     }
 
     /// Returns the pending deletions of draining servers.
-    pub(crate) fn leaving(&self) -> Vec<Step> {
+    pub(crate) fn pending_deletions(&self) -> Vec<ServerChange> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let leaving = known.iter().filter(|(_, (_, place))| *place == Place::Leaving);
-        leaving.map(|(name, _)| Step::Delete(name.clone())).collect()
+        let leaving = known.iter().filter(|(_, (_, place))| *place == ServerStatus::Draining);
+        leaving.map(|(name, _)| ServerChange::Delete(name.clone())).collect()
     }
 
     /// Records whether a change was applied.
-    pub(crate) fn note(&self, step: Step, done: bool) {
+    pub(crate) fn record(&self, step: ServerChange, done: bool) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         match (step, done) {
-            (Step::Add(found) | Step::Return(found) | Step::Alter(found), true) => {
-                known.insert(found.name.clone(), (found, Place::Serving));
+            (ServerChange::Add(found) | ServerChange::Restore(found) | ServerChange::Update(found), true) => {
+                known.insert(found.name.clone(), (found, ServerStatus::Serving));
             }
-            (Step::Add(found), false) => {
-                known.insert(found.name.clone(), (found, Place::Refused));
+            (ServerChange::Add(found), false) => {
+                known.insert(found.name.clone(), (found, ServerStatus::Refused));
             }
-            (Step::Leave(name), true) => {
+            (ServerChange::Drain(name), true) => {
                 if let Some((_, place)) = known.get_mut(&name) {
-                    *place = Place::Leaving;
+                    *place = ServerStatus::Draining;
                 }
             }
-            (Step::Delete(name), true) => drop(known.remove(&name)),
+            (ServerChange::Delete(name), true) => drop(known.remove(&name)),
             // The server still has connections.
-            (Step::Delete(_), false) => {}
+            (ServerChange::Delete(_), false) => {}
             // The server was deleted by other means; treat it as new next time.
             (
-                Step::Return(Found { name, .. }) | Step::Alter(Found { name, .. }) | Step::Leave(name),
+                ServerChange::Restore(DiscoveredServer { name, .. })
+                | ServerChange::Update(DiscoveredServer { name, .. })
+                | ServerChange::Drain(name),
                 false,
             ) => {
                 known.remove(&name);
@@ -181,9 +188,13 @@ impl Discovery {
     }
 
     /// Returns the discovered servers that a new plan must include.
-    pub(crate) fn present(&self) -> Vec<Found> {
+    pub(crate) fn present(&self) -> Vec<DiscoveredServer> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.values().filter(|(_, place)| *place != Place::Refused).map(|(found, _)| found.clone()).collect()
+        known
+            .values()
+            .filter(|(_, place)| *place != ServerStatus::Refused)
+            .map(|(found, _)| found.clone())
+            .collect()
     }
 }
 
@@ -191,8 +202,12 @@ impl Discovery {
 mod tests {
     use super::*;
 
-    fn found(name: &str, port: u16) -> Found {
-        Found { name: name.into(), address: SocketAddr::from(([127, 0, 0, 1], port)), weight: None }
+    fn found(name: &str, port: u16) -> DiscoveredServer {
+        DiscoveredServer {
+            name: name.into(),
+            address: SocketAddr::from(([127, 0, 0, 1], port)),
+            weight: None,
+        }
     }
 
     fn discovery(max: usize) -> Discovery {
@@ -202,16 +217,16 @@ mod tests {
     }
 
     /// Applies all changes; those for servers named in `refused` fail.
-    fn take(discovery: &Discovery, there: &[Found], refused: &[&str]) -> Vec<Step> {
-        let steps = discovery.steps(there);
+    fn take(discovery: &Discovery, discovered: &[DiscoveredServer], refused: &[&str]) -> Vec<ServerChange> {
+        let steps = discovery.diff(discovered);
         for step in &steps {
-            let (Step::Add(Found { name, .. })
-            | Step::Return(Found { name, .. })
-            | Step::Alter(Found { name, .. })
-            | Step::Leave(name)
-            | Step::Delete(name)) = step;
-            let is_leave = matches!(step, Step::Leave(_));
-            discovery.note(step.clone(), is_leave || !refused.contains(&name.as_str()));
+            let (ServerChange::Add(DiscoveredServer { name, .. })
+            | ServerChange::Restore(DiscoveredServer { name, .. })
+            | ServerChange::Update(DiscoveredServer { name, .. })
+            | ServerChange::Drain(name)
+            | ServerChange::Delete(name)) = step;
+            let is_leave = matches!(step, ServerChange::Drain(_));
+            discovery.record(step.clone(), is_leave || !refused.contains(&name.as_str()));
         }
         steps
     }
@@ -220,30 +235,33 @@ mod tests {
     fn servers_come_move_leave_and_return() {
         let one = discovery(9);
         let (a, b) = (found("a", 1), found("b", 2));
-        assert_eq!(take(&one, &[b.clone(), a.clone()], &[]), [Step::Add(a.clone()), Step::Add(b.clone())]);
+        assert_eq!(
+            take(&one, &[b.clone(), a.clone()], &[]),
+            [ServerChange::Add(a.clone()), ServerChange::Add(b.clone())]
+        );
         assert_eq!(take(&one, &[a.clone(), b.clone()], &[]), []);
         let moved = found("a", 3);
-        assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [Step::Alter(moved.clone())]);
+        assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [ServerChange::Update(moved.clone())]);
         // The server still has connections.
-        let gone = [Step::Leave("b".into()), Step::Delete("b".into())];
+        let gone = [ServerChange::Drain("b".into()), ServerChange::Delete("b".into())];
         assert_eq!(take(&one, std::slice::from_ref(&moved), &["b"]), gone);
-        assert_eq!(one.leaving(), [Step::Delete("b".into())]);
-        assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [Step::Return(b)]);
+        assert_eq!(one.pending_deletions(), [ServerChange::Delete("b".into())]);
+        assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [ServerChange::Restore(b)]);
         assert_eq!(take(&one, &[moved], &[]), gone);
-        assert!(one.leaving().is_empty() && one.present().len() == 1);
+        assert!(one.pending_deletions().is_empty() && one.present().len() == 1);
     }
 
     #[test]
-    fn one_that_is_refused_is_not_tried_until_it_changes() {
+    fn rejected_server_is_retried_only_after_it_changes() {
         let one = discovery(9);
         assert_eq!(take(&one, &[found("a", 1)], &["a"]).len(), 1);
         assert_eq!(take(&one, &[found("a", 1)], &[]), []);
         assert!(one.present().is_empty());
-        assert_eq!(take(&one, &[found("a", 2)], &[]), [Step::Add(found("a", 2))]);
+        assert_eq!(take(&one, &[found("a", 2)], &[]), [ServerChange::Add(found("a", 2))]);
     }
 
     #[test]
-    fn no_more_than_the_limit_are_taken() {
+    fn discovered_servers_are_limited_to_max() {
         let one = discovery(2);
         let all: Vec<_> = ["c", "a", "b"].iter().map(|name| found(name, 1)).collect();
         take(&one, &all, &[]);

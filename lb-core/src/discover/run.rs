@@ -3,9 +3,9 @@
 
 use super::consul::Service;
 use super::docker::Containers;
-use super::file::Watched;
+use super::file::FileSource;
 use super::kubernetes::Slices;
-use super::{Discovery, Found, Step};
+use super::{DiscoveredServer, Discovery, ServerChange};
 use crate::process;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Directory;
@@ -17,14 +17,14 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// Callback that applies changes to the running plan, if it still has the `discover` directive.
-pub(crate) type Maker = Rc<dyn Fn(&Arc<Discovery>, Vec<Step>)>;
+pub(crate) type ApplyChanges = Rc<dyn Fn(&Arc<Discovery>, Vec<ServerChange>)>;
 
 /// Initial and maximum delay before retrying a failed source.
-const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
 /// Minimum interval between updates, so that rapid changes are batched.
-const CALM: Duration = Duration::from_millis(200);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between attempts to delete draining servers.
-const LEAVING: Duration = Duration::from_secs(1);
+const DELETE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The discovery tasks of the running plan.
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub(crate) struct Tasks(Vec<(Arc<Discovery>, JoinHandle<()>)>);
 
 impl Tasks {
     /// Starts tasks for new `discover` directives and aborts those of removed ones.
-    pub(crate) fn serve(&mut self, lines: &[Arc<Discovery>], make: &Maker) {
+    pub(crate) fn serve(&mut self, lines: &[Arc<Discovery>], apply: &ApplyChanges) {
         self.0.retain(|(known, task)| {
             let stays = lines.iter().any(|line| Arc::ptr_eq(line, known));
             if !stays {
@@ -42,7 +42,7 @@ impl Tasks {
         });
         for line in lines {
             if !self.0.iter().any(|(known, _)| Arc::ptr_eq(line, known)) {
-                let task = crate::task::spawn_local(follow(Arc::clone(line), Rc::clone(make)));
+                let task = crate::task::spawn_local(follow(Arc::clone(line), Rc::clone(apply)));
                 self.0.push((Arc::clone(line), task));
             }
         }
@@ -57,7 +57,7 @@ impl Drop for Tasks {
 
 /// A discovery source, implemented in the module of the same name.
 enum Source {
-    File(Watched),
+    File(FileSource),
     Consul(Service),
     Docker(Containers),
     Kubernetes(Box<Slices>),
@@ -66,7 +66,7 @@ enum Source {
 impl Source {
     fn new(line: &Discovery) -> Self {
         match &line.line.directory {
-            Directory::File(path) => Self::File(Watched::new(path)),
+            Directory::File(path) => Self::File(FileSource::new(path)),
             Directory::Consul { url, service, token } => {
                 Self::Consul(Service::new(url, service, token.as_deref()))
             }
@@ -75,7 +75,7 @@ impl Source {
         }
     }
 
-    async fn next(&mut self, line: &Discovery) -> Result<Vec<Found>, String> {
+    async fn next(&mut self, line: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
         match self {
             Self::File(file) => file.next().await,
             Self::Consul(service) => service.next(line).await,
@@ -85,51 +85,55 @@ impl Source {
     }
 }
 
-async fn follow(line: Arc<Discovery>, make: Maker) {
+async fn follow(line: Arc<Discovery>, apply: ApplyChanges) {
     let mut source = Source::new(&line);
-    let tell = |severity, text: &str| {
-        process::tell(severity, &format!("backend '{}': discover: {text}", line.backend))
+    let report = |severity, text: &str| {
+        process::report(severity, &format!("backend '{}': discover: {text}", line.backend))
     };
-    let (mut pause, mut is_away, mut is_full) = (AGAIN.0, false, false);
+    let (mut pause, mut is_failing, mut is_full) = (RETRY_DELAY.0, false, false);
     loop {
-        match answer(&mut source, &line, &make).await {
-            Ok(there) => {
-                if is_away {
-                    tell(Severity::Notice, "the directory answers again.");
+        match next_update(&mut source, &line, &apply).await {
+            Ok(discovered) => {
+                if is_failing {
+                    report(Severity::Notice, "the directory answers again.");
                 }
                 let max = line.line.max;
-                if there.len() > max && !is_full {
-                    tell(
+                if discovered.len() > max && !is_full {
+                    report(
                         Severity::Warning,
-                        &format!("{} servers are known, and {max} are taken ('max').", there.len()),
+                        &format!("{} servers are known, and {max} are taken ('max').", discovered.len()),
                     );
                 }
-                (pause, is_away, is_full) = (AGAIN.0, false, there.len() > max);
-                make(&line, line.steps(&there));
-                sleep(CALM).await;
+                (pause, is_failing, is_full) = (RETRY_DELAY.0, false, discovered.len() > max);
+                apply(&line, line.diff(&discovered));
+                sleep(MIN_UPDATE_INTERVAL).await;
             }
             Err(why) => {
-                if !is_away {
-                    tell(Severity::Warning, &format!("{why}. The servers stay as they are."));
+                if !is_failing {
+                    report(Severity::Warning, &format!("{why}. The servers stay as they are."));
                 }
-                is_away = true;
+                is_failing = true;
                 sleep(pause).await;
-                pause = (pause * 2).min(AGAIN.1);
+                pause = (pause * 2).min(RETRY_DELAY.1);
             }
         }
     }
 }
 
 /// Waits for the source's next update, meanwhile deleting drained servers.
-async fn answer(source: &mut Source, line: &Arc<Discovery>, make: &Maker) -> Result<Vec<Found>, String> {
+async fn next_update(
+    source: &mut Source,
+    line: &Arc<Discovery>,
+    apply: &ApplyChanges,
+) -> Result<Vec<DiscoveredServer>, String> {
     let mut next = pin!(source.next(line));
     loop {
         tokio::select! {
             answer = &mut next => return answer,
-            () = sleep(LEAVING) => {
-                let leaving = line.leaving();
+            () = sleep(DELETE_RETRY_INTERVAL) => {
+                let leaving = line.pending_deletions();
                 if !leaving.is_empty() {
-                    make(line, leaving);
+                    apply(line, leaving);
                 }
             }
         }

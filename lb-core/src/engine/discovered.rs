@@ -1,8 +1,8 @@
 //! Applies the changes that service discovery reports to the running plan.
 
-use crate::admin::{Change, ServerState, Stage};
+use crate::admin::{ActivePlan, Change, ServerState};
 use crate::compile::{Plan, add_discovered, delete_servers, removable};
-use crate::discover::{Discovery, Found, Step};
+use crate::discover::{DiscoveredServer, Discovery, ServerChange};
 use crate::process;
 use crate::proxy::Backend;
 use crate::server::Server;
@@ -20,7 +20,7 @@ pub(super) fn lines(plan: &Plan) -> Vec<Arc<Discovery>> {
 }
 
 /// Applies `steps` on this node only; every node of a cluster queries the source itself.
-pub(super) fn make(stage: &Stage, line: &Arc<Discovery>, steps: Vec<Step>) {
+pub(super) fn apply_steps(stage: &ActivePlan, line: &Arc<Discovery>, steps: Vec<ServerChange>) {
     stage.with(|plan| {
         // A reload may have removed the line.
         let has_line =
@@ -32,10 +32,10 @@ pub(super) fn make(stage: &Stage, line: &Arc<Discovery>, steps: Vec<Step>) {
 }
 
 /// Adds and deletes servers in one batch each, because every edit copies the server list.
-fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
-    let additions: Vec<&Found> = steps
+fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChange>) {
+    let additions: Vec<&DiscoveredServer> = steps
         .iter()
-        .filter_map(|step| if let Step::Add(found) = step { Some(found) } else { None })
+        .filter_map(|step| if let ServerChange::Add(found) = step { Some(found) } else { None })
         .collect();
     let mut added = add_discovered(plan, backend, line, &additions).into_iter();
     delete_idle_in_bulk(plan, backend, &steps);
@@ -45,29 +45,30 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
     let mut deletions = Vec::new();
     for step in steps {
         let is_done = match &step {
-            Step::Add(found) => match added.next() {
+            ServerChange::Add(found) => match added.next() {
                 Some(Err(why)) => {
                     let (backend, name) = (&line.backend, &found.name);
                     let text =
                         format!("backend '{backend}': discover: server '{name}' cannot be added: {why}");
-                    process::tell(Severity::Warning, &text);
+                    process::report(Severity::Warning, &text);
                     false
                 }
                 _ => true,
             },
-            Step::Return(found) | Step::Alter(found) => {
+            ServerChange::Restore(found) | ServerChange::Update(found) => {
                 servers.get(found.name.as_str()).is_some_and(|server| {
                     let is_updated = update(plan, server, found).is_ok();
-                    if is_updated && matches!(step, Step::Return(_)) {
+                    if is_updated && matches!(step, ServerChange::Restore(_)) {
                         server.administer(ServerState::Ready);
                     }
                     is_updated
                 })
             }
-            Step::Leave(name) => {
+            ServerChange::Drain(name) => {
                 servers.get(name.as_str()).map(|server| server.administer(ServerState::Maint)).is_some()
             }
-            Step::Delete(name) => match servers.get(name.as_str()).filter(|server| server.discovered) {
+            ServerChange::Delete(name) => match servers.get(name.as_str()).filter(|server| server.discovered)
+            {
                 Some(server) => {
                     let is_removable = removable(plan, server).is_ok();
                     deletions.extend(is_removable.then(|| Arc::clone(server)));
@@ -76,7 +77,7 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
                 None => true,
             },
         };
-        line.note(step, is_done);
+        line.record(step, is_done);
     }
     delete_servers(plan, backend, &deletions);
 }
@@ -84,9 +85,9 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
 /// Deletes idle servers directly when many leave at once. Putting each into maintenance would count
 /// the whole backend for every log line. The first [`MAX_LOGGED_DEPARTURES`] still take the usual
 /// path.
-fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[Step]) {
+fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[ServerChange]) {
     let leaving =
-        steps.iter().filter_map(|step| if let Step::Leave(name) = step { Some(name) } else { None });
+        steps.iter().filter_map(|step| if let ServerChange::Drain(name) = step { Some(name) } else { None });
     let leaving: HashSet<&String> = leaving.skip(MAX_LOGGED_DEPARTURES).collect();
     let is_idle = |server: &Server| server.served.load(Relaxed) == 0 && server.queued.load(Relaxed) == 0;
     let list = backend.servers.load();
@@ -96,11 +97,11 @@ fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[Step]) {
     if !idle.is_empty() {
         delete_servers(plan, backend, &idle);
         let text = format!("backend '{}': discover: deleted {} idle servers.", backend.name, idle.len());
-        process::tell(Severity::Notice, &text);
+        process::report(Severity::Notice, &text);
     }
 }
 
-fn update(plan: &Plan, server: &Arc<Server>, found: &Found) -> Result<(), String> {
+fn update(plan: &Plan, server: &Arc<Server>, found: &DiscoveredServer) -> Result<(), String> {
     let (ip, port) = (Some(found.address.ip()), Some(found.address.port()));
     Change::Address { backend: server.backend.to_string(), server: found.name.clone(), ip, port }
         .apply(plan)?;

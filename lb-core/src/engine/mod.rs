@@ -9,15 +9,15 @@ use control::Control;
 pub use threads::admin;
 pub use yielding::Yielding;
 
+pub use crate::activity::{ThreadActivity, thread_activity};
 pub use crate::plan::current::{on_plan, refresh};
-pub use crate::pulse::{Pulse, pulse};
-pub use crate::thread::{Errands, Limit, Phase, RateLimit, Woken, phase, wake, with_waker};
+pub use crate::thread::{Limit, Mailboxes, Phase, PhaseWatch, RateLimit, phase, wake, watch_phase};
 
 use crate::check::ProbePolicy;
 use crate::compile::{self, Plan};
 use crate::extension::Extension;
-use crate::listen::{self, Sockets, Visitor};
-use crate::thread::Errand;
+use crate::listen::{self, ForwardedSession, Sockets};
+use crate::thread::ThreadJob;
 use crate::{admin, clock, process, service, stats};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
@@ -54,12 +54,12 @@ pub struct Hooks {
 pub(crate) struct Shared {
     pub(crate) plan: Arc<ArcSwap<Plan>>,
     /// Serialises runtime changes with reloads.
-    stage: Arc<admin::Stage>,
+    stage: Arc<admin::ActivePlan>,
     pub(crate) threads: usize,
     /// Reload counter. Threads pick up the new plan when it changes.
     pub(crate) reloads: watch::Sender<u64>,
     /// Sessions on plans older than this generation are terminated immediately.
-    pub(crate) ended: AtomicU64,
+    pub(crate) min_generation: AtomicU64,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) thread_start: Box<dyn Fn(usize) + Send + Sync>,
     pub(crate) admin: Arc<admin::Context>,
@@ -67,13 +67,13 @@ pub(crate) struct Shared {
     pub(crate) alive: Arc<AtomicU32>,
     /// Queue of runtime API sessions that did not arrive on a `stats socket`. The thread that takes
     /// the receiver serves them.
-    pub(crate) sessions: mpsc::Sender<Visitor>,
-    pub(crate) visitors: Mutex<Option<mpsc::Receiver<Visitor>>>,
+    pub(crate) sessions: mpsc::Sender<ForwardedSession>,
+    pub(crate) session_receiver: Mutex<Option<mpsc::Receiver<ForwardedSession>>>,
     /// The receiving end of each thread's mailbox, taken by that thread at startup.
-    pub(crate) errands: Vec<Mutex<Option<mpsc::Receiver<Errand>>>>,
+    pub(crate) mailboxes: Vec<Mutex<Option<mpsc::Receiver<ThreadJob>>>>,
     /// Plans replaced by reloads. They are kept until unused, so that no traffic thread pays for
     /// dropping one.
-    left: Arc<Mutex<Vec<Arc<Plan>>>>,
+    retired_plans: Arc<Mutex<Vec<Arc<Plan>>>>,
     /// For each thread, the listening sockets that it has not picked up yet.
     pub(crate) sockets: Vec<Mutex<Sockets>>,
     /// Closes once the control thread has passed its state to the next process. `None` if there is
@@ -82,7 +82,7 @@ pub(crate) struct Shared {
 }
 
 /// Maximum number of runtime API sessions queued for a traffic thread.
-const VISITORS: usize = 64;
+const MAX_PENDING_SESSIONS: usize = 64;
 
 /// A running proxy.
 pub struct Engine {
@@ -94,21 +94,21 @@ pub struct Engine {
 impl Engine {
     /// Starts the traffic threads for `plan` on sockets created by [`crate::listen::bind`].
     pub fn start(plan: Arc<Plan>, sockets: Sockets, hooks: Hooks) -> io::Result<Self> {
-        service::set_finder(threads::service);
+        service::set_resolver(threads::service);
         let threads = plan.threads;
         let Hooks { thread_start, authority, process, probes, admin_timeout: timeout, extension } = hooks;
         let bufsize = plan.bufsize;
         let plan = Arc::new(ArcSwap::new(plan));
-        let stage = Arc::new(admin::Stage::new(Arc::clone(&plan)));
-        let left = Arc::<Mutex<Vec<Arc<Plan>>>>::default();
-        let (errands, receivers) = Errands::new(threads);
+        let stage = Arc::new(admin::ActivePlan::new(Arc::clone(&plan)));
+        let retired_plans = Arc::<Mutex<Vec<Arc<Plan>>>>::default();
+        let (errands, receivers) = Mailboxes::new(threads);
         let admin = admin::Context {
             stage: Arc::clone(&stage),
             plans: Box::new({
-                let (stage, left) = (Arc::clone(&stage), Arc::clone(&left));
+                let (stage, retired_plans) = (Arc::clone(&stage), Arc::clone(&retired_plans));
                 move || {
-                    let left = left.lock().unwrap_or_else(PoisonError::into_inner);
-                    std::iter::once(stage.plan()).chain(left.iter().cloned()).collect()
+                    let retired_plans = retired_plans.lock().unwrap_or_else(PoisonError::into_inner);
+                    std::iter::once(stage.plan()).chain(retired_plans.iter().cloned()).collect()
                 }
             }),
             errands,
@@ -118,19 +118,19 @@ impl Engine {
             bufsize,
             extension: Arc::new(extension),
         };
-        let (sessions, visitors) = mpsc::channel(VISITORS);
+        let (sessions, visitors) = mpsc::channel(MAX_PENDING_SESSIONS);
         let shared = Arc::new(Shared {
-            errands: receivers.into_iter().map(|receiver| Mutex::new(Some(receiver))).collect(),
-            left,
+            mailboxes: receivers.into_iter().map(|receiver| Mutex::new(Some(receiver))).collect(),
+            retired_plans,
             sessions,
-            visitors: Mutex::new(Some(visitors)),
+            session_receiver: Mutex::new(Some(visitors)),
             phase: watch::Sender::new(Phase::Running),
             thread_start,
             admin: Arc::new(admin),
             alive: Arc::new(AtomicU32::new(u32::try_from(threads).unwrap_or(u32::MAX))),
             sockets: sockets.split(threads)?.into_iter().map(Mutex::new).collect(),
             reloads: watch::Sender::new(0),
-            ended: AtomicU64::new(0),
+            min_generation: AtomicU64::new(0),
             handover: Mutex::default(),
             threads,
             stage,
@@ -215,9 +215,9 @@ impl Engine {
         }
         let previous = shared.stage.replace(&plan, compile::succeed);
         listen::hand_over(&previous, &plan);
-        shared.left.lock().unwrap_or_else(PoisonError::into_inner).push(previous);
+        shared.retired_plans.lock().unwrap_or_else(PoisonError::into_inner).push(previous);
         if hard {
-            shared.ended.store(plan.generation, Ordering::Release);
+            shared.min_generation.store(plan.generation, Ordering::Release);
         }
         shared.admin.authority.reloaded();
         shared.reloads.send_modify(|count| *count += 1);
@@ -228,7 +228,7 @@ impl Engine {
     /// the caller should try again later. Dropping a large plan is slow, so it happens here rather
     /// than on a traffic thread.
     pub fn sweep(&self) -> bool {
-        let mut left = self.shared.left.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut left = self.shared.retired_plans.lock().unwrap_or_else(PoisonError::into_inner);
         let (unused, used) =
             std::mem::take(&mut *left).into_iter().partition(|plan| Arc::strong_count(plan) == 1);
         *left = used;
@@ -266,7 +266,7 @@ fn serve(shared: Arc<Shared>) {
     server.bootstrap();
     let (done, ended) = watch::channel(false);
     server.add_service(Traffic { shared, done: Some(done) });
-    server.run(RunArgs { shutdown_signal: Box::new(Ended(ended)) });
+    server.run(RunArgs { shutdown_signal: Box::new(ThreadsExited(ended)) });
 }
 
 /// The Pingora service that starts the traffic threads and waits for them to exit.
@@ -299,10 +299,10 @@ impl Service for Traffic {
 }
 
 /// Shuts Pingora down once the traffic threads have exited. The binary handles signals itself.
-struct Ended(watch::Receiver<bool>);
+struct ThreadsExited(watch::Receiver<bool>);
 
 #[async_trait]
-impl ShutdownSignalWatch for Ended {
+impl ShutdownSignalWatch for ThreadsExited {
     async fn recv(&self) -> ShutdownSignal {
         let mut ended = self.0.clone();
         // An error means that the service was dropped, which also calls for shutdown.

@@ -1,19 +1,19 @@
 //! The traffic threads, each with its own runtime and thread-local state.
 
 use super::Shared;
+use crate::activity::ActivityReporter;
 use crate::admin;
 use crate::connect::{pool, shared};
 use crate::http::work;
 use crate::listen::{self, Acceptors};
 use crate::plan::current;
 use crate::process;
-use crate::pulse::Beat;
-use crate::roll;
 use crate::service::{Choice, Service};
-use crate::stats::page::Show;
+use crate::sessions;
+use crate::stats::page::PageService;
 use crate::stats::prometheus::Exporter;
 use crate::tcp;
-use crate::thread::{self, Phase, phase, wake_all, woken};
+use crate::thread::{self, Phase, phase, phase_watchers, wake_all};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Time allowed for connections to finish after a hard stop.
-const LAST_WORDS: Duration = Duration::from_millis(100);
+const HARD_STOP_TIMEOUT: Duration = Duration::from_millis(100);
 
 thread_local! {
     static ADMIN: RefCell<Option<Arc<admin::Context>>> = const { RefCell::new(None) };
@@ -31,7 +31,7 @@ thread_local! {
 pub(super) fn service(choice: &Choice) -> Option<Arc<dyn Service>> {
     let admin = admin()?;
     Some(match choice {
-        Choice::Page(page) => Arc::new(Show { page: Arc::clone(page), admin }),
+        Choice::Page(page) => Arc::new(PageService { page: Arc::clone(page), admin }),
         Choice::Exporter => Arc::new(Exporter { admin }),
         Choice::Own(service) => Arc::clone(service),
     })
@@ -89,7 +89,7 @@ fn run(index: usize, shared: &Arc<Shared>) {
         Ok(runtime) => runtime,
         Err(error) => return tracing::error!(%error, "cannot start a runtime"),
     };
-    runtime.block_on(live(index, shared));
+    runtime.block_on(event_loop(index, shared));
     // Dropping the runtime cancels all tasks. Clear the pools first, as their sockets are
     // registered with it.
     runtime.block_on(async {
@@ -100,25 +100,25 @@ fn run(index: usize, shared: &Arc<Shared>) {
 
 /// Main loop of a traffic thread. Runs until the engine stops, or until draining leaves no
 /// connections.
-async fn live(index: usize, shared: &Arc<Shared>) {
+async fn event_loop(index: usize, shared: &Arc<Shared>) {
     let mut phases = shared.phase.subscribe();
     set_phase(*phases.borrow_and_update());
     ADMIN.set(Some(Arc::clone(&shared.admin)));
     let mut reloads = shared.reloads.subscribe();
     reloads.mark_unchanged();
     let mut acceptors = Acceptors::default();
-    current::follow(Arc::clone(&shared.plan));
+    current::attach(Arc::clone(&shared.plan));
     take_sockets(index, shared, &mut acceptors);
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     // The `hard-stop-after` deadline of each replaced plan, with the generation of its successor.
-    let mut left: VecDeque<(tokio::time::Instant, u64)> = VecDeque::new();
-    let mut visitors = shared.visitors.lock().ok().and_then(|mut visitors| visitors.take());
-    let mut errands = shared.errands.get(index).and_then(|slot| slot.lock().ok()?.take());
-    let mut beat = Beat::default();
+    let mut hard_stops: VecDeque<(tokio::time::Instant, u64)> = VecDeque::new();
+    let mut visitors = shared.session_receiver.lock().ok().and_then(|mut visitors| visitors.take());
+    let mut errands = shared.mailboxes.get(index).and_then(|slot| slot.lock().ok()?.take());
+    let mut beat = ActivityReporter::default();
     let mut tenures = Vec::new();
     loop {
-        let end = left.front().copied();
-        let mut entrances = shared.plan.load().entrances.subscribe();
+        let end = hard_stops.front().copied();
+        let mut entrances = shared.plan.load().frontend_changes.subscribe();
         let permits = shared.plan.load().permits.clone();
         tokio::select! {
             changed = phases.changed() => match changed {
@@ -133,11 +133,11 @@ async fn live(index: usize, shared: &Arc<Shared>) {
             changed = reloads.changed() => match changed {
                 Ok(()) => {
                     take_sockets(index, shared, &mut acceptors);
-                    end_before(shared.ended.load(Ordering::Acquire));
+                    end_before(shared.min_generation.load(Ordering::Acquire));
                     if let Some(plan) = current::plan()
                         && let Some(after) = plan.hard_stop_after
                     {
-                        left.push_back((tokio::time::Instant::now() + after, plan.generation));
+                        hard_stops.push_back((tokio::time::Instant::now() + after, plan.generation));
                     }
                     wake_all();
                 }
@@ -148,20 +148,20 @@ async fn live(index: usize, shared: &Arc<Shared>) {
                 tokio::time::sleep_until(at).await;
                 Some(generation)
             } => {
-                left.pop_front();
+                hard_stops.pop_front();
                 end_before(generation);
             }
             Ok(()) = entrances.changed() => wake_all(),
-            turned = permits.turned(&tenures) => {
+            turned = permits.terms_changed(&tenures) => {
                 tenures = turned;
                 wake_all();
             }
             Some(errand) = async { errands.as_mut()?.recv().await } => errand(),
             Some(visitor) = async { visitors.as_mut()?.recv().await } => {
-                listen::receive(visitor, &shared.admin);
+                listen::serve_forwarded(visitor, &shared.admin);
             }
             _ = tick.tick() => {
-                beat.beat(&shared.plan.load());
+                beat.update(&shared.plan.load());
                 pool::purge(Instant::now());
                 work::trim();
                 tcp::trim();
@@ -169,7 +169,7 @@ async fn live(index: usize, shared: &Arc<Shared>) {
             () = drained(), if phase() == Phase::Draining => return,
         }
         if phase() == Phase::Stopped {
-            return conclude().await;
+            return hard_stop().await;
         }
     }
 }
@@ -178,15 +178,15 @@ async fn live(index: usize, shared: &Arc<Shared>) {
 /// cannot finish immediately.
 fn end_before(generation: u64) {
     if current::end_before(generation) {
-        roll::cut(|row| row.generation < generation);
+        sessions::kill(|row| row.generation < generation);
         wake_all();
     }
 }
 
 /// Terminates all sessions and waits briefly for them to be logged. Any that remain are dropped.
-async fn conclude() {
-    roll::cut(|_| true);
-    let _ = tokio::time::timeout(LAST_WORDS, drained()).await;
+async fn hard_stop() {
+    sessions::kill(|_| true);
+    let _ = tokio::time::timeout(HARD_STOP_TIMEOUT, drained()).await;
 }
 
 /// Starts accepting on the sockets that the latest plan added for this thread.
@@ -198,7 +198,7 @@ fn take_sockets(index: usize, shared: &Shared, acceptors: &mut Acceptors) {
 
 /// Waits until this thread has no connections or accept loops left.
 async fn drained() {
-    while woken() > 0 {
+    while phase_watchers() > 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The signal that triggers a yield. Nothing else sends `SIGURG`, and it is ignored by default.
 const SIGNAL: Signal = Signal::SIGURG;
 /// Interval between yields.
-const EVERY: Duration = Duration::from_nanos(sys::TURN.unsigned_abs());
+const YIELD_INTERVAL: Duration = Duration::from_nanos(sys::MIN_TIME_SLICE.unsigned_abs());
 
 /// A guard that makes the creating thread yield the CPU every 0.1 ms while it is alive.
 ///
@@ -31,10 +31,10 @@ impl Yielding {
             let thread_id = nix::unistd::gettid().as_raw();
             let notify = SigevNotify::SigevThreadId { signal: SIGNAL, thread_id, si_value: 0 };
             let mut timer = Timer::new(ClockId::CLOCK_MONOTONIC, SigEvent::new(notify)).ok()?;
-            timer.set(Expiration::Interval(EVERY.into()), TimerSetTimeFlags::empty()).ok()?;
+            timer.set(Expiration::Interval(YIELD_INTERVAL.into()), TimerSetTimeFlags::empty()).ok()?;
             Some(timer)
         };
-        let handled = *HANDLED.get_or_init(|| sys::yield_at(SIGNAL).is_ok());
+        let handled = *HANDLED.get_or_init(|| sys::yield_on_signal(SIGNAL).is_ok());
         Self { _timer: handled.then(timer).flatten() }
     }
 }

@@ -27,7 +27,7 @@ pub struct Peeked {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Http {
     /// Too few bytes to decide.
-    Open,
+    Undecided,
     /// An HTTP request, whose head is stored in the exchange.
     Request,
     /// Not HTTP.
@@ -41,7 +41,7 @@ impl Peeked {
             request,
             response: Buffer::none(),
             last: false,
-            http: Http::Open,
+            http: Http::Undecided,
             unsettled: AtomicBool::new(false),
         }
     }
@@ -65,7 +65,7 @@ impl Peeked {
 
     /// Tries to parse the client's bytes as an HTTP request head into `request`.
     pub fn read_http(&mut self, max_headers: usize, request: &mut Request) {
-        if self.http != Http::Open {
+        if self.http != Http::Undecided {
             return;
         }
         request.clear();
@@ -82,7 +82,7 @@ impl Peeked {
         let parsed = parse_request(self.request.filled(), max_headers, request, &mut Connection::default());
         self.http = match parsed {
             Parsed::Complete(_) => Http::Request,
-            Parsed::Partial => Http::Open,
+            Parsed::Partial => Http::Undecided,
             Parsed::Invalid(..) => Http::Other,
         };
         if self.http != Http::Request {
@@ -93,7 +93,7 @@ impl Peeked {
     /// Returns whether the client's bytes parsed as an HTTP request head. Requests more data if
     /// that is still undecided.
     pub fn is_http(&self) -> bool {
-        if self.http == Http::Open {
+        if self.http == Http::Undecided {
             self.unsettle();
         }
         self.http == Http::Request

@@ -37,7 +37,7 @@ pub struct Element<'a> {
 }
 
 /// Parser that returns a value and the remaining input.
-type Reader = fn(&[u8]) -> Option<(&[u8], &[u8])>;
+type ValueParser = fn(&[u8]) -> Option<(&[u8], &[u8])>;
 
 /// Parses a header value. Returns `None` if it is malformed. Input after the fourth parameter is
 /// ignored.
@@ -46,7 +46,7 @@ pub fn element(mut text: &[u8]) -> Option<Element<'_>> {
     loop {
         let split = text.iter().position(|byte| *byte == b'=')?;
         let (name, value) = (text.get(..split)?, text.get(split + 1..)?);
-        let (slot, read): (_, Reader) = match name {
+        let (slot, read): (_, ValueParser) = match name {
             b"proto" => (&mut found.proto, proto),
             b"host" => (&mut found.host, |text| value_of(text, plain_host, quoted_host)),
             b"for" => (&mut found.client, |text| value_of(text, plain_node, quoted_node)),
@@ -85,17 +85,17 @@ pub fn node_name(text: &[u8]) -> Option<(Name<'_>, &[u8])> {
     if let Some(rest) = text.strip_prefix(b"unknown") {
         return Some((Name::Unknown, rest));
     }
-    if let Some((name, rest)) = hidden(text) {
+    if let Some((name, rest)) = obfuscated(text) {
         return Some((Name::Hidden(name), rest));
     }
-    let (digits, rest) = run(text, |byte| byte.is_ascii_digit() || byte == b'.');
+    let (digits, rest) = take_while(text, |byte| byte.is_ascii_digit() || byte == b'.');
     let address: Ipv4Addr = std::str::from_utf8(digits).ok()?.parse().ok()?;
     Some((Name::Ip(address.into()), rest))
 }
 
 /// Parses a node port and returns it with the remaining input.
 pub fn node_port(text: &[u8]) -> Option<(Port<'_>, &[u8])> {
-    if let Some((name, rest)) = hidden(text) {
+    if let Some((name, rest)) = obfuscated(text) {
         return Some((Port::Hidden(name), rest));
     }
     let (port, rest) = number(text)?;
@@ -114,19 +114,19 @@ pub fn is_hidden(byte: u8) -> bool {
 }
 
 /// Splits `text` after the longest prefix whose bytes match `is_part`.
-fn run(text: &[u8], is_part: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
+fn take_while(text: &[u8], is_part: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     let end = text.iter().position(|byte| !is_part(*byte)).unwrap_or(text.len());
     text.split_at(end)
 }
 
-fn hidden(text: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (name, rest) = run(text, is_hidden);
+fn obfuscated(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (name, rest) = take_while(text, is_hidden);
     (name.len() > 1 && name.first() == Some(&b'_')).then_some((name, rest))
 }
 
 /// Parses a number from 1 to 65535, allowing leading zeros.
 fn number(text: &[u8]) -> Option<(u16, &[u8])> {
-    let (digits, rest) = run(text, |byte| byte.is_ascii_digit());
+    let (digits, rest) = take_while(text, |byte| byte.is_ascii_digit());
     let value = digits
         .iter()
         .try_fold(0_u16, |value, digit| value.checked_mul(10)?.checked_add(u16::from(digit - b'0')))?;
@@ -135,7 +135,8 @@ fn number(text: &[u8]) -> Option<(u16, &[u8])> {
 
 /// Parses `[IPv6]`. An embedded dotted IPv4 address is not accepted.
 fn in_brackets(text: &[u8]) -> Option<(Ipv6Addr, &[u8])> {
-    let (inside, rest) = run(text.strip_prefix(b"[")?, |byte| byte.is_ascii_hexdigit() || byte == b':');
+    let (inside, rest) =
+        take_while(text.strip_prefix(b"[")?, |byte| byte.is_ascii_hexdigit() || byte == b':');
     let address = std::str::from_utf8(inside).ok()?.parse().ok()?;
     Some((address, rest.strip_prefix(b"]")?))
 }
@@ -179,7 +180,7 @@ fn plain_node(text: &[u8]) -> Option<&[u8]> {
 fn host(text: &[u8]) -> Option<(bool, &[u8])> {
     let (v6, rest) = match in_brackets(text) {
         Some((_, rest)) => (true, rest),
-        None => (false, run(text, |byte| byte.is_ascii_alphanumeric() || byte == b'.').1),
+        None => (false, take_while(text, |byte| byte.is_ascii_alphanumeric() || byte == b'.').1),
     };
     match rest.strip_prefix(b":") {
         Some(port) => Some((true, number(port)?.1)),

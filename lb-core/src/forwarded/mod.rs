@@ -26,7 +26,7 @@ pub struct Forwarded {
 #[derive(Debug)]
 enum Value {
     /// The default value, taken from the request or connection.
-    Own,
+    Default,
     /// A sample expression.
     Expr(Expr),
 }
@@ -42,7 +42,7 @@ impl Forwarded {
     pub fn compile(option: &model::Forwarded, context: &mut Context<'_>) -> Option<Self> {
         let mut value = |value: &Option<ForwardedValue>| match value {
             None => Some(None),
-            Some(ForwardedValue::Own) => Some(Some(Value::Own)),
+            Some(ForwardedValue::Own) => Some(Some(Value::Default)),
             Some(ForwardedValue::Expr(expr)) => {
                 Expr::compile_lenient(expr, context, Place::HttpRequestBackend)
                     .map(|expr| Some(Value::Expr(expr)))
@@ -68,7 +68,9 @@ impl Forwarded {
         if let Some(host) = &self.host {
             begin(out, b"host=");
             let text = match host {
-                Value::Own => exchange.request.headers.first_of(HeaderId::Host).unwrap_or_default().to_vec(),
+                Value::Default => {
+                    exchange.request.headers.first_of(HeaderId::Host).unwrap_or_default().to_vec()
+                }
                 Value::Expr(expr) => text(expr, exchange),
             };
             out.push(b'"');
@@ -106,7 +108,7 @@ impl Node {
         let start = out.len();
         out.push(b'"');
         match &self.name {
-            Value::Own => write_name(end.map(|end| Sample::Ip(end.ip())), out),
+            Value::Default => write_name(end.map(|end| Sample::Ip(end.ip())), out),
             Value::Expr(expr) => write_name(expr.eval(exchange), out),
         }
         if self.port.is_none() && out.get(start + 1) != Some(&b'[') {
@@ -114,7 +116,7 @@ impl Node {
             return;
         }
         match &self.port {
-            Some(Value::Own) => {
+            Some(Value::Default) => {
                 // Writing to a vector cannot fail.
                 let _ = end.map(|end| write!(out, ":{}", end.port()));
             }

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_alone_change() {
+    fn only_header_names_are_adjusted() {
         let cases = Cases::new([&b"Content-Length"[..], b"X-Powered-By"].into_iter());
         let mut head =
             b"HTTP/1.1 200 content-length:\r\ncontent-length: 1\r\na: content-length: 2\r\nx-powered-by: x\r\n\r\nx-powered-by: y".to_vec();

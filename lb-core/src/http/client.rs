@@ -3,22 +3,22 @@
 
 use super::exchange::{After, Wake, serve};
 use super::h2::PREFACE;
-use super::private::Privates;
+use super::private::PrivatePool;
 use super::work::{self, Work};
 use super::{Link, h1, multiplex};
-use crate::arrival::{Arrival, enter};
+use crate::arrival::{Arrival, admit_boxed};
 use crate::clock;
 use crate::connect::{Attachment, reversed};
 use crate::exchange::{Exchange, Session};
+use crate::lease::LeaseTerm;
 use crate::net::{Buffer, Deadline, Io, Marking};
-use crate::permit::Tenure;
 use crate::plan::Plan;
 use crate::plan::current::{self, on_plan};
 use crate::proxy::{Frontend, Listener};
 use crate::sample::Vars;
 use crate::server::Priority;
 use crate::table::Tracked;
-use crate::thread::{Phase, Woken, phase, with_waker};
+use crate::thread::{Phase, PhaseWatch, phase, watch_phase};
 use haproxy_cfg_parser::model::Mode;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -35,7 +35,7 @@ pub(crate) struct Client {
     pub(super) session: Option<Box<Session>>,
     pub(super) plan: Arc<Plan>,
     /// Server connections that only this client may use.
-    pub(super) private: Option<Privates>,
+    pub(super) private: Option<PrivatePool>,
     /// Set for an HTTP/2 stream, whose request head is already in the exchange's buffers: the
     /// connection options from that head, or `Some(None)` if the client must get a 400.
     pub(super) opened: Option<Option<h1::Connection>>,
@@ -45,9 +45,9 @@ pub(crate) struct Client {
     pub(super) was_tcp: bool,
     /// Whether the connection stays open while idle during a drain, cached from the last exchange's
     /// frontend. `None` requires a new lookup.
-    pub(super) stays: Option<bool>,
+    pub(super) keeps_idle: Option<bool>,
     /// Registration that wakes the task on every change of the process phase.
-    pub(super) woken: Woken,
+    pub(super) woken: PhaseWatch,
     /// Time at which the last exchange ended, or the connection was accepted.
     pub(super) idle_since: Instant,
 }
@@ -56,19 +56,19 @@ pub(crate) struct Client {
 pub(super) struct Received {
     pub(super) bytes: Buffer,
     /// State already set by content rules.
-    prelude: Option<Prelude>,
+    prelude: Option<InheritedState>,
 }
 
 impl Received {
     /// Returns the TCP session state that the first exchange inherits.
     #[cold]
-    pub(super) fn into_prelude(self) -> Option<Prelude> {
+    pub(super) fn into_prelude(self) -> Option<InheritedState> {
         self.prelude
     }
 }
 
 /// State that the content rules of a TCP session pass to its first HTTP exchange.
-pub(crate) struct Prelude {
+pub(crate) struct InheritedState {
     vars: Box<Vars>,
     tracked: Tracked,
     captures: Vec<Option<Vec<u8>>>,
@@ -78,7 +78,7 @@ pub(crate) struct Prelude {
     server_marking: Marking,
 }
 
-impl Prelude {
+impl InheritedState {
     /// Splits `exchange` into its session and the state to inherit.
     pub(crate) fn of(exchange: Exchange) -> (Box<Session>, Self) {
         let prelude = Self {
@@ -94,7 +94,7 @@ impl Prelude {
     }
 
     #[cold]
-    pub(super) fn precede(self, exchange: &mut Exchange) {
+    pub(super) fn apply_to(self, exchange: &mut Exchange) {
         exchange.vars = self.vars;
         exchange.tracked = self.tracked;
         exchange.request_captures = self.captures;
@@ -113,8 +113,8 @@ pub fn spawn(arrival: Arrival) {
 
 /// Serves an accepted connection until it closes.
 pub(crate) async fn run(arrival: Box<Arrival>) {
-    let woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
-    let Some(arrival) = enter(arrival).await else { return };
+    let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+    let Some(arrival) = admit_boxed(arrival).await else { return };
     let Arrival { io, deadline, session, plan, counted: _counted, tenure, .. } = *arrival;
     let Some(session) = session else { return };
     Client::of(io, deadline, session, plan, woken, None).serve(tenure).await;
@@ -128,7 +128,7 @@ impl Client {
         deadline: Deadline,
         mut session: Box<Session>,
         plan: Arc<Plan>,
-        woken: Woken,
+        woken: PhaseWatch,
         received: Option<Buffer>,
     ) -> Self {
         session.requests = 0;
@@ -143,7 +143,7 @@ impl Client {
             private: None,
             received: received.map(|bytes| Box::new(Received { bytes, prelude: None })),
             was_tcp,
-            stays: None,
+            keeps_idle: None,
             woken,
             idle_since,
         }
@@ -151,14 +151,14 @@ impl Client {
 
     /// Starts the keep-alive timeout of `frontend`, which handled the last request.
     #[inline]
-    pub(super) fn rest(&mut self, frontend: &Frontend) {
+    pub(super) fn start_keep_alive(&mut self, frontend: &Frontend) {
         self.idle_since = clock::now();
-        self.deadline.after(self.idle_since, patience(frontend, false));
-        self.stays = Some(frontend.keeps_idle);
+        self.deadline.after(self.idle_since, first_byte_timeout(frontend, false));
+        self.keeps_idle = Some(frontend.keeps_idle);
     }
 
     /// Attaches the state set by TCP content rules, for the first exchange to inherit.
-    pub(crate) fn after(mut self, prelude: Prelude) -> Self {
+    pub(crate) fn with_inherited_state(mut self, prelude: InheritedState) -> Self {
         if let Some(received) = &mut self.received {
             received.prelude = Some(prelude);
         }
@@ -167,7 +167,7 @@ impl Client {
 
     /// Serves requests until the connection closes or the VIP lease term ends.
     // Not an `async fn`, whose future would store the client twice.
-    pub(crate) fn serve(self, tenure: Option<Tenure>) -> impl Future<Output = ()> + Send {
+    pub(crate) fn serve(self, tenure: Option<LeaseTerm>) -> impl Future<Output = ()> + Send {
         let mut client = self;
         // Boxed because only connections to a VIP have a lease term.
         let tenure = tenure.map(Box::new);
@@ -179,7 +179,7 @@ impl Client {
                 return multiplex::serve(client, tenure.map(|tenure| *tenure)).await;
             }
             loop {
-                let wake = idle(&mut client, tenure.as_deref()).await;
+                let wake = wait_for_request(&mut client, tenure.as_deref()).await;
                 match client.step(wake, tenure.as_deref()).await {
                     Some(After::KeepAlive) => {}
                     Some(After::Close) => return,
@@ -187,7 +187,7 @@ impl Client {
                         return multiplex::serve(client, tenure.map(|tenure| *tenure)).await;
                     }
                     None => {
-                        if tenure.as_deref().is_some_and(Tenure::is_over) {
+                        if tenure.as_deref().is_some_and(LeaseTerm::is_over) {
                             // Reset the connection so that a truncated response does not appear
                             // complete.
                             client.link.reset_on_close();
@@ -201,17 +201,17 @@ impl Client {
 
     /// Turns this connection into a reverse HTTP server connection. Closes it if it is not HTTP/2.
     #[cold]
-    fn attach(self, attachment: Attachment, tenure: Option<Tenure>) {
+    fn attach(self, attachment: Attachment, tenure: Option<LeaseTerm>) {
         let is_multiplexed = self.is_multiplexed();
         let Self { link: Link::Own(io), session: Some(mut session), received, .. } = self else { return };
         if !is_multiplexed {
             return;
         }
-        let patience = Listener::look(&mut session.listener, |frontend| frontend.timeouts.client).flatten();
+        let timeout = Listener::look(&mut session.listener, |frontend| frontend.timeouts.client).flatten();
         // Spawn a separate task so that the connection is no longer counted as a client.
         tokio::spawn(async move {
             let received = received.as_ref().map_or(&b""[..], |received| received.bytes.filled());
-            reversed::serve(io, received, attachment, (patience, tenure)).await;
+            reversed::serve(io, received, attachment, (timeout, tenure)).await;
         });
     }
 
@@ -224,7 +224,7 @@ impl Client {
     }
 
     /// Returns whether the client may start cleartext HTTP/2 with prior knowledge.
-    fn may_turn(&self) -> bool {
+    fn allows_h2c(&self) -> bool {
         self.session.as_ref().is_some_and(|session| {
             let may = |frontend: &Frontend| frontend.turns_to_h2;
             session.requests == 0
@@ -236,11 +236,11 @@ impl Client {
     /// Returns whether `received` may be the start of an allowed HTTP/2 preface.
     fn may_begin_h2(&self, received: &Buffer) -> bool {
         let bytes = received.filled();
-        (bytes.starts_with(PREFACE) || is_part_of_preface(bytes)) && self.may_turn()
+        (bytes.starts_with(PREFACE) || is_part_of_preface(bytes)) && self.allows_h2c()
     }
 
     /// Returns whether the client sent the HTTP/2 preface, waiting for the rest of a partial one.
-    async fn turns(&mut self, received: &mut Buffer) -> bool {
+    async fn read_h2_preface(&mut self, received: &mut Buffer) -> bool {
         while is_part_of_preface(received.filled()) {
             // The next read reports the EOF or error again.
             if !matches!(self.link.read(received, &mut self.deadline).await, Ok(1..)) {
@@ -252,16 +252,17 @@ impl Client {
 
     /// Handles a wake-up of the idle connection. Returns `None` if the exchange was aborted
     /// externally.
-    async fn step(&mut self, wake: Wake, tenure: Option<&Tenure>) -> Option<After> {
+    async fn step(&mut self, wake: Wake, tenure: Option<&LeaseTerm>) -> Option<After> {
         if let Some(session) = &self.session {
             current::refresh_unless(&mut self.plan, || session.listener.is_closing());
         }
         let mut work = work::take(self.plan.bufsize);
         let after = match wake {
-            Wake::Readable if !has_sent(self, &mut work).await => Some(After::KeepAlive),
+            Wake::Readable if !try_read(self, &mut work).await => Some(After::KeepAlive),
             // Boxed because few clients send the preface here.
             Wake::Readable
-                if self.may_begin_h2(&work.client) && Box::pin(self.turns(&mut work.client)).await =>
+                if self.may_begin_h2(&work.client)
+                    && Box::pin(self.read_h2_preface(&mut work.client)).await =>
             {
                 let mut received = Buffer::new(work.client.len());
                 received.fill(work.client.filled());
@@ -282,7 +283,7 @@ fn is_part_of_preface(bytes: &[u8]) -> bool {
 /// Tries to read from the client without waiting. Returns `false` if nothing has arrived, so that a
 /// silent connection holds no buffers: the runtime assumes that a new socket is readable until its
 /// first read. The next read reports an EOF or error again.
-async fn has_sent(client: &mut Client, work: &mut Work) -> bool {
+async fn try_read(client: &mut Client, work: &mut Work) -> bool {
     if let Some(received) = &mut client.received
         && !received.bytes.is_empty()
     {
@@ -312,32 +313,32 @@ fn boxed<'a>(
 /// Returns the timeout for the first byte of a request. `first` selects the first request on the
 /// connection.
 #[inline]
-fn patience(frontend: &Frontend, first: bool) -> Option<Duration> {
+fn first_byte_timeout(frontend: &Frontend, first: bool) -> Option<Duration> {
     let timeouts = &frontend.timeouts;
     let wait = if first { timeouts.http_request } else { timeouts.http_keep_alive.or(timeouts.http_request) };
     wait.or(timeouts.client)
 }
 
 /// Waits for the first byte of the next request.
-async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
+async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wake {
     let Some(session) = &mut client.session else { return Wake::Stopping };
     let first = session.requests == 0;
     if client.received.as_ref().is_some_and(|received| !received.bytes.is_empty()) {
         return Wake::Readable;
     }
     // A reload wakes the task so that a long-idle connection does not keep the old plan alive.
-    let is_news = current::refresh_unless(&mut client.plan, || session.listener.is_closing());
-    let stays = match client.stays.take() {
-        Some(stays) if !is_news => stays,
+    let plan_changed = current::refresh_unless(&mut client.plan, || session.listener.is_closing());
+    let keeps_idle = match client.keeps_idle.take() {
+        Some(keeps_idle) if !plan_changed => keeps_idle,
         _ => {
             let mode = if client.was_tcp { Mode::Tcp } else { Mode::Http };
-            let look = |frontend: &Frontend| {
-                (frontend.mode == mode).then(|| (patience(frontend, first), frontend.keeps_idle))
+            let inspect = |frontend: &Frontend| {
+                (frontend.mode == mode).then(|| (first_byte_timeout(frontend, first), frontend.keeps_idle))
             };
-            match Listener::look(&mut session.listener, look) {
-                Some(Some((wait, stays))) => {
+            match Listener::look(&mut session.listener, inspect) {
+                Some(Some((wait, keeps_idle))) => {
                     client.deadline.after(client.idle_since, wait);
-                    stays
+                    keeps_idle
                 }
                 // A reload changed the frontend's mode.
                 Some(None) => return Wake::Stopping,
@@ -349,7 +350,7 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
     let generation = client.plan.generation;
     let mut has_waited = false;
     poll_fn(|cx| {
-        if tenure.is_some_and(Tenure::is_over) {
+        if tenure.is_some_and(LeaseTerm::is_over) {
             return Poll::Ready(Wake::Stopping);
         }
         // Most wake-ups are caused by incoming data, so try a read first. If there is none, the
@@ -361,7 +362,7 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
             return Poll::Ready(Wake::TimedOut);
         }
         let is_closing = listener.is_closing();
-        let stops = ((is_closing || phase() >= Phase::Draining) && !stays) || phase() == Phase::Stopped;
+        let stops = ((is_closing || phase() >= Phase::Draining) && !keeps_idle) || phase() == Phase::Stopped;
         // A client does not retry its first request, so that one is awaited until `hard-stop-after`.
         if (!first && stops) || (is_closing && current::has_ended(generation)) {
             return Poll::Ready(Wake::Stopping);

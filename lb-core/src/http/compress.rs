@@ -11,38 +11,38 @@ use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
 /// Size of the compressor's output chunks, in bytes.
-const PIECE: usize = 16_384;
+const CHUNK_SIZE: usize = 16_384;
 
 /// Compression state of one body.
 pub(super) struct Compressor {
     body: Body,
-    coder: Coder,
+    coder: Encoder,
     out: Vec<u8>,
     /// Number of bytes of `out` already read.
     read: usize,
     /// Whether the input has ended and the compressed stream is finished.
-    is_over: bool,
+    is_finished: bool,
     trailers: Vec<u8>,
     /// Whether the body is only passed through, because no compression was requested.
-    pub(super) passes: bool,
+    pub(super) is_passthrough: bool,
     /// Copy of the uncompressed body for the cache, and its maximum size.
     copy: Option<(Vec<u8>, usize)>,
     /// Number of uncompressed bytes consumed.
-    pub(super) taken: u64,
+    pub(super) bytes_in: u64,
     /// Number of output bytes produced.
-    pub(super) made: u64,
+    pub(super) bytes_out: u64,
 }
 
 /// Encoder for one compression algorithm. Without `deflate`, it copies its input.
-struct Coder {
+struct Encoder {
     deflate: Option<Compress>,
     /// Running CRC for the gzip trailer.
     crc: Option<Crc>,
     /// Whether the encoder has unflushed data that the client may be waiting for.
-    holds: bool,
+    has_unflushed: bool,
 }
 
-impl Coder {
+impl Encoder {
     fn new(algorithm: Algorithm, level: u32, out: &mut Vec<u8>) -> Self {
         let deflate = |header| Some(Compress::new(Compression::new(level), header));
         let (deflate, crc) = match algorithm {
@@ -55,7 +55,7 @@ impl Coder {
             Algorithm::Deflate => (deflate(true), None),
             Algorithm::RawDeflate => (deflate(false), None),
         };
-        Self { deflate, crc, holds: false }
+        Self { deflate, crc, has_unflushed: false }
     }
 
     fn add(&mut self, data: &[u8], flush: FlushCompress, out: &mut Vec<u8>) -> io::Result<()> {
@@ -66,10 +66,10 @@ impl Coder {
         if let Some(crc) = &mut self.crc {
             crc.update(data);
         }
-        self.holds = flush == FlushCompress::None;
+        self.has_unflushed = flush == FlushCompress::None;
         let mut rest = data;
         loop {
-            out.reserve(PIECE);
+            out.reserve(CHUNK_SIZE);
             let before = deflate.total_in();
             let status = deflate.compress_vec(rest, out, flush).map_err(io::Error::other)?;
             let taken = usize::try_from(deflate.total_in() - before).unwrap_or(rest.len());
@@ -95,37 +95,37 @@ impl Coder {
 impl Compressor {
     /// Creates a compressor for a body with the given framing.
     pub(super) fn new(framing: Framing, algorithm: Algorithm, level: u32) -> Self {
-        let mut out = Vec::with_capacity(PIECE);
-        let coder = Coder::new(algorithm, level, &mut out);
+        let mut out = Vec::with_capacity(CHUNK_SIZE);
+        let coder = Encoder::new(algorithm, level, &mut out);
         let body = Body::new(framing);
         Self {
             body,
             coder,
             out,
             read: 0,
-            is_over: false,
+            is_finished: false,
             trailers: Vec::new(),
-            passes: false,
+            is_passthrough: false,
             copy: None,
-            taken: 0,
-            made: 0,
+            bytes_in: 0,
+            bytes_out: 0,
         }
     }
 
     /// Creates a compressor that passes the body through unchanged.
-    pub(super) fn passing(framing: Framing) -> Self {
-        Self { passes: true, ..Self::new(framing, Algorithm::Identity, 0) }
+    pub(super) fn passthrough(framing: Framing) -> Self {
+        Self { is_passthrough: true, ..Self::new(framing, Algorithm::Identity, 0) }
     }
 
-    /// Also keeps a copy of the body, unless it exceeds `most` bytes.
-    pub(super) fn copying(mut self, most: usize) -> Self {
-        self.copy = Some((Vec::new(), most));
+    /// Also keeps a copy of the body, unless it exceeds `max_len` bytes.
+    pub(super) fn with_copy(mut self, max_len: usize) -> Self {
+        self.copy = Some((Vec::new(), max_len));
         self
     }
 
     /// Takes the copy of the body, if it is complete.
     pub(super) fn take_copy(&mut self) -> Option<Vec<u8>> {
-        self.copy.take().filter(|_| self.is_over).map(|(copy, _)| copy)
+        self.copy.take().filter(|_| self.is_finished).map(|(copy, _)| copy)
     }
 
     /// Returns whether the body is left uncompressed.
@@ -141,8 +141,8 @@ impl Compressor {
         if is_last {
             self.end()?;
         }
-        self.taken += data.len() as u64;
-        self.made += self.out.len() as u64;
+        self.bytes_in += data.len() as u64;
+        self.bytes_out += self.out.len() as u64;
         Ok(std::mem::take(&mut self.out))
     }
 
@@ -153,8 +153,8 @@ impl Compressor {
         match step {
             Progress::Skip(length) => buffer.consume(length),
             Progress::Data(length) => {
-                self.taken += length as u64;
-                self.copy = self.copy.take().filter(|(copy, most)| copy.len() + length <= *most);
+                self.bytes_in += length as u64;
+                self.copy = self.copy.take().filter(|(copy, max_len)| copy.len() + length <= *max_len);
                 if let Some((copy, _)) = &mut self.copy {
                     copy.extend_from_slice(buffer.slice(0..length));
                 }
@@ -177,7 +177,7 @@ impl Compressor {
     }
 
     fn end(&mut self) -> io::Result<()> {
-        self.is_over = true;
+        self.is_finished = true;
         self.coder.finish(&mut self.out)
     }
 
@@ -188,12 +188,12 @@ impl Compressor {
         space: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         loop {
-            let made = self.out.get(self.read..).unwrap_or_default();
+            let output = self.out.get(self.read..).unwrap_or_default();
             // Coalesce small outputs with later data, unless the input would block.
-            if !made.is_empty() && (self.is_over || made.len() >= space.len().min(PIECE)) {
-                return Poll::Ready(Ok(self.give(space)));
+            if !output.is_empty() && (self.is_finished || output.len() >= space.len().min(CHUNK_SIZE)) {
+                return Poll::Ready(Ok(self.read_output(space)));
             }
-            if self.is_over {
+            if self.is_finished {
                 return Poll::Ready(Ok(0));
             }
             if self.step(buffer)? {
@@ -204,22 +204,22 @@ impl Compressor {
                 Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
                 Poll::Ready(read) => buffer.advance(read?),
                 Poll::Pending => {
-                    if self.coder.holds {
+                    if self.coder.has_unflushed {
                         self.coder.add(b"", FlushCompress::Sync, &mut self.out)?;
                     }
-                    let given = self.give(space);
+                    let given = self.read_output(space);
                     return if given > 0 { Poll::Ready(Ok(given)) } else { Poll::Pending };
                 }
             }
         }
     }
 
-    fn give(&mut self, space: &mut [u8]) -> usize {
-        let made = self.out.get(self.read..).unwrap_or_default();
-        let length = made.len().min(space.len());
-        space[..length].copy_from_slice(&made[..length]);
+    fn read_output(&mut self, space: &mut [u8]) -> usize {
+        let output = self.out.get(self.read..).unwrap_or_default();
+        let length = output.len().min(space.len());
+        space[..length].copy_from_slice(&output[..length]);
         self.read += length;
-        self.made += length as u64;
+        self.bytes_out += length as u64;
         if self.read == self.out.len() {
             self.out.clear();
             self.read = 0;
@@ -274,9 +274,9 @@ mod tests {
         let mut buffer = Buffer::new(256);
         for part in wire.chunks(piece) {
             assert_eq!(buffer.fill(part), part.len());
-            while !compressor.is_over && compressor.step(&mut buffer).unwrap() {}
+            while !compressor.is_finished && compressor.step(&mut buffer).unwrap() {}
         }
-        assert!(compressor.is_over);
+        assert!(compressor.is_finished);
         compressor.out
     }
 
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_come_back() {
+    fn compressed_bodies_round_trip() {
         let body: Vec<u8> = (0..5000_u32).flat_map(|number| (number % 97).to_le_bytes()).collect();
         let chunked: Vec<u8> = body
             .chunks(33)

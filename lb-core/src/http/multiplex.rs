@@ -6,17 +6,17 @@ use super::client::Client;
 use super::exchange::serve_stream;
 use super::h1;
 use super::h2::Shared;
-use super::private::Privates;
+use super::private::PrivatePool;
 use super::work::{self, Work, give_large, take_large};
 use crate::exchange::{Cause, Exchange, Peeked, Phase as Stage, Session, Times};
+use crate::lease::LeaseTerm;
 use crate::log;
 use crate::net::{Buffer, Deadline, Io};
-use crate::permit::Tenure;
 use crate::plan::Plan;
 use crate::plan::current::{self, on_plan};
 use crate::proxy::Listener;
 use crate::table::Event;
-use crate::thread::{Phase, Woken, phase, with_waker};
+use crate::thread::{Phase, PhaseWatch, phase, watch_phase};
 use haproxy_cfg_parser::model::Timeouts;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -25,36 +25,36 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 /// Maximum frame size, including the 9-byte frame header.
-const FRAME: usize = 16_384 + 9;
+const MAX_FRAME_LEN: usize = 16_384 + 9;
 
 /// An HTTP/2 client connection and the state that its streams inherit.
-struct Multiplex {
+struct H2Client {
     io: Io,
     deadline: Deadline,
     session: Box<Session>,
-    private: Privates,
+    private: PrivatePool,
     plan: Arc<Plan>,
     shared: Shared,
     /// Number of glitches already added to the stick counters.
     glitches: u32,
     /// Received bytes of incomplete frames. Unallocated while there are none.
     input: Buffer,
-    tenure: Option<Arc<Tenure>>,
+    tenure: Option<Arc<LeaseTerm>>,
     /// Arrival time of the last request, or the accept time before the first.
-    asked: Instant,
+    last_request_at: Instant,
     /// Time since which no stream has been active.
     idle: Option<Instant>,
     /// Registration that wakes the task on every change of the process phase.
-    _woken: Woken,
+    _woken: PhaseWatch,
 }
 
 /// A newly opened stream, with the state that its task needs.
-struct Opened {
+struct NewStream {
     link: Link,
     session: Box<Session>,
-    private: Privates,
+    private: PrivatePool,
     plan: Arc<Plan>,
-    tenure: Option<Arc<Tenure>>,
+    tenure: Option<Arc<LeaseTerm>>,
     head: Option<h1::Connection>,
     /// Arrival time of the previous request.
     since: Instant,
@@ -64,7 +64,7 @@ struct Opened {
 
 /// Serves streams until the connection closes or the VIP lease term ends. Boxed to keep the tasks
 /// of HTTP/1 connections small.
-pub(super) fn serve(client: Client, tenure: Option<Tenure>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+pub(super) fn serve(client: Client, tenure: Option<LeaseTerm>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     match begin(client, tenure) {
         Some(multiplex) => Box::pin(multiplex.run()),
         None => Box::pin(std::future::ready(())),
@@ -73,7 +73,7 @@ pub(super) fn serve(client: Client, tenure: Option<Tenure>) -> Pin<Box<dyn Futur
 
 /// Converts a client connection to HTTP/2. Returns `None` unless `client` owns its socket and
 /// session.
-fn begin(client: Client, tenure: Option<Tenure>) -> Option<Multiplex> {
+fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
     let Client { link: Link::Own(io), deadline, session: Some(mut session), plan, received, woken, .. } =
         client
     else {
@@ -86,22 +86,22 @@ fn begin(client: Client, tenure: Option<Tenure>) -> Option<Multiplex> {
     }
     // No HTTP/2 stream counts as the connection's first request.
     session.requests = session.requests.max(1);
-    let shared = match session.listener.calls {
+    let shared = match session.listener.reverse_http {
         // Reverse HTTP: lb opened this connection, but acts as the HTTP/2 server.
         Some(_) => Shared::to_client(plan.http2),
         None => Shared::new(plan.http2),
     };
     session.shared = Some(shared.clone());
     session.vars.share();
-    Some(Multiplex {
+    Some(H2Client {
         io,
         deadline,
-        private: Privates::default(),
+        private: PrivatePool::default(),
         shared,
         glitches: 0,
         input,
         tenure: tenure.map(Arc::new),
-        asked: session.accepted,
+        last_request_at: session.accepted,
         idle: Some(Instant::now()),
         session,
         plan,
@@ -109,7 +109,7 @@ fn begin(client: Client, tenure: Option<Tenure>) -> Option<Multiplex> {
     })
 }
 
-impl Multiplex {
+impl H2Client {
     // Not an `async fn`, whose future would store the connection twice.
     fn run(self) -> impl Future<Output = ()> + Send {
         let mut this = self;
@@ -119,9 +119,9 @@ impl Multiplex {
             }
             // Process the frames that arrived with the preface, since no more data may follow for a
             // while.
-            this.take_frames();
+            this.process_frames();
             poll_fn(|cx| this.poll(cx)).await;
-            if this.input.capacity() > FRAME {
+            if this.input.capacity() > MAX_FRAME_LEN {
                 give_large(std::mem::replace(&mut this.input, Buffer::none()));
             }
             let Self { io, shared, _woken, .. } = this;
@@ -166,8 +166,9 @@ impl Multiplex {
             if phase() == Phase::Stopped {
                 return Poll::Ready(());
             }
-            let moves = || self.tenure.as_ref().is_some_and(|tenure| tenure.parts());
-            let is_leaving = || phase() >= Phase::Draining || self.session.listener.is_closing() || moves();
+            let is_handing_over = || self.tenure.as_ref().is_some_and(|tenure| tenure.parts());
+            let is_leaving =
+                || phase() >= Phase::Draining || self.session.listener.is_closing() || is_handing_over();
             if !connection.is_left() && is_leaving() {
                 connection.leave();
                 continue;
@@ -176,7 +177,7 @@ impl Multiplex {
             drop(connection);
             self.idle = if is_idle { self.idle.or_else(|| Some(Instant::now())) } else { None };
             if is_full {
-                return self.poll_patience(cx, is_written);
+                return self.poll_timeout(cx, is_written);
             }
             if self.input.capacity() == 0 {
                 self.input = take_large();
@@ -185,14 +186,14 @@ impl Multiplex {
                 Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(()),
                 Poll::Ready(Ok(length)) => {
                     self.input.advance(length);
-                    self.take_frames();
+                    self.process_frames();
                 }
                 Poll::Pending => {
                     if is_idle && is_written {
                         self.shared.lock().rest();
                     }
-                    self.rest();
-                    ready!(self.poll_patience(cx, is_written));
+                    self.shrink_input();
+                    ready!(self.poll_timeout(cx, is_written));
                     if !is_written {
                         return Poll::Ready(());
                     }
@@ -221,13 +222,13 @@ impl Multiplex {
 
     /// Arms the applicable timeout. Returns `Ready` once the client has been idle or has not read
     /// for that long.
-    fn poll_patience(&mut self, cx: &mut Context<'_>, is_written: bool) -> Poll<()> {
+    fn poll_timeout(&mut self, cx: &mut Context<'_>, is_written: bool) -> Poll<()> {
         let timeouts = Listener::look(&mut self.session.listener, |frontend| frontend.timeouts);
         let Timeouts { client, http_keep_alive, http_request, .. } = timeouts.unwrap_or_default();
         match self.idle {
             _ if !is_written => self.deadline.after(Instant::now(), client),
             // A reverse HTTP connection opened by lb has no idle timeout.
-            Some(_) if self.session.listener.calls.is_some() => self.deadline.set(None),
+            Some(_) if self.session.listener.reverse_http.is_some() => self.deadline.set(None),
             Some(since) if self.session.requests == 1 => self.deadline.after(since, http_request.or(client)),
             Some(since) => self.deadline.after(since, http_keep_alive.or(client)),
             // Active streams enforce their own timeouts.
@@ -237,22 +238,22 @@ impl Multiplex {
     }
 
     /// Releases the input buffer, or swaps it for a small one if it holds a partial frame.
-    fn rest(&mut self) {
-        let is_large = self.input.capacity() > FRAME;
+    fn shrink_input(&mut self) {
+        let is_large = self.input.capacity() > MAX_FRAME_LEN;
         if self.input.is_empty() {
             let input = std::mem::replace(&mut self.input, Buffer::none());
             if is_large {
                 give_large(input);
             }
         } else if is_large {
-            let mut small = Buffer::new(FRAME);
+            let mut small = Buffer::new(MAX_FRAME_LEN);
             small.fill(self.input.filled());
             give_large(std::mem::replace(&mut self.input, small));
         }
     }
 
     /// Processes all complete frames and spawns a task for each new stream.
-    fn take_frames(&mut self) {
+    fn process_frames(&mut self) {
         loop {
             let mut work = work::take_bare();
             let mut connection = self.shared.lock();
@@ -297,14 +298,14 @@ impl Multiplex {
         if let Some(frontend) = Listener::serving(&mut self.session.listener) {
             frontend.stats.counters.mine().h2req.inc();
         }
-        let opened = Opened {
+        let opened = NewStream {
             link: Link::Stream(self.shared.stream(slot)),
             session: self.session.clone(),
             private: self.private.clone(),
             plan: Arc::clone(&self.plan),
             tenure: self.tenure.clone(),
             head,
-            since: std::mem::replace(&mut self.asked, Instant::now()),
+            since: std::mem::replace(&mut self.last_request_at, Instant::now()),
             work,
         };
         self.session.requests += 1;
@@ -314,9 +315,9 @@ impl Multiplex {
     }
 }
 
-impl Opened {
+impl NewStream {
     async fn run(self) {
-        let woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
+        let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
         let Self { link, session, private, plan, tenure, head, since, mut work } = self;
         let generation = plan.generation;
         work.resume(plan.bufsize);
@@ -329,7 +330,7 @@ impl Opened {
             opened: Some(head),
             received: None,
             was_tcp: false,
-            stays: None,
+            keeps_idle: None,
             woken,
             idle_since: since,
         };

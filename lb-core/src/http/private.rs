@@ -10,58 +10,60 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of private connections per client, the default of HAProxy's
 /// `max-session-srv-conns`.
-const MOST: usize = 5;
+const MAX_PRIVATE_CONNECTIONS: usize = 5;
 
 /// Idle private connections of one client, most recently used last. The streams of an HTTP/2
 /// connection share one list; they run on one thread, so the lock is never contended.
 #[derive(Clone, Default)]
-pub(super) struct Privates(Arc<Mutex<Vec<Kept>>>);
+pub(super) struct PrivatePool(Arc<Mutex<Vec<PrivateEntry>>>);
 
-struct Kept {
+struct PrivateEntry {
     connection: Private,
-    /// Reuse key (see [`crate::connect::identity`]). Empty if any request may use the connection.
+    /// Reuse key (see [`crate::connect::reuse_key`]). Empty if any request may use the connection.
     name: Box<[u8]>,
     /// Whether the server requested connection-level authentication (NTLM, Negotiate).
-    bound: bool,
+    has_connection_auth: bool,
 }
 
-impl Privates {
-    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
+impl PrivatePool {
+    fn lock(&self) -> MutexGuard<'_, Vec<PrivateEntry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
     /// Stores a connection, closing the least recently used one if the list is full.
-    pub(super) fn put(&self, connection: Private, bound: bool, name: Box<[u8]>) {
+    pub(super) fn put(&self, connection: Private, has_connection_auth: bool, name: Box<[u8]>) {
         let mut all = self.lock();
-        if all.len() >= MOST {
+        if all.len() >= MAX_PRIVATE_CONNECTIONS {
             all.remove(0);
         }
-        all.push(Kept { connection, name, bound });
+        all.push(PrivateEntry { connection, name, has_connection_auth });
     }
 
     /// Returns the server of `backend` to prefer for the next request, because of connection-level
     /// authentication or `option prefer-last-server`.
     pub(super) fn preferred(&self, backend: &Backend) -> Option<Arc<Server>> {
-        let wanted = backend.options.prefer_last_server && backend.balance.spreads();
+        let wanted = backend.options.prefer_last_server && backend.balance.varies_on_retry();
         let all = self.lock();
-        let kept = all.iter().rfind(|kept| {
-            let server = &kept.connection.server;
-            (kept.bound || wanted)
+        let entry = all.iter().rfind(|entry| {
+            let server = &entry.connection.server;
+            (entry.has_connection_auth || wanted)
                 && server.backend == backend.name
                 && server.usable()
                 && !server.retired.load(Ordering::Relaxed)
         });
-        kept.map(|kept| Arc::clone(&kept.connection.server))
+        entry.map(|entry| Arc::clone(&entry.connection.server))
     }
 
     /// Takes a connection to `server` with the reuse key `name`, and returns whether it has
     /// connection-level authentication.
     pub(super) fn take(&self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
-        let suits = |kept: &Kept| Arc::ptr_eq(&kept.connection.server, server) && *kept.name == *name;
+        let suits =
+            |entry: &PrivateEntry| Arc::ptr_eq(&entry.connection.server, server) && *entry.name == *name;
         let mut all = self.lock();
         while let Some(at) = all.iter().rposition(suits) {
-            let Kept { connection: Private { mut io, moves, .. }, bound, .. } = all.remove(at);
+            let PrivateEntry { connection: Private { mut io, moves, .. }, has_connection_auth, .. } =
+                all.remove(at);
             if moves == server.moves() && io.is_quiet() {
-                return Some((io, bound));
+                return Some((io, has_connection_auth));
             }
         }
         None

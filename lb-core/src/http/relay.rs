@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 /// Maximum number of body bytes that are copied after the head so that both fit one plain write.
-const LITTLE: usize = 4096;
+const MAX_COALESCED_LEN: usize = 4096;
 
 /// Event that a pending pump is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Waiting {
 
 /// Why a pump stopped before the end of its body.
 #[derive(Debug)]
-pub enum Stop {
+pub enum PumpError {
     /// The sender closed its side before the end of the body.
     Truncated,
     /// The sender's transport failed.
@@ -60,7 +60,7 @@ pub struct Pump {
     /// body.
     skips_data: bool,
     /// The sender's own buffer, set aside while a large one replaces it for a long body.
-    lent: Option<Buffer>,
+    saved_buffer: Option<Buffer>,
     /// Copy of the bytes read from the sender, for a retry on another receiver, and the copy's
     /// maximum size.
     copy: Option<(Vec<u8>, usize)>,
@@ -70,7 +70,7 @@ pub struct Pump {
     /// Event that the pump was waiting for when it last returned `Pending`.
     pub waiting: Waiting,
     /// Time of the last progress, for inactivity timeouts.
-    pub moved_at: Instant,
+    pub last_progress: Instant,
     /// Bytes taken from the sender's buffer.
     pub taken: u64,
     /// Bytes written to the receiver.
@@ -79,7 +79,7 @@ pub struct Pump {
     acknowledged: u64,
     /// Body size as HAProxy counts it: the data, the trailers' names and values, and one for the
     /// end of a chunked body.
-    pub weight: u64,
+    pub counted_size: u64,
 }
 
 impl Pump {
@@ -98,13 +98,13 @@ impl Pump {
             trailers: Vec::new(),
             discard: false,
             skips_data: false,
-            weight: 0,
-            lent: None,
+            counted_size: 0,
+            saved_buffer: None,
             copy: None,
             keeps_surplus: false,
             finished: body.is_done(),
             waiting: Waiting::Read,
-            moved_at: now,
+            last_progress: now,
             taken: 0,
             written: 0,
             acknowledged: u64::MAX,
@@ -170,7 +170,7 @@ impl Pump {
         from: &mut impl End,
         buffer: &mut Buffer,
         to: &mut impl End,
-    ) -> Poll<Result<(), Stop>> {
+    ) -> Poll<Result<(), PumpError>> {
         loop {
             if self.data == 0 && self.after.is_empty() && !self.finished {
                 self.prepare(buffer)?;
@@ -185,7 +185,7 @@ impl Pump {
             if self.has_output() {
                 match self.poll_write(cx, buffer, to) {
                     Poll::Ready(Ok(())) => continue,
-                    Poll::Ready(Err(_)) => return Poll::Ready(Err(Stop::WriteFailed)),
+                    Poll::Ready(Err(_)) => return Poll::Ready(Err(PumpError::WriteFailed)),
                     Poll::Pending => {
                         self.waiting = Waiting::Write;
                         return Poll::Pending;
@@ -194,11 +194,11 @@ impl Pump {
             }
             if self.finished {
                 to.finish(&self.trailers);
-                self.give_buffer_back(buffer);
+                self.restore_buffer(buffer);
                 return Poll::Ready(Ok(()));
             }
-            if self.lent.is_none() && self.is_long(buffer) {
-                self.lent = Some(std::mem::replace(buffer, take_large()));
+            if self.saved_buffer.is_none() && self.is_long(buffer) {
+                self.saved_buffer = Some(std::mem::replace(buffer, take_large()));
             }
             let limit = self.read_limit();
             let space = buffer.space();
@@ -207,26 +207,26 @@ impl Pump {
                 Poll::Ready(Ok(0)) if self.body.ends_at_close() => {
                     self.trailers = from.take_trailers();
                     if !self.trailers.is_empty() {
-                        self.weight +=
+                        self.counted_size +=
                             write_trailers(&self.trailers, &mut Vec::new()).map_or(0, |length| length + 1);
                     }
                     self.end();
                 }
-                Poll::Ready(Ok(0)) => return Poll::Ready(Err(Stop::Truncated)),
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(PumpError::Truncated)),
                 Poll::Ready(Ok(n)) => {
                     if self.copy.is_some() {
-                        self.keep(&buffer.space()[..n]);
+                        self.append_to_copy(&buffer.space()[..n]);
                     }
                     buffer.advance(n);
-                    self.moved_at = clock::now();
+                    self.last_progress = clock::now();
                 }
-                Poll::Ready(Err(_)) => return Poll::Ready(Err(Stop::ReadFailed)),
+                Poll::Ready(Err(_)) => return Poll::Ready(Err(PumpError::ReadFailed)),
                 Poll::Pending => {
                     self.waiting = Waiting::Read;
-                    self.hurry(from);
+                    self.quick_ack(from);
                     if buffer.is_empty() {
                         // Do not hold a large buffer while waiting for a slow sender.
-                        self.give_buffer_back(buffer);
+                        self.restore_buffer(buffer);
                     }
                     return Poll::Pending;
                 }
@@ -238,7 +238,7 @@ impl Pump {
     /// For a close-delimited body this is only done once, since only the head is certain to be
     /// followed by more data.
     #[inline]
-    fn hurry(&mut self, from: &impl End) {
+    fn quick_ack(&mut self, from: &impl End) {
         let before = std::mem::replace(&mut self.acknowledged, self.taken);
         if before == u64::MAX || (before != self.taken && !self.body.ends_at_close()) {
             from.acknowledge();
@@ -263,7 +263,7 @@ impl Pump {
     /// sender's own buffer.
     #[inline]
     fn read_limit(&self) -> usize {
-        match (&self.lent, self.body.remaining()) {
+        match (&self.saved_buffer, self.body.remaining()) {
             (Some(own), Some(left)) => {
                 usize::try_from(left).unwrap_or(usize::MAX).saturating_add(own.capacity())
             }
@@ -272,8 +272,8 @@ impl Pump {
     }
 
     /// Restores the sender's own buffer and releases the large one.
-    fn give_buffer_back(&mut self, buffer: &mut Buffer) {
-        if let Some(mut own) = self.lent.take() {
+    fn restore_buffer(&mut self, buffer: &mut Buffer) {
+        if let Some(mut own) = self.saved_buffer.take() {
             // Only bytes after the body remain. A client's always fit, and a server's are invalid
             // anyway.
             own.clear();
@@ -283,7 +283,7 @@ impl Pump {
     }
 
     /// Decodes the buffered input and prepares the next data and its output framing.
-    pub fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), Stop> {
+    pub fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), PumpError> {
         // Keep an unsent head; otherwise start with an empty prefix.
         if self.before_at >= self.before.len() {
             self.before.clear();
@@ -294,7 +294,7 @@ impl Pump {
         // payload contiguous.
         let mut at = 0;
         while !self.finished {
-            let step = self.body.step(buffer.slice(at..buffer.len())).map_err(|_| Stop::Malformed)?;
+            let step = self.body.step(buffer.slice(at..buffer.len())).map_err(|_| PumpError::Malformed)?;
             match step {
                 Progress::Skip(n) if data == 0 && at == 0 => {
                     buffer.consume(n);
@@ -308,12 +308,12 @@ impl Pump {
                 }
                 Progress::End(lines, blank) => {
                     let trailers = buffer.slice(at..at + lines);
-                    self.weight +=
-                        write_trailers(trailers, &mut self.trailers).map_err(|_| Stop::Malformed)? + 1;
+                    self.counted_size +=
+                        write_trailers(trailers, &mut self.trailers).map_err(|_| PumpError::Malformed)? + 1;
                     at += lines + blank;
                     self.finished = true;
                 }
-                Progress::More if buffer.is_full() && data == 0 => return Err(Stop::Malformed),
+                Progress::More if buffer.is_full() && data == 0 => return Err(PumpError::Malformed),
                 Progress::More => break,
             }
             if self.body.is_done() && matches!(step, Progress::Data(_)) {
@@ -323,7 +323,7 @@ impl Pump {
         // Remove the decoded framing between the payload and the undecoded rest.
         buffer.close_gap(data, at);
         self.taken += at as u64;
-        self.weight += data as u64;
+        self.counted_size += data as u64;
         self.data = data;
         if self.chunked {
             if data > 0 {
@@ -366,8 +366,8 @@ impl Pump {
     /// Appends a small payload to the head, because the kernel handles one buffer faster than a
     /// vectored write.
     #[inline]
-    fn join(&mut self, buffer: &mut Buffer) {
-        let is_little = (1..=LITTLE).contains(&(self.data + self.after.len()));
+    fn coalesce(&mut self, buffer: &mut Buffer) {
+        let is_little = (1..=MAX_COALESCED_LEN).contains(&(self.data + self.after.len()));
         if is_little && self.before_at < self.before.len() && self.trailers.is_empty() {
             self.before.extend_from_slice(buffer.slice(0..self.data));
             self.before.extend_from_slice(self.after);
@@ -382,7 +382,7 @@ impl Pump {
         buffer: &mut Buffer,
         to: &mut impl End,
     ) -> Poll<io::Result<()>> {
-        self.join(buffer);
+        self.coalesce(buffer);
         let before = self.before.get(self.before_at..).unwrap_or_default();
         let data = buffer.slice(0..self.data);
         let written = match (before.is_empty(), data.is_empty(), self.after.is_empty()) {

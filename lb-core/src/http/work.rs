@@ -30,55 +30,55 @@ pub struct Parts {
 }
 
 /// Maximum number of complete work sets pooled per thread.
-const KEPT: usize = 128;
+const MAX_POOLED_SETS: usize = 128;
 
 /// Maximum number of pooled work sets without buffers, and of pooled buffer pairs. An HTTP/2 client
 /// may have a hundred concurrent requests; unused entries are freed within a second.
-const KEPT_APART: usize = 1024;
+const MAX_POOLED_PARTS: usize = 1024;
 
 /// Free list that tracks its minimum length since the last [`trim`].
-struct Free<T> {
+struct FreeList<T> {
     ready: Vec<T>,
-    fewest: usize,
+    low_water_mark: usize,
 }
 
-impl<T> Free<T> {
+impl<T> FreeList<T> {
     const fn new() -> Self {
-        Self { ready: Vec::new(), fewest: 0 }
+        Self { ready: Vec::new(), low_water_mark: 0 }
     }
 
     #[inline]
     fn take(&mut self) -> Option<T> {
         let taken = self.ready.pop();
-        self.fewest = self.fewest.min(self.ready.len());
+        self.low_water_mark = self.low_water_mark.min(self.ready.len());
         taken
     }
 
     #[inline]
-    fn give(&mut self, back: T, most: usize) {
-        if self.ready.len() < most {
+    fn give(&mut self, back: T, max_len: usize) {
+        if self.ready.len() < max_len {
             self.ready.push(back);
         }
     }
 
     /// Frees the entries that stayed unused since the last call.
     fn trim(&mut self) {
-        let unused = self.fewest;
+        let unused = self.low_water_mark;
         self.ready.drain(..unused.min(self.ready.len()));
-        self.ready.shrink_to(KEPT);
-        self.fewest = self.ready.len();
+        self.ready.shrink_to(MAX_POOLED_SETS);
+        self.low_water_mark = self.ready.len();
     }
 }
 
 thread_local! {
     // Work sets stay boxed, because moving them by value would copy them twice.
-    static FREE: RefCell<Free<Box<Work>>> = const { RefCell::new(Free::new()) };
+    static FREE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
     /// Pool of work sets without buffers.
-    static BARE: RefCell<Free<Box<Work>>> = const { RefCell::new(Free::new()) };
+    static BARE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
     /// Pool of client and server buffer pairs, released by waiting exchanges.
-    static SPARE: RefCell<Free<(Buffer, Buffer)>> = const { RefCell::new(Free::new()) };
+    static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
     static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
-    static LENT: Cell<usize> = const { Cell::new(0) };
+    static IN_USE: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Size of the buffer used to relay a long body.
@@ -87,8 +87,8 @@ pub const LARGE_BUFFER: usize = 128 * 1024;
 /// Takes a work set whose buffers have `bufsize` bytes each.
 #[inline]
 pub fn take(bufsize: usize) -> Box<Work> {
-    LENT.set(LENT.get() + 1);
-    match FREE.with_borrow_mut(Free::take) {
+    IN_USE.set(IN_USE.get() + 1);
+    match FREE.with_borrow_mut(FreeList::take) {
         Some(work) if work.client.capacity() == bufsize => work,
         _ => {
             let (client, server) = buffers(bufsize);
@@ -101,8 +101,8 @@ pub fn take(bufsize: usize) -> Box<Work> {
 /// requests from holding buffers before their tasks run.
 #[inline]
 pub fn take_bare() -> Box<Work> {
-    LENT.set(LENT.get() + 1);
-    BARE.with_borrow_mut(Free::take).unwrap_or_else(|| {
+    IN_USE.set(IN_USE.get() + 1);
+    BARE.with_borrow_mut(FreeList::take).unwrap_or_else(|| {
         let (client, server) = (Buffer::none(), Buffer::none());
         Box::new(Work { client, server, out: Vec::new(), parts: None })
     })
@@ -111,27 +111,27 @@ pub fn take_bare() -> Box<Work> {
 /// Returns a work set from [`take_bare`] to the pool, and its buffers if it has any.
 #[inline]
 pub fn give_bare(mut work: Box<Work>) {
-    LENT.set(LENT.get().saturating_sub(1));
+    IN_USE.set(IN_USE.get().saturating_sub(1));
     let client = std::mem::replace(&mut work.client, Buffer::none());
     let server = std::mem::replace(&mut work.server, Buffer::none());
     // A paused or unused work set has no buffer pair.
     if server.capacity() > 0 {
-        put_aside(client, server);
+        release_buffers(client, server);
     }
     work.out.clear();
     work.out.shrink_to(64 * 1024);
-    BARE.with_borrow_mut(|free| free.give(work, KEPT_APART));
+    BARE.with_borrow_mut(|free| free.give(work, MAX_POOLED_PARTS));
 }
 
 /// Clears a buffer pair and returns it to the pool.
-fn put_aside(mut client: Buffer, mut server: Buffer) {
+fn release_buffers(mut client: Buffer, mut server: Buffer) {
     client.clear();
     server.clear();
-    SPARE.with_borrow_mut(|spare| spare.give((client, server), KEPT_APART));
+    SPARE.with_borrow_mut(|spare| spare.give((client, server), MAX_POOLED_PARTS));
 }
 
 fn buffers(bufsize: usize) -> (Buffer, Buffer) {
-    let spare = SPARE.with_borrow_mut(Free::take).filter(|(client, _)| client.capacity() == bufsize);
+    let spare = SPARE.with_borrow_mut(FreeList::take).filter(|(client, _)| client.capacity() == bufsize);
     spare.unwrap_or_else(|| (Buffer::new(bufsize), Buffer::new(bufsize)))
 }
 
@@ -142,23 +142,23 @@ impl Work {
         let mut small = Buffer::new(self.client.len());
         small.fill(self.client.filled());
         let client = std::mem::replace(&mut self.client, small);
-        put_aside(client, std::mem::replace(&mut self.server, Buffer::none()));
+        release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
     }
 
     /// Releases empty buffers while the exchange waits, until [`Self::ready`]. Does nothing on a
     /// thread with few exchanges, whose pool would retain the buffers anyway.
     #[inline]
-    pub fn rest(&mut self, bufsize: usize) {
+    pub fn release_idle_buffers(&mut self, bufsize: usize) {
         let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;
-        if LENT.get() > KEPT && is_free(&self.client) && is_free(&self.server) {
+        if IN_USE.get() > MAX_POOLED_SETS && is_free(&self.client) && is_free(&self.server) {
             let client = std::mem::replace(&mut self.client, Buffer::none());
-            put_aside(client, std::mem::replace(&mut self.server, Buffer::none()));
+            release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
         }
     }
 
     /// Reacquires the buffers if they were released.
     #[inline]
-    pub fn ready(&mut self, bufsize: usize) {
+    pub fn ensure_buffers(&mut self, bufsize: usize) {
         if self.server.capacity() == 0 && self.client.capacity() == 0 {
             (self.client, self.server) = buffers(bufsize);
         }
@@ -176,30 +176,30 @@ impl Work {
 /// Returns a work set to the pool.
 #[inline]
 pub fn give(mut work: Box<Work>) {
-    LENT.set(LENT.get().saturating_sub(1));
+    IN_USE.set(IN_USE.get().saturating_sub(1));
     work.client.clear();
     work.server.clear();
     work.out.clear();
     work.out.shrink_to(64 * 1024);
-    FREE.with_borrow_mut(|free| free.give(work, KEPT));
+    FREE.with_borrow_mut(|free| free.give(work, MAX_POOLED_SETS));
 }
 
 /// Frees pooled memory that stayed unused since the last call. Called about once a second.
 pub fn trim() {
-    FREE.with_borrow_mut(Free::trim);
-    BARE.with_borrow_mut(Free::trim);
-    SPARE.with_borrow_mut(Free::trim);
+    FREE.with_borrow_mut(FreeList::trim);
+    BARE.with_borrow_mut(FreeList::trim);
+    SPARE.with_borrow_mut(FreeList::trim);
     LARGE.with_borrow_mut(Vec::clear);
 }
 
 /// Returns the numbers of pooled work sets and large buffers on this thread.
-pub fn kept() -> (usize, usize) {
+pub fn pooled() -> (usize, usize) {
     (FREE.with_borrow(|free| free.ready.len()), LARGE.with_borrow(Vec::len))
 }
 
 /// Returns the number of work sets in use on this thread.
-pub fn lent() -> usize {
-    LENT.get()
+pub fn in_use() -> usize {
+    IN_USE.get()
 }
 
 /// Takes a large buffer for a long body.
@@ -222,18 +222,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_among_many_gives_buffers_back() {
+    fn waiting_exchange_releases_buffers_on_a_busy_thread() {
         let mut few = take(100);
-        few.rest(100);
+        few.release_idle_buffers(100);
         assert_eq!(few.client.capacity(), 100, "a thread with few exchanges leaves them their buffers");
-        let many: Vec<_> = (0..KEPT).map(|_| take(100)).collect();
+        let many: Vec<_> = (0..MAX_POOLED_SETS).map(|_| take(100)).collect();
         few.client.fill(b"x");
-        few.rest(100);
+        few.release_idle_buffers(100);
         assert_eq!(few.client.filled(), b"x");
         few.client.clear();
-        few.rest(100);
+        few.release_idle_buffers(100);
         assert_eq!((few.client.capacity(), few.server.capacity()), (0, 0));
-        few.ready(100);
+        few.ensure_buffers(100);
         assert_eq!((few.client.capacity(), few.server.capacity()), (100, 100));
         many.into_iter().for_each(give);
         give(few);

@@ -2,7 +2,7 @@
 
 use super::url::Url;
 use super::{Request, Settings};
-use crate::connect::{ConnectError, Hello, NotOpened, Opening, Route};
+use crate::connect::{ConnectError, ConnectParams, OpenError, Route, TlsParams};
 use crate::net::{Deadline, Io, ServerAddress};
 use crate::resolve::Lookup;
 use crate::tls::Connector;
@@ -59,7 +59,7 @@ pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) 
             }
         }
         // Retrying does not help after a TLS failure such as a rejected certificate.
-        if matches!(first_error, Some(NotOpened::Session(_))) {
+        if matches!(first_error, Some(OpenError::Session(_))) {
             break;
         }
     }
@@ -71,22 +71,23 @@ async fn dial(
     host: &str,
     connector: Option<&Connector>,
     timeout: Duration,
-) -> Result<Io, NotOpened> {
+) -> Result<Io, OpenError> {
     let mut deadline = Deadline::default();
     deadline.after(Instant::now(), Some(timeout));
     let name = Some(host.trim_end_matches('.').to_owned());
-    let tls = connector.map(|connector| Hello { connector, name, protocols: None, hurries: false });
-    let opening = Opening { tls, ..Opening::plain(Route::straight(address)) };
-    opening.make(b"", &mut deadline).await.map(|(io, _)| io)
+    let tls =
+        connector.map(|connector| TlsParams { connector, name, protocols: None, allow_early_data: false });
+    let opening = ConnectParams { tls, ..ConnectParams::plain(Route::straight(address)) };
+    opening.connect(b"", &mut deadline).await.map(|(io, _)| io)
 }
 
-fn describe(peer: &str, error: &NotOpened) -> String {
+fn describe(peer: &str, error: &OpenError) -> String {
     let reason = match error {
-        NotOpened::Connection(ConnectError::Refused(error) | ConnectError::Resource(error)) => {
+        OpenError::Connection(ConnectError::Refused(error) | ConnectError::Resource(error)) => {
             error.to_string()
         }
-        NotOpened::Connection(ConnectError::Timeout | ConnectError::Proxy(_)) => "timed out".into(),
-        NotOpened::Session(failure) => {
+        OpenError::Connection(ConnectError::Timeout | ConnectError::Proxy(_)) => "timed out".into(),
+        OpenError::Session(failure) => {
             let failure = &failure.why;
             failure.of_server().map_or_else(|| failure.to_string(), |fault| fault.text.to_owned())
         }

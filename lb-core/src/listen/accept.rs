@@ -1,16 +1,16 @@
 //! Accepts connections within the limits of the process, the frontend and the `bind` line.
 
-use super::guest::admin_loop;
-use super::{Arrival, Permit, Sockets, Tenure, calls};
+use super::stats_socket::admin_loop;
+use super::{Arrival, LeaseTerm, ListenLease, Sockets, reverse};
 use crate::admin;
 use crate::clock;
 use crate::http::client;
+use crate::lease::stop_listening;
 use crate::net::{Deadline, Io, TcpAcceptor};
-use crate::permit::quieten;
 use crate::plan::{Plan, current};
 use crate::proxy::{Frontend, Listener};
 use crate::tcp;
-use crate::thread::{Phase, RateLimit, phase, with_waker};
+use crate::thread::{Phase, RateLimit, phase, watch_phase};
 use haproxy_cfg_parser::model::Mode;
 use socket2::Socket;
 use std::cell::RefCell;
@@ -58,8 +58,8 @@ impl Acceptors {
             !listener.is_retired()
         });
         for (listener, sockets) in sockets.all {
-            if let Some(calls) = &listener.calls {
-                calls::start(&listener, calls);
+            if let Some(calls) = &listener.reverse_http {
+                reverse::start(&listener, calls);
             }
             for socket in sockets {
                 let listener = Arc::clone(&listener);
@@ -102,7 +102,7 @@ impl Acceptor {
     }
 
     /// Registers the acceptor so that [`listening`] finds it while it is active.
-    pub(super) fn listed(self, listener: &Listener) -> Arc<Self> {
+    pub(super) fn register(self, listener: &Listener) -> Arc<Self> {
         let acceptor = Arc::new(self);
         if listener.permit.is_none() {
             LISTENING.with_borrow_mut(|listening| {
@@ -125,8 +125,8 @@ impl Acceptor {
     /// shutting down.
     async fn pause(
         self,
-        leave: &mut Leave,
-        mut obstacle: impl FnMut() -> Option<Obstacle>,
+        lease: &mut LeaseBinding,
+        mut obstacle: impl FnMut() -> Option<PauseReason>,
     ) -> io::Result<Option<Self>> {
         let Self::Tcp(listener) = self else {
             resumed(|| obstacle().is_some()).await;
@@ -134,18 +134,18 @@ impl Acceptor {
         };
         // Deregister from the poller, which would otherwise keep reporting the socket as shut down.
         let socket = Socket::from(listener.into_inner());
-        leave.rest(&socket);
+        lease.stop_listening(&socket);
         loop {
             resumed(|| {
                 let obstacle = obstacle();
-                leave.expect(&socket, obstacle == Some(Obstacle::Leave));
+                lease.listen_on_grant(&socket, obstacle == Some(PauseReason::NoLease));
                 obstacle.is_some()
             })
             .await;
             if phase() != Phase::Running {
                 return Ok(None);
             }
-            if leave.listen(&socket)? {
+            if lease.listen(&socket)? {
                 return Self::new(socket).map(Some);
             }
         }
@@ -180,39 +180,41 @@ async fn resumed(mut is_paused: impl FnMut() -> bool) {
 }
 
 /// Ties a listening socket to the listen lease of its VIP, if it has one.
-struct Leave {
-    permit: Option<Permit>,
+struct LeaseBinding {
+    permit: Option<ListenLease>,
     /// The listening socket, registered so that revoking the lease can shut it down.
     listening: Option<Arc<Socket>>,
     /// The bound socket while only the lease is missing. It starts listening as soon as the lease
     /// is granted.
-    expecting: Option<Arc<Socket>>,
+    awaiting_lease: Option<Arc<Socket>>,
     /// The lease term in which the socket started listening. A new term requires listening again,
     /// even if the gap went unnoticed.
     tenure: Option<u64>,
 }
 
-impl Leave {
+impl LeaseBinding {
     /// Stops listening on the socket.
-    fn rest(&mut self, socket: &Socket) {
+    fn stop_listening(&mut self, socket: &Socket) {
         match &self.permit {
             Some(permit) => permit.rest(socket),
-            None => quieten(socket),
+            None => stop_listening(socket),
         }
         self.listening = None;
     }
 
     /// Registers the socket to listen as soon as the lease is granted, or cancels that
     /// registration.
-    fn expect(&mut self, socket: &Socket, expects: bool) {
+    fn listen_on_grant(&mut self, socket: &Socket, expects: bool) {
         match &self.permit {
             Some(permit) if expects => {
                 // If the descriptor cannot be duplicated, the socket only listens once its thread
                 // is notified.
-                self.expecting =
-                    self.expecting.take().or_else(|| permit.expect(socket, RESUMED_BACKLOG).ok());
+                self.awaiting_lease = self
+                    .awaiting_lease
+                    .take()
+                    .or_else(|| permit.listen_on_grant(socket, RESUMED_BACKLOG).ok());
             }
-            _ => self.expecting = None,
+            _ => self.awaiting_lease = None,
         }
     }
 
@@ -221,23 +223,24 @@ impl Leave {
         let Some(permit) = &self.permit else { return socket.listen(RESUMED_BACKLOG).map(|()| true) };
         self.tenure = permit.tenure();
         self.listening = permit.listen(socket, RESUMED_BACKLOG)?;
-        self.expecting = None;
+        self.awaiting_lease = None;
         Ok(self.listening.is_some())
     }
 
     /// Returns true if no lease is needed or the lease term in which the socket started listening
     /// is still current.
-    fn lasts(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.permit.as_ref().is_none_or(|permit| self.tenure.is_some_and(|tenure| !permit.is_over(tenure)))
     }
 }
 
 async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
-    let mut acceptor = acceptor.listed(&listener);
+    let mut acceptor = acceptor.register(&listener);
     // If the descriptor cannot be duplicated, new clients are admitted until the VIP is removed.
     let _shared = listener.covered.as_ref().and_then(|covered| covered.share(acceptor.fd()).ok());
-    let mut leave = Leave { permit: listener.permit.clone(), listening: None, expecting: None, tenure: None };
-    let _woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
+    let mut lease =
+        LeaseBinding { permit: listener.permit.clone(), listening: None, awaiting_lease: None, tenure: None };
+    let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let mut pause = Deadline::default();
     loop {
         let accepted = poll_fn(|cx| match phase() {
@@ -260,7 +263,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                         Poll::Pending => Poll::Ready(None),
                     };
                 }
-                if !leave.lasts() {
+                if !lease.is_valid() {
                     return Poll::Ready(None);
                 }
                 let plan = current::plan();
@@ -282,11 +285,11 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
         })
         .await;
         match accepted {
-            None if is_paused(&mut listener) || is_running(&listener) && !leave.lasts() => {
+            None if is_paused(&mut listener) || is_running(&listener) && !lease.is_valid() => {
                 // Other references exist only briefly, while `listening` duplicates the socket.
                 let Some(paused) = Arc::into_inner(acceptor) else { return };
-                match paused.pause(&mut leave, || obstacle(&mut listener)).await {
-                    Ok(Some(resumed)) => acceptor = resumed.listed(&listener),
+                match paused.pause(&mut lease, || pause_reason(&mut listener)).await {
+                    Ok(Some(resumed)) => acceptor = resumed.register(&listener),
                     Ok(None) => return,
                     Err(error) => {
                         tracing::error!(address = listener.address, %error, "cannot listen again");
@@ -304,7 +307,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                     io.abandon();
                     continue;
                 }
-                let tenure = listener.permit_for(reached).map(Tenure::of);
+                let tenure = listener.permit_for(reached).map(LeaseTerm::of);
                 if matches!(tenure, Some(None)) {
                     // The connection arrived during a lease term that has since ended.
                     io.abandon();
@@ -332,15 +335,15 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                     tokio::task::yield_now().await;
                 }
             }
-            Some(Err(error)) => refused(&listener, &error).await,
+            Some(Err(error)) => on_accept_error(&listener, &error).await,
         }
     }
 }
 
 /// Accepts connections from peers and passes them to their section's task for the handshake.
 async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
-    let acceptor = acceptor.listed(&listener);
-    let _woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
+    let acceptor = acceptor.register(&listener);
+    let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     loop {
         let accepted = poll_fn(|cx| {
             while let Some(next) = listener.successor.load_full() {
@@ -356,11 +359,11 @@ async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
         match (accepted, &listener.peers) {
             (Ok((io, _)), Some(section)) => {
                 if let Ok(socket) = io.fd().try_clone_to_owned() {
-                    section.arrive(socket);
+                    section.enqueue_connection(socket);
                 }
             }
             (Ok(_), None) => return,
-            (Err(error), _) => refused(&listener, &error).await,
+            (Err(error), _) => on_accept_error(&listener, &error).await,
         }
     }
 }
@@ -392,28 +395,28 @@ fn poll_rates(
 
 /// The reason why a listener is temporarily not accepting connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Obstacle {
+enum PauseReason {
     /// This node does not hold the lease for the VIP.
-    Leave,
+    NoLease,
     /// The process or the frontend is paused.
     Pause,
 }
 
 /// Returns the reason why the listener is paused, if it is.
-fn obstacle(listener: &mut Arc<Listener>) -> Option<Obstacle> {
+fn pause_reason(listener: &mut Arc<Listener>) -> Option<PauseReason> {
     let frontend = Listener::current(listener);
     let is_closed = frontend.is_some_and(|frontend| !frontend.gate.is_open());
     if phase() == Phase::Paused || is_closed && is_running(listener) {
-        Some(Obstacle::Pause)
-    } else if !is_permitted(listener) && is_running(listener) {
-        Some(Obstacle::Leave)
+        Some(PauseReason::Pause)
+    } else if !has_lease(listener) && is_running(listener) {
+        Some(PauseReason::NoLease)
     } else {
         None
     }
 }
 
 fn is_paused(listener: &mut Arc<Listener>) -> bool {
-    obstacle(listener).is_some()
+    pause_reason(listener).is_some()
 }
 
 /// Returns true if the engine is running and the listener has not been removed.
@@ -432,13 +435,13 @@ fn is_probe(listener: &Listener, source: Option<SocketAddr>, reached: Option<Soc
 }
 
 /// Returns true if the listener needs no lease or this node currently holds it.
-fn is_permitted(listener: &Listener) -> bool {
-    listener.permit.as_ref().is_none_or(Permit::is_granted)
+fn has_lease(listener: &Listener) -> bool {
+    listener.permit.as_ref().is_none_or(ListenLease::is_granted)
 }
 
 /// Handles an accept error. Backs off if descriptors or memory ran out, because the socket stays
 /// readable. Other errors affect only one connection.
-pub(super) async fn refused(listener: &Listener, error: &io::Error) {
+pub(super) async fn on_accept_error(listener: &Listener, error: &io::Error) {
     if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)) {
         tracing::warn!(address = listener.address, %error, "cannot accept for now");
         tokio::time::sleep(Duration::from_millis(100)).await;

@@ -4,7 +4,7 @@
 //! may move on to a new configuration only if these checks are unchanged.
 
 use crate::compile::{BindSpec, Plan};
-use crate::plan::{fingerprint, said};
+use crate::plan::{canonical_text, fingerprint};
 use haproxy_cfg_parser::model::Proxy;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,10 +41,10 @@ impl<'a> Admission<'a> {
 /// References are found by name in the rules' text. A false match only closes connections
 /// needlessly.
 fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
-    let mut text = said(&(&proxy.tcp_request_connection, &proxy.tcp_request_session));
+    let mut text = canonical_text(&(&proxy.tcp_request_connection, &proxy.tcp_request_session));
     let mentions = |text: &str, name: &str| text.contains(&name.escape_debug().to_string());
     let acls: Vec<_> = proxy.acls.iter().filter(|acl| text.contains(&format!("{:?}", acl.name))).collect();
-    text += &said(&acls);
+    text += &canonical_text(&acls);
     let files = plan.references.iter().map(|list| list.origin());
     let mut files: Vec<_> =
         files.filter_map(|(file, _, content)| mentions(&text, file?).then_some((file, content))).collect();

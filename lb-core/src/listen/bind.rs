@@ -4,7 +4,7 @@
 //! distributes connections. Unix sockets and inherited descriptors are shared: each thread gets a
 //! duplicate.
 
-use super::{Offered, succession};
+use super::{Offered, reload};
 use crate::compile::{BindSpec, Plan};
 use crate::net::abstract_name;
 use crate::proxy::Listener;
@@ -76,10 +76,10 @@ impl Sockets {
     pub fn received(known: &[String], plan: &Plan, fds: Vec<OwnedFd>) -> io::Result<Self> {
         let mut fds = fds.into_iter();
         let mut sockets = Self::default();
-        for spec in succession::new(known, plan) {
+        for spec in reload::added_binds(known, plan) {
             let count = match spec.address {
                 Address::Inet { .. } => plan.threads,
-                _ if spec.listener.calls.is_some() => 0,
+                _ if spec.listener.reverse_http.is_some() => 0,
                 _ => 1,
             };
             let own: Vec<Socket> = fds.by_ref().take(count).map(Socket::from).collect();
@@ -128,7 +128,7 @@ pub fn bind(plan: &Plan, offered: &Offered) -> Result<Sockets, Vec<BindError>> {
 /// Binds the addresses of a plan that are not in `known` ([`super::addresses`] of the active plan).
 /// Collects all errors.
 pub fn bind_new(known: &[String], plan: &Plan) -> Result<Sockets, Vec<BindError>> {
-    bind_specs(succession::new(known, plan).into_iter(), plan.threads, &Offered::default())
+    bind_specs(reload::added_binds(known, plan).into_iter(), plan.threads, &Offered::default())
 }
 
 fn bind_specs<'a>(
@@ -209,7 +209,7 @@ fn bind_one(spec: &BindSpec, threads: usize, offered: &Offered) -> Result<Vec<So
         }
         Address::Fd(fd) => inherited(*fd).map(|socket| vec![socket]),
         // A reverse HTTP listener has no socket; lb opens its connections itself.
-        Address::Other(..) if spec.listener.calls.is_some() => Ok(Vec::new()),
+        Address::Other(..) if spec.listener.reverse_http.is_some() => Ok(Vec::new()),
         _ => Err(("unsupported address", io::ErrorKind::Unsupported.into())),
     }
 }

@@ -3,17 +3,17 @@
 mod accept;
 mod admission;
 mod bind;
-mod calls;
-mod guest;
 mod handover;
 mod probe;
-mod succession;
+mod reload;
+mod reverse;
+mod stats_socket;
 
 pub use crate::arrival::{Arrival, Counted, admit};
-pub use crate::permit::{Covered, Entrance, Gate, Permit, Probe, Tenure};
+pub use crate::lease::{Covered, FrontendState, Gate, LeaseTerm, ListenLease, Probe};
 pub use accept::Acceptors;
 pub use bind::{BindError, Sockets, bind, bind_new};
-pub(crate) use guest::{Visitor, receive};
 pub use handover::{Offered, take as take_over};
-pub(crate) use probe::{Watched, Watcher, watched};
-pub use succession::{addresses, hand_over};
+pub(crate) use probe::{ListenerProber, ProbeTarget, probe_targets};
+pub use reload::{addresses, hand_over};
+pub(crate) use stats_socket::{ForwardedSession, serve_forwarded};

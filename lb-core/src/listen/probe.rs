@@ -10,10 +10,10 @@
 
 use crate::check::ProbePolicy;
 use crate::compile::Plan;
-use crate::permit::{Complaint, Covered, PATIENCE, Permit, Probe, first};
+use crate::lease::{Covered, FailureGuard, ListenLease, PROBE_TIMEOUT, Probe, wait_any};
 use crate::process::{self, Severity};
 use crate::proxy::{Backend, Frontend, Listener};
-use crate::thread::{Errands, Phase};
+use crate::thread::{Mailboxes, Phase};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,28 +23,28 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// Probe interval while this node holds the VIP or the self-test is failing.
-const EACH: Duration = Duration::from_millis(100);
+const ACTIVE_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// Probe interval while the self-test passes and another node holds the VIP, unless the cluster
 /// requests a probe.
-const ELSEWHERE: Duration = Duration::from_secs(2);
+const STANDBY_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A listener whose self-test determines eligibility for a VIP.
-pub(crate) struct Watched<'a> {
+pub(crate) struct ProbeTarget<'a> {
     pub(crate) listener: &'a Arc<Listener>,
     /// The name of the listener's frontend.
     pub(crate) frontend: &'a str,
     pub(crate) probe: &'a Arc<Probe>,
     /// The listen leases of the VIPs that this listener serves.
-    pub(crate) permits: Vec<Permit>,
+    pub(crate) permits: Vec<ListenLease>,
 }
 
 /// Selects the listeners to probe: those bound to a VIP, or wildcard listeners for VIP groups that
 /// have none.
-pub(crate) fn watched(plan: &Plan) -> Vec<Watched<'_>> {
-    let own = |permit: &Permit| {
+pub(crate) fn probe_targets(plan: &Plan) -> Vec<ProbeTarget<'_>> {
+    let own = |permit: &ListenLease| {
         let probed = plan.binds.iter().filter(|spec| spec.listener.probe.is_some());
         let mut permits = probed.filter_map(|spec| spec.listener.permit.as_ref());
-        permits.any(|known| known.is(permit))
+        permits.any(|known| known.ptr_eq(permit))
     };
     let probed = plan.binds.iter().filter_map(|spec| {
         let (listener, probe) = (&spec.listener, spec.listener.probe.as_ref()?);
@@ -55,56 +55,56 @@ pub(crate) fn watched(plan: &Plan) -> Vec<Watched<'_>> {
                 covered.into_iter().filter(|permit| !own(permit)).collect()
             }
         };
-        Some(Watched { listener, frontend: &spec.proxy, probe, permits })
+        Some(ProbeTarget { listener, frontend: &spec.proxy, probe, permits })
     });
     probed.filter(|watched| !watched.permits.is_empty()).collect()
 }
 
 /// The task that probes one listener.
-pub(crate) struct Watcher {
+pub(crate) struct ListenerProber {
     pub(crate) listener: Arc<Listener>,
     /// The name of the listener's frontend.
     pub(crate) frontend: String,
     pub(crate) probe: Arc<Probe>,
     /// The leases on which failures are recorded. There is only one if the listener is bound to a
     /// VIP.
-    pub(crate) permits: Vec<Permit>,
+    pub(crate) permits: Vec<ListenLease>,
     pub(crate) phase: watch::Receiver<Phase>,
-    pub(crate) errands: Errands,
+    pub(crate) errands: Mailboxes,
     /// Provides the server health observed by other nodes.
     pub(crate) probes: Arc<dyn ProbePolicy>,
 }
 
 /// The reason why the self-test failed.
-enum Trouble {
+enum ProbeFailure {
     /// The listener does not accept connections.
     Closed,
     /// This node cannot reach any server of the named backend, but other nodes can.
-    CutOff(String),
+    BackendUnreachable(String),
 }
 
-impl Watcher {
+impl ListenerProber {
     /// Probes the listener until a reload replaces or removes it.
-    pub(crate) async fn watch(mut self) {
-        let (mut complaints, mut failures): (Vec<Complaint>, u32) = (Vec::new(), 0);
+    pub(crate) async fn run(mut self) {
+        let (mut complaints, mut failures): (Vec<FailureGuard>, u32) = (Vec::new(), 0);
         while self.listener.successor.load().is_none() && !self.listener.is_retired() {
-            let trouble = match self.cut_off() {
-                Some(backend) => Some(Trouble::CutOff(backend)),
-                None => (!self.is_served().await).then_some(Trouble::Closed),
+            let trouble = match self.unreachable_backend() {
+                Some(backend) => Some(ProbeFailure::BackendUnreachable(backend)),
+                None => (!self.is_served().await).then_some(ProbeFailure::Closed),
             };
             if let Some(trouble) = trouble {
                 if complaints.is_empty() {
-                    complaints.extend(self.permits.iter().map(Permit::complain));
+                    complaints.extend(self.permits.iter().map(ListenLease::report_failure));
                 }
                 failures = failures.saturating_add(1);
                 // Log only on the second failure: a listener that has just got its lease may not be
                 // listening yet.
                 if failures == 2 {
-                    self.tell(
+                    self.log(
                         Severity::Warning,
                         &match trouble {
-                            Trouble::Closed => "clients are not served".to_owned(),
-                            Trouble::CutOff(name) => {
+                            ProbeFailure::Closed => "clients are not served".to_owned(),
+                            ProbeFailure::BackendUnreachable(name) => {
                                 format!("clients are not served, for other nodes alone reach backend {name},")
                             }
                         },
@@ -112,7 +112,7 @@ impl Watcher {
                 }
             } else {
                 if failures > 1 {
-                    self.tell(Severity::Notice, "clients are served again");
+                    self.log(Severity::Notice, "clients are served again");
                 }
                 (complaints, failures) = (Vec::new(), 0);
             }
@@ -122,22 +122,23 @@ impl Watcher {
 
     /// Waits until the next probe is due.
     async fn pause(&self, is_troubled: bool) {
-        if is_troubled || self.permits.iter().any(Permit::is_granted) {
-            return sleep(EACH).await;
+        if is_troubled || self.permits.iter().any(ListenLease::is_granted) {
+            return sleep(ACTIVE_PROBE_INTERVAL).await;
         }
-        let _ = timeout(ELSEWHERE, first(self.permits.iter().map(Permit::is_wanted))).await;
+        let _ =
+            timeout(STANDBY_PROBE_INTERVAL, wait_any(self.permits.iter().map(ListenLease::probe_due))).await;
     }
 
-    fn tell(&self, severity: Severity, what: &str) {
-        process::tell(
+    fn log(&self, severity: Severity, message: &str) {
+        process::report(
             severity,
-            &format!("{what} at {} (frontend {}).", self.listener.address, self.frontend),
+            &format!("{message} at {} (frontend {}).", self.listener.address, self.frontend),
         );
     }
 
     /// Returns the first backend of the frontend whose servers are reachable from other nodes but
     /// not from this one.
-    fn cut_off(&self) -> Option<String> {
+    fn unreachable_backend(&self) -> Option<String> {
         let is_cut_off = |backend: &&Arc<Backend>| {
             let servers = backend.servers.load();
             !servers.iter().any(|server| server.usable())
@@ -159,7 +160,7 @@ impl Watcher {
             return false;
         }
         let permit = self.listener.permit.clone();
-        let tenure = permit.as_ref().map(Permit::tenure);
+        let tenure = permit.as_ref().map(ListenLease::tenure);
         if tenure == Some(None) {
             // Without the lease, the socket is not expected to be listening.
             return true;
@@ -167,17 +168,17 @@ impl Watcher {
         match self.probe.connect().await {
             Ok(stream) => self.is_accepted(stream).await,
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                permit.as_ref().map(Permit::tenure) != tenure
+                permit.as_ref().map(ListenLease::tenure) != tenure
             }
             // A timeout means that the accept queue is full.
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => self.threads_turn().await,
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => self.threads_respond().await,
             // Other errors give no information about the listener.
             Err(_) => true,
         }
     }
 
     /// Returns true if every traffic thread responds to a no-op message.
-    async fn threads_turn(&self) -> bool {
+    async fn threads_respond(&self) -> bool {
         !self.errands.ask(|| ()).await.contains(&None)
     }
 
@@ -185,8 +186,8 @@ impl Watcher {
     /// threads stop responding.
     async fn is_accepted(&self, mut stream: TcpStream) -> bool {
         let mut byte = [0];
-        while timeout(PATIENCE, stream.read(&mut byte)).await.is_err() {
-            if !self.threads_turn().await {
+        while timeout(PROBE_TIMEOUT, stream.read(&mut byte)).await.is_err() {
+            if !self.threads_respond().await {
                 return false;
             }
         }
@@ -202,24 +203,24 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::check::Unconditional;
-    use crate::compile::{Held, Options, compile};
+    use crate::compile::{Options, Vip, compile};
     use crate::testing::options;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use tokio::net::TcpSocket;
 
     fn plan(lines: &str) -> Plan {
-        let held = [Held { ip: "127.0.9.9".parse().unwrap(), guarded: true }];
+        let held = [Vip { ip: "127.0.9.9".parse().unwrap(), guarded: true }];
         let text = format!("frontend f\n{lines}\ndefaults\n timeout client 1s\n");
         let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
         compile(&Arc::new(config), &Options { held: &held, ..options(None) }).unwrap().0
     }
 
     fn places(lines: &str) -> Vec<String> {
-        watched(&plan(lines)).into_iter().map(|watched| watched.probe.at().to_string()).collect()
+        probe_targets(&plan(lines)).into_iter().map(|watched| watched.probe.at().to_string()).collect()
     }
 
     #[test]
-    fn what_listens_at_the_address_itself_counts_else_what_listens_at_all() {
+    fn vip_listeners_are_probed_in_preference_to_wildcards() {
         assert_eq!(places(" bind 127.0.9.9:80\n bind *:81\n bind 127.0.0.1:82"), ["127.0.9.9:80"]);
         assert_eq!(
             places(" bind *:81\n bind :::83 v4v6\n bind :::84 v6only"),
@@ -230,21 +231,21 @@ mod tests {
         assert!(places(" bind 127.0.9.9:80 interface eth0").is_empty());
     }
 
-    fn watcher(plan: &Plan) -> Watcher {
-        let Watched { listener, frontend, probe, permits } = watched(plan).remove(0);
-        Watcher {
+    fn watcher(plan: &Plan) -> ListenerProber {
+        let ProbeTarget { listener, frontend, probe, permits } = probe_targets(plan).remove(0);
+        ListenerProber {
             listener: Arc::clone(listener),
             frontend: frontend.to_owned(),
             probe: Arc::clone(probe),
             permits,
             phase: watch::Sender::new(Phase::Running).subscribe(),
-            errands: Errands::default(),
+            errands: Mailboxes::default(),
             probes: Arc::new(Unconditional),
         }
     }
 
     #[tokio::test]
-    async fn only_who_refuses_or_closed_its_gate_is_complained_of() {
+    async fn only_refusing_or_disabled_listeners_fail_the_probe() {
         let listening = tokio::net::TcpListener::bind(("127.0.9.9", 0)).await.unwrap();
         let port = listening.local_addr().unwrap().port();
         let plan = plan(&format!(" bind 127.0.9.9:{port}"));
@@ -263,13 +264,13 @@ mod tests {
         assert!(!probe.is_from(source, Some(source)), "the port may be a client's by now");
         drop(listening);
         assert!(!watcher.is_served().await);
-        plan.frontends[0].gate.set(crate::listen::Entrance::Paused);
+        plan.frontends[0].gate.set(crate::listen::FrontendState::Paused);
         plan.permit.withdraw();
         assert!(!watcher.is_served().await, "it would not be served if it came");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_queue_is_not_waited_for() {
+    async fn full_accept_queue_does_not_fail_the_probe() {
         let listening = TcpSocket::new_v4().unwrap();
         listening.bind("127.0.9.9:0".parse().unwrap()).unwrap();
         let listening = listening.listen(1).unwrap();
@@ -278,6 +279,6 @@ mod tests {
         let mut watcher = watcher(&plan);
         plan.permit.grant(std::time::Instant::now() + Duration::from_secs(600));
         let _waiting: Vec<_> = (0..2).map(|_| std::net::TcpStream::connect(at).unwrap()).collect();
-        assert!(timeout(PATIENCE * 10, watcher.is_served()).await.unwrap(), "who is busy is fit");
+        assert!(timeout(PROBE_TIMEOUT * 10, watcher.is_served()).await.unwrap(), "who is busy is fit");
     }
 }

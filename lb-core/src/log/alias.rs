@@ -1,8 +1,8 @@
 //! Table of log-format aliases such as `%ci` (HAProxy manual 8.2.6).
 
-use super::captures::{braces, each, list};
-use super::date::{self, Form};
-use super::render::{IN_LINE, Render};
+use super::captures::{to_strings, write_braced, write_list};
+use super::date::{self, DateFormat};
+use super::render::{REQUEST_LINE_ESCAPES, Render};
 use crate::process;
 use crate::sample::fetch::word;
 use crate::server::ServerAddress;
@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 /// Value type of an alias in JSON and CBOR output.
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(super) enum AliasType {
     Text,
     Number,
     /// A list of strings, produced by the given function.
@@ -21,21 +21,21 @@ pub(super) enum Kind {
 }
 
 /// Definition of a log-format alias. `write` returns false if the field is omitted altogether.
-pub(super) struct Row {
+pub(super) struct AliasSpec {
     /// Alias name without the leading `%`.
     pub(super) name: &'static str,
-    pub(super) kind: Kind,
+    pub(super) kind: AliasType,
     pub(super) write: fn(&Render<'_>, &mut Vec<u8>) -> bool,
 }
 
 macro_rules! rows {
     ($kind:expr; $($name:literal => $write:expr;)*) => {
-        &[$(Row { name: $name, kind: $kind, write: |render, out| { let write: fn(&Render<'_>, &mut Vec<u8>) = $write; write(render, out); true } },)*]
+        &[$(AliasSpec { name: $name, kind: $kind, write: |render, out| { let write: fn(&Render<'_>, &mut Vec<u8>) = $write; write(render, out); true } },)*]
     };
 }
 
 /// String-valued aliases, except those for captured headers.
-const TEXTS: &[Row] = rows! { Kind::Text;
+const TEXT_ALIASES: &[AliasSpec] = rows! { AliasType::Text;
     "ci" => |r, out| client_host(r, r.exchange.src(), out);
     "fi" => |r, out| client_host(r, r.exchange.dst(), out);
     "bi" => |r, out| r.ip(r.exchange.server_ends.0, out);
@@ -50,12 +50,12 @@ const TEXTS: &[Row] = rows! { Kind::Text;
     };
     "b" => |r, out| r.text(backend_name(r), out);
     "s" => |r, out| r.text(server_name(r), out);
-    "t" => |r, out| with_millis(r.exchange.times.began_at, Form::Short, out);
-    "tr" => |r, out| with_millis(began(r), Form::Short, out);
-    "trg" => |r, out| date::push(date::split(began(r)).0, Form::Gmt, out);
-    "trl" => |r, out| date::push(date::split(began(r)).0, Form::Local, out);
-    "T" => |r, out| date::push(date::split(r.exchange.times.began_at).0, Form::Gmt, out);
-    "Tl" => |r, out| date::push(date::split(r.exchange.times.began_at).0, Form::Local, out);
+    "t" => |r, out| with_millis(r.exchange.times.began_at, DateFormat::Short, out);
+    "tr" => |r, out| with_millis(request_start(r), DateFormat::Short, out);
+    "trg" => |r, out| date::push(date::split(request_start(r)).0, DateFormat::Gmt, out);
+    "trl" => |r, out| date::push(date::split(request_start(r)).0, DateFormat::Local, out);
+    "T" => |r, out| date::push(date::split(r.exchange.times.began_at).0, DateFormat::Gmt, out);
+    "Tl" => |r, out| date::push(date::split(r.exchange.times.began_at).0, DateFormat::Local, out);
     "CC" => |r, out| cookie(r, r.exchange.request_cookie.as_deref(), out);
     "CS" => |r, out| cookie(r, r.exchange.response_cookie.as_deref(), out);
     "ts" => |r, out| {
@@ -74,7 +74,7 @@ const TEXTS: &[Row] = rows! { Kind::Text;
     "HQ" => |r, out| {
         let uri = uri(r.exchange.request.original_line());
         match memchr::memchr(b'?', uri) {
-            None if !is_unread(r) => r.nothing(out),
+            None if !is_unparsed(r) => r.empty(out),
             _ => line(r, out, |line| {
                 let uri = self::uri(line);
                 memchr::memchr(b'?', uri).and_then(|mark| uri.get(mark..)).unwrap_or_default()
@@ -92,11 +92,11 @@ const TEXTS: &[Row] = rows! { Kind::Text;
         let facts = r.exchange.session.tls.as_ref();
         r.text(facts.map_or("", |facts| facts.version).as_bytes(), out);
     };
-    "OG" => |r, out| r.text(if is_unread(r) { b"sess_error" } else { b"txn_close" }, out);
+    "OG" => |r, out| r.text(if is_unparsed(r) { b"sess_error" } else { b"txn_close" }, out);
 };
 
 /// Numeric aliases.
-const NUMBERS: &[Row] = rows! { Kind::Number;
+const NUMBER_ALIASES: &[AliasSpec] = rows! { AliasType::Number;
     "cp" => |r, out| client_port(r, r.exchange.src(), out);
     "fp" => |r, out| client_port(r, r.exchange.dst(), out);
     "bp" => |r, out| r.port(r.exchange.server_ends.0, out);
@@ -128,18 +128,18 @@ const NUMBERS: &[Row] = rows! { Kind::Number;
     "Tc" => |r, out| r.number(r.timers.connect, out);
     "Tr" => |r, out| r.number(r.timers.response, out);
     "Td" => |r, out| r.number(r.timers.data, out);
-    "Ta" => |r, out| so_far(r, r.timers.active, out);
+    "Ta" => |r, out| write_running_total(r, r.timers.active, out);
     "Tt" => |r, out| {
         let timers = r.timers;
-        so_far(r, timers.idle + timers.active, out);
+        write_running_total(r, timers.idle + timers.active, out);
     };
-    "Tu" => |r, out| so_far(r, r.timers.active, out);
+    "Tu" => |r, out| write_running_total(r, r.timers.active, out);
     "ST" => |r, out| match r.exchange.status() {
         0 if r.exchange.has_no_request() => out.push(b'0'),
         0 => out.extend_from_slice(b"-1"),
         status => r.number(status, out),
     };
-    "B" => |r, out| so_far(r, r.exchange.bytes_out, out);
+    "B" => |r, out| write_running_total(r, r.exchange.bytes_out, out);
     "U" => |r, out| r.number(r.exchange.bytes_in, out);
     "ac" => |r, out| r.number(process::live().connections.load(Ordering::Relaxed), out);
     "fc" => |r, out| r.number(r.exchange.frontend.stats.current.load(Ordering::Relaxed), out);
@@ -166,43 +166,58 @@ const NUMBERS: &[Row] = rows! { Kind::Number;
 
 /// Aliases for captured headers. The field and its trailing space are omitted if the frontend
 /// captures no headers or no request could be parsed.
-const CAPTURES: &[Row] = &[
-    Row {
+const CAPTURE_ALIASES: &[AliasSpec] = &[
+    AliasSpec {
         name: "hr",
-        kind: Kind::Text,
+        kind: AliasType::Text,
         write: |r, out| {
-            braces(r, slots(r, &r.exchange.frontend.request_captures), &r.exchange.request_captures, out)
+            write_braced(
+                r,
+                slots(r, &r.exchange.frontend.request_captures),
+                &r.exchange.request_captures,
+                out,
+            )
         },
     },
-    Row {
+    AliasSpec {
         name: "hs",
-        kind: Kind::Text,
+        kind: AliasType::Text,
         write: |r, out| {
-            braces(r, slots(r, &r.exchange.frontend.response_captures), &r.exchange.response_captures, out)
+            write_braced(
+                r,
+                slots(r, &r.exchange.frontend.response_captures),
+                &r.exchange.response_captures,
+                out,
+            )
         },
     },
-    Row {
+    AliasSpec {
         name: "hrl",
-        kind: Kind::List(|r| {
-            each(slots(r, &r.exchange.frontend.request_captures), &r.exchange.request_captures)
+        kind: AliasType::List(|r| {
+            to_strings(slots(r, &r.exchange.frontend.request_captures), &r.exchange.request_captures)
         }),
         write: |r, out| {
-            list(r, slots(r, &r.exchange.frontend.request_captures), &r.exchange.request_captures, out)
+            write_list(r, slots(r, &r.exchange.frontend.request_captures), &r.exchange.request_captures, out)
         },
     },
-    Row {
+    AliasSpec {
         name: "hsl",
-        kind: Kind::List(|r| {
-            each(slots(r, &r.exchange.frontend.response_captures), &r.exchange.response_captures)
+        kind: AliasType::List(|r| {
+            to_strings(slots(r, &r.exchange.frontend.response_captures), &r.exchange.response_captures)
         }),
         write: |r, out| {
-            list(r, slots(r, &r.exchange.frontend.response_captures), &r.exchange.response_captures, out)
+            write_list(
+                r,
+                slots(r, &r.exchange.frontend.response_captures),
+                &r.exchange.response_captures,
+                out,
+            )
         },
     },
 ];
 
 /// Writes a total, prefixed with `+` under `option logasap` because it may still grow.
-fn so_far(render: &Render<'_>, total: impl itoa::Integer, out: &mut Vec<u8>) {
+fn write_running_total(render: &Render<'_>, total: impl itoa::Integer, out: &mut Vec<u8>) {
     if render.exchange.frontend.options.logasap {
         out.push(b'+');
     }
@@ -210,18 +225,18 @@ fn so_far(render: &Render<'_>, total: impl itoa::Integer, out: &mut Vec<u8>) {
 }
 
 fn slots<T>(render: &Render<'_>, declared: &[T]) -> usize {
-    if is_unread(render) { 0 } else { declared.len() }
+    if is_unparsed(render) { 0 } else { declared.len() }
 }
 
 /// Returns whether the frontend is in HTTP mode and no request could be parsed.
-fn is_unread(render: &Render<'_>) -> bool {
+fn is_unparsed(render: &Render<'_>) -> bool {
     let exchange = render.exchange;
     exchange.frontend.mode == Mode::Http && exchange.request.original_line().is_empty()
 }
 
 /// Finds an alias by name. The linear search only runs while loading the configuration.
-pub(super) fn row(name: &str) -> Option<&'static Row> {
-    TEXTS.iter().chain(NUMBERS).chain(CAPTURES).find(|row| row.name == name)
+pub(super) fn find(name: &str) -> Option<&'static AliasSpec> {
+    TEXT_ALIASES.iter().chain(NUMBER_ALIASES).chain(CAPTURE_ALIASES).find(|spec| spec.name == name)
 }
 
 /// Writes the client's IP address. A client on a UNIX socket is logged as `unix`, with its
@@ -262,12 +277,12 @@ fn server_name<'a>(render: &Render<'a>) -> &'a [u8] {
     }
 }
 
-fn began(render: &Render<'_>) -> SystemTime {
+fn request_start(render: &Render<'_>) -> SystemTime {
     render.exchange.times.began_at + render.exchange.times.idle
 }
 
 #[inline]
-fn with_millis(time: SystemTime, form: Form, out: &mut Vec<u8>) {
+fn with_millis(time: SystemTime, form: DateFormat, out: &mut Vec<u8>) {
     let (second, micros) = date::split(time);
     date::push(second, form, out);
     out.push(b'.');
@@ -280,7 +295,7 @@ fn cookie(render: &Render<'_>, value: Option<&[u8]>, out: &mut Vec<u8>) {
 }
 
 /// Maximum logged length of a request line (`tune.http.logurilen` minus the terminator).
-const LONGEST_LINE: usize = 1023;
+const MAX_REQUEST_LINE_LEN: usize = 1023;
 
 /// Writes part of the original request line, or `<BADREQ>` if none could be parsed.
 #[inline]
@@ -289,7 +304,7 @@ fn line(render: &Render<'_>, out: &mut Vec<u8>, part: fn(&[u8]) -> &[u8]) {
     if line.is_empty() {
         return render.text(b"<BADREQ>", out);
     }
-    render.encoded(part(line.get(..LONGEST_LINE).unwrap_or(line)), &IN_LINE, out);
+    render.encoded(part(line.get(..MAX_REQUEST_LINE_LEN).unwrap_or(line)), &REQUEST_LINE_ESCAPES, out);
 }
 
 fn uri(line: &[u8]) -> &[u8] {
@@ -319,8 +334,8 @@ mod tests {
     #[test]
     fn names_are_unique() {
         let mut seen = HashSet::new();
-        for row in TEXTS.iter().chain(NUMBERS).chain(CAPTURES) {
-            assert!(seen.insert(row.name), "two rows for {}", row.name);
+        for spec in TEXT_ALIASES.iter().chain(NUMBER_ALIASES).chain(CAPTURE_ALIASES) {
+            assert!(seen.insert(spec.name), "two rows for {}", spec.name);
         }
     }
 

@@ -55,7 +55,7 @@ fn named(variable: &str) -> &'static str {
 /// arguments.
 fn parts(text: &'static str) -> Vec<FormatPart> {
     let mut parts = Vec::new();
-    let mut standing = false;
+    let mut default_quote = false;
     for (index, piece) in text.split('%').enumerate() {
         if index == 0 {
             parts.push(FormatPart::Text(piece.to_owned()));
@@ -63,7 +63,7 @@ fn parts(text: &'static str) -> Vec<FormatPart> {
         }
         let (quote, rest) = match piece.strip_prefix("{+Q}") {
             Some(rest) => (true, rest),
-            None => piece.strip_prefix("{-Q}").map_or((standing, piece), |rest| (false, rest)),
+            None => piece.strip_prefix("{-Q}").map_or((default_quote, piece), |rest| (false, rest)),
         };
         let flags = FormatFlags { quote, ..FormatFlags::default() };
         if let Some((expr, literal)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -74,7 +74,7 @@ fn parts(text: &'static str) -> Vec<FormatPart> {
         let end = rest.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(rest.len());
         let (name, literal) = rest.split_at(end);
         if name == "o" {
-            standing = quote;
+            default_quote = quote;
         } else {
             parts.push(FormatPart::Alias { name: name.to_owned(), flags, arg: None });
         }

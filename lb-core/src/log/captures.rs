@@ -1,12 +1,17 @@
 //! Logging of captured headers, either as `{a|b}` or as a space-separated list.
 
-use super::render::{IN_CAPTURE, Render, quoted};
+use super::render::{CAPTURE_ESCAPES, Render, quoted};
 use haproxy_cfg_parser::model::FormatFlags;
 
 type Captures = [Option<Vec<u8>>];
 
 /// Writes `%hr` or `%hs`. Returns false if the frontend captures no headers.
-pub(super) fn braces(render: &Render<'_>, slots: usize, captures: &Captures, out: &mut Vec<u8>) -> bool {
+pub(super) fn write_braced(
+    render: &Render<'_>,
+    slots: usize,
+    captures: &Captures,
+    out: &mut Vec<u8>,
+) -> bool {
     if slots == 0 {
         return false;
     }
@@ -20,7 +25,7 @@ pub(super) fn braces(render: &Render<'_>, slots: usize, captures: &Captures, out
                 && !value.is_empty()
             {
                 let flags = FormatFlags { quote: false, ..render.flags };
-                Render { flags, ..*render }.encoded(value, &IN_CAPTURE, out);
+                Render { flags, ..*render }.encoded(value, &CAPTURE_ESCAPES, out);
             }
         }
         out.push(b'}');
@@ -29,11 +34,11 @@ pub(super) fn braces(render: &Render<'_>, slots: usize, captures: &Captures, out
 }
 
 /// Returns the captures of `%hrl` or `%hsl` as separate strings.
-pub(super) fn each(slots: usize, captures: &Captures) -> Vec<Vec<u8>> {
+pub(super) fn to_strings(slots: usize, captures: &Captures) -> Vec<Vec<u8>> {
     let text = |index: usize| match captures.get(index) {
         Some(Some(value)) if !value.is_empty() => {
             let mut out = Vec::with_capacity(value.len());
-            IN_CAPTURE.push(value, &mut out);
+            CAPTURE_ESCAPES.push(value, &mut out);
             out
         }
         _ => b"-".to_vec(),
@@ -42,14 +47,14 @@ pub(super) fn each(slots: usize, captures: &Captures) -> Vec<Vec<u8>> {
 }
 
 /// Writes `%hrl` or `%hsl`. Returns false if the frontend captures no headers.
-pub(super) fn list(render: &Render<'_>, slots: usize, captures: &Captures, out: &mut Vec<u8>) -> bool {
+pub(super) fn write_list(render: &Render<'_>, slots: usize, captures: &Captures, out: &mut Vec<u8>) -> bool {
     for index in 0..slots {
         if index > 0 {
             out.push(b' ');
         }
         match captures.get(index) {
-            Some(Some(value)) if value.is_empty() => render.nothing(out),
-            Some(Some(value)) => render.encoded(value, &IN_CAPTURE, out),
+            Some(Some(value)) if value.is_empty() => render.empty(out),
+            Some(Some(value)) => render.encoded(value, &CAPTURE_ESCAPES, out),
             _ => out.extend_from_slice(if render.flags.quote { b"\"\"" } else { b"-" }),
         }
     }

@@ -24,7 +24,7 @@ pub(super) fn split(time: SystemTime) -> (i64, u32) {
 
 /// Date formats, with one-second resolution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum DateFormat {
     /// Local time as `23/Nov/2026:18:40:38`.
     Short,
     /// Local time as `23/Nov/2026:18:40:38 +0000`.
@@ -39,7 +39,7 @@ pub(super) enum Form {
     Offset,
 }
 
-const FORMS: usize = 6;
+const FORMAT_COUNT: usize = 6;
 
 /// Cached text of one timestamp. Consecutive log lines mostly format the same second.
 #[derive(Clone, Copy)]
@@ -50,17 +50,17 @@ struct Slot {
 }
 
 thread_local! {
-    static CACHE: RefCell<[Slot; FORMS]> =
-        const { RefCell::new([Slot { second: i64::MIN, text: [0; 32], len: 0 }; FORMS]) };
+    static CACHE: RefCell<[Slot; FORMAT_COUNT]> =
+        const { RefCell::new([Slot { second: i64::MIN, text: [0; 32], len: 0 }; FORMAT_COUNT]) };
 }
 
 /// Appends a Unix timestamp in the given format.
 #[inline]
-pub(super) fn push(second: i64, form: Form, out: &mut Vec<u8>) {
+pub(super) fn push(second: i64, form: DateFormat, out: &mut Vec<u8>) {
     CACHE.with_borrow_mut(|cache| {
         let slot = &mut cache[form as usize];
         if slot.second != second {
-            let text = make(second, form);
+            let text = format_date(second, form);
             let len = text.len().min(slot.text.len());
             slot.text[..len].copy_from_slice(&text[..len]);
             slot.len = len as u8;
@@ -70,8 +70,8 @@ pub(super) fn push(second: i64, form: Form, out: &mut Vec<u8>) {
     });
 }
 
-fn make(second: i64, form: Form) -> Vec<u8> {
-    let zone = if form == Form::Gmt { TimeZone::UTC } else { zone().clone() };
+fn format_date(second: i64, form: DateFormat) -> Vec<u8> {
+    let zone = if form == DateFormat::Gmt { TimeZone::UTC } else { zone().clone() };
     let time = Timestamp::from_second(second).unwrap_or(Timestamp::UNIX_EPOCH).to_zoned(zone);
     let month = MONTHS[usize::from(time.month().unsigned_abs().clamp(1, 12)) - 1];
     let (day, year) = (time.day(), time.year());
@@ -81,11 +81,13 @@ fn make(second: i64, form: Form) -> Vec<u8> {
     let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs() / 60);
     let (hours, minutes) = (minutes / 60, minutes % 60);
     match form {
-        Form::Short => format!("{day:02}/{month}/{year:04}:{clock}"),
-        Form::Local | Form::Gmt => format!("{day:02}/{month}/{year:04}:{clock} {sign}{hours:02}{minutes:02}"),
-        Form::Syslog => format!("{month} {day:2} {clock}"),
-        Form::Iso => format!("{year:04}-{:02}-{day:02}T{clock}", time.month()),
-        Form::Offset => format!("{sign}{hours:02}:{minutes:02}"),
+        DateFormat::Short => format!("{day:02}/{month}/{year:04}:{clock}"),
+        DateFormat::Local | DateFormat::Gmt => {
+            format!("{day:02}/{month}/{year:04}:{clock} {sign}{hours:02}{minutes:02}")
+        }
+        DateFormat::Syslog => format!("{month} {day:2} {clock}"),
+        DateFormat::Iso => format!("{year:04}-{:02}-{day:02}T{clock}", time.month()),
+        DateFormat::Offset => format!("{sign}{hours:02}:{minutes:02}"),
     }
     .into_bytes()
 }
@@ -94,7 +96,7 @@ fn make(second: i64, form: Form) -> Vec<u8> {
 pub fn stamp(time: SystemTime) -> String {
     let (second, micros) = split(time);
     let mut out = Vec::new();
-    push(second, Form::Short, &mut out);
+    push(second, DateFormat::Short, &mut out);
     out.push(b'.');
     push_padded(micros, 6, &mut out);
     String::from_utf8_lossy(&out).into_owned()
@@ -125,10 +127,10 @@ mod tests {
     #[test]
     fn gmt_and_padding() {
         let mut out = Vec::new();
-        push(1_700_000_000, Form::Gmt, &mut out);
+        push(1_700_000_000, DateFormat::Gmt, &mut out);
         out.push(b'.');
         push_padded(7, 3, &mut out);
-        push(1_700_000_000, Form::Gmt, &mut out);
+        push(1_700_000_000, DateFormat::Gmt, &mut out);
         assert_eq!(out, b"14/Nov/2023:22:13:20 +0000.00714/Nov/2023:22:13:20 +0000");
     }
 }

@@ -9,25 +9,25 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// Minimum interval between connection attempts.
-const PAUSE: Duration = Duration::from_secs(1);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum bytes per write, unless a single line is longer. A chunk interrupted by a disconnect is
 /// sent again.
-const PIECE: usize = 16_384;
+const MAX_CHUNK_SIZE: usize = 16_384;
 /// Size of the buffer used to discard data received from the server.
-const ANSWER: usize = 1024;
+const DISCARD_BUFFER_SIZE: usize = 1024;
 
 impl Outlet {
     /// Forwards lines forever, reconnecting whenever the connection ends.
     async fn run(self: Arc<Self>) {
-        let mut told = false;
+        let mut failure_logged = false;
         loop {
             let begun = Instant::now();
             let mut deadline = Deadline::default();
-            deadline.after(begun, self.connect);
-            let opening = self.way.own(self.address.clone(), self.sni.as_ref());
-            let reason = match opening.make(b"", &mut deadline).await {
+            deadline.after(begun, self.connect_timeout);
+            let opening = self.way.internal_connection(self.address.clone(), self.sni.as_ref());
+            let reason = match opening.connect(b"", &mut deadline).await {
                 Ok((io, _)) => {
-                    if std::mem::take(&mut told) {
+                    if std::mem::take(&mut failure_logged) {
                         tracing::info!(server = self.name, "a server of a ring is reached again");
                     }
                     let fail = self.serve(io).await;
@@ -36,60 +36,62 @@ impl Outlet {
                 }
                 Err(reason) => Some(reason),
             };
-            if let Some(reason) = reason.filter(|_| !std::mem::replace(&mut told, true)) {
+            if let Some(reason) = reason.filter(|_| !std::mem::replace(&mut failure_logged, true)) {
                 tracing::warn!(server = self.name, ?reason, "a server of a ring is not reached");
             }
-            tokio::time::sleep_until((begun + PAUSE).into()).await;
+            tokio::time::sleep_until((begun + RECONNECT_INTERVAL).into()).await;
         }
     }
 
     /// Forwards lines until the connection ends. Returns `None` if the server closed it.
     async fn serve(&self, mut io: Io) -> Option<Fail> {
-        let mut answer = Buffer::new(ANSWER);
+        let mut discard = Buffer::new(DISCARD_BUFFER_SIZE);
         let (mut never, mut deadline) = (Deadline::default(), Deadline::default());
         loop {
             let (lines, end) = tokio::select! {
-                read = io.read(&mut answer, &mut never) => match read {
+                read = io.read(&mut discard, &mut never) => match read {
                     Ok(0) => return None,
                     Ok(_) => {
-                        answer.clear();
+                        discard.clear();
                         continue;
                     }
                     Err(fail) => return Some(fail),
                 },
-                next = self.ring.next(self.place.load(Relaxed)) => next,
+                next = self.ring.next(self.offset.load(Relaxed)) => next,
             };
-            let mut place = end - lines.len() as u64;
-            for piece in pieces(&lines) {
-                deadline.after(Instant::now(), self.server);
-                let sent = match self.counts {
-                    true => io.write_all(&counted(piece), &mut deadline).await,
-                    false => io.write_all(piece, &mut deadline).await,
+            let mut offset = end - lines.len() as u64;
+            for chunk in chunks(&lines) {
+                deadline.after(Instant::now(), self.server_timeout);
+                let sent = match self.octet_count {
+                    true => io.write_all(&octet_counted(chunk), &mut deadline).await,
+                    false => io.write_all(chunk, &mut deadline).await,
                 };
                 if let Err(fail) = sent {
                     return Some(fail);
                 }
-                place += piece.len() as u64;
-                self.place.store(place, Relaxed);
+                offset += chunk.len() as u64;
+                self.offset.store(offset, Relaxed);
             }
         }
     }
 }
 
-/// Splits the text into chunks of whole lines, each at most [`PIECE`] bytes or a single line.
-fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Splits the text into chunks of whole lines, each at most [`MAX_CHUNK_SIZE`] bytes or a single line.
+fn chunks(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let ends = |part: &[u8]| part.iter().rposition(|byte| *byte == b'\n');
         let first = || lines.iter().position(|byte| *byte == b'\n');
-        let end = ends(lines.get(..PIECE).unwrap_or(lines)).or_else(first).map_or(lines.len(), |end| end + 1);
-        let (piece, rest) = lines.split_at(end);
+        let end = ends(lines.get(..MAX_CHUNK_SIZE).unwrap_or(lines))
+            .or_else(first)
+            .map_or(lines.len(), |end| end + 1);
+        let (chunk, rest) = lines.split_at(end);
         lines = rest;
-        Some(piece).filter(|piece| !piece.is_empty())
+        Some(chunk).filter(|chunk| !chunk.is_empty())
     })
 }
 
 /// Applies octet-counting framing: strips each line's newline and prepends its length.
-fn counted(lines: &[u8]) -> Vec<u8> {
+fn octet_counted(lines: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(lines.len() + lines.len() / 16);
     for line in lines.split_inclusive(|byte| *byte == b'\n') {
         let line = line.strip_suffix(b"\n").unwrap_or(line);
@@ -131,17 +133,17 @@ mod tests {
 
     #[test]
     fn lines_are_sent_whole() {
-        let collect = |lines: &[u8]| pieces(lines).map(<[u8]>::to_vec).collect::<Vec<_>>();
+        let collect = |lines: &[u8]| chunks(lines).map(<[u8]>::to_vec).collect::<Vec<_>>();
         assert_eq!(collect(b"a\nbc\n"), [b"a\nbc\n".to_vec()]);
         assert_eq!(collect(b""), <[Vec<u8>; 0]>::default());
-        let long = [vec![b'x'; PIECE], b"\n".to_vec()].concat();
-        let half = [vec![b'y'; PIECE / 2], b"\n".to_vec()].concat();
+        let long = [vec![b'x'; MAX_CHUNK_SIZE], b"\n".to_vec()].concat();
+        let half = [vec![b'y'; MAX_CHUNK_SIZE / 2], b"\n".to_vec()].concat();
         let all = [&long[..], &half, &half, b"z\n"].concat();
         assert_eq!(collect(&all), [long, half.clone(), [&half[..], b"z\n"].concat()]);
     }
 
     #[test]
-    fn lengths_stand_before_lines() {
-        assert_eq!(counted(b"abc\n\n<1>de\n"), b"3 abc0 5 <1>de");
+    fn octet_counting_prefixes_each_line_with_its_length() {
+        assert_eq!(octet_counted(b"abc\n\n<1>de\n"), b"3 abc0 5 <1>de");
     }
 }

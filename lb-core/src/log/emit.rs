@@ -23,11 +23,11 @@ pub fn emit(exchange: &Exchange, now: Instant, buffer: &mut Vec<u8>) {
         None if failed && frontend.options.log_separate_errors => LEVEL_ERR,
         None => LEVEL_INFO,
     };
-    let unread = exchange.frontend.mode == Mode::Http && exchange.request.original_line().is_empty();
-    if unread && frontend.log.readable_only && frontend.log.error_format.is_none() {
+    let unparsed = exchange.frontend.mode == Mode::Http && exchange.request.original_line().is_empty();
+    if unparsed && frontend.log.readable_only && frontend.log.error_format.is_none() {
         return;
     }
-    let format = frontend.log.error_format.as_ref().filter(|_| unread).unwrap_or(format);
+    let format = frontend.log.error_format.as_ref().filter(|_| unparsed).unwrap_or(format);
     buffer.clear();
     format.render(exchange, now, buffer);
     frontend.log.lines.fetch_add(1, Ordering::Relaxed);

@@ -202,7 +202,7 @@ mod tests {
 
     /// The examples of RFC 8949, appendix A.
     #[test]
-    fn cbor_is_short() {
+    fn cbor_uses_the_shortest_encoding() {
         for (value, bytes) in [
             (Value::Int(0), "00"),
             (Value::Int(23), "17"),

@@ -1,9 +1,9 @@
 //! A compiled log format.
 
-use super::alias::{self, Row};
+use super::alias::{self, AliasSpec};
 use super::encode::Encoding;
 use super::item::Item as Coded;
-use super::render::{IN_HTTP, Render, write_text};
+use super::render::{HTTP_ESCAPES, Render, write_text};
 use super::timers::Timers;
 use crate::exchange::Exchange;
 use crate::plan::Context;
@@ -51,7 +51,7 @@ enum Item {
     /// A space, omitted at the start of the output and after another space.
     Space,
     Text(Box<[u8]>),
-    Alias(&'static Row, FormatFlags),
+    Alias(&'static AliasSpec, FormatFlags),
     Expr(Expr, FormatFlags),
     /// An item encoded as JSON or CBOR.
     Coded(Box<Coded>),
@@ -88,7 +88,7 @@ impl Format {
     ) -> Option<Self> {
         let log = style == Style::Log;
         let mut items = Vec::with_capacity(format.parts.len());
-        let mut whole = true;
+        let mut valid = true;
         let (mut object, mut binary, mut name) = (None, false, None);
         for part in &format.parts {
             match part {
@@ -102,7 +102,7 @@ impl Format {
                 FormatPart::Alias { name: alias, flags, .. } if alias == "o" => {
                     (object, binary) = (Encoding::of(*flags), flags.bin);
                 }
-                FormatPart::Alias { name, flags, arg } => match alias::row(name) {
+                FormatPart::Alias { name, flags, arg } => match alias::find(name) {
                     Some(row) => {
                         let flags = with_default(*flags, log);
                         items.push(match object.or_else(|| Encoding::of(flags)) {
@@ -119,7 +119,7 @@ impl Format {
                             format.text
                         );
                         context.problem(place.as_ref(), message);
-                        whole = false;
+                        valid = false;
                     }
                 },
                 FormatPart::Expr { expr, flags } => match Expr::compile(expr, context, place) {
@@ -133,11 +133,11 @@ impl Format {
                             None => Item::Expr(expr, flags),
                         });
                     }
-                    None => whole = false,
+                    None => valid = false,
                 },
             }
         }
-        whole.then(|| Self { items: items.into(), style, object, binary })
+        valid.then(|| Self { items: items.into(), style, object, binary })
     }
 
     /// Returns the rendered text if the format is constant.
@@ -229,13 +229,13 @@ impl Format {
         if self.style.encodes() {
             // HAProxy applies neither `+Q` nor `+M` to expressions in HTTP messages.
             if !flags.escape {
-                return IN_HTTP.push(&text, out);
+                return HTTP_ESCAPES.push(&text, out);
             }
             for byte in text.iter() {
                 if matches!(byte, b'"' | b'\\' | b']') {
                     out.push(b'\\');
                 }
-                IN_HTTP.push(&[*byte], out);
+                HTTP_ESCAPES.push(&[*byte], out);
             }
         } else {
             // Unencoded text is truncated at the first NUL.

@@ -1,6 +1,6 @@
 //! Syslog message headers (HAProxy manual 4.2, the `format` option of `log`).
 
-use super::date::{self, Form};
+use super::date::{self, DateFormat};
 use super::logger::Identity;
 use crate::process;
 use haproxy_cfg_parser::model::LogFraming;
@@ -24,7 +24,7 @@ pub(super) fn header(framing: LogFraming, facility: u8, level: u8, identity: &Id
         }
         LogFraming::Local | LogFraming::Rfc3164 => {
             priority(full, out);
-            date::push(date::split(SystemTime::now()).0, Form::Syslog, out);
+            date::push(date::split(SystemTime::now()).0, DateFormat::Syslog, out);
             out.push(b' ');
             let fallback = (framing == LogFraming::Rfc3164).then_some("localhost");
             if let Some(host) = identity.hostname.as_deref().or(fallback) {
@@ -59,8 +59,8 @@ fn priority(value: u32, out: &mut Vec<u8>) {
 
 fn precise_date(out: &mut Vec<u8>) {
     let (second, micros) = date::split(SystemTime::now());
-    date::push(second, Form::Iso, out);
+    date::push(second, DateFormat::Iso, out);
     out.push(b'.');
     date::push_padded(micros, 6, out);
-    date::push(second, Form::Offset, out);
+    date::push(second, DateFormat::Offset, out);
 }

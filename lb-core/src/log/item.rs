@@ -1,6 +1,6 @@
 //! Named and typed log-format items for JSON and CBOR output (HAProxy manual 8.2.6).
 
-use super::alias::{Kind, Row};
+use super::alias::{AliasSpec, AliasType};
 use super::encode::{Encoding, Value};
 use super::render::Render;
 use crate::sample::{Expr, Sample, Type, parse_int};
@@ -13,20 +13,20 @@ pub(super) struct Item {
     source: Source,
     flags: FormatFlags,
     name: Option<Box<[u8]>>,
-    wanted: Wanted,
+    output_type: OutputType,
     encoding: Encoding,
 }
 
 enum Source {
-    Alias(&'static Row),
+    Alias(&'static AliasSpec),
     Expr(Expr),
 }
 
 /// Output type selected by `%(name:type)`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wanted {
+enum OutputType {
     /// No type given: use the item's native type.
-    Own,
+    Native,
     Text,
     Int,
     Bool,
@@ -45,7 +45,7 @@ impl fmt::Debug for Item {
 
 impl Item {
     pub(super) fn of_alias(
-        row: &'static Row,
+        row: &'static AliasSpec,
         flags: FormatFlags,
         arg: Option<&str>,
         encoding: Encoding,
@@ -60,17 +60,17 @@ impl Item {
     /// Creates an item. `arg` has the form `name`, `name:type` or `:type`.
     fn new(source: Source, flags: FormatFlags, arg: Option<&str>, encoding: Encoding) -> Self {
         let (name, kind) = arg.and_then(|arg| arg.split_once(':')).unwrap_or((arg.unwrap_or_default(), ""));
-        let wanted = match kind {
-            "str" => Wanted::Text,
-            "sint" => Wanted::Int,
-            "bool" => Wanted::Bool,
-            "raw" => Wanted::Raw,
-            _ => Wanted::Own,
+        let output_type = match kind {
+            "str" => OutputType::Text,
+            "sint" => OutputType::Int,
+            "bool" => OutputType::Bool,
+            "raw" => OutputType::Raw,
+            _ => OutputType::Native,
         };
         let name = (!name.is_empty()).then(|| (&*raw::bytes(name)).into());
         // Drop the flags for quoting, escaping and missing values; the encoding handles those.
         let flags = FormatFlags { hex: flags.hex, bin: flags.bin, ..FormatFlags::default() };
-        Self { source, flags, name, wanted, encoding }
+        Self { source, flags, name, output_type, encoding }
     }
 
     /// Returns the item's name. Unnamed items are omitted from objects.
@@ -84,7 +84,7 @@ impl Item {
             Source::Alias(row) => self.alias(row, render),
             Source::Expr(expr) => {
                 let sample = expr.eval(render.exchange);
-                if self.wanted == Wanted::Raw {
+                if self.output_type == OutputType::Raw {
                     return sample.iter().for_each(|sample| sample.write_text(out));
                 }
                 sample.and_then(|sample| self.sample(sample)).unwrap_or(Value::Text(b""[..].into()))
@@ -93,7 +93,7 @@ impl Item {
         self.encoding.value(&value, out);
     }
 
-    fn alias(&self, row: &Row, render: &Render<'_>) -> Value<'static> {
+    fn alias(&self, row: &AliasSpec, render: &Render<'_>) -> Value<'static> {
         let text = |hex: bool| {
             let flags = FormatFlags { hex, ..self.flags };
             let mut text = Vec::new();
@@ -101,27 +101,27 @@ impl Item {
         };
         let Some(plain) = text(false) else { return Value::Null };
         match row.kind {
-            Kind::List(each) => return Value::List(each(render)),
-            Kind::Text => {}
-            Kind::Number if self.flags.hex && text(true).as_ref() != Some(&plain) => {}
-            Kind::Number if !plain.is_empty() && self.wanted != Wanted::Text => {
+            AliasType::List(each) => return Value::List(each(render)),
+            AliasType::Text => {}
+            AliasType::Number if self.flags.hex && text(true).as_ref() != Some(&plain) => {}
+            AliasType::Number if !plain.is_empty() && self.output_type != OutputType::Text => {
                 let number = parse_int(plain.strip_prefix(b"+").unwrap_or(&plain));
-                return if self.wanted == Wanted::Bool {
+                return if self.output_type == OutputType::Bool {
                     Value::Bool(number != 0)
                 } else {
                     Value::Int(number)
                 };
             }
-            Kind::Number => return Value::Text(plain.into()),
+            AliasType::Number => return Value::Text(plain.into()),
         }
         Value::Text(if self.flags.hex { text(true).unwrap_or_default() } else { plain }.into())
     }
 
     fn sample<'a>(&self, sample: Sample<'a>) -> Option<Value<'a>> {
-        let sample = match (self.wanted, &sample) {
-            (Wanted::Text, _) => sample.cast(Type::Str)?,
-            (Wanted::Int, _) => sample.cast(Type::Int)?,
-            (Wanted::Bool, _) => sample.cast(Type::Bool)?,
+        let sample = match (self.output_type, &sample) {
+            (OutputType::Text, _) => sample.cast(Type::Str)?,
+            (OutputType::Int, _) => sample.cast(Type::Int)?,
+            (OutputType::Bool, _) => sample.cast(Type::Bool)?,
             (_, Sample::Bin(_)) if !self.flags.bin => sample.cast(Type::Str)?,
             _ => sample,
         };

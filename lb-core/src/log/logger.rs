@@ -51,7 +51,7 @@ pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
 }
 
 /// Builds the process-wide logger from the targets in the `global` section.
-pub(crate) fn of_process(plan: &Plan) -> Option<Logger> {
+pub(crate) fn process_logger(plan: &Plan) -> Option<Logger> {
     let mut context = Context::new(&plan.config, None);
     context.rings.clone_from(&plan.rings);
     let identity = Identity::of(None, &plan.config.global);
@@ -89,7 +89,7 @@ impl Output {
     /// Counts a dropped message. Reports an unreachable target once across all proxies; a merely
     /// slow target is not reported.
     #[cold]
-    fn lost(&self, number: usize, error: &io::Error) {
+    fn record_drop(&self, number: usize, error: &io::Error) {
         process::live().dropped_logs.fetch_add(1, Ordering::Relaxed);
         if error.kind() == io::ErrorKind::WouldBlock || self.failing.swap(true, Ordering::Relaxed) {
             return;
@@ -105,7 +105,7 @@ impl Output {
         let reason = reason.split(" (os error").next().unwrap_or_default();
         let code = error.raw_os_error().unwrap_or_default();
         let text = format!("sendmsg()/writev() failed in logger #{number}: {reason} (errno={code})");
-        process::tell(Severity::Alert, &text);
+        process::report(Severity::Alert, &text);
     }
 
     /// Marks the target as working again, so that its next failure is reported.
@@ -192,7 +192,7 @@ impl Logger {
                 match output.target.send(buffer) {
                     Ok(()) if output.failing.load(Ordering::Relaxed) => output.recovered(),
                     Ok(()) => {}
-                    Err(error) => output.lost(index + 1, &error),
+                    Err(error) => output.record_drop(index + 1, &error),
                 }
             }
         });

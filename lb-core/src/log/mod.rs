@@ -23,17 +23,17 @@ mod unique_id;
 pub use builtin::Builtin;
 pub use emit::{emit, refused};
 pub use format::{Format, Style};
-pub(crate) use logger::of_process;
+pub(crate) use logger::process_logger;
 pub use logger::{Identity, Logger, resolve};
 pub use outlet::Outlet;
 pub use ring::Ring;
-pub(crate) use ring::tell_programs;
+pub(crate) use ring::publish_event;
 pub(crate) use timers::Timers;
 pub use unique_id::unique_id;
 
 /// Returns whether a log-format alias, given without its `%`, is implemented.
 pub fn supports(alias: &str) -> bool {
-    alias == "o" || alias::row(alias).is_some()
+    alias == "o" || alias::find(alias).is_some()
 }
 
 /// Syslog severity names, indexed by level (RFC 5424 6.2.1).

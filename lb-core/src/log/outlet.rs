@@ -2,7 +2,7 @@
 //! and `server`).
 
 use super::Ring;
-use crate::connect::Way;
+use crate::connect::TransportOptions;
 use crate::plan::{Context, fingerprint, server_address};
 use crate::server::ServerAddress;
 use haproxy_cfg_parser::model;
@@ -18,22 +18,22 @@ pub struct Outlet {
     pub(super) name: String,
     pub(super) ring: Arc<Ring>,
     pub(super) address: ServerAddress,
-    pub(super) way: Way,
+    pub(super) way: TransportOptions,
     /// TLS server name (`sni`).
     pub(super) sni: Option<String>,
     /// Fingerprint of the `server` line's connection options.
-    said: u64,
+    options_fingerprint: u64,
     /// Whether to use `log-proto octet-count` (RFC 6587 3.4.1) instead of newline framing (3.4.2).
-    pub(super) counts: bool,
-    pub(super) connect: Option<Duration>,
-    pub(super) server: Option<Duration>,
+    pub(super) octet_count: bool,
+    pub(super) connect_timeout: Option<Duration>,
+    pub(super) server_timeout: Option<Duration>,
     /// Ring offset of the first byte not yet sent to this server.
-    pub(super) place: Arc<AtomicU64>,
+    pub(super) offset: Arc<AtomicU64>,
 }
 
 /// Callback that compiles a ring server's transport options and SNI name.
-pub(crate) type Ways<'a> =
-    &'a dyn Fn(&model::ServerLine, &mut Context<'_>) -> Result<(Way, Option<String>), String>;
+pub(crate) type TransportCompiler<'a> =
+    &'a dyn Fn(&model::ServerLine, &mut Context<'_>) -> Result<(TransportOptions, Option<String>), String>;
 
 impl Outlet {
     /// Compiles the servers of all rings, reusing each previous server whose settings are
@@ -42,7 +42,7 @@ impl Outlet {
         sections: &[model::Ring],
         rings: &[Arc<Ring>],
         previous: &[Arc<Self>],
-        ways: Ways<'_>,
+        compile_transport: TransportCompiler<'_>,
         context: &mut Context<'_>,
     ) -> Vec<Arc<Self>> {
         let mut all = Vec::new();
@@ -50,11 +50,11 @@ impl Outlet {
             let Some(ring) = rings.iter().find(|ring| ring.name == section.name) else { continue };
             for line in &section.servers {
                 let name = format!("{}/{}", section.name, line.name);
-                let way = ways(line, context);
+                let way = compile_transport(line, context);
                 let new = |way| Self::new(name.clone(), ring, section, line, way, previous, context);
                 match way.and_then(new) {
                     Ok(outlet) => {
-                        let same = previous.iter().find(|known| known.says_as(&outlet));
+                        let same = previous.iter().find(|known| known.has_same_settings(&outlet));
                         all.push(same.map_or_else(|| Arc::new(outlet), Arc::clone));
                     }
                     Err(reason) => context.error(&line.place, format!("'server {name}' : {reason}.")),
@@ -69,12 +69,12 @@ impl Outlet {
         ring: &Arc<Ring>,
         section: &model::Ring,
         line: &model::ServerLine,
-        (way, sni): (Way, Option<String>),
+        (way, sni): (TransportOptions, Option<String>),
         previous: &[Arc<Self>],
         context: &Context<'_>,
     ) -> Result<Self, String> {
         let protocol = line.others.iter().find(|(name, _)| *name == "log-proto");
-        let counts = match protocol.and_then(|(_, words)| words.first()).map(String::as_str) {
+        let octet_count = match protocol.and_then(|(_, words)| words.first()).map(String::as_str) {
             None | Some("legacy") => false,
             Some("octet-count") => true,
             Some(other) => {
@@ -85,15 +85,28 @@ impl Outlet {
         };
         // A new server on an existing ring only receives lines logged from now on.
         let known = previous.iter().find(|known| known.name == name && Arc::ptr_eq(&known.ring, ring));
-        let place = known.map_or_else(|| Arc::new(ring.end().into()), |known| Arc::clone(&known.place));
+        let offset = known.map_or_else(|| Arc::new(ring.end().into()), |known| Arc::clone(&known.offset));
         let address = server_address(&line.address, context)?;
-        let (connect, server) = (section.connect, section.server);
-        let said = fingerprint(&(&line.source, &line.socks4, line.tcp_user_timeout));
-        Ok(Self { name, ring: Arc::clone(ring), address, way, sni, said, counts, connect, server, place })
+        let (connect_timeout, server_timeout) = (section.connect, section.server);
+        let settings = fingerprint(&(&line.source, &line.socks4, line.tcp_user_timeout));
+        Ok(Self {
+            name,
+            ring: Arc::clone(ring),
+            address,
+            way,
+            sni,
+            options_fingerprint: settings,
+            octet_count,
+            connect_timeout,
+            server_timeout,
+            offset,
+        })
     }
 
-    fn says_as(&self, other: &Self) -> bool {
-        let said = |outlet: &Self| (outlet.counts, outlet.connect, outlet.server, outlet.said);
+    fn has_same_settings(&self, other: &Self) -> bool {
+        let settings = |outlet: &Self| {
+            (outlet.octet_count, outlet.connect_timeout, outlet.server_timeout, outlet.options_fingerprint)
+        };
         // Never reuse a TLS server, because its certificate files may have changed.
         let encrypted = |outlet: &Self| outlet.way.encryption().is_some();
         self.name == other.name
@@ -101,6 +114,6 @@ impl Outlet {
             && !encrypted(other)
             && Arc::ptr_eq(&self.ring, &other.ring)
             && self.address == other.address
-            && said(self) == said(other)
+            && settings(self) == settings(other)
     }
 }

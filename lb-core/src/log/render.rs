@@ -36,7 +36,7 @@ impl Render<'_> {
     }
 
     /// Writes a value that is present but empty, so it is not shown as `-`.
-    pub(super) fn nothing(&self, out: &mut Vec<u8>) {
+    pub(super) fn empty(&self, out: &mut Vec<u8>) {
         quoted(self.flags.quote, out, |_| {});
     }
 
@@ -176,8 +176,8 @@ impl Escapes {
 }
 
 /// Bytes to escape in request lines.
-pub(super) static IN_LINE: Escapes = Escapes::new(b'#', true, b"\"#");
+pub(super) static REQUEST_LINE_ESCAPES: Escapes = Escapes::new(b'#', true, b"\"#");
 /// Bytes to escape in captured headers.
-pub(super) static IN_CAPTURE: Escapes = Escapes::new(b'#', true, b"\"#{|}");
+pub(super) static CAPTURE_ESCAPES: Escapes = Escapes::new(b'#', true, b"\"#{|}");
 /// Bytes to escape in expression values inserted into HTTP headers and bodies.
-pub(super) static IN_HTTP: Escapes = Escapes::new(b'%', false, b"").allowing_tab();
+pub(super) static HTTP_ESCAPES: Escapes = Escapes::new(b'%', false, b"").allowing_tab();

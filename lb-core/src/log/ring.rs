@@ -8,16 +8,16 @@ use tokio::sync::watch;
 
 /// Name and description of the rings that exist without a `ring` section. `dpapi` carries events
 /// for external tools.
-const BUILT_IN: [(&str, &str); 2] = [("buf0", "in-memory ring buffer"), (EVENTS, "DPAPI ring buffer")];
-const EVENTS: &str = "dpapi";
+const BUILT_IN: [(&str, &str); 2] = [("buf0", "in-memory ring buffer"), (EVENTS_RING, "DPAPI ring buffer")];
+const EVENTS_RING: &str = "dpapi";
 /// Message terminator within a ring. Not a newline, because a message may span several lines.
-const END: u8 = 0;
+const TERMINATOR: u8 = 0;
 /// Default ring size and maximum message length, in bytes.
-const SIZE: u64 = 16_384;
+const DEFAULT_SIZE: u64 = 16_384;
 /// Maximum ring size in bytes.
-const MOST: u64 = 1 << 30;
+const MAX_SIZE: u64 = 1 << 30;
 /// Bytes copied out of a ring per lock acquisition, extended to the end of a message.
-const PIECE: usize = 1 << 16;
+const READ_CHUNK_SIZE: usize = 1 << 16;
 
 /// A ring buffer of the most recent messages. It persists across reloads if its section is
 /// unchanged.
@@ -30,35 +30,35 @@ pub struct Ring {
     /// Message header format, set by `format`.
     pub(super) framing: LogFraming,
     size: usize,
-    longest: usize,
-    kept: Mutex<Kept>,
+    max_message_len: usize,
+    buffer: Mutex<RingBuffer>,
     /// Notifies readers of new messages.
     arrived: watch::Sender<()>,
 }
 
 /// Concatenated messages, each followed by the terminator.
 #[derive(Debug, Default)]
-struct Kept {
+struct RingBuffer {
     bytes: VecDeque<u8>,
     /// Absolute offset of the first buffered byte.
-    before: u64,
+    start_offset: u64,
 }
 
-impl Kept {
+impl RingBuffer {
     fn end(&self) -> u64 {
-        self.before + self.bytes.len() as u64
+        self.start_offset + self.bytes.len() as u64
     }
 
     /// Appends a chunk of whole messages starting at the given offset, and returns the offset after
     /// it.
-    fn copy(&self, place: u64, lines: &mut Vec<u8>) -> u64 {
-        let skipped = usize::try_from(place.saturating_sub(self.before)).unwrap_or(usize::MAX);
+    fn copy(&self, offset: u64, lines: &mut Vec<u8>) -> u64 {
+        let skipped = usize::try_from(offset.saturating_sub(self.start_offset)).unwrap_or(usize::MAX);
         let from = skipped.min(self.bytes.len());
-        let wanted = (from + PIECE).min(self.bytes.len());
-        let rest = self.bytes.range(wanted..).position(|byte| *byte == END);
+        let wanted = (from + READ_CHUNK_SIZE).min(self.bytes.len());
+        let rest = self.bytes.range(wanted..).position(|byte| *byte == TERMINATOR);
         let to = rest.map_or(self.bytes.len(), |rest| wanted + rest + 1);
         lines.extend(self.bytes.range(from..to));
-        self.before + to as u64
+        self.start_offset + to as u64
     }
 }
 
@@ -73,7 +73,7 @@ impl Ring {
             ..model::Ring::default()
         });
         let wanted = own.iter().chain(sections).map(Self::new);
-        let known = |wanted: Self| match previous.iter().find(|known| known.says_as(&wanted)) {
+        let known = |wanted: Self| match previous.iter().find(|known| known.has_same_settings(&wanted)) {
             Some(known) => Arc::clone(known),
             None => Arc::new(wanted),
         };
@@ -81,80 +81,80 @@ impl Ring {
     }
 
     fn new(section: &model::Ring) -> Self {
-        let bytes = |bytes: u64| usize::try_from(bytes.min(MOST)).unwrap_or(usize::MAX);
-        let size = section.size.unwrap_or(SIZE);
+        let bytes = |bytes: u64| usize::try_from(bytes.min(MAX_SIZE)).unwrap_or(usize::MAX);
+        let size = section.size.unwrap_or(DEFAULT_SIZE);
         Self {
             name: section.name.clone(),
             description: section.description.clone().unwrap_or_else(|| section.name.clone()),
             framing: section.format.unwrap_or(LogFraming::Raw),
             size: bytes(size),
-            longest: bytes(section.maxlen.unwrap_or(SIZE).min(size.saturating_sub(1))),
-            kept: Mutex::default(),
+            max_message_len: bytes(section.maxlen.unwrap_or(DEFAULT_SIZE).min(size.saturating_sub(1))),
+            buffer: Mutex::default(),
             arrived: watch::Sender::new(()),
         }
     }
 
-    fn says_as(&self, other: &Self) -> bool {
-        let said = |ring: &Self| (ring.framing, ring.size, ring.longest);
-        self.name == other.name && self.description == other.description && said(self) == said(other)
+    fn has_same_settings(&self, other: &Self) -> bool {
+        let settings = |ring: &Self| (ring.framing, ring.size, ring.max_message_len);
+        self.name == other.name && self.description == other.description && settings(self) == settings(other)
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    fn buffer(&self) -> MutexGuard<'_, RingBuffer> {
+        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Appends a newline-terminated message, truncated to `maxlen`. Evicts the oldest messages to
     /// make room.
     pub(super) fn push(&self, message: &[u8]) {
         let text = message.strip_suffix(b"\n").unwrap_or(message);
-        let text = text.get(..self.longest).unwrap_or(text);
-        let mut kept = self.kept();
+        let text = text.get(..self.max_message_len).unwrap_or(text);
+        let mut kept = self.buffer();
         while kept.bytes.len() + text.len() + 1 > self.size {
-            let Some(end) = kept.bytes.iter().position(|byte| *byte == END) else { break };
+            let Some(end) = kept.bytes.iter().position(|byte| *byte == TERMINATOR) else { break };
             kept.bytes.drain(..=end);
-            kept.before += end as u64 + 1;
+            kept.start_offset += end as u64 + 1;
         }
-        kept.bytes.extend(text.iter().map(|byte| if *byte == END { b' ' } else { *byte }));
-        kept.bytes.push_back(END);
+        kept.bytes.extend(text.iter().map(|byte| if *byte == TERMINATOR { b' ' } else { *byte }));
+        kept.bytes.push_back(TERMINATOR);
         drop(kept);
         self.arrived.send_replace(());
     }
 
     /// Returns the offset at which the next message will be written.
     pub fn end(&self) -> u64 {
-        self.kept().end()
+        self.buffer().end()
     }
 
     /// Returns the buffered messages from an offset (0 for all), each newline-terminated, and the
     /// offset after them. Copies in chunks, so writers are not blocked for the whole read.
-    pub fn from(&self, place: u64) -> (Vec<u8>, u64) {
-        let (mut lines, end) = self.messages(place);
-        lines.iter_mut().filter(|byte| **byte == END).for_each(|byte| *byte = b'\n');
+    pub fn from(&self, offset: u64) -> (Vec<u8>, u64) {
+        let (mut lines, end) = self.messages(offset);
+        lines.iter_mut().filter(|byte| **byte == TERMINATOR).for_each(|byte| *byte = b'\n');
         (lines, end)
     }
 
     /// Returns the NUL-terminated messages from an offset, and the offset after them.
-    pub fn messages(&self, mut place: u64) -> (Vec<u8>, u64) {
+    pub fn messages(&self, mut offset: u64) -> (Vec<u8>, u64) {
         let (mut messages, end) = (Vec::new(), self.end());
-        while place < end {
-            place = self.kept().copy(place, &mut messages);
+        while offset < end {
+            offset = self.buffer().copy(offset, &mut messages);
         }
-        (messages, place)
+        (messages, offset)
     }
 
     /// Waits for messages past an offset, then returns them like [`Self::from`].
-    pub async fn next(&self, place: u64) -> (Vec<u8>, u64) {
-        self.arrival(place).await;
-        self.from(place)
+    pub async fn next(&self, offset: u64) -> (Vec<u8>, u64) {
+        self.arrival(offset).await;
+        self.from(offset)
     }
 
     /// Waits until the ring has messages past an offset.
-    pub async fn arrival(&self, place: u64) {
+    pub async fn arrival(&self, offset: u64) {
         let mut arrived = self.arrived.subscribe();
         loop {
             arrived.borrow_and_update();
             // The sender lives as long as the ring.
-            if self.end() > place || arrived.changed().await.is_err() {
+            if self.end() > offset || arrived.changed().await.is_err() {
                 return;
             }
         }
@@ -162,9 +162,9 @@ impl Ring {
 }
 
 /// Publishes an event for external tools on the `dpapi` ring (`show events dpapi`).
-pub(crate) fn tell_programs(rings: &[Arc<Ring>], text: &str) {
+pub(crate) fn publish_event(rings: &[Arc<Ring>], text: &str) {
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6f+00:00");
-    if let Some(ring) = rings.iter().find(|ring| ring.name == EVENTS) {
+    if let Some(ring) = rings.iter().find(|ring| ring.name == EVENTS_RING) {
         // `push` strips one newline, so add one to preserve the text's own.
         ring.push(format!("<0>{now} {text}\n").as_bytes());
     }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_make_place() {
+    fn oldest_messages_are_evicted() {
         let ring = ring(10, 100);
         let push = |text: &str| ring.push(format!("{text}\n").as_bytes());
         ["aaa", "bbb"].into_iter().for_each(push);
@@ -201,17 +201,17 @@ mod tests {
     }
 
     #[test]
-    fn much_is_copied_in_pieces_of_whole_lines() {
-        let ring = ring(10 * PIECE as u64, 1000);
-        let texts: Vec<_> = (0..5 * PIECE / 8).map(|number| format!("{number:07}\n")).collect();
+    fn large_reads_are_copied_in_chunks_of_whole_messages() {
+        let ring = ring(10 * READ_CHUNK_SIZE as u64, 1000);
+        let texts: Vec<_> = (0..5 * READ_CHUNK_SIZE / 8).map(|number| format!("{number:07}\n")).collect();
         texts.iter().for_each(|text| ring.push(text.as_bytes()));
         assert_eq!(ring.from(0), (texts.concat().into_bytes(), ring.end()));
         let mut piece = Vec::new();
-        let place = ring.kept().copy(4, &mut piece);
-        assert!(piece.len() < 2 * PIECE && piece.ends_with(b"\0") && place < ring.end());
+        let offset = ring.buffer().copy(4, &mut piece);
+        assert!(piece.len() < 2 * READ_CHUNK_SIZE && piece.ends_with(b"\0") && offset < ring.end());
         // Eviction between two chunks also removes only whole messages.
         texts.iter().for_each(|text| ring.push(text.as_bytes()));
-        let (rest, _) = ring.from(place);
+        let (rest, _) = ring.from(offset);
         assert_eq!(rest.len() % 8, 0);
     }
 
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_says_the_same_goes_on() {
+    fn unchanged_ring_is_reused() {
         let section = model::Ring { name: "r".into(), ..model::Ring::default() };
         let before = Ring::all(std::slice::from_ref(&section), &[]);
         let same = Ring::all(std::slice::from_ref(&section), &before);
@@ -234,10 +234,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_gets_what_comes() {
+    async fn waiting_reader_receives_new_messages() {
         let ring = ring(1000, 100);
-        let place = ring.end();
-        let (next, ()) = tokio::join!(ring.next(place), async {
+        let offset = ring.end();
+        let (next, ()) = tokio::join!(ring.next(offset), async {
             tokio::task::yield_now().await;
             ring.push(b"x\n");
         });

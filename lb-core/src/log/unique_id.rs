@@ -21,7 +21,7 @@ mod tests {
     use crate::testing::{exchange, frontend, http_frontend};
 
     #[test]
-    fn it_is_made_once() {
+    fn id_is_generated_once() {
         let head = b"GET / HTTP/1.1\r\nhost: h\r\nin: x\r\n\r\n";
         let mut exchange = exchange(http_frontend(" unique-id-format ID-%[req.hdr(in)]-%ci"), head);
         assert_eq!(unique_id(&exchange), Some(&b"ID-x-127.0.0.1"[..]));
@@ -30,7 +30,7 @@ mod tests {
     }
 
     #[test]
-    fn it_does_not_ask_for_itself() {
+    fn format_must_not_reference_the_id() {
         for format in ["%ID", "%[unique-id]"] {
             let text = format!(
                 "listen f\n mode http\n bind 127.0.0.1:80\n timeout client 1s\n unique-id-format {format}\n"

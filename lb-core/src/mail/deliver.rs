@@ -1,17 +1,17 @@
 //! SMTP client (RFC 5321) for email alerts. As in HAProxy, a rejected mail is not retried.
 
-use super::{Mail, Mailbox, Route};
-use crate::connect::{self, Opening};
+use super::{Mail, Mailbox, Mailer};
+use crate::connect::{self, ConnectParams};
 use crate::net::{Buffer, Deadline};
 use std::sync::PoisonError;
 use std::time::Instant;
 
 /// Maximum length of an SMTP reply, in bytes.
-const ANSWER: usize = 4096;
+const MAX_REPLY_LEN: usize = 4096;
 
 /// Spawns one delivery task per mail server on the calling thread's `LocalSet`.
 pub(crate) fn drive(mailbox: &Mailbox) {
-    let routes = std::mem::take(&mut *mailbox.routes.lock().unwrap_or_else(PoisonError::into_inner));
+    let routes = std::mem::take(&mut *mailbox.mailers.lock().unwrap_or_else(PoisonError::into_inner));
     for mut route in routes {
         crate::task::spawn_local(async move {
             while let Some(mail) = route.mails.recv().await {
@@ -42,16 +42,17 @@ fn dialogue(mail: &Mail, date: &str) -> [(&'static str, String); 7] {
     ]
 }
 
-async fn deliver(route: &Route, mail: &Mail) -> Result<(), &'static str> {
+async fn deliver(route: &Mailer, mail: &Mail) -> Result<(), &'static str> {
     let mut deadline = Deadline::default();
     deadline.after(Instant::now(), Some(route.timeout));
     let way = connect::Route::straight(route.address.clone());
-    let (mut io, _) = Opening::plain(way).make(b"", &mut deadline).await.map_err(|_| "no connection")?;
+    let (mut io, _) =
+        ConnectParams::plain(way).connect(b"", &mut deadline).await.map_err(|_| "no connection")?;
     let date = jiff::Zoned::now().strftime("%a, %d %b %Y %T %z (%Z)").to_string();
-    let mut answer = Buffer::new(ANSWER);
+    let mut answer = Buffer::new(MAX_REPLY_LEN);
     for (code, line) in dialogue(mail, &date) {
         answer.clear();
-        while !says(answer.filled(), code)? {
+        while !is_complete_reply(answer.filled(), code)? {
             if answer.is_full() || io.read(&mut answer, &mut deadline).await.map_err(|_| "no answer")? == 0 {
                 return Err("no answer");
             }
@@ -63,7 +64,7 @@ async fn deliver(route: &Route, mail: &Mail) -> Result<(), &'static str> {
 
 /// Returns whether `answer` is a complete reply with `code`, skipping continuation lines
 /// (`250-...`). Fails on any other code.
-fn says(answer: &[u8], code: &str) -> Result<bool, &'static str> {
+fn is_complete_reply(answer: &[u8], code: &str) -> Result<bool, &'static str> {
     let mut lines = answer.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
     let last = lines.find(|line| line.get(3) != Some(&b'-'));
     match last {
@@ -78,12 +79,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers() {
-        assert_eq!(says(b"220 hi\r\n", "220 "), Ok(true));
-        assert_eq!(says(b"220 h", "220 "), Ok(false));
-        assert_eq!(says(b"250-a\r\n250 b\r\n", "250 "), Ok(true));
-        assert_eq!(says(b"250-a\r\n", "250 "), Ok(false));
-        assert!(says(b"550 no\r\n", "250 ").is_err());
-        assert_eq!(says(b"", "250 "), Ok(false));
+    fn smtp_replies_are_parsed() {
+        assert_eq!(is_complete_reply(b"220 hi\r\n", "220 "), Ok(true));
+        assert_eq!(is_complete_reply(b"220 h", "220 "), Ok(false));
+        assert_eq!(is_complete_reply(b"250-a\r\n250 b\r\n", "250 "), Ok(true));
+        assert_eq!(is_complete_reply(b"250-a\r\n", "250 "), Ok(false));
+        assert!(is_complete_reply(b"550 no\r\n", "250 ").is_err());
+        assert_eq!(is_complete_reply(b"", "250 "), Ok(false));
     }
 }

@@ -12,11 +12,11 @@ use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 /// Maximum number of mails queued per mail server. Further mails are dropped with an alert.
-const QUEUE: usize = 64;
+const MAX_QUEUED_MAILS: usize = 64;
 /// Default `timeout mail`.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default `email-alert level`: `alert`.
-const LEVEL: u8 = 1;
+const DEFAULT_LEVEL: u8 = 1;
 
 /// Email alert settings and outgoing queues of one proxy.
 #[derive(Debug)]
@@ -27,12 +27,12 @@ pub struct Mailbox {
     to: String,
     hostname: String,
     queues: Vec<Sender<Mail>>,
-    routes: Mutex<Vec<Route>>,
+    mailers: Mutex<Vec<Mailer>>,
 }
 
 /// A mail server and its queue of pending mails.
 #[derive(Debug)]
-pub(crate) struct Route {
+pub(crate) struct Mailer {
     address: ServerAddress,
     timeout: Duration,
     mails: Receiver<Mail>,
@@ -77,21 +77,25 @@ impl Mailbox {
                     context.error(place, format!("'mailer {server}' : missing port in its address."));
                 }
                 Ok(address) => {
-                    let (sender, mails) = channel(QUEUE);
+                    let (sender, mails) = channel(MAX_QUEUED_MAILS);
                     queues.push(sender);
-                    routes.push(Route { address, timeout: mailers.timeout.unwrap_or(TIMEOUT), mails });
+                    routes.push(Mailer {
+                        address,
+                        timeout: mailers.timeout.unwrap_or(DEFAULT_TIMEOUT),
+                        mails,
+                    });
                 }
                 Err(reason) => context.error(place, format!("'mailer {server}' : {reason}.")),
             }
         }
         Some(Self {
             proxy: proxy.name.clone(),
-            level: alert.level.unwrap_or(LEVEL),
+            level: alert.level.unwrap_or(DEFAULT_LEVEL),
             from: from.clone(),
             to: to.clone(),
             hostname: alert.myhostname.clone().unwrap_or_else(crate::process::hostname),
             queues,
-            routes: Mutex::new(routes),
+            mailers: Mutex::new(routes),
         })
     }
 
@@ -110,7 +114,7 @@ impl Mailbox {
         for queue in &self.queues {
             if queue.try_send(mail.clone()).is_err() {
                 let text = format!("Email alert [{}] could not be enqueued: too many wait", self.proxy);
-                crate::process::tell(Severity::Alert, &text);
+                crate::process::report(Severity::Alert, &text);
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The compiled form of `filter opentelemetry`.
 
 use super::Event;
+use super::export_config::ExportConfig;
 use super::names::Names;
-use super::outlet::Outlet;
 use super::queue::Queue;
 use super::sampler::Sampler;
 use super::scope::{Scope, place};
@@ -24,7 +24,7 @@ pub struct Filter {
     /// `rate-limit` as the number of traced streams per 2^32; `None` traces all.
     rate: Option<u32>,
     /// `option hard-errors`.
-    pub(super) hard: bool,
+    pub(super) hard_errors: bool,
     /// Scopes to run, indexed by event.
     scopes: Box<[Vec<Scope>]>,
     /// Interval between idle timeout events on an inactive stream.
@@ -37,7 +37,7 @@ pub struct Filter {
     /// Variable that receives the stream's UUID. Set only if the configuration reads variables.
     pub(super) uuid: Option<VarKey>,
     /// Export settings for the control thread.
-    outlet: Arc<Outlet>,
+    outlet: Arc<ExportConfig>,
 }
 
 impl Filter {
@@ -61,26 +61,26 @@ impl Filter {
         let reads_variables =
             context.config.uses.first(|word| word.class == Class::Fetch && word.name == "var");
         let uuid = model::VarName { scope: model::Scope::Sess, name: "otel.uuid".into() };
-        let Setup { scope, resources, exporter, sampler, pace } = setup;
+        let Setup { scope, resources, exporter, sampler, batching } = setup;
         let rate = if line.disabled { 0.0 } else { line.rate_limit / 100.0 };
         Self {
             id: line.id.clone(),
             rate: (rate < 1.0).then_some((rate * f64::from(u32::MAX)) as u32),
-            hard: line.hard_errors,
+            hard_errors: line.hard_errors,
             idle: line.scopes.iter().filter_map(|scope| scope.idle).min(),
             scopes: scopes.into(),
-            queue: Queue::new(pace),
+            queue: Queue::new(batching),
             sampler,
             logger,
             uuid: reads_variables.map(|_| VarKey::new(&uuid)),
-            outlet: Arc::new(Outlet {
+            outlet: Arc::new(ExportConfig {
                 id: line.id.clone(),
                 names: Arc::clone(&names),
                 scope,
                 resources,
                 exporter,
                 connector,
-                pace,
+                pace: batching,
             }),
             names,
         }
@@ -101,7 +101,7 @@ impl Filter {
     }
 
     /// Decides whether to trace a new stream (`rate-limit`).
-    pub(super) fn takes_next(&self) -> bool {
+    pub(super) fn should_trace(&self) -> bool {
         self.rate.is_none_or(|rate| rate > fastrand::u32(..))
     }
 
@@ -122,7 +122,7 @@ impl Filter {
     }
 
     /// Returns the export settings and the queue's receiver. Only the first call gets them.
-    pub(super) fn outlet(&self) -> Option<(Arc<Outlet>, super::queue::End)> {
+    pub(super) fn export(&self) -> Option<(Arc<ExportConfig>, super::queue::SpanReceiver)> {
         Some((Arc::clone(&self.outlet), self.queue.end()?))
     }
 }

@@ -7,9 +7,9 @@
 
 pub(crate) mod deliver;
 mod encode;
+mod export_config;
 mod filter;
 mod names;
-mod outlet;
 mod propagation;
 mod queue;
 mod sampler;

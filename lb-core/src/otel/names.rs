@@ -13,7 +13,7 @@ pub(super) struct Names(Mutex<Vec<Arc<str>>>);
 
 impl Names {
     /// Returns the index of `name`, interning it if it is new.
-    pub(super) fn number(&self, name: &str) -> Name {
+    pub(super) fn intern(&self, name: &str) -> Name {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = names.iter().position(|known| **known == *name);
         let number = known.unwrap_or_else(|| {
@@ -24,16 +24,16 @@ impl Names {
     }
 
     /// Returns a snapshot of all interned names.
-    pub(super) fn list(&self) -> List {
-        List(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    pub(super) fn snapshot(&self) -> NameSnapshot {
+        NameSnapshot(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 }
 
 /// Snapshot of the interned names.
 #[derive(Debug)]
-pub(super) struct List(Vec<Arc<str>>);
+pub(super) struct NameSnapshot(Vec<Arc<str>>);
 
-impl List {
+impl NameSnapshot {
     pub(super) fn text(&self, name: Name) -> &str {
         self.0.get(name.0 as usize).map_or("", |text| text)
     }

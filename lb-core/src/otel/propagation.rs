@@ -4,9 +4,9 @@
 use crate::http::{HeaderKey, Headers};
 
 /// Maximum length of a propagated `tracestate`; W3C requires at least 512 bytes.
-const STATE: usize = 1024;
+const MAX_TRACESTATE_LEN: usize = 1024;
 /// Maximum length of a propagated `baggage` (W3C Baggage 3.3.2).
-const BAGGAGE: usize = 8192;
+const MAX_BAGGAGE_LEN: usize = 8192;
 
 /// A span context: trace and span ids, flags and the data propagated with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,19 +30,19 @@ pub(super) struct Carrier {
     state: HeaderKey,
     baggage: HeaderKey,
     /// Whether these are the standard W3C header names, which other components may also set.
-    is_plain: bool,
+    is_standard: bool,
 }
 
 impl Carrier {
     /// Uses the headers `PREFIX-traceparent` and so on. A prefix that starts with a dash only names
     /// the context, and the standard W3C headers are used.
     pub(super) fn new(prefix: &str) -> Self {
-        let is_plain = prefix.starts_with('-');
+        let is_standard = prefix.starts_with('-');
         let key = |name: &str| {
-            let name = if is_plain { name.to_owned() } else { format!("{prefix}-{name}") };
+            let name = if is_standard { name.to_owned() } else { format!("{prefix}-{name}") };
             HeaderKey::new(name.to_ascii_lowercase().as_bytes())
         };
-        Self { parent: key("traceparent"), state: key("tracestate"), baggage: key("baggage"), is_plain }
+        Self { parent: key("traceparent"), state: key("tracestate"), baggage: key("baggage"), is_standard }
     }
 
     /// Extracts the context from `headers`. Returns `None` unless there is exactly one valid
@@ -51,22 +51,26 @@ impl Carrier {
         let mut parents = headers.values(&self.parent);
         let (parent, None) = (parents.next()?, parents.next()) else { return None };
         let context = parse(parent)?;
-        let join = |key: &HeaderKey, most: usize| {
+        let join = |key: &HeaderKey, max_len: usize| {
             let values: Vec<&[u8]> = headers.values(key).collect();
-            Some(values.join(&b","[..])).filter(|text| text.len() <= most).unwrap_or_default()
+            Some(values.join(&b","[..])).filter(|text| text.len() <= max_len).unwrap_or_default()
         };
-        Some(Context { state: join(&self.state, STATE), baggage: join(&self.baggage, BAGGAGE), ..context })
+        Some(Context {
+            state: join(&self.state, MAX_TRACESTATE_LEN),
+            baggage: join(&self.baggage, MAX_BAGGAGE_LEN),
+            ..context
+        })
     }
 
     /// Returns the number of bytes that [`Self::inject`] may add.
     pub(super) fn size(&self, context: &Context) -> usize {
         let names = self.parent.name().len() + self.state.name().len() + self.baggage.name().len();
-        names + TEXT + context.state.len() + context.baggage.len()
+        names + TRACEPARENT_LEN + context.state.len() + context.baggage.len()
     }
 
     /// Writes `context` to the headers, replacing any previous context.
     pub(super) fn inject(&self, context: &Context, headers: &mut Headers) {
-        headers.set(&self.parent, &text(context));
+        headers.set(&self.parent, &format_traceparent(context));
         headers.remove(&self.state);
         if !context.state.is_empty() {
             headers.append_key(&self.state, &context.state);
@@ -79,7 +83,7 @@ impl Carrier {
     /// Removes the prefixed headers of a finished context. Standard W3C headers are kept for the
     /// next hop.
     pub(super) fn remove(&self, headers: &mut Headers) {
-        if !self.is_plain {
+        if !self.is_standard {
             for key in [&self.parent, &self.state, &self.baggage] {
                 headers.remove(key);
             }
@@ -88,12 +92,12 @@ impl Carrier {
 }
 
 /// Length of a version 00 `traceparent`.
-const TEXT: usize = 55;
+const TRACEPARENT_LEN: usize = 55;
 
 /// Formats a `traceparent`: `00-TRACE-SPAN-FLAGS`.
-fn text(context: &Context) -> [u8; TEXT] {
+fn format_traceparent(context: &Context) -> [u8; TRACEPARENT_LEN] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = [b'-'; TEXT];
+    let mut text = [b'-'; TRACEPARENT_LEN];
     let mut put = |from: usize, count: usize, value: u128| {
         for (index, place) in text.iter_mut().skip(from).take(count).enumerate() {
             *place = DIGITS[(value >> (4 * (count - 1 - index)) & 15) as usize];
@@ -121,9 +125,9 @@ fn parse(text: &[u8]) -> Option<Context> {
     };
     let dashes = [2, 35, 52].iter().all(|at| text.get(*at) == Some(&b'-'));
     let ends = match number(0, 2)? {
-        0 => text.len() == TEXT,
+        0 => text.len() == TRACEPARENT_LEN,
         0xff => false,
-        _ => matches!(text.get(TEXT), None | Some(b'-')),
+        _ => matches!(text.get(TRACEPARENT_LEN), None | Some(b'-')),
     };
     let (trace, span, flags) = (number(3, 32)?, u64::try_from(number(36, 16)?).ok()?, number(53, 2)?);
     let is_good = dashes && ends && trace != 0 && span != 0;
@@ -140,21 +144,21 @@ fn parse(text: &[u8]) -> Option<Context> {
 pub(super) fn put_baggage(baggage: &mut Vec<u8>, key: &str, value: &[u8]) {
     let key_of =
         |item: &[u8]| item.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii().to_vec();
-    let key = encoded(key.as_bytes());
+    let key = percent_encode(key.as_bytes());
     let mut items: Vec<Vec<u8>> = baggage
         .split(|byte| *byte == b',')
         .filter(|item| !item.is_empty() && key_of(item) != key)
         .map(<[u8]>::to_vec)
         .collect();
-    items.push([&key, &b"="[..], &encoded(value)].concat());
+    items.push([&key, &b"="[..], &percent_encode(value)].concat());
     let text = items.join(&b","[..]);
-    if text.len() <= BAGGAGE {
+    if text.len() <= MAX_BAGGAGE_LEN {
         *baggage = text;
     }
 }
 
 /// Percent-encodes everything except letters, digits and a few safe characters.
-fn encoded(text: &[u8]) -> Vec<u8> {
+fn percent_encode(text: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let mut out = Vec::with_capacity(text.len());
     for byte in text {
@@ -176,19 +180,19 @@ mod tests {
     const PARENT: &[u8] = b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     #[test]
-    fn a_context_is_read_as_it_is_written() {
+    fn traceparent_round_trips() {
         let context = parse(PARENT).unwrap();
         assert_eq!(
             (context.trace, context.span),
             (0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736, 0x00f0_67aa_0ba9_02b7)
         );
         assert!(context.sampled);
-        assert_eq!(text(&context), PARENT);
-        assert!(text(&Context { random: true, ..context }).ends_with(b"-03"));
+        assert_eq!(format_traceparent(&context), PARENT);
+        assert!(format_traceparent(&Context { random: true, ..context }).ends_with(b"-03"));
     }
 
     #[test]
-    fn what_is_no_context_begins_another_trace() {
+    fn invalid_traceparent_is_ignored() {
         let good = String::from_utf8(PARENT.to_vec()).unwrap();
         let zero = "0".repeat(32);
         for wrong in [
@@ -209,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_have_the_prefix_or_the_names_of_w3c() {
+    fn carrier_uses_prefixed_or_standard_headers() {
         let mut headers = Headers::default();
         headers.append(b"traceparent", PARENT);
         headers.append(b"tracestate", b"a=1");
@@ -236,7 +240,7 @@ mod tests {
         let mut baggage = b"a=1;p, b=2".to_vec();
         put_baggage(&mut baggage, "b", b"x y,\xc3\xa9");
         assert_eq!(baggage, b"a=1;p,b=x%20y%2C%C3%A9");
-        put_baggage(&mut baggage, "c", &[b'x'; BAGGAGE]);
+        put_baggage(&mut baggage, "c", &[b'x'; MAX_BAGGAGE_LEN]);
         assert_eq!(baggage, b"a=1;p,b=x%20y%2C%C3%A9");
     }
 }

@@ -1,6 +1,6 @@
 //! Queue that carries ended spans from traffic threads to the control thread.
 
-use super::setup::Pace;
+use super::setup::BatchConfig;
 use super::span::Span;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,8 +20,8 @@ pub(super) struct Counts {
 pub(super) struct Queue {
     spans: Sender<Span>,
     /// Remaining capacity at which the export task is woken.
-    low: usize,
-    bell: Arc<Notify>,
+    wake_threshold: usize,
+    wakeup: Arc<Notify>,
     pub(super) counts: Arc<Counts>,
     /// The receiver, until the control thread takes it.
     end: Mutex<Option<Receiver<Span>>>,
@@ -29,28 +29,34 @@ pub(super) struct Queue {
 
 /// Receiving half of the span queue.
 #[derive(Debug)]
-pub(super) struct End {
+pub(super) struct SpanReceiver {
     pub(super) spans: Receiver<Span>,
     /// Notified when enough spans are queued to export without further delay.
-    pub(super) bell: Arc<Notify>,
+    pub(super) wakeup: Arc<Notify>,
     pub(super) counts: Arc<Counts>,
 }
 
 impl Queue {
-    pub(super) fn new(pace: Pace) -> Self {
+    pub(super) fn new(pace: BatchConfig) -> Self {
         let (spans, end) = channel(pace.queue);
         // Wake the exporter at a full batch or at half the capacity, whichever is smaller.
-        let low = pace.queue - pace.batch.min(pace.queue.div_ceil(2));
-        Self { spans, low, bell: Arc::default(), counts: Arc::default(), end: Mutex::new(Some(end)) }
+        let wake_threshold = pace.queue - pace.batch.min(pace.queue.div_ceil(2));
+        Self {
+            spans,
+            wake_threshold,
+            wakeup: Arc::default(),
+            counts: Arc::default(),
+            end: Mutex::new(Some(end)),
+        }
     }
 
     /// Enqueues a span, or drops and counts it if the queue is full.
-    pub(super) fn put(&self, span: Span) {
+    pub(super) fn push(&self, span: Span) {
         if self.spans.try_send(span).is_err() {
             self.counts.dropped.fetch_add(1, Relaxed);
         }
-        if self.spans.capacity() <= self.low {
-            self.bell.notify_one();
+        if self.spans.capacity() <= self.wake_threshold {
+            self.wakeup.notify_one();
         }
     }
 
@@ -60,8 +66,8 @@ impl Queue {
     }
 
     /// Takes the receiving half. Only the first call gets it.
-    pub(super) fn end(&self) -> Option<End> {
+    pub(super) fn end(&self) -> Option<SpanReceiver> {
         let spans = self.end.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-        Some(End { spans, bell: Arc::clone(&self.bell), counts: Arc::clone(&self.counts) })
+        Some(SpanReceiver { spans, wakeup: Arc::clone(&self.wakeup), counts: Arc::clone(&self.counts) })
     }
 }

@@ -16,21 +16,21 @@ pub(crate) enum Sampler {
 
 /// Number of random bits in a trace id, from which all participants derive the same decision
 /// (OpenTelemetry, "Probability Sampling").
-const RANDOM: u32 = 56;
+const RANDOM_BITS: u32 = 56;
 
 impl Sampler {
     /// Creates a sampler for a fraction of all traces, from 0.0 to 1.0.
     pub(super) fn ratio(ratio: f64) -> Self {
-        Self::Ratio(((1.0 - ratio) * (1_u64 << RANDOM) as f64) as u64)
+        Self::Ratio(((1.0 - ratio) * (1_u64 << RANDOM_BITS) as f64) as u64)
     }
 
     /// Returns whether to sample a span of `trace`. `parent` is the parent span's decision, if any.
-    pub(super) fn takes(&self, trace: u128, parent: Option<bool>) -> bool {
+    pub(super) fn should_sample(&self, trace: u128, parent: Option<bool>) -> bool {
         match self {
             Self::On => true,
             Self::Off => false,
-            Self::Ratio(from) => trace as u64 & ((1 << RANDOM) - 1) >= *from,
-            Self::Parent(other) => parent.unwrap_or_else(|| other.takes(trace, None)),
+            Self::Ratio(from) => trace as u64 & ((1 << RANDOM_BITS) - 1) >= *from,
+            Self::Parent(other) => parent.unwrap_or_else(|| other.should_sample(trace, None)),
         }
     }
 }
@@ -40,9 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_all_traces_is_taken() {
-        let taken =
-            |ratio| (0..10_000).filter(|_| Sampler::ratio(ratio).takes(fastrand::u128(..), None)).count();
+    fn ratio_sampler_samples_the_configured_fraction() {
+        let taken = |ratio| {
+            (0..10_000).filter(|_| Sampler::ratio(ratio).should_sample(fastrand::u128(..), None)).count()
+        };
         assert_eq!((taken(0.0), taken(1.0)), (0, 10_000));
         assert!((2_000..3_000).contains(&taken(0.25)), "{}", taken(0.25));
     }
@@ -51,9 +52,9 @@ mod tests {
     fn a_parent_decides_for_its_children() {
         let sampler = Sampler::Parent(Box::new(Sampler::Off));
         assert_eq!(
-            [Some(true), Some(false), None].map(|parent| sampler.takes(1, parent)),
+            [Some(true), Some(false), None].map(|parent| sampler.should_sample(1, parent)),
             [true, false, false]
         );
-        assert!(!Sampler::Off.takes(1, Some(true)));
+        assert!(!Sampler::Off.should_sample(1, Some(true)));
     }
 }

@@ -22,20 +22,20 @@ pub(crate) struct Scope {
     /// Whether any span of this scope is marked `root`.
     pub(super) has_root: bool,
     pub(super) contexts: Box<[(Name, Arc<Carrier>)]>,
-    pub(super) spans: Box<[Line]>,
+    pub(super) spans: Box<[SpanSpec]>,
     pub(super) finish: Box<[Finish]>,
 }
 
 /// A `span` directive and the directives that apply to it.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct SpanSpec {
     pub(super) name: Name,
     pub(super) parent: Option<Name>,
     pub(super) links: Box<[Name]>,
-    pub(super) attributes: Box<[(Name, Text)]>,
-    pub(super) events: Box<[(Name, Name, Text)]>,
-    pub(super) baggage: Box<[(Box<str>, Text)]>,
-    pub(super) status: Option<(OtelStatus, Option<Text>)>,
+    pub(super) attributes: Box<[(Name, ValueExpr)]>,
+    pub(super) events: Box<[(Name, Name, ValueExpr)]>,
+    pub(super) baggage: Box<[(Box<str>, ValueExpr)]>,
+    pub(super) status: Option<(OtelStatus, Option<ValueExpr>)>,
     pub(super) inject: Box<[Carrier]>,
 }
 
@@ -51,14 +51,14 @@ pub(super) enum Finish {
 
 /// Expression for the value of an attribute, event, baggage entry or status.
 #[derive(Debug)]
-pub(super) enum Text {
+pub(super) enum ValueExpr {
     /// A single sample, which keeps its type.
     One(Expr),
     Joined(Box<[Expr]>),
     Format(Format),
 }
 
-impl Text {
+impl ValueExpr {
     fn compile(value: &OtelValue, context: &mut Context<'_>, place: Place) -> Option<Self> {
         Some(match value {
             OtelValue::Samples(samples) => {
@@ -149,13 +149,13 @@ impl Scope {
             None => None,
         };
         // Compile every span before failing, so that all errors are reported.
-        let spans: Vec<Option<Line>> =
-            scope.spans.iter().map(|span| Line::compile(span, names, context, place)).collect();
+        let spans: Vec<Option<SpanSpec>> =
+            scope.spans.iter().map(|span| SpanSpec::compile(span, names, context, place)).collect();
         let finish = scope.finish.iter().map(|name| match name.as_str() {
             "*" => Finish::All,
             "*req*" => Finish::Of(OtelSide::Request),
             "*res*" => Finish::Of(OtelSide::Response),
-            name => Finish::Named(names.number(name)),
+            name => Finish::Named(names.intern(name)),
         });
         Some(Self {
             condition,
@@ -163,7 +163,7 @@ impl Scope {
             contexts: scope
                 .contexts
                 .iter()
-                .map(|name| (names.number(name), Arc::new(Carrier::new(name))))
+                .map(|name| (names.intern(name), Arc::new(Carrier::new(name))))
                 .collect(),
             finish: finish.collect(),
             spans: spans.into_iter().collect::<Option<_>>()?,
@@ -171,27 +171,27 @@ impl Scope {
     }
 }
 
-impl Line {
+impl SpanSpec {
     fn compile(span: &OtelSpan, names: &Names, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let mut whole = true;
         let mut text = |value: &OtelValue| {
-            let text = Text::compile(value, context, place);
+            let text = ValueExpr::compile(value, context, place);
             whole &= text.is_some();
             text
         };
         let line = Self {
-            name: names.number(&span.name),
-            parent: span.parent.as_ref().map(|name| names.number(name)),
-            links: span.links.iter().map(|name| names.number(name)).collect(),
+            name: names.intern(&span.name),
+            parent: span.parent.as_ref().map(|name| names.intern(name)),
+            links: span.links.iter().map(|name| names.intern(name)).collect(),
             attributes: span
                 .attributes
                 .iter()
-                .filter_map(|(key, value)| Some((names.number(key), text(value)?)))
+                .filter_map(|(key, value)| Some((names.intern(key), text(value)?)))
                 .collect(),
             events: span
                 .events
                 .iter()
-                .filter_map(|(name, key, value)| Some((names.number(name), names.number(key), text(value)?)))
+                .filter_map(|(name, key, value)| Some((names.intern(name), names.intern(key), text(value)?)))
                 .collect(),
             baggage: span
                 .baggage

@@ -7,9 +7,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Size limit in bytes for a span's attributes, events and links together. Any excess is dropped
 /// and counted.
-const ROOM: usize = 64 << 10;
+const MAX_SPAN_BYTES: usize = 64 << 10;
 /// Fixed overhead charged per attribute, event or link, in bytes.
-const EACH: usize = 32;
+const ITEM_OVERHEAD: usize = 32;
 
 /// Returns the current time in nanoseconds since 1970.
 pub(super) fn now() -> u64 {
@@ -28,13 +28,13 @@ pub(super) enum Value {
 
 impl Value {
     fn size(&self) -> usize {
-        EACH + if let Self::Text(text) = self { text.len() } else { 0 }
+        ITEM_OVERHEAD + if let Self::Text(text) = self { text.len() } else { 0 }
     }
 }
 
 /// A timestamped span event.
 #[derive(Debug)]
-pub(super) struct Moment {
+pub(super) struct SpanEvent {
     pub(super) name: Name,
     pub(super) at: u64,
     pub(super) attributes: Vec<(Name, Value)>,
@@ -54,14 +54,14 @@ pub(super) struct Span {
     pub(super) began: u64,
     pub(super) ended: u64,
     pub(super) attributes: Vec<(Name, Value)>,
-    pub(super) events: Vec<Moment>,
+    pub(super) events: Vec<SpanEvent>,
     /// Trace id and span id of each linked span.
     pub(super) links: Vec<(u128, u64)>,
     pub(super) status: OtelStatus,
     pub(super) description: Vec<u8>,
     /// Numbers of attributes, events and links dropped because of the size limit.
     pub(super) dropped: [u32; 3],
-    room: usize,
+    remaining_bytes: usize,
 }
 
 impl Span {
@@ -79,16 +79,16 @@ impl Span {
             status: OtelStatus::Unset,
             description: Vec::new(),
             dropped: [0; 3],
-            room: ROOM,
+            remaining_bytes: MAX_SPAN_BYTES,
         }
     }
 
     /// Reserves `size` bytes of the span's budget. If they do not fit, increments `dropped[kind]`
     /// and returns `false`.
-    fn takes(&mut self, size: usize, kind: usize) -> bool {
-        let left = self.room.checked_sub(size);
+    fn reserve(&mut self, size: usize, kind: usize) -> bool {
+        let left = self.remaining_bytes.checked_sub(size);
         match left {
-            Some(room) => self.room = room,
+            Some(room) => self.remaining_bytes = room,
             None => self.dropped[kind] += 1,
         }
         left.is_some()
@@ -96,7 +96,7 @@ impl Span {
 
     /// Sets an attribute, replacing any previous value.
     pub(super) fn attribute(&mut self, key: Name, value: Value) {
-        if !self.takes(value.size(), 0) {
+        if !self.reserve(value.size(), 0) {
             return;
         }
         match self.attributes.iter_mut().find(|(known, _)| *known == key) {
@@ -108,24 +108,24 @@ impl Span {
     /// Adds an attribute to the event with this name and time, creating the event if necessary.
     pub(super) fn event(&mut self, name: Name, key: Name, value: Vec<u8>, at: u64) {
         let value = Value::Text(value);
-        if !self.takes(value.size(), 1) {
+        if !self.reserve(value.size(), 1) {
             return;
         }
         match self.events.iter_mut().rev().find(|event| event.name == name && event.at == at) {
             Some(event) => event.attributes.push((key, value)),
-            None => self.events.push(Moment { name, at, attributes: vec![(key, value)] }),
+            None => self.events.push(SpanEvent { name, at, attributes: vec![(key, value)] }),
         }
     }
 
     pub(super) fn link(&mut self, to: (u128, u64)) {
-        if !self.links.contains(&to) && self.takes(EACH, 2) {
+        if !self.links.contains(&to) && self.reserve(ITEM_OVERHEAD, 2) {
             self.links.push(to);
         }
     }
 
-    pub(super) fn describe(&mut self, status: OtelStatus, mut description: Vec<u8>) {
+    pub(super) fn set_status(&mut self, status: OtelStatus, mut description: Vec<u8>) {
         if status != OtelStatus::Ignore {
-            description.truncate(ROOM / 16);
+            description.truncate(MAX_SPAN_BYTES / 16);
             (self.status, self.description) = (status, description);
         }
     }

@@ -1,7 +1,7 @@
 //! Connects tracing to an exchange: selects the filters and fires the events that run their scopes.
 
 use super::span::now;
-use super::trace::{Here, Trace};
+use super::trace::{EventPoint, Trace};
 use super::{Event, Filter, Scope};
 use crate::exchange::{Cause, Exchange};
 use crate::net::Deadline;
@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 pub struct Traces {
     all: Vec<Trace>,
     /// Bit set of the events fired so far.
-    passed: u32,
-    idle: Option<Idle>,
+    fired: u32,
+    idle: Option<IdleTimer>,
 }
 
 /// Timer for idle timeout events.
 #[derive(Debug)]
-struct Idle {
+struct IdleTimer {
     every: Duration,
     last: Instant,
     deadline: Deadline,
@@ -36,7 +36,7 @@ fn is_in(passed: u32, event: Event) -> bool {
 
 impl Traces {
     fn has(&self, event: Event) -> bool {
-        is_in(self.passed, event)
+        is_in(self.fired, event)
     }
 }
 
@@ -44,33 +44,33 @@ impl Exchange {
     /// Starts tracing this exchange with those `filters` whose `rate-limit` admits it.
     pub(crate) fn trace(&mut self, filters: &[Arc<Filter>]) {
         let chosen: Vec<Trace> =
-            filters.iter().filter(|filter| filter.takes_next()).map(Trace::new).collect();
+            filters.iter().filter(|filter| filter.should_trace()).map(Trace::new).collect();
         let Some(first) = chosen.first() else { return };
         if let Some(uuid) = first.filter.uuid {
             self.set_var(uuid, Some(Sample::owned(uuid4().into_bytes())));
         }
         let every = chosen.iter().filter_map(|trace| trace.filter.idle).min();
         let traces =
-            self.traces.get_or_insert_with(|| Box::new(Traces { all: Vec::new(), passed: 0, idle: None }));
+            self.traces.get_or_insert_with(|| Box::new(Traces { all: Vec::new(), fired: 0, idle: None }));
         traces.all.extend(chosen);
         if let (Some(every), None) = (every, &traces.idle) {
-            traces.idle = Some(Idle { every, last: Instant::now(), deadline: Deadline::default() });
+            traces.idle = Some(IdleTimer { every, last: Instant::now(), deadline: Deadline::default() });
         }
     }
 
     /// Fires `events` if this exchange is traced.
     #[inline]
-    pub(crate) fn passes(&mut self, events: &[Event]) {
+    pub(crate) fn trace_events(&mut self, events: &[Event]) {
         if self.traces.is_some() {
-            self.pass(events);
+            self.fire_events(events);
         }
     }
 
     /// Fires the events that precede the frontend's or backend's HTTP request rules.
     #[inline]
-    pub(crate) fn passes_to_rules(&mut self) {
+    pub(crate) fn trace_http_request(&mut self) {
         if self.traces.is_some() {
-            self.pass(match self.backend {
+            self.fire_events(match self.backend {
                 Some(_) => &[Event::BackendHttpRequest],
                 None => &[Event::HttpWaitRequest, Event::HttpBodyRequest, Event::FrontendHttpRequest],
             });
@@ -79,20 +79,20 @@ impl Exchange {
 
     /// Fires the server connection events, once per exchange even if it reconnects.
     #[inline]
-    pub(crate) fn passes_to_server(&mut self) {
+    pub(crate) fn trace_server_connected(&mut self) {
         if self.traces.as_ref().is_some_and(|traces| !traces.has(Event::ServerSessionStart)) {
-            self.pass(&[Event::ServerSessionStart, Event::TcpResponse]);
+            self.fire_events(&[Event::ServerSessionStart, Event::TcpResponse]);
         }
     }
 
     #[inline(never)]
-    fn pass(&mut self, events: &[Event]) {
+    fn fire_events(&mut self, events: &[Event]) {
         let Some(mut traces) = self.traces.take() else { return };
         for event in events {
-            traces.passed |= 1 << *event as u32;
-            let here = Here { side: event.side(), has_headers: event.has_headers(), at: now() };
+            traces.fired |= 1 << *event as u32;
+            let here = EventPoint { side: event.side(), has_headers: event.has_headers(), at: now() };
             for trace in &mut traces.all {
-                trace.pass(*event, here, self);
+                trace.on_event(*event, here, self);
             }
         }
         self.traces = Some(traces);
@@ -103,7 +103,7 @@ impl Exchange {
         let Some(mut traces) = self.traces.take() else { return };
         let side = if kind.is_response() { OtelSide::Response } else { OtelSide::Request };
         if let Some(trace) = traces.all.iter_mut().find(|trace| Arc::ptr_eq(&trace.filter, filter)) {
-            trace.run(scopes, Here { side, has_headers: true, at: now() }, self);
+            trace.run(scopes, EventPoint { side, has_headers: true, at: now() }, self);
         }
         self.traces = Some(traces);
     }
@@ -120,13 +120,13 @@ impl Exchange {
     fn enter_traced(&mut self) {
         let Some(backend) = self.backend.clone() else { return };
         if backend.id == self.frontend.id {
-            return self.passes(&[Event::BackendTcpRequest]);
+            return self.trace_events(&[Event::BackendTcpRequest]);
         }
-        self.passes(&[Event::BackendSet]);
+        self.trace_events(&[Event::BackendSet]);
         let before = self.traces.take();
         if !backend.filters.is_empty() {
             self.trace(&backend.filters);
-            self.passes(&[Event::ClientSessionStart]);
+            self.trace_events(&[Event::ClientSessionStart]);
         }
         match (before, &mut self.traces) {
             (Some(mut before), Some(new)) => {
@@ -137,7 +137,7 @@ impl Exchange {
             (Some(before), None) => self.traces = Some(before),
             (None, _) => {}
         }
-        self.passes(&[Event::BackendTcpRequest]);
+        self.trace_events(&[Event::BackendTcpRequest]);
     }
 
     /// Fires the final events and ends all open spans.
@@ -150,7 +150,7 @@ impl Exchange {
 
     #[inline(never)]
     fn conclude_traces(&mut self) {
-        let passed = self.traces.as_ref().map_or(0, |traces| traces.passed);
+        let passed = self.traces.as_ref().map_or(0, |traces| traces.fired);
         let has = |event| is_in(passed, event);
         let is_whole = matches!(self.termination.cause, Cause::Normal | Cause::Local);
         let (answered, is_http) = (has(Event::ServerSessionStart), !self.has_no_request());
@@ -167,38 +167,38 @@ impl Exchange {
         ];
         for (event, happens) in last {
             if happens {
-                self.pass(&[event]);
+                self.fire_events(&[event]);
             }
         }
         self.traces = None;
     }
 
     /// Discards the traces, because the connection continues as a new stream with its own traces.
-    pub(crate) fn forget_traces(&mut self) {
+    pub(crate) fn discard_traces(&mut self) {
         for trace in self.traces.take().iter_mut().flat_map(|traces| &mut traces.all) {
-            trace.forget();
+            trace.discard();
         }
     }
 
-    /// Polls the `idle-timeout` timer of a waiting stream whose last activity was at `moved`.
+    /// Polls the `idle-timeout` timer of a waiting stream whose last activity was at `last_activity`.
     #[inline]
-    pub(crate) fn beat(&mut self, cx: &mut task::Context<'_>, moved: Instant) {
+    pub(crate) fn poll_trace_idle(&mut self, cx: &mut task::Context<'_>, last_activity: Instant) {
         if self.traces.as_ref().is_some_and(|traces| traces.idle.is_some()) {
-            self.look(cx, moved);
+            self.poll_idle_timer(cx, last_activity);
         }
     }
 
     #[inline(never)]
-    fn look(&mut self, cx: &mut task::Context<'_>, moved: Instant) {
+    fn poll_idle_timer(&mut self, cx: &mut task::Context<'_>, last_activity: Instant) {
         // If the timer has fired, a second pass registers the waker for the next deadline.
         for _ in 0..2 {
             let Some(idle) = self.traces.as_mut().and_then(|traces| traces.idle.as_mut()) else { return };
-            idle.deadline.after(idle.last.max(moved), Some(idle.every));
+            idle.deadline.after(idle.last.max(last_activity), Some(idle.every));
             if !idle.deadline.poll(cx) {
                 return;
             }
             idle.last = Instant::now();
-            self.pass(&[Event::IdleTimeout]);
+            self.fire_events(&[Event::IdleTimeout]);
         }
     }
 }

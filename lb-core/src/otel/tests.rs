@@ -55,7 +55,7 @@ fn compile(scopes: &str, more: (&str, &str), sampler: &str) -> Result<Arc<Fronte
 struct Traced {
     filter: Arc<Filter>,
     exchange: Exchange,
-    end: super::queue::End,
+    end: super::queue::SpanReceiver,
 }
 
 impl Traced {
@@ -74,14 +74,14 @@ impl Traced {
 
     /// Drains the ended spans and pairs them with their names.
     fn ended(&mut self) -> Vec<(String, Span)> {
-        let names = self.filter.names.list();
+        let names = self.filter.names.snapshot();
         std::iter::from_fn(|| self.end.spans.try_recv().ok())
             .map(|span| (names.text(span.name).to_owned(), span))
             .collect()
     }
 
     fn attributes(&self, span: &Span) -> String {
-        let names = self.filter.names.list();
+        let names = self.filter.names.snapshot();
         let text = |value: &Value| match value {
             Value::Text(text) => String::from_utf8_lossy(text).into_owned(),
             other => format!("{other:?}"),
@@ -93,7 +93,7 @@ impl Traced {
 }
 
 #[test]
-fn spans_continue_the_clients_trace_and_tell_the_server() {
+fn client_trace_is_continued_and_propagated_to_the_server() {
     let mut traced = Traced::new(
         r#"
         otel-scope begin
@@ -119,9 +119,9 @@ fn spans_continue_the_clients_trace_and_tell_the_server() {
             otel-event on-http-response if { status 500: }
         "#,
     );
-    traced.exchange.passes_to_rules();
+    traced.exchange.trace_http_request();
     respond(&mut traced.exchange, b"HTTP/1.1 503 No\r\n\r\n");
-    traced.exchange.passes(&[Event::HttpResponse]);
+    traced.exchange.trace_events(&[Event::HttpResponse]);
     let sent: Vec<_> = traced
         .exchange
         .request
@@ -159,7 +159,7 @@ fn spans_continue_the_clients_trace_and_tell_the_server() {
 }
 
 #[test]
-fn spans_end_by_name_by_side_and_at_last() {
+fn spans_finish_by_name_by_side_and_at_stream_end() {
     let mut traced = Traced::new(
         "otel-scope a\n span stream root\n otel-event on-stream-start\n\
          otel-scope b\n span one parent stream\n span two parent stream\n otel-event on-client-session-start\n\
@@ -168,23 +168,23 @@ fn spans_end_by_name_by_side_and_at_last() {
          otel-scope e\n finish *res*\n otel-event on-server-session-end\n",
     );
     let names = |traced: &mut Traced| traced.ended().into_iter().map(|(name, _)| name).collect::<Vec<_>>();
-    traced.exchange.passes(&[Event::StreamStart, Event::ClientSessionStart]);
-    traced.exchange.passes_to_server();
+    traced.exchange.trace_events(&[Event::StreamStart, Event::ClientSessionStart]);
+    traced.exchange.trace_server_connected();
     assert_eq!(names(&mut traced), ["one"]);
-    traced.exchange.passes_to_server();
+    traced.exchange.trace_server_connected();
     traced.exchange.end_traces();
     assert_eq!(names(&mut traced), ["two", "three", "stream"]);
 }
 
 #[test]
-fn what_is_missing_makes_no_span() {
+fn missing_parent_creates_no_span() {
     let scopes = "otel-scope a\n extract nothing\n span x parent nothing\n span y parent x\n span z root\n otel-event on-http-wait-request\n";
     let mut traced = Traced::new(scopes);
-    traced.exchange.passes_to_rules();
+    traced.exchange.trace_http_request();
     traced.exchange.end_traces();
     assert_eq!(traced.ended().len(), 1);
     let mut traced = Traced::with(scopes, ("", "option hard-errors"), "always_on");
-    traced.exchange.passes_to_rules();
+    traced.exchange.trace_http_request();
     traced.exchange.end_traces();
     assert_eq!(traced.ended().len(), 0);
 }
@@ -195,22 +195,22 @@ fn one_of_two_roots_is_enough() {
                   otel-scope b\n span y root\n otel-event on-http-wait-request if { path /a }\n\
                   otel-scope c\n span z\n otel-event on-http-response\n";
     let mut traced = Traced::new(scopes);
-    traced.exchange.passes_to_rules();
-    traced.exchange.passes(&[Event::HttpResponse]);
+    traced.exchange.trace_http_request();
+    traced.exchange.trace_events(&[Event::HttpResponse]);
     traced.exchange.end_traces();
     assert_eq!(traced.ended().len(), 2);
     let mut traced = Traced::new(&scopes.replace("path /a", "path /b"));
-    traced.exchange.passes_to_rules();
-    traced.exchange.passes(&[Event::HttpResponse]);
+    traced.exchange.trace_http_request();
+    traced.exchange.trace_events(&[Event::HttpResponse]);
     traced.exchange.end_traces();
     assert_eq!(traced.ended().len(), 0, "without its root there is no trace");
 }
 
 #[test]
-fn unrecorded_traces_are_passed_on_as_such() {
+fn unsampled_traces_propagate_the_unsampled_flag() {
     let scopes = "otel-scope a\n span x root\n inject -out\n otel-event on-http-wait-request\n";
     let mut traced = Traced::with(scopes, ("", ""), "always_off");
-    traced.exchange.passes_to_rules();
+    traced.exchange.trace_http_request();
     traced.exchange.end_traces();
     assert!(traced.ended().is_empty());
     let sent =
@@ -229,7 +229,7 @@ fn rules_run_groups() {
                   otel-scope grouped\n span x\n attribute type res.hdr(content-type)\n finish x\n";
     let mut traced =
         Traced::with(scopes, (" http-response otel-group o g if { status 200 }", ""), "always_on");
-    traced.exchange.passes(&[Event::StreamStart]);
+    traced.exchange.trace_events(&[Event::StreamStart]);
     respond(&mut traced.exchange, b"HTTP/1.1 200 OK\r\ncontent-type: a/b\r\n\r\n");
     let frontend = Arc::clone(&traced.exchange.frontend);
     frontend.rules.http_response.run(&mut traced.exchange);
@@ -246,7 +246,7 @@ fn rules_run_groups() {
 }
 
 #[test]
-fn what_is_no_trace_is_refused_by_name() {
+fn unsupported_keywords_are_rejected_by_name() {
     let scopes = "otel-scope a\n instrument cnt_int n value int(1)\n log-record info str(x)\n span x root\n inject y use-vars\n \
                   otel-event on-http-wait-request\n";
     let wrong = compile(scopes, ("", ""), "nosuch").unwrap_err();
@@ -259,7 +259,7 @@ fn what_is_no_trace_is_refused_by_name() {
 fn a_full_queue_drops_and_counts() {
     let mut traced = Traced::new("otel-scope a\n span x root\n finish x\n otel-event on-http-wait-request\n");
     for _ in 0..3000 {
-        traced.exchange.passes_to_rules();
+        traced.exchange.trace_http_request();
     }
     assert_eq!(traced.end.counts.dropped.load(std::sync::atomic::Ordering::Relaxed), 3000 - 2048);
     assert_eq!(traced.filter.status(), "on, 2048 spans wait, 0 sent, 952 dropped");

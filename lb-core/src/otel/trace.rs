@@ -2,7 +2,7 @@
 
 use super::names::Name;
 use super::propagation::{Carrier, Context, put_baggage};
-use super::scope::{Finish, Line};
+use super::scope::{Finish, SpanSpec};
 use super::span::{Span, now};
 use super::{Event, Filter, Scope};
 use crate::exchange::Exchange;
@@ -29,7 +29,7 @@ struct State {
 
 /// Stream side and time at which scopes run.
 #[derive(Clone, Copy)]
-pub(super) struct Here {
+pub(super) struct EventPoint {
     pub(super) side: OtelSide,
     /// Whether that side's HTTP headers are available to read and modify.
     pub(super) has_headers: bool,
@@ -43,31 +43,31 @@ impl Trace {
     }
 
     /// Runs the filter's scopes for `event`.
-    pub(super) fn pass(&mut self, event: Event, here: Here, exchange: &mut Exchange) {
-        self.state.run(&self.filter, self.filter.scopes(event), here, exchange);
+    pub(super) fn on_event(&mut self, event: Event, point: EventPoint, exchange: &mut Exchange) {
+        self.state.run(&self.filter, self.filter.scopes(event), point, exchange);
     }
 
     /// Runs the given scopes, for an `otel-group` rule.
-    pub(super) fn run(&mut self, scopes: &[Scope], here: Here, exchange: &mut Exchange) {
-        self.state.run(&self.filter, scopes, here, exchange);
+    pub(super) fn run(&mut self, scopes: &[Scope], point: EventPoint, exchange: &mut Exchange) {
+        self.state.run(&self.filter, scopes, point, exchange);
     }
 
     /// Discards all open spans without exporting them.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn discard(&mut self) {
         self.state.spans.clear();
     }
 }
 
 impl State {
     /// Runs each scope whose condition holds.
-    fn run(&mut self, filter: &Filter, scopes: &[Scope], here: Here, exchange: &mut Exchange) {
+    fn run(&mut self, filter: &Filter, scopes: &[Scope], point: EventPoint, exchange: &mut Exchange) {
         let mut rootless = false;
         for scope in scopes {
             if self.is_off {
                 return;
             }
             if scope.condition.as_ref().is_none_or(|condition| condition.holds(exchange)) {
-                self.run_one(filter, scope, here, exchange);
+                self.run_one(filter, scope, point, exchange);
             } else {
                 rootless |= scope.has_root;
             }
@@ -76,19 +76,19 @@ impl State {
         self.is_off |= rootless && self.spans.is_empty();
     }
 
-    fn run_one(&mut self, filter: &Filter, scope: &Scope, here: Here, exchange: &mut Exchange) {
+    fn run_one(&mut self, filter: &Filter, scope: &Scope, point: EventPoint, exchange: &mut Exchange) {
         for (name, carrier) in &scope.contexts {
             if self.contexts.iter().any(|(known, ..)| known == name) {
                 continue;
             }
-            let headers = match here.side {
+            let headers = match point.side {
                 OtelSide::Response => &exchange.response.headers,
                 _ => &exchange.request.headers,
             };
             match carrier.extract(headers) {
-                Some(context) => self.contexts.push((*name, context, here.side, Arc::clone(carrier))),
+                Some(context) => self.contexts.push((*name, context, point.side, Arc::clone(carrier))),
                 None => self.fail(filter, || {
-                    format!("no context '{}' in the headers", filter.names.list().text(*name))
+                    format!("no context '{}' in the headers", filter.names.snapshot().text(*name))
                 }),
             }
         }
@@ -96,10 +96,10 @@ impl State {
             if self.is_off {
                 return;
             }
-            self.tell(filter, line, here, exchange);
+            self.apply_span_spec(filter, line, point, exchange);
         }
         for finish in &scope.finish {
-            self.finish(filter, *finish, here, exchange);
+            self.finish(filter, *finish, point, exchange);
         }
     }
 
@@ -112,32 +112,38 @@ impl State {
     }
 
     /// Returns the index of the named span, starting it if it is not open.
-    fn open(&mut self, filter: &Filter, line: &Line, here: Here) -> Option<usize> {
+    fn open(&mut self, filter: &Filter, line: &SpanSpec, point: EventPoint) -> Option<usize> {
         if let Some(at) = self.spans.iter().position(|span| span.name == line.name) {
             return Some(at);
         }
         let parent = line.parent.map(|name| (name, self.context(name)));
         if let Some((name, None)) = parent {
             self.fail(filter, || {
-                let names = filter.names.list();
+                let names = filter.names.snapshot();
                 format!("span '{}' has no parent '{}'", names.text(line.name), names.text(name))
             });
             return None;
         }
         let parent = parent.and_then(|(_, parent)| parent);
         let trace = parent.map_or_else(|| fastrand::u128(1..), |parent| parent.trace);
-        let sampled = filter.sampler.takes(trace, parent.map(|parent| parent.sampled));
-        let above = parent.map_or(0, |parent| parent.span);
+        let sampled = filter.sampler.should_sample(trace, parent.map(|parent| parent.sampled));
+        let parent_id = parent.map_or(0, |parent| parent.span);
         let context =
             Context { trace, span: fastrand::u64(1..), sampled, ..parent.cloned().unwrap_or_default() };
-        self.spans.push(Span::new(line.name, context, above, here.side, here.at));
+        self.spans.push(Span::new(line.name, context, parent_id, point.side, point.at));
         Some(self.spans.len() - 1)
     }
 
     /// Starts the span if necessary and applies its baggage, links, attributes, events, status and
     /// injections.
-    fn tell(&mut self, filter: &Filter, line: &Line, here: Here, exchange: &mut Exchange) {
-        let Some(at) = self.open(filter, line, here) else { return };
+    fn apply_span_spec(
+        &mut self,
+        filter: &Filter,
+        line: &SpanSpec,
+        point: EventPoint,
+        exchange: &mut Exchange,
+    ) {
+        let Some(at) = self.open(filter, line, point) else { return };
         let links: Vec<(u128, u64)> =
             line.links.iter().filter_map(|name| self.context(*name)).map(|to| (to.trace, to.span)).collect();
         let Some(span) = self.spans.get_mut(at) else { return };
@@ -156,19 +162,19 @@ impl State {
             }
             for (name, key, text) in &line.events {
                 if let Some(value) = text.text(exchange) {
-                    span.event(*name, *key, value, here.at);
+                    span.event(*name, *key, value, point.at);
                 }
             }
             if let Some((status, text)) = &line.status {
                 let description = text.as_ref().and_then(|text| text.text(exchange));
-                span.describe(*status, description.unwrap_or_default());
+                span.set_status(*status, description.unwrap_or_default());
             }
         }
         let mut full = false;
-        for carrier in line.inject.iter().filter(|_| here.has_headers) {
-            let kind = if here.side == OtelSide::Response { Kind::HttpResponse } else { Kind::HttpRequest };
-            if exchange.takes_room(kind, carrier.size(&span.context)) {
-                let headers = match here.side {
+        for carrier in line.inject.iter().filter(|_| point.has_headers) {
+            let kind = if point.side == OtelSide::Response { Kind::HttpResponse } else { Kind::HttpRequest };
+            if exchange.reserve_rewrite_space(kind, carrier.size(&span.context)) {
+                let headers = match point.side {
                     OtelSide::Response => &mut exchange.response.headers,
                     _ => &mut exchange.request.headers,
                 };
@@ -182,14 +188,14 @@ impl State {
         }
     }
 
-    fn finish(&mut self, filter: &Filter, finish: Finish, here: Here, exchange: &mut Exchange) {
+    fn finish(&mut self, filter: &Filter, finish: Finish, point: EventPoint, exchange: &mut Exchange) {
         let is_meant = |name: Name, side: OtelSide| match finish {
             Finish::All => true,
             Finish::Of(wanted) => side == wanted,
             Finish::Named(wanted) => name == wanted,
         };
         for span in self.spans.extract_if(.., |span| is_meant(span.name, span.side)) {
-            send(filter, span, here.at);
+            send(filter, span, point.at);
         }
         for (_, _, side, carrier) in self.contexts.extract_if(.., |(name, _, side, _)| is_meant(*name, *side))
         {
@@ -203,7 +209,7 @@ impl State {
     /// Logs a tracing error. With `option hard-errors`, also stops tracing this exchange.
     #[cold]
     fn fail(&mut self, filter: &Filter, text: impl FnOnce() -> String) {
-        self.is_off |= filter.hard;
+        self.is_off |= filter.hard_errors;
         if let Some(logger) = &filter.logger {
             logger.send(LEVEL_WARNING, format!("opentelemetry '{}': {}", filter.id, text()).as_bytes());
         }
@@ -224,6 +230,6 @@ impl Drop for Trace {
 fn send(filter: &Filter, mut span: Span, at: u64) {
     if span.context.sampled {
         span.ended = at.max(span.began);
-        filter.queue.put(span);
+        filter.queue.push(span);
     }
 }

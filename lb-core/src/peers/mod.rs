@@ -2,7 +2,7 @@
 
 pub(crate) mod run;
 
-use crate::connect::Way;
+use crate::connect::TransportOptions;
 use crate::process;
 use crate::server::ServerAddress;
 use crate::table::Table;
@@ -14,7 +14,7 @@ use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of accepted connections queued for a handshake; further ones are closed.
-const WAITING: usize = 64;
+const MAX_PENDING_CONNECTIONS: usize = 64;
 
 /// A `peers` section that includes this process.
 #[derive(Debug)]
@@ -30,10 +30,10 @@ pub struct Section {
     /// TLS settings for incoming connections.
     pub(crate) endpoint: Option<Arc<Endpoint>>,
     /// Fingerprint of the section's settings.
-    pub(crate) said: u64,
+    pub(crate) fingerprint: u64,
     /// Signalled when a table has changed.
-    bell: watch::Receiver<()>,
-    arrivals: mpsc::Sender<OwnedFd>,
+    table_changed: watch::Receiver<()>,
+    incoming_tx: mpsc::Sender<OwnedFd>,
     incoming: Mutex<Option<mpsc::Receiver<OwnedFd>>>,
 }
 
@@ -44,7 +44,7 @@ pub struct Peer {
     pub name: String,
     /// Address to connect to.
     pub(crate) address: Option<ServerAddress>,
-    pub(crate) way: Way,
+    pub(crate) way: TransportOptions,
     /// TLS server name (SNI) to send.
     pub(crate) sni: Option<String>,
     /// Table shard that the peer holds and receives; 0 means all entries.
@@ -74,7 +74,7 @@ impl Peer {
     pub(crate) fn new(
         name: String,
         address: Option<ServerAddress>,
-        (way, sni): (Way, Option<String>),
+        (way, sni): (TransportOptions, Option<String>),
         shard: i32,
     ) -> Self {
         let state =
@@ -92,13 +92,13 @@ impl Peer {
         self.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string)
     }
 
-    fn note(&self, change: impl FnOnce(&mut State)) {
+    fn update_state(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }
 
 /// Returns the enabled `peers` sections that include this process.
-pub(crate) fn joined(config: &Config) -> impl Iterator<Item = &model::Peers> {
+pub(crate) fn local_sections(config: &Config) -> impl Iterator<Item = &model::Peers> {
     let local = local(config);
     let is_in = move |peers: &&model::Peers| peers.peers.iter().any(|peer| peer.name == local);
     config.peers.iter().filter(|peers| !peers.disabled).filter(is_in)
@@ -110,38 +110,38 @@ pub(crate) fn local(config: &Config) -> String {
 }
 
 /// Constructor arguments for a `Section`.
-pub(crate) struct Parts {
+pub(crate) struct SectionParts {
     pub(crate) name: String,
     pub(crate) local: String,
     pub(crate) peers: Vec<Peer>,
     pub(crate) tables: Vec<Arc<Table>>,
     pub(crate) endpoint: Option<Arc<Endpoint>>,
-    pub(crate) said: u64,
-    pub(crate) bell: watch::Receiver<()>,
+    pub(crate) fingerprint: u64,
+    pub(crate) table_changed: watch::Receiver<()>,
 }
 
 impl Section {
     /// Creates a section without starting its task.
-    pub(crate) fn new(parts: Parts) -> Self {
-        let Parts { name, local, peers, tables, endpoint, said, bell } = parts;
-        let (arrivals, incoming) = mpsc::channel(WAITING);
+    pub(crate) fn new(parts: SectionParts) -> Self {
+        let SectionParts { name, local, peers, tables, endpoint, fingerprint, table_changed } = parts;
+        let (incoming_tx, incoming) = mpsc::channel(MAX_PENDING_CONNECTIONS);
         let incoming = Mutex::new(Some(incoming));
-        Self { name, local, peers, tables, endpoint, said, bell, arrivals, incoming }
+        Self { name, local, peers, tables, endpoint, fingerprint, table_changed, incoming_tx, incoming }
     }
 
     /// Returns whether both sections have the same settings and tables. Always false with TLS,
     /// because the certificate files may have changed.
-    pub(crate) fn says_as(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
         let encrypted = |section: &Self| {
             section.endpoint.is_some() || section.peers.iter().any(|peer| peer.way.encryption().is_some())
         };
         let same_tables = self.tables.len() == other.tables.len()
             && self.tables.iter().zip(&other.tables).all(|(one, other)| Arc::ptr_eq(one, other));
-        self.said == other.said && same_tables && !encrypted(self) && !encrypted(other)
+        self.fingerprint == other.fingerprint && same_tables && !encrypted(self) && !encrypted(other)
     }
 
     /// Queues an accepted connection for its handshake, or closes it if the queue is full.
-    pub(crate) fn arrive(&self, socket: OwnedFd) {
-        let _ = self.arrivals.try_send(socket);
+    pub(crate) fn enqueue_connection(&self, socket: OwnedFd) {
+        let _ = self.incoming_tx.try_send(socket);
     }
 }

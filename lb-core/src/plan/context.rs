@@ -113,8 +113,8 @@ impl<'a> Context<'a> {
 
     /// Returns true if any expression uses `last_rule_file` or `last_rule_line`.
     pub fn tells_rules(&mut self) -> bool {
-        let asked = || self.config.uses.first(|word| word.name.starts_with("last_rule_")).is_some();
-        *self.tells_rules.get_or_insert_with(asked)
+        let is_used = || self.config.uses.first(|word| word.name.starts_with("last_rule_")).is_some();
+        *self.tells_rules.get_or_insert_with(is_used)
     }
 
     /// Returns true if the configuration uses a fetch whose name starts with `beginning`.
@@ -124,7 +124,7 @@ impl<'a> Context<'a> {
 
     /// Returns true if any expression queries the kernel about the client connection.
     pub fn asks_kernel(&self) -> bool {
-        self.config.uses.first(|word| crate::sample::fetch::asks_kernel(word.name)).is_some()
+        self.config.uses.first(|word| crate::sample::fetch::needs_tcp_info(word.name)).is_some()
     }
 
     /// Reads a file referenced by the configuration.

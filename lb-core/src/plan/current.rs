@@ -2,7 +2,7 @@
 
 use super::Plan;
 use crate::clock;
-use crate::permit::Tenure;
+use crate::lease::LeaseTerm;
 use arc_swap::{ArcSwap, Cache};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -12,31 +12,31 @@ use std::task::Poll;
 
 /// A cached handle to the active plan. Reading it compares a pointer instead of updating the
 /// reference count.
-type Running = Cache<Arc<ArcSwap<Plan>>, Arc<Plan>>;
+type CachedPlan = Cache<Arc<ArcSwap<Plan>>, Arc<Plan>>;
 
 thread_local! {
-    static PLAN: RefCell<Option<Running>> = const { RefCell::new(None) };
+    static PLAN: RefCell<Option<CachedPlan>> = const { RefCell::new(None) };
     /// Work on plans older than this generation must end because `hard-stop-after` has expired.
-    static ENDED: Cell<u64> = const { Cell::new(0) };
+    static MIN_GENERATION: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Sets the source from which the calling thread loads the active plan.
-pub(crate) fn follow(plan: Arc<ArcSwap<Plan>>) {
+pub(crate) fn attach(plan: Arc<ArcSwap<Plan>>) {
     PLAN.set(Some(Cache::new(plan)));
 }
 
 /// Marks work on plans older than `generation` as ended. Returns false if it was already marked.
 pub(crate) fn end_before(generation: u64) -> bool {
-    let is_news = generation > ENDED.get();
-    if is_news {
-        ENDED.set(generation);
+    let changed = generation > MIN_GENERATION.get();
+    if changed {
+        MIN_GENERATION.set(generation);
     }
-    is_news
+    changed
 }
 
 /// Returns true once `hard-stop-after` has passed for the plan of that generation.
 pub(crate) fn has_ended(generation: u64) -> bool {
-    generation < ENDED.get()
+    generation < MIN_GENERATION.get()
 }
 
 /// Returns the active plan and releases this thread's cached previous one. Returns `None` outside
@@ -57,11 +57,11 @@ pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> b
     PLAN.with_borrow_mut(|running| {
         let Some(running) = running else { return false };
         let now = running.load();
-        let is_news = !Arc::ptr_eq(now, plan) && !is_pinned();
-        if is_news {
+        let changed = !Arc::ptr_eq(now, plan) && !is_pinned();
+        if changed {
             *plan = Arc::clone(now);
         }
-        is_news
+        changed
     })
 }
 
@@ -70,16 +70,16 @@ pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> b
 // Not an `async fn`, which would store `work` twice in the future.
 pub fn on_plan<T>(
     generation: u64,
-    tenure: Option<&Tenure>,
+    tenure: Option<&LeaseTerm>,
     mut work: impl Future<Output = T> + Unpin,
 ) -> impl Future<Output = Option<T>> {
     // Check the lease before each poll too, since the process may have been suspended for a long
     // time.
-    let is_over = move || tenure.is_some_and(Tenure::is_over);
+    let is_over = move || tenure.is_some_and(LeaseTerm::is_over);
     poll_fn(move |cx| match () {
         () if is_over() => Poll::Ready(None),
         () => match clock::step(|| Pin::new(&mut work).poll(cx)) {
-            Poll::Pending if generation < ENDED.get() || is_over() => Poll::Ready(None),
+            Poll::Pending if generation < MIN_GENERATION.get() || is_over() => Poll::Ready(None),
             poll => poll.map(Some),
         },
     })

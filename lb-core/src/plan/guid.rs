@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 /// Maximum length of a GUID in bytes.
-const LONGEST: usize = 127;
+const MAX_GUID_LEN: usize = 127;
 
 /// Returns a proxy's GUID, if it has one.
 pub(crate) fn of_proxy(proxy: &Proxy) -> Option<&str> {
@@ -45,16 +45,16 @@ fn listeners(address: &Address) -> usize {
 }
 
 /// Returns an error message if `guid` is too long or contains an invalid character.
-pub(crate) fn fault(guid: &str) -> Option<String> {
+pub(crate) fn validation_error(guid: &str) -> Option<String> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || "_-.:".contains(c);
-    if guid.len() > LONGEST {
+    if guid.len() > MAX_GUID_LEN {
         return Some("UID too big".into());
     }
     guid.chars().find(|c| !is_good(*c)).map(|c| format!("invalid character '{c}'"))
 }
 
 /// A GUID declared in the configuration, with its owner and location.
-struct Claim<'a> {
+struct GuidDeclaration<'a> {
     guid: String,
     owner: String,
     place: &'a Place,
@@ -62,9 +62,9 @@ struct Claim<'a> {
 }
 
 /// Returns all GUIDs declared in the configuration, in order.
-fn claims(config: &Config) -> impl Iterator<Item = Claim<'_>> {
+fn declarations(config: &Config) -> impl Iterator<Item = GuidDeclaration<'_>> {
     config.proxies.iter().flat_map(|proxy| {
-        let own = of_proxy(proxy).map(|guid| Claim {
+        let own = of_proxy(proxy).map(|guid| GuidDeclaration {
             guid: guid.to_owned(),
             owner: format!("{} {}", proxy.kind.name(), proxy.name),
             place: proxy
@@ -75,7 +75,7 @@ fn claims(config: &Config) -> impl Iterator<Item = Claim<'_>> {
             keyword: "'guid'".into(),
         });
         let listeners = proxy.binds.iter().flat_map(move |bind| {
-            of_listeners(bind).into_iter().map(move |guid| Claim {
+            of_listeners(bind).into_iter().map(move |guid| GuidDeclaration {
                 guid,
                 owner: format!("listener {} ({}:{})", proxy.name, bind.place.file, bind.place.line),
                 place: &bind.place,
@@ -85,7 +85,7 @@ fn claims(config: &Config) -> impl Iterator<Item = Claim<'_>> {
         let servers = proxy.servers.iter().filter_map(move |line| {
             // Only the first server of a template gets the GUID.
             let name = line.names().into_iter().next()?;
-            Some(Claim {
+            Some(GuidDeclaration {
                 guid: of_server(line)?.to_owned(),
                 owner: format!("server {}/{name}", proxy.name),
                 place: &line.place,
@@ -99,9 +99,9 @@ fn claims(config: &Config) -> impl Iterator<Item = Claim<'_>> {
 /// Reports invalid and duplicate GUIDs.
 pub(crate) fn check(config: &Config) -> Vec<Diagnostic> {
     let mut owners = HashMap::new();
-    let wrong = |claim: Claim<'_>| {
-        let Claim { guid, owner, place, keyword } = claim;
-        let reason = fault(&guid).or_else(|| match owners.entry(guid) {
+    let wrong = |claim: GuidDeclaration<'_>| {
+        let GuidDeclaration { guid, owner, place, keyword } = claim;
+        let reason = validation_error(&guid).or_else(|| match owners.entry(guid) {
             Entry::Occupied(first) => Some(format!("duplicate entry with {}", first.get())),
             Entry::Vacant(free) => {
                 free.insert(owner);
@@ -116,7 +116,7 @@ pub(crate) fn check(config: &Config) -> Vec<Diagnostic> {
             help: None,
         })
     };
-    claims(config).filter_map(wrong).collect()
+    declarations(config).filter_map(wrong).collect()
 }
 
 /// Checks that `guid` can be assigned to a server or backend added at runtime.
@@ -134,9 +134,9 @@ pub(crate) fn is_free(plan: &Plan, guid: &str) -> Result<(), String> {
             same.map(|server| format!("server {}/{}", backend.name, server.name))
         })
     };
-    let in_file = || claims(&plan.config).find(|claim| claim.guid == guid).map(|claim| claim.owner);
+    let in_file = || declarations(&plan.config).find(|claim| claim.guid == guid).map(|claim| claim.owner);
     let taken = || added().or_else(in_file).map(|owner| format!("duplicate entry with {owner}"));
-    fault(guid).or_else(taken).map_or(Ok(()), |reason| Err(format!("'guid': {reason}")))
+    validation_error(guid).or_else(taken).map_or(Ok(()), |reason| Err(format!("'guid': {reason}")))
 }
 
 #[cfg(test)]
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_given_once() {
+    fn guids_must_be_valid_and_unique() {
         let good = "frontend f\n guid a\n bind 127.0.0.1:1-3 guid-prefix b\n\
             backend b\n guid c\n server-template s 3 127.0.0.1:4 guid d\n";
         assert_eq!(errors(good), <[&str; 0]>::default());

@@ -12,8 +12,8 @@ mod variables;
 pub(crate) use address::{literal_address, server_address};
 pub use context::Context;
 pub use directory::Directory;
+pub(crate) use fingerprint::canonical_text;
 pub use fingerprint::fingerprint;
-pub(crate) use fingerprint::said;
 pub use saved::{Saved, States};
 pub use variables::Variables;
 
@@ -22,9 +22,9 @@ use crate::acme;
 use crate::cache::Cache;
 use crate::check::Settings;
 use crate::http::h2;
+use crate::lease::{ListenLease, ListenLeases};
 use crate::log::{Outlet, Ring};
 use crate::peers::Section;
-use crate::permit::{Permit, Permits};
 use crate::proxy::{Backends, Frontend, Listener};
 use crate::resolve::Resolvers;
 use crate::server::Server;
@@ -39,7 +39,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Pairs of a tracking server and the server that it tracks.
-pub(crate) type Follows = Vec<(Arc<Server>, Arc<Server>)>;
+pub(crate) type TrackingPairs = Vec<(Arc<Server>, Arc<Server>)>;
 
 /// A compiled configuration.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ pub struct Plan {
     /// Settings shared by all health checks.
     pub checks: Settings,
     /// The `track` relations between servers.
-    pub(crate) follows: Follows,
+    pub(crate) tracking: TrackingPairs,
     /// Settings of lb's internal HTTP client.
     pub(crate) http_client: Arc<crate::http_client::Settings>,
     /// The `set-var` lines of the `global` section.
@@ -115,17 +115,17 @@ pub struct Plan {
     /// UIDs of servers that the configuration references, which therefore cannot be deleted.
     pub(crate) pinned: HashSet<usize>,
     /// Names of backends that the configuration references, which therefore cannot be deleted.
-    pub(crate) named: HashSet<String>,
+    pub(crate) referenced_backends: HashSet<String>,
     /// Proxies by name, for expressions.
     pub(crate) directory: Arc<Directory>,
     /// Signalled when servers, backends or check targets change at runtime.
     pub(crate) revised: watch::Sender<()>,
     /// Signalled when a command enables, disables or shuts down a frontend.
-    pub(crate) entrances: watch::Sender<()>,
+    pub(crate) frontend_changes: watch::Sender<()>,
     /// The listen lease of the first VIP group. It survives reloads.
-    pub permit: Permit,
+    pub permit: ListenLease,
     /// The listen leases of all VIP groups.
-    pub permits: Permits,
+    pub permits: ListenLeases,
     /// Number of plans that preceded this one.
     pub generation: u64,
     /// How long connections may outlive a soft stop or a reload (`hard-stop-after`).
@@ -134,7 +134,7 @@ pub struct Plan {
 
 impl Plan {
     /// Returns true if the `maxsslconn` limit has been reached.
-    pub(crate) fn is_full_of_tls(&self) -> bool {
+    pub(crate) fn is_at_tls_limit(&self) -> bool {
         self.tls_max != 0 && crate::process::live().tls_now.load(Relaxed) >= self.tls_max
     }
 }

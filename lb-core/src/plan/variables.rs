@@ -14,7 +14,7 @@ use haproxy_cfg_parser::model::{self, ActionArg, Config};
 #[derive(Debug, Default)]
 pub struct Variables {
     /// Fingerprint of the lines, used to detect changes on reload.
-    pub(crate) said: u64,
+    pub(crate) config_hash: u64,
     values: Vec<(VarKey, Value)>,
 }
 
@@ -24,7 +24,7 @@ impl Variables {
         let lines = &config.global.set_vars;
         let mut context = Context::new(config, None);
         let values = lines.iter().filter_map(|line| compile(&line.action, &mut context)).collect();
-        (Self { said: fingerprint(lines), values }, context.diagnostics)
+        (Self { config_hash: fingerprint(lines), values }, context.diagnostics)
     }
 
     /// Sets the variables. Expressions allowed in `global` need no request, so they run on the

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The backends of a plan. Readers load them without a lock.
 #[derive(Debug, Default)]
 pub struct Backends {
-    now: ArcSwap<Roster>,
-    editing: Mutex<()>,
+    current: ArcSwap<Roster>,
+    write_lock: Mutex<()>,
 }
 
 /// Snapshot of all backends, in configuration order followed by those added at runtime.
@@ -44,18 +44,18 @@ impl Deref for Roster {
 impl Backends {
     /// Creates the list from its initial backends.
     pub fn new(all: Vec<Arc<Backend>>) -> Self {
-        Self { now: ArcSwap::from_pointee(Roster::new(all)), editing: Mutex::default() }
+        Self { current: ArcSwap::from_pointee(Roster::new(all)), write_lock: Mutex::default() }
     }
 
     /// Returns a cheap guard on the current backends, for short-lived access.
     #[inline]
     pub fn load(&self) -> Guard<Arc<Roster>> {
-        self.now.load()
+        self.current.load()
     }
 
     /// Returns an owned snapshot of the current backends, for long-lived access.
     pub fn snapshot(&self) -> Arc<Roster> {
-        self.now.load_full()
+        self.current.load_full()
     }
 
     /// Returns the current backend with this name.
@@ -71,10 +71,10 @@ impl Backends {
         &self,
         change: impl FnOnce(&mut Vec<Arc<Backend>>) -> Result<T, String>,
     ) -> Result<T, String> {
-        let _editing = self.editing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _editing = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = self.load().all.clone();
         let done = change(&mut all)?;
-        self.now.store(Arc::new(Roster::new(all)));
+        self.current.store(Arc::new(Roster::new(all)));
         Ok(done)
     }
 }

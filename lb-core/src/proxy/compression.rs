@@ -21,7 +21,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    const ROWS: [(&'static str, Self); 4] = [
+    const NAMES: [(&'static str, Self); 4] = [
         ("identity", Self::Identity),
         ("gzip", Self::Gzip),
         ("deflate", Self::Deflate),
@@ -46,7 +46,7 @@ pub struct Compression {
     /// Lowercased MIME types from `compression type`; empty means all.
     types: Vec<Vec<u8>>,
     /// Minimum response size to compress (`compression minsize-res`).
-    smallest: u64,
+    min_size: u64,
     /// Whether to remove `Accept-Encoding` so that servers do not compress (`compression offload`).
     pub offload: bool,
 }
@@ -59,29 +59,29 @@ static VARY: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"vary"));
 impl Compression {
     /// Reads a section's `compression` directives. Returns `None` if they set nothing.
     pub fn of(proxy: &Proxy) -> Option<Self> {
-        let mut said = Self::default();
+        let mut settings = Self::default();
         for (keyword, words, _) in &proxy.others {
             let words = || words.iter().map(String::as_str);
             match *keyword {
                 "compression algo" | "compression algo-res" => {
-                    let known = |word: &str| Algorithm::ROWS.iter().find(|(name, _)| *name == word);
+                    let known = |word: &str| Algorithm::NAMES.iter().find(|(name, _)| *name == word);
                     for (_, algorithm) in words().filter_map(known) {
-                        if !said.algorithms.contains(algorithm) {
-                            said.algorithms.insert(0, *algorithm);
+                        if !settings.algorithms.contains(algorithm) {
+                            settings.algorithms.insert(0, *algorithm);
                         }
                     }
                 }
                 "compression type" | "compression type-res" => {
-                    said.types.extend(words().map(|word| word.to_ascii_lowercase().into_bytes()));
+                    settings.types.extend(words().map(|word| word.to_ascii_lowercase().into_bytes()));
                 }
                 "compression minsize-res" => {
-                    said.smallest = words().next().and_then(|word| word.parse().ok()).unwrap_or(0);
+                    settings.min_size = words().next().and_then(|word| word.parse().ok()).unwrap_or(0);
                 }
-                "compression offload" => said.offload = true,
+                "compression offload" => settings.offload = true,
                 _ => {}
             }
         }
-        (said != Self::default()).then_some(said)
+        (settings != Self::default()).then_some(settings)
     }
 
     /// Fills each setting that this section leaves unset from `fallback`.
@@ -89,14 +89,14 @@ impl Compression {
         Self {
             algorithms: if self.algorithms.is_empty() { fallback.algorithms } else { self.algorithms },
             types: if self.types.is_empty() { fallback.types } else { self.types },
-            smallest: if self.smallest == 0 { fallback.smallest } else { self.smallest },
+            min_size: if self.min_size == 0 { fallback.min_size } else { self.min_size },
             offload: self.offload || fallback.offload,
         }
     }
 
     /// Returns the configured algorithm that the client prefers according to `Accept-Encoding`.
     pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
-        if request.first_of(HeaderId::UserAgent).is_some_and(is_confused) {
+        if request.first_of(HeaderId::UserAgent).is_some_and(has_broken_compression) {
             return None;
         }
         let mut best: Option<(u32, Algorithm)> = None;
@@ -125,13 +125,13 @@ impl Compression {
     }
 
     /// Returns whether the response's content type and size qualify for compression.
-    fn wants(&self, response: &Response) -> bool {
+    fn is_eligible(&self, response: &Response) -> bool {
         let kind = response.headers.first_of(HeaderId::ContentType);
         if kind.is_some_and(|kind| starts_with(kind, b"multipart")) {
             return false;
         }
         let is_large = match response.framing {
-            Framing::Length(length) => length >= self.smallest,
+            Framing::Length(length) => length >= self.min_size,
             _ => true,
         };
         is_large
@@ -142,22 +142,23 @@ impl Compression {
 
 /// Rewrites the response head for a compressed body. Returns false, changing nothing, if the
 /// response must not be compressed.
-pub fn adapt(said: &Compression, algorithm: Algorithm, asked: Method, response: &mut Response) -> bool {
+pub fn adapt(settings: &Compression, algorithm: Algorithm, method: Method, response: &mut Response) -> bool {
     let headers = &response.headers;
-    let stays = |value: &[u8]| list_elements(value).any(|word| word.eq_ignore_ascii_case(b"no-transform"));
+    let is_no_transform =
+        |value: &[u8]| list_elements(value).any(|word| word.eq_ignore_ascii_case(b"no-transform"));
     let tags: Vec<&[u8]> = headers.values(&ETAG).collect();
     let has_frame = matches!(response.framing, Framing::Length(1..) | Framing::Chunked);
-    let is_kept = asked == Method::Head
+    let must_skip = method == Method::Head
         || response.version < Version::Http11
         || !(200..=203).contains(&response.status)
         || !has_frame
         || headers.contains(&ENCODING)
-        || headers.values_of(HeaderId::CacheControl).any(stays)
+        || headers.values_of(HeaderId::CacheControl).any(is_no_transform)
         || tags.len() > 1
         || !tags
             .iter()
             .all(|tag| tag.ends_with(b"\"") && (tag.starts_with(b"\"") || tag.starts_with(b"W/\"")));
-    if is_kept || !said.wants(response) {
+    if must_skip || !settings.is_eligible(response) {
         return false;
     }
     // Compression changes the bytes, so a strong `ETag` must become weak.
@@ -205,7 +206,7 @@ fn starts_with(value: &[u8], start: &[u8]) -> bool {
 
 /// Returns whether the user agent mishandles compressed bodies: any `Mozilla/4` except Internet
 /// Explorer 6 SP2 and later.
-fn is_confused(agent: &[u8]) -> bool {
+fn has_broken_compression(agent: &[u8]) -> bool {
     let Some(rest) = agent.strip_prefix(b"Mozilla/4") else { return false };
     let Some(at) = memchr::memmem::find(rest, b"MSIE ") else { return true };
     match rest.get(at + 5) {
@@ -227,14 +228,14 @@ fn thousandths(text: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    fn said(algorithms: &[Algorithm]) -> Compression {
+    fn settings(algorithms: &[Algorithm]) -> Compression {
         Compression { algorithms: algorithms.iter().rev().copied().collect(), ..Compression::default() }
     }
 
     #[test]
-    fn clients_choose() {
+    fn accept_encoding_selects_the_algorithm() {
         use Algorithm::*;
-        let both = said(&[Gzip, Deflate]);
+        let both = settings(&[Gzip, Deflate]);
         for (accept, chosen) in [
             ("gzip", Some(Gzip)),
             ("GZIP", Some(Gzip)),
@@ -251,11 +252,11 @@ mod tests {
             assert_eq!(both.choose(&request), chosen, "{accept}");
         }
         assert_eq!(both.choose(&Headers::default()), None);
-        assert_eq!(said(&[Gzip, Identity]).choose(&Headers::default()), Some(Identity));
+        assert_eq!(settings(&[Gzip, Identity]).choose(&Headers::default()), Some(Identity));
     }
 
     #[test]
-    fn old_browsers_are_spared() {
+    fn broken_user_agents_are_detected() {
         for (agent, confused) in [
             ("Mozilla/5.0 (X11)", false),
             ("Mozilla/4.0 (x)", true),
@@ -264,7 +265,7 @@ mod tests {
             ("Mozilla/4.0 (compatible; MSIE 6.0; Windows NT 5.1; SV1)", false),
             ("Mozilla/4.0 (compatible; MSIE 7.0)", false),
         ] {
-            assert_eq!(is_confused(agent.as_bytes()), confused, "{agent}");
+            assert_eq!(has_broken_compression(agent.as_bytes()), confused, "{agent}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Latency histograms of exchanges, recorded per thread and summed on demand.
 
-use crate::exchange::{Spent, Times};
+use crate::exchange::{StageTimes, Times};
 use crate::thread::Counter;
 use std::time::Instant;
 
@@ -39,11 +39,11 @@ struct Histogram {
 impl Latency {
     /// Records an exchange that ends at `now`, skipping the stages that it did not reach.
     pub fn record(&self, times: &Times, now: Instant) {
-        self.add(&times.spent(now));
+        self.add(&times.stage_times(now));
     }
 
     /// Records stage durations that have already been computed.
-    pub(crate) fn add(&self, spent: &Spent) {
+    pub(crate) fn add(&self, spent: &StageTimes) {
         for (histogram, stage) in self.histograms.iter().zip(spent.stages()) {
             if !stage.is_reached {
                 continue;

@@ -1,8 +1,8 @@
 //! Listeners, and how their connections find the current frontend after a reload.
 
 use super::{Frontend, ProxyCounters, ProxyStats};
+use crate::lease::{Covered, ListenLease, Probe};
 use crate::peers::Section;
-use crate::permit::{Covered, Permit, Probe};
 use crate::thread::Limit;
 use crate::tls::Endpoint;
 use haproxy_cfg_parser::model;
@@ -47,7 +47,7 @@ pub struct Listener {
     /// chooses.
     pub(crate) protocol: Option<bool>,
     /// Whether connections are never upgraded to HTTP (`proto none`).
-    pub(crate) stays_tcp: bool,
+    pub(crate) tcp_only: bool,
     /// TLS settings for client sessions (`ssl`).
     pub(crate) tls: Option<Arc<Endpoint>>,
     /// Access level of a `stats socket`; `None` for a frontend's listener.
@@ -55,7 +55,7 @@ pub struct Listener {
     /// The `peers` section whose connections this listener accepts.
     pub(crate) peers: Option<Arc<Section>>,
     /// Reverse HTTP state. If set, lb opens the connections instead of listening.
-    pub(crate) calls: Option<Calls>,
+    pub(crate) reverse_http: Option<Calls>,
     /// Whether clients may retrieve all listening sockets (`expose-fd listeners`).
     pub exposes: bool,
     /// Whether clients may make changes that replicate to other cluster nodes (`cluster-write`).
@@ -80,7 +80,7 @@ pub struct Listener {
     /// Frontend that admitted the connections, kept for their last request once `closing` is set.
     pub(crate) last_frontend: OnceLock<Arc<Frontend>>,
     /// Listen lease of a VIP; `None` if the address always belongs to this node.
-    pub permit: Option<Permit>,
+    pub permit: Option<ListenLease>,
     /// VIPs covered by a listener that also serves addresses that always belong to this node.
     pub covered: Option<Covered>,
     /// Self-check that determines whether this node could serve clients of the listener's VIPs.
@@ -99,11 +99,11 @@ impl Listener {
             accept_proxy: false,
             accept_netscaler: None,
             protocol: None,
-            stays_tcp: false,
+            tcp_only: false,
             tls: None,
             level: None,
             peers: None,
-            calls: None,
+            reverse_http: None,
             exposes: false,
             shares: false,
             connections: Arc::default(),
@@ -145,7 +145,7 @@ impl Listener {
     /// Returns the listen lease that governs a connection: the listener's own, or that of the VIP
     /// that the connection reached.
     #[inline]
-    pub fn permit_for(&self, reached: Option<SocketAddr>) -> Option<&Permit> {
+    pub fn permit_for(&self, reached: Option<SocketAddr>) -> Option<&ListenLease> {
         match (&self.permit, &self.covered) {
             (None, Some(covered)) => covered.at(reached?),
             (permit, _) => permit.as_ref(),
@@ -156,7 +156,7 @@ impl Listener {
     /// until the VIP is handed over.
     pub fn outlasts_draining(&self) -> bool {
         let covered = || self.covered.as_ref().is_some_and(Covered::is_granted);
-        self.permit.as_ref().map_or_else(covered, Permit::is_granted)
+        self.permit.as_ref().map_or_else(covered, ListenLease::is_granted)
     }
 
     /// Returns whether a reload has removed the listener's address.

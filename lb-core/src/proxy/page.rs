@@ -69,7 +69,7 @@ impl Page {
         let known = given.is_some_and(|(user, password)| {
             // Check every user, so that timing does not reveal a partial match.
             self.users.iter().fold(false, |found, (name, secret)| {
-                found | (*raw::bytes(name) == *user && same(&raw::bytes(secret), &password))
+                found | (*raw::bytes(name) == *user && constant_time_eq(&raw::bytes(secret), &password))
             })
         });
         if known {
@@ -89,7 +89,7 @@ impl Page {
 }
 
 /// Compares secrets in time that depends only on their lengths.
-fn same(one: &[u8], other: &[u8]) -> bool {
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
 }
 
@@ -99,6 +99,11 @@ mod tests {
 
     #[test]
     fn secrets_are_compared_whole() {
-        assert!(same(b"abc", b"abc") && !same(b"abc", b"abd") && !same(b"abc", b"abcd") && same(b"", b""));
+        assert!(
+            constant_time_eq(b"abc", b"abc")
+                && !constant_time_eq(b"abc", b"abd")
+                && !constant_time_eq(b"abc", b"abcd")
+                && constant_time_eq(b"", b"")
+        );
     }
 }

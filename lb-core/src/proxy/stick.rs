@@ -79,50 +79,54 @@ impl Stick {
 
     /// Queues the key, so that the exchange's server is stored under it once the server has
     /// responded.
-    fn note(&self, key: Key, exchange: &mut Exchange) {
+    fn queue_store(&self, key: Key, exchange: &mut Exchange) {
         if exchange.sticky.len() < MAX_STORES {
             exchange.sticky.push((Arc::clone(&self.table), key));
         }
     }
 }
 
-fn is_noted(table: &Arc<Table>, exchange: &Exchange) -> bool {
-    exchange.sticky.iter().any(|(noted, _)| Arc::ptr_eq(noted, table))
+fn is_queued(table: &Arc<Table>, exchange: &Exchange) -> bool {
+    exchange.sticky.iter().any(|(queued, _)| Arc::ptr_eq(queued, table))
 }
 
 impl Backend {
     /// Returns the server that the request must use: `direct` if set, otherwise one found in a
     /// stick table. Also queues the request's keys for storing.
     #[inline]
-    pub(crate) fn stuck_server(
+    pub(crate) fn sticky_server(
         &self,
         direct: Option<Arc<Server>>,
         exchange: &mut Exchange,
     ) -> Option<Arc<Server>> {
-        if self.stick.is_empty() { direct } else { self.look_up(direct, exchange) }
+        if self.stick.is_empty() { direct } else { self.apply_request_stick_rules(direct, exchange) }
     }
 
-    fn look_up(&self, mut direct: Option<Arc<Server>>, exchange: &mut Exchange) -> Option<Arc<Server>> {
+    fn apply_request_stick_rules(
+        &self,
+        mut direct: Option<Arc<Server>>,
+        exchange: &mut Exchange,
+    ) -> Option<Arc<Server>> {
         for rule in self.stick.iter().filter(|rule| rule.kind != StickKind::StoreResponse) {
-            if is_noted(&rule.table, exchange) {
+            if is_queued(&rule.table, exchange) {
                 continue;
             }
             let Some(key) = rule.key(exchange) else { continue };
             if matches!(rule.kind, StickKind::Match | StickKind::On)
                 && let Some(entry) = rule.table.find(&key)
             {
-                direct = direct.or_else(|| self.remembered(&rule.table, &entry));
+                direct = direct.or_else(|| self.stored_server(&rule.table, &entry));
                 rule.table.touch(&entry);
             }
             if rule.kind != StickKind::Match {
-                rule.note(key, exchange);
+                rule.queue_store(key, exchange);
             }
         }
         direct
     }
 
     /// Returns the server stored in an entry, if it is usable.
-    fn remembered(&self, table: &Table, entry: &Entry) -> Option<Arc<Server>> {
+    fn stored_server(&self, table: &Table, entry: &Entry) -> Option<Arc<Server>> {
         let servers = self.servers.load();
         let named = table.server(entry).and_then(|name| {
             let found = servers.iter().find(|server| match table.spec.by_address {
@@ -139,13 +143,13 @@ impl Backend {
     }
 
     /// Returns whether the backend has a `stick store-response` rule.
-    pub(crate) fn sticks_to_answers(&self) -> bool {
+    pub(crate) fn has_store_response(&self) -> bool {
         self.stick.iter().any(|rule| rule.kind == StickKind::StoreResponse)
     }
 
     /// Stores the server that responded in the backend's stick tables.
     #[inline]
-    pub(crate) fn remember(&self, exchange: &mut Exchange) {
+    pub(crate) fn store_sticky_server(&self, exchange: &mut Exchange) {
         if !self.stick.is_empty() {
             self.store(exchange);
         }
@@ -153,19 +157,19 @@ impl Backend {
 
     fn store(&self, exchange: &mut Exchange) {
         for rule in self.stick.iter().filter(|rule| rule.kind == StickKind::StoreResponse) {
-            if !is_noted(&rule.table, exchange)
+            if !is_queued(&rule.table, exchange)
                 && let Some(key) = rule.key(exchange)
             {
-                rule.note(key, exchange);
+                rule.queue_store(key, exchange);
             }
         }
-        let noted = std::mem::take(&mut exchange.sticky);
+        let queued = std::mem::take(&mut exchange.sticky);
         let Some(server) = &exchange.server else { return };
         let words = server.config.others.iter().rev().map(|(name, _)| *name);
         if words.into_iter().find(|name| matches!(*name, "stick" | "non-stick")) == Some("non-stick") {
             return;
         }
-        for (table, key) in noted {
+        for (table, key) in queued {
             let Some(entry) = table.enter(&key) else { continue };
             match table.spec.by_address {
                 true => table.bind(&entry, &server.address().to_string(), server.id),

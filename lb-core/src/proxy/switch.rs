@@ -21,9 +21,9 @@ impl Frontend {
     pub fn switch(&self, exchange: &Exchange) -> Option<Arc<Backend>> {
         let (selector, mut walk) = (self.switch_selector.as_deref(), Walk::default());
         let mut next = 0;
-        while let Some(place) = selector::next(selector, next, self.switching.len(), &mut walk, exchange) {
-            next = place + 1;
-            let Some(switch) = self.switching.get(place) else { break };
+        while let Some(position) = selector::next(selector, next, self.switching.len(), &mut walk, exchange) {
+            next = position + 1;
+            let Some(switch) = self.switching.get(position) else { break };
             if switch.condition.as_ref().is_some_and(|condition| !condition.holds(exchange)) {
                 continue;
             }
@@ -52,9 +52,10 @@ impl Backend {
     pub fn ruled_server(&self, exchange: &Exchange) -> Option<Arc<Server>> {
         let (selector, mut walk) = (self.server_selector.as_deref(), Walk::default());
         let mut next = 0;
-        while let Some(place) = selector::next(selector, next, self.use_server.len(), &mut walk, exchange) {
-            next = place + 1;
-            let Some(UseServer { condition, target }) = self.use_server.get(place) else { break };
+        while let Some(position) = selector::next(selector, next, self.use_server.len(), &mut walk, exchange)
+        {
+            next = position + 1;
+            let Some(UseServer { condition, target }) = self.use_server.get(position) else { break };
             if condition.as_ref().is_some_and(|condition| !condition.holds(exchange)) {
                 continue;
             }

@@ -1,8 +1,8 @@
 //! Applies DNS results and failures to the servers that use a name.
 
 use super::Service;
-use super::kept::Kept;
-use super::place::{self, Move, Seat};
+use super::assign::{self, Assignment, SrvSlot};
+use super::cache::RecordCache;
 use crate::proxy::Backend;
 use crate::server::{Server, ServerAddress, admin, report};
 use std::net::{IpAddr, SocketAddr};
@@ -11,25 +11,25 @@ use std::time::Instant;
 
 /// A server whose address is resolved through DNS.
 #[derive(Clone, Debug)]
-pub(super) struct Follower {
+pub(super) struct ResolvedServer {
     pub(super) backend: Arc<Backend>,
     pub(super) server: Arc<Server>,
     /// The address assigned to the server from DNS responses.
     pub(super) held: Option<IpAddr>,
     /// The SRV record assigned to the server.
-    seat: Seat,
+    seat: SrvSlot,
     /// Whether the address came from the SRV response's additional section, so that it needs no
     /// query of its own.
     told: bool,
 }
 
-impl Follower {
+impl ResolvedServer {
     pub(super) fn new(backend: &Arc<Backend>, server: &Arc<Server>) -> Self {
         Self {
             backend: Arc::clone(backend),
             server: Arc::clone(server),
             held: None,
-            seat: Seat::default(),
+            seat: SrvSlot::default(),
             told: false,
         }
     }
@@ -40,45 +40,49 @@ impl Follower {
     }
 
     /// Puts the server in maintenance until its name resolves again.
-    pub(super) fn lose(&mut self, cause: &str) {
+    pub(super) fn mark_unresolved(&mut self, cause: &str) {
         self.held = None;
         let port = self.server.address().port();
         self.server.set_admin_for(admin::RESOLUTION_MAINT, 0, &format!(" ({cause})"));
         self.server.set_address(ServerAddress::Unresolved(port));
     }
 
-    /// Sets the server's IP address and returns whether it changed. `by` names the source for the
+    /// Sets the server's IP address and returns whether it changed. `source` names the source for the
     /// log.
-    fn take(&mut self, ip: IpAddr, by: &str) -> bool {
+    fn assign_ip(&mut self, ip: IpAddr, source: &str) -> bool {
         let port = self.server.address().port();
-        self.take_at(SocketAddr::new(ip, port), by)
+        self.assign_address(SocketAddr::new(ip, port), source)
     }
 
     /// Sets the server's address and port, and returns whether they changed.
-    fn take_at(&mut self, address: SocketAddr, by: &str) -> bool {
+    fn assign_address(&mut self, address: SocketAddr, source: &str) -> bool {
         self.held = Some(address.ip());
         let before = self.server.address();
         let moved = self.server.set_address(ServerAddress::Inet(address));
         if moved {
-            report::moved(&self.backend, &self.server, &before, address, by);
+            report::address_changed(&self.backend, &self.server, &before, address, source);
         }
         if self.server.set_admin(0, admin::RESOLUTION_MAINT) {
-            report::resolves(&self.backend, &self.server);
+            report::resolves_again(&self.backend, &self.server);
         }
         moved
     }
 }
 
 /// Assigns a name's addresses to its servers and returns how many changed. A server keeps its
-/// address while the name still has it; the others are assigned round robin. `by` names the source
+/// address while the name still has it; the others are assigned round robin. `source` names the source
 /// for the log.
-pub(super) fn addresses(followers: &mut [Follower], kept: &mut Kept, by: &str) -> u64 {
+pub(super) fn assign_addresses(
+    followers: &mut [ResolvedServer],
+    kept: &mut RecordCache,
+    source: &str,
+) -> u64 {
     let mut moves = 0;
     for index in 0..followers.len() {
         let Some(one) = followers.get(index) else { break };
         let now = one.server.address().ip();
         // An address set through the runtime API is kept until the DNS-assigned address disappears.
-        if now.is_some() && one.held.is_some_and(|held| kept.addresses().any(|ip| ip == held)) {
+        if now.is_some() && one.held.is_some_and(|assigned| kept.addresses().any(|ip| ip == assigned)) {
             continue;
         }
         let taken = |ip: IpAddr| {
@@ -86,14 +90,14 @@ pub(super) fn addresses(followers: &mut [Follower], kept: &mut Kept, by: &str) -
                 other != index && follower.held == Some(ip) && Arc::ptr_eq(&follower.backend, &one.backend)
             })
         };
-        let chosen = place::address(kept.addresses(), now, taken, &one.server.config.resolve);
+        let chosen = assign::address(kept.addresses(), now, taken, &one.server.config.resolve);
         let Some(one) = followers.get_mut(index) else { break };
         match chosen {
             Some(ip) => {
-                kept.gave(ip);
-                moves += u64::from(one.take(ip, if index == 0 { by } else { "DNS cache" }));
+                kept.advance_past(ip);
+                moves += u64::from(one.assign_ip(ip, if index == 0 { source } else { "DNS cache" }));
             }
-            None => one.lose("No IP for server "),
+            None => one.mark_unresolved("No IP for server "),
         }
     }
     moves
@@ -101,26 +105,27 @@ pub(super) fn addresses(followers: &mut [Follower], kept: &mut Kept, by: &str) -
 
 /// A change in which SRV target is resolved for a server.
 #[derive(Debug)]
-pub(super) enum Target {
+pub(super) enum TargetChange {
     /// Start resolving this target name.
-    Begin(Follower, String),
+    Begin(ResolvedServer, String),
     /// Stop resolving this target name.
     End(Arc<Server>, String),
 }
 
 /// Source name logged for addresses from an SRV response's additional section.
-const TOLD: &str = "DNS additional record";
+const ADDITIONAL_RECORD_SOURCE: &str = "DNS additional record";
 
 /// Assigns the address included with an SRV record, or else starts resolving its target.
-fn locate(follower: &mut Follower, service: &Service, known: bool) -> Option<Target> {
+fn locate(follower: &mut ResolvedServer, service: &Service, known: bool) -> Option<TargetChange> {
     let server = Arc::clone(&follower.server);
-    let told = place::told(service, server.address().ip(), |_| false, &server.config.resolve);
-    let before = std::mem::replace(&mut follower.told, told.is_some());
-    match told {
+    let from_additional =
+        assign::additional_address(service, server.address().ip(), |_| false, &server.config.resolve);
+    let before = std::mem::replace(&mut follower.told, from_additional.is_some());
+    match from_additional {
         Some(ip) => {
-            follower.take_at(SocketAddr::new(ip, service.port), TOLD);
+            follower.assign_address(SocketAddr::new(ip, service.port), ADDITIONAL_RECORD_SOURCE);
             // Stop resolving the target if it was being resolved separately.
-            (known && !before).then(|| Target::End(server, service.target.clone()))
+            (known && !before).then(|| TargetChange::End(server, service.target.clone()))
         }
         // The target is already being resolved.
         None if known && !before => None,
@@ -128,14 +133,14 @@ fn locate(follower: &mut Follower, service: &Service, known: bool) -> Option<Tar
             if !known {
                 server.set_address(ServerAddress::Unresolved(service.port));
             }
-            Some(Target::Begin(Follower::new(&follower.backend, &server), service.target.clone()))
+            Some(TargetChange::Begin(ResolvedServer::new(&follower.backend, &server), service.target.clone()))
         }
     }
 }
 
 /// Assigns SRV records to servers, independently for each backend. Returns the target names that
 /// the caller must start or stop resolving.
-pub(super) fn services(followers: &mut [Follower], records: &[Service]) -> Vec<Target> {
+pub(super) fn assign_srv_records(followers: &mut [ResolvedServer], records: &[Service]) -> Vec<TargetChange> {
     let mut targets = Vec::new();
     let mut backends: Vec<Arc<Backend>> = Vec::new();
     for follower in followers.iter() {
@@ -144,25 +149,25 @@ pub(super) fn services(followers: &mut [Follower], records: &[Service]) -> Vec<T
         }
     }
     for backend in backends {
-        let mut group: Vec<&mut Follower> =
+        let mut group: Vec<&mut ResolvedServer> =
             followers.iter_mut().filter(|follower| Arc::ptr_eq(&follower.backend, &backend)).collect();
         let placed: Vec<_> = group.iter().map(|follower| follower.seat.clone()).collect();
-        for step in place::services(&placed, records) {
+        for step in assign::services(&placed, records) {
             match step {
-                Move::Stay(index, service) => {
+                Assignment::Stay(index, service) => {
                     if let Some(follower) = group.get_mut(index) {
-                        weigh(&follower.server, &service);
+                        apply_srv_weight(&follower.server, &service);
                         targets.extend(locate(follower, &service, true));
                     }
                 }
-                Move::Leave(index) => {
+                Assignment::Leave(index) => {
                     if let Some(follower) = group.get_mut(index) {
-                        targets.extend(leave(follower, "entry removed from SRV record"));
+                        targets.extend(release_srv_record(follower, "entry removed from SRV record"));
                     }
                 }
-                Move::Take(index, service) => {
+                Assignment::Take(index, service) => {
                     if let Some(follower) = group.get_mut(index) {
-                        weigh(&follower.server, &service);
+                        apply_srv_weight(&follower.server, &service);
                         let before = follower.server.hostname();
                         if rename(&follower.server, Some(&service.target)) {
                             let before = before.as_deref().map_or("(null)", String::as_str);
@@ -185,17 +190,17 @@ pub(super) fn services(followers: &mut [Follower], records: &[Service]) -> Vec<T
 }
 
 /// Removes a server's SRV record and puts the server in maintenance.
-pub(super) fn leave(follower: &mut Follower, cause: &str) -> Option<Target> {
+pub(super) fn release_srv_record(follower: &mut ResolvedServer, cause: &str) -> Option<TargetChange> {
     let (target, _) = follower.seat.record.take()?;
-    follower.seat.free = Some(Instant::now());
-    follower.lose(cause);
+    follower.seat.free_since = Some(Instant::now());
+    follower.mark_unresolved(cause);
     follower.server.set_address(ServerAddress::Unresolved(0));
     follower.server.set_hostname(None);
     let followed = !std::mem::take(&mut follower.told);
-    followed.then(|| Target::End(Arc::clone(&follower.server), target))
+    followed.then(|| TargetChange::End(Arc::clone(&follower.server), target))
 }
 
-fn weigh(server: &Arc<Server>, service: &Service) {
+fn apply_srv_weight(server: &Arc<Server>, service: &Service) {
     if !server.config.resolve.ignore_weight {
         server.set_weight(service.server_weight());
     }
@@ -222,20 +227,20 @@ mod tests {
         IpAddr::from([127, 0, 0, last])
     }
 
-    fn answer(followers: &mut [Follower], kept: &mut Kept, ips: &[u8]) -> u64 {
+    fn answer(followers: &mut [ResolvedServer], kept: &mut RecordCache, ips: &[u8]) -> u64 {
         let records = ips.iter().map(|last| Record::Address(ip(*last))).collect();
         kept.update(records, Instant::now(), Duration::ZERO);
-        addresses(followers, kept, "d")
+        assign_addresses(followers, kept, "d")
     }
 
     /// Matches the behaviour of HAProxy 3.2.
     #[test]
-    fn a_command_counts_until_the_name_leads_elsewhere() {
+    fn manual_address_is_kept_until_dns_changes() {
         let text = "backend b\n server s a.test:80 resolvers dns init-addr none\nresolvers dns\n nameserver d 127.0.0.1:53\n";
         let plan = crate::testing::plan(text, None).unwrap();
         let backend = Arc::clone(&plan.backends.load()[0]);
         let server = Arc::clone(&backend.servers.load()[0]);
-        let (mut followers, mut kept) = ([Follower::new(&backend, &server)], Kept::default());
+        let (mut followers, mut kept) = ([ResolvedServer::new(&backend, &server)], RecordCache::default());
         let mut answer = |last| answer(&mut followers, &mut kept, &[last]);
         assert_eq!((answer(1), server.address().ip()), (1, Some(ip(1))));
         server.set_address(ServerAddress::Inet((ip(9), 80).into()));
@@ -286,9 +291,10 @@ mod tests {
             let plan = crate::testing::plan(&text, None).unwrap();
             let mut followers = Vec::new();
             for backend in plan.backends.load().iter() {
-                followers.extend(backend.servers.load().iter().map(|server| Follower::new(backend, server)));
+                followers
+                    .extend(backend.servers.load().iter().map(|server| ResolvedServer::new(backend, server)));
             }
-            let mut kept = Kept::default();
+            let mut kept = RecordCache::default();
             for (ips, expected) in *answers {
                 answer(&mut followers, &mut kept, ips);
                 let found = followers.iter().map(|follower| match follower.server.address().ip() {

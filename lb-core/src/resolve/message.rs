@@ -6,7 +6,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use std::net::IpAddr;
 
 /// Maximum number of additional-section addresses accepted per SRV target.
-const MOST_ADDRESSES: usize = 16;
+const MAX_ADDITIONAL_ADDRESSES: usize = 16;
 
 /// DNS query type. The discriminants are the record type numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -137,7 +137,7 @@ fn addresses(message: &Message, host: &str) -> Vec<IpAddr> {
         RData::AAAA(address) => Some(IpAddr::V6(address.0)),
         _ => None,
     });
-    addresses.take(MOST_ADDRESSES).collect()
+    addresses.take(MAX_ADDITIONAL_ADDRESSES).collect()
 }
 
 fn read(data: &RData, question: Question) -> Option<Record> {
@@ -170,12 +170,12 @@ mod tests {
         [&head[..], &counts, &rest.concat()].concat()
     }
 
-    const ASKED: &[u8] = b"\x03www\x07example\x04test\0\0\x01\0\x01";
+    const QUESTION: &[u8] = b"\x03www\x07example\x04test\0\0\x01\0\x01";
     /// An A record for the queried name.
     const ADDRESS: &[u8] = b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\x7f\0\0\x09";
 
     fn good() -> Vec<u8> {
-        message(0x8180, [1, 1, 0, 0], &[ASKED, ADDRESS])
+        message(0x8180, [1, 1, 0, 0], &[QUESTION, ADDRESS])
     }
 
     fn address() -> Reply {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_taken_for_what_they_are() {
+    fn responses_are_classified() {
         let other: &[u8] = b"\x03ftp\x07example\x04test\0\0\x01\0\x01";
         let chaos: &[u8] = b"\x03www\x07example\x04test\0\0\x01\0\x03";
         let six: &[u8] = b"\x03www\x07example\x04test\0\0\x1c\0\x01";
@@ -201,24 +201,24 @@ mod tests {
         let table: [(Vec<u8>, Reply); 22] = [
             (good(), address()),
             (message(0x8180, [1, 1, 0, 0], &[upper, ADDRESS]), address()),
-            (message(0x8180, [1, 2, 0, 0], &[ASKED, of_another, ADDRESS]), address()),
-            (message(0x8180, [1, 1, 0, 0], &[ASKED, of_another]), Reply::Empty),
-            (message(0x8180, [1, 2, 0, 0], &[ASKED, of_alias, alias]), aliased(address())),
-            (message(0x8180, [1, 1, 0, 0], &[ASKED, alias]), Reply::DeadAlias),
-            (message(0x8180, [1, 1, 0, 0], &[ASKED, to_itself]), Reply::DeadAlias),
-            (message(0x8180, [1, 0, 0, 0], &[ASKED]), Reply::Empty),
-            (message(0x8183, [1, 0, 0, 0], &[ASKED]), Reply::Nx),
-            (message(0x8185, [1, 0, 0, 0], &[ASKED]), Reply::Refused),
-            (message(0x8182, [1, 0, 0, 0], &[ASKED]), Reply::Other),
-            (message(0x8380, [1, 0, 0, 0], &[ASKED]), Reply::Truncated),
-            (message(0x0100, [1, 1, 0, 0], &[ASKED, ADDRESS]), Reply::Invalid),
+            (message(0x8180, [1, 2, 0, 0], &[QUESTION, of_another, ADDRESS]), address()),
+            (message(0x8180, [1, 1, 0, 0], &[QUESTION, of_another]), Reply::Empty),
+            (message(0x8180, [1, 2, 0, 0], &[QUESTION, of_alias, alias]), aliased(address())),
+            (message(0x8180, [1, 1, 0, 0], &[QUESTION, alias]), Reply::DeadAlias),
+            (message(0x8180, [1, 1, 0, 0], &[QUESTION, to_itself]), Reply::DeadAlias),
+            (message(0x8180, [1, 0, 0, 0], &[QUESTION]), Reply::Empty),
+            (message(0x8183, [1, 0, 0, 0], &[QUESTION]), Reply::Nx),
+            (message(0x8185, [1, 0, 0, 0], &[QUESTION]), Reply::Refused),
+            (message(0x8182, [1, 0, 0, 0], &[QUESTION]), Reply::Other),
+            (message(0x8380, [1, 0, 0, 0], &[QUESTION]), Reply::Truncated),
+            (message(0x0100, [1, 1, 0, 0], &[QUESTION, ADDRESS]), Reply::Invalid),
             (message(0x8180, [1, 1, 0, 0], &[other, ADDRESS]), Reply::Invalid),
             (message(0x8180, [1, 1, 0, 0], &[chaos, ADDRESS]), Reply::Invalid),
             (message(0x8180, [1, 1, 0, 0], &[six, ADDRESS]), Reply::Invalid),
-            (message(0x8180, [2, 1, 0, 0], &[ASKED, ASKED, ADDRESS]), Reply::Invalid),
+            (message(0x8180, [2, 1, 0, 0], &[QUESTION, QUESTION, ADDRESS]), Reply::Invalid),
             (message(0x8180, [0, 1, 0, 0], &[of_another]), Reply::Invalid),
-            (message(0x8180, [1, 1, 0, 0], &[ASKED, short]), Reply::Invalid),
-            (message(0x8180, [1, 999, 0, 0], &[ASKED, ADDRESS]), Reply::Invalid),
+            (message(0x8180, [1, 1, 0, 0], &[QUESTION, short]), Reply::Invalid),
+            (message(0x8180, [1, 999, 0, 0], &[QUESTION, ADDRESS]), Reply::Invalid),
             (message(0x8180, [1, 0, 0, 0], &[circle]), Reply::Invalid),
             (b"\x12\x34".to_vec(), Reply::Invalid),
         ];
@@ -229,7 +229,7 @@ mod tests {
 
     /// Additional records apply only to the SRV target that they name.
     #[test]
-    fn hosts_of_services_come_with_their_addresses() {
+    fn srv_targets_get_their_additional_addresses() {
         let asked: &[u8] = b"\x03www\x07example\x04test\0\0\x21\0\x01";
         // Weight 7, port 8080, target a.test.
         let service: &[u8] = b"\xc0\x0c\0\x21\0\x01\0\0\0\x3c\0\x0e\0\x01\0\x07\x1f\x90\x01a\x04test\0";
@@ -253,11 +253,11 @@ mod tests {
         assert_eq!(of(&[four]), [v4]);
         assert_eq!(of(&[other, six, text, four]), [v6, v4]);
         assert_eq!(of(&[other]), [] as [IpAddr; 0]);
-        assert_eq!(of(&[four; 40]).len(), MOST_ADDRESSES);
+        assert_eq!(of(&[four; 40]).len(), MAX_ADDITIONAL_ADDRESSES);
     }
 
     #[test]
-    fn a_part_is_never_taken_for_the_whole() {
+    fn incomplete_response_is_invalid() {
         let whole = good();
         for length in 0..whole.len() {
             assert_eq!(reply(&whole[..length], NAME, Question::A), Reply::Invalid, "{length} bytes");
@@ -267,15 +267,15 @@ mod tests {
     proptest! {
         /// Decoding arbitrary bytes never panics.
         #[test]
-        fn any_bytes_are_judged(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+        fn decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
             for question in [Question::A, Question::Aaaa, Question::Srv] {
                 reply(&bytes, NAME, question);
-                reply(&message(0x8180, [1, 3, 1, 1], &[ASKED, &bytes]), NAME, question);
+                reply(&message(0x8180, [1, 3, 1, 1], &[QUESTION, &bytes]), NAME, question);
             }
         }
 
         #[test]
-        fn a_wrong_byte_harms_nothing_else(at: prop::sample::Index, byte: u8) {
+        fn corrupt_byte_never_adds_records(at: prop::sample::Index, byte: u8) {
             let mut bytes = good();
             let at = at.index(bytes.len());
             bytes[at] = byte;
@@ -285,7 +285,7 @@ mod tests {
         }
 
         #[test]
-        fn a_question_is_read_back(id: u16, label in "[a-z][a-z0-9-]{0,20}[a-z0-9]") {
+        fn query_round_trips(id: u16, label in "[a-z][a-z0-9-]{0,20}[a-z0-9]") {
             let name = format!("{label}.test");
             let bytes = query(id, &name, Question::Srv, 8192).unwrap();
             prop_assert_eq!(super::id(&bytes), Some(id));

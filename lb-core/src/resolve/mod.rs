@@ -1,23 +1,23 @@
 //! Runtime DNS resolution of server names (manual 5.3).
 //!
-//! [`machine`] schedules queries and retries, [`kept`] merges each response with earlier ones, and
-//! [`place`] assigns records to servers. These three use no sockets or clocks. [`run`] is the task
+//! [`resolution`] schedules queries and retries, [`cache`] merges each response with earlier ones, and
+//! [`assign`] assigns records to servers. These three use no sockets or clocks. [`run`] is the task
 //! that sends the queries, one per `resolvers` section, and [`follow`] applies the results to
 //! servers.
 
+mod assign;
+mod cache;
 mod families;
 mod follow;
-mod kept;
-mod machine;
+mod init_addr;
 mod message;
-mod place;
+mod resolution;
 mod run;
-mod start;
 
 pub(crate) use families::Families;
+pub use init_addr::METHODS;
+pub(crate) use init_addr::{InitialAddress, initial_address, is_service};
 pub use message::Question;
-pub use start::METHODS;
-pub(crate) use start::{Start, is_service, start};
 
 use crate::proxy::Backend;
 use haproxy_cfg_parser::model;
@@ -79,12 +79,12 @@ pub struct Resolvers {
 }
 
 /// Maximum number of pending requests from rules and runtime API commands.
-const WAITING: usize = 1024;
+const MAX_PENDING_REQUESTS: usize = 1024;
 
 impl Resolvers {
     /// Creates the runtime state for a `resolvers` section.
     pub fn new(config: &model::Resolvers) -> Self {
-        let (requests, incoming) = mpsc::channel(WAITING);
+        let (requests, incoming) = mpsc::channel(MAX_PENDING_REQUESTS);
         Self {
             nameservers: config
                 .nameservers
@@ -111,9 +111,9 @@ impl Resolvers {
     /// Requests an address for `name` (`do-resolve`), using a cached answer within `hold valid`.
     /// The receiver fails if the name does not resolve or the request queue is full.
     pub fn look_up(&self, name: String, lookup: Lookup) -> oneshot::Receiver<IpAddr> {
-        let (tell, told) = oneshot::channel();
+        let (reply, told) = oneshot::channel();
         // A full queue drops the sender, which fails the receiver.
-        let _ = self.requests.try_send(Request::LookUp { name, lookup, tell });
+        let _ = self.requests.try_send(Request::LookUp { name, lookup, reply });
         told
     }
 
@@ -149,7 +149,7 @@ impl Resolvers {
 /// A request to a section's resolver task.
 #[derive(Debug)]
 pub(crate) enum Request {
-    LookUp { name: String, lookup: Lookup, tell: oneshot::Sender<IpAddr> },
+    LookUp { name: String, lookup: Lookup, reply: oneshot::Sender<IpAddr> },
     Addresses { name: String, lookup: Lookup, reply: oneshot::Sender<Vec<IpAddr>> },
     Follow { backend: String, server: String, name: String, is_renamed: bool },
 }

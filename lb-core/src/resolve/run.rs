@@ -1,9 +1,9 @@
 //! The resolver task of one `resolvers` section, with its sockets, timers and tracked names.
 
-use super::follow::{self, Follower, Target};
-use super::kept::Kept;
-use super::machine::{Failure, Machine, Step, Timing, Wanted};
+use super::cache::RecordCache;
+use super::follow::{self, ResolvedServer, TargetChange};
 use super::message::{self, Reply};
+use super::resolution::{Failure, QueryKind, Resolution, Step, Timing};
 use super::{Families, Nameserver, Record, Request, Resolvers, Service};
 use crate::process;
 use crate::proxy::Backend;
@@ -24,9 +24,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 /// Maximum number of names tracked per section.
-const MOST_NAMES: usize = 65_536;
+const MAX_NAMES: usize = 65_536;
 /// Maximum number of received datagrams waiting to be processed.
-const WAITING: usize = 4096;
+const MAX_QUEUED_RESPONSES: usize = 4096;
 
 impl Resolvers {
     /// Returns the resolver task, on the first call only. The task ends when the section is
@@ -45,13 +45,13 @@ async fn run(
     mut requests: mpsc::Receiver<Request>,
     mut backends: watch::Receiver<Vec<Arc<Backend>>>,
 ) {
-    let (tell, mut heard) = mpsc::channel(WAITING);
-    let mut task = Task::new(config, nameservers, families, tell);
+    let (sender, mut received) = mpsc::channel(MAX_QUEUED_RESPONSES);
+    let mut task = Task::new(config, nameservers, families, sender);
     task.serve(&backends.borrow_and_update().clone(), Instant::now());
     loop {
         let due = task.due().unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
         tokio::select! {
-            Some((index, bytes)) = heard.recv() => task.heard(index, &bytes, Instant::now()),
+            Some((index, bytes)) = received.recv() => task.on_datagram(index, &bytes, Instant::now()),
             request = requests.recv() => match request {
                 Some(request) => task.request(request, Instant::now()),
                 None => return,
@@ -74,13 +74,13 @@ fn open(address: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket)
 }
 
-async fn listen(socket: Arc<UdpSocket>, index: usize, size: usize, tell: mpsc::Sender<(usize, Vec<u8>)>) {
+async fn listen(socket: Arc<UdpSocket>, index: usize, size: usize, sender: mpsc::Sender<(usize, Vec<u8>)>) {
     let mut buffer = vec![0; size];
     loop {
         match socket.recv(&mut buffer).await {
             Ok(length) => {
                 let bytes = buffer.get(..length).unwrap_or_default().to_vec();
-                if tell.send((index, bytes)).await.is_err() {
+                if sender.send((index, bytes)).await.is_err() {
                     return;
                 }
             }
@@ -92,18 +92,18 @@ async fn listen(socket: Arc<UdpSocket>, index: usize, size: usize, tell: mpsc::S
 }
 
 /// A name tracked for servers, rules or outbound requests.
-struct Name {
+struct TrackedName {
     name: String,
-    wanted: Wanted,
-    machine: Machine,
+    kind: QueryKind,
+    resolution: Resolution,
     /// Id of the outstanding query, and which name servers have responded to it.
-    open: Option<(u16, Vec<bool>)>,
-    kept: Kept,
+    pending_query: Option<(u16, Vec<bool>)>,
+    cache: RecordCache,
     /// Time of the last valid response, or of this entry's creation.
-    valid: Instant,
+    last_valid: Instant,
     /// Whether the cache holds the records of a successful resolution.
     found: bool,
-    followers: Vec<Follower>,
+    followers: Vec<ResolvedServer>,
     waiting: Vec<oneshot::Sender<IpAddr>>,
     /// Outbound HTTP requests waiting for the full address list.
     clients: Vec<oneshot::Sender<Vec<IpAddr>>>,
@@ -119,14 +119,14 @@ struct Task {
     listeners: JoinSet<()>,
     /// One socket per name server, opened on first use so that an unused section needs none.
     sockets: Vec<Option<Arc<UdpSocket>>>,
-    tell: mpsc::Sender<(usize, Vec<u8>)>,
-    names: Slab<Name>,
-    index: HashMap<(String, Wanted), usize>,
+    responses: mpsc::Sender<(usize, Vec<u8>)>,
+    names: Slab<TrackedName>,
+    index: HashMap<(String, QueryKind), usize>,
     ids: HashMap<u16, usize>,
-    agenda: BTreeSet<(Instant, usize)>,
+    deadlines: BTreeSet<(Instant, usize)>,
     /// Hash key that makes query ids unpredictable.
     secret: RandomState,
-    asked: u64,
+    id_counter: u64,
 }
 
 fn count(counter: &AtomicU64) {
@@ -138,7 +138,7 @@ impl Task {
         config: Arc<model::Resolvers>,
         nameservers: Arc<[Nameserver]>,
         families: Families,
-        tell: mpsc::Sender<(usize, Vec<u8>)>,
+        sender: mpsc::Sender<(usize, Vec<u8>)>,
     ) -> Self {
         Self {
             families,
@@ -147,13 +147,13 @@ impl Task {
             nameservers,
             backends: Vec::new(),
             listeners: JoinSet::new(),
-            tell,
+            responses: sender,
             names: Slab::new(),
             index: HashMap::new(),
             ids: HashMap::new(),
-            agenda: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
             secret: RandomState::new(),
-            asked: 0,
+            id_counter: 0,
         }
     }
 
@@ -183,9 +183,9 @@ impl Task {
         let mut new: Vec<_> = wanted.into_iter().filter(|(uid, _)| !known.contains(uid)).collect();
         new.sort_unstable_by_key(|(uid, _)| *uid);
         for (_, (backend, server)) in new {
-            let follower = Follower::new(backend, &server);
+            let follower = ResolvedServer::new(backend, &server);
             if let Some(service) = server.service() {
-                self.follow(service.to_owned(), Wanted::Service, follower, now);
+                self.follow(service.to_owned(), QueryKind::Service, follower, now);
             } else if let Some(name) = server.hostname() {
                 self.follow(name.to_string(), family(&follower), follower, now);
             }
@@ -193,46 +193,46 @@ impl Task {
     }
 
     fn due(&self) -> Option<Instant> {
-        self.agenda.first().map(|(due, _)| *due)
+        self.deadlines.first().map(|(due, _)| *due)
     }
 
     fn tick(&mut self, now: Instant) {
-        while let Some((due, key)) = self.agenda.first().copied() {
+        while let Some((due, key)) = self.deadlines.first().copied() {
             if due > now {
                 return;
             }
             let hold = self.config.hold.valid;
             let Some(name) = self.names.get_mut(key) else {
-                self.agenda.remove(&(due, key));
+                self.deadlines.remove(&(due, key));
                 continue;
             };
             // Stop resolving an unused name, and drop it once `hold valid` has expired.
             let unwanted = name.followers.is_empty() && name.waiting.is_empty() && name.clients.is_empty();
-            if unwanted && name.machine.is_resting() {
-                let end = name.valid + hold;
+            if unwanted && name.resolution.is_idle() {
+                let end = name.last_valid + hold;
                 if end <= now {
                     self.forget(key);
                 } else {
-                    self.agenda.remove(&(due, key));
+                    self.deadlines.remove(&(due, key));
                     name.due = end;
-                    self.agenda.insert((end, key));
+                    self.deadlines.insert((end, key));
                 }
                 continue;
             }
-            if let Some((_, answered)) = &name.open {
+            if let Some((_, answered)) = &name.pending_query {
                 for (server, answered) in self.nameservers.iter().zip(answered) {
                     if !answered {
                         count(&server.counters.timeout);
                     }
                 }
             }
-            let step = name.machine.tick(now);
+            let step = name.resolution.tick(now);
             self.step(key, step, now, None);
         }
     }
 
     /// Handles a datagram from the name server at `index`.
-    fn heard(&mut self, index: usize, bytes: &[u8], now: Instant) {
+    fn on_datagram(&mut self, index: usize, bytes: &[u8], now: Instant) {
         let nameservers = Arc::clone(&self.nameservers);
         let Some(server) = nameservers.get(index) else { return };
         let counters = &server.counters;
@@ -243,21 +243,21 @@ impl Task {
         // An unknown id means a late, duplicate or spoofed response.
         let Some(key) = self.ids.get(&id).copied() else { return count(&counters.outdated) };
         let Some(name) = self.names.get_mut(key) else { return };
-        let Some(question) = name.machine.open() else { return count(&counters.outdated) };
+        let Some(question) = name.resolution.pending_query() else { return count(&counters.outdated) };
         let reply = message::reply(bytes, &name.name, question);
         if reply == Reply::Invalid {
             // The response does not match the query; the genuine one may still arrive.
             return count(&counters.invalid);
         }
-        let Some((_, answered)) = &mut name.open else { return };
+        let Some((_, answered)) = &mut name.pending_query else { return };
         match answered.get_mut(index) {
             Some(done) if !*done => *done = true,
             _ => return count(&counters.outdated),
         }
-        note(server, &reply);
+        count_reply(server, &reply);
         let is_definite = matches!(reply, Reply::Nx | Reply::Empty);
-        let step = name.machine.answered(reply, now);
-        if is_definite && step == Step::Wait && name.machine.open().is_none() {
+        let step = name.resolution.on_response(reply, now);
+        if is_definite && step == Step::Wait && name.resolution.pending_query().is_none() {
             // The HTTP client moves on to its next search domain without waiting for the retries.
             name.clients.clear();
         }
@@ -270,24 +270,24 @@ impl Task {
                 let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
                 let hold = self.config.hold.valid;
                 let Some(name) = self.names.get_mut(key) else { return };
-                if name.found && now.saturating_duration_since(name.valid) < hold {
+                if name.found && now.saturating_duration_since(name.last_valid) < hold {
                     // The request may have been cancelled.
-                    let _ = reply.send(name.kept.addresses().collect());
+                    let _ = reply.send(name.cache.addresses().collect());
                 } else {
                     name.clients.push(reply);
-                    name.machine.hurry(now);
+                    name.resolution.resolve_now(now);
                     self.schedule(key);
                 }
             }
-            Request::LookUp { name, lookup, tell } => {
+            Request::LookUp { name, lookup, reply: sender } => {
                 let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
                 let hold = self.config.hold.valid;
                 let Some(name) = self.names.get_mut(key) else { return };
-                if name.found && now.saturating_duration_since(name.valid) < hold {
-                    answer(&mut name.kept, [tell]);
+                if name.found && now.saturating_duration_since(name.last_valid) < hold {
+                    answer(&mut name.cache, [sender]);
                 } else {
-                    name.waiting.push(tell);
-                    name.machine.hurry(now);
+                    name.waiting.push(sender);
+                    name.resolution.resolve_now(now);
                     self.schedule(key);
                 }
             }
@@ -296,34 +296,35 @@ impl Task {
                 let Some(backend) = backend else { return };
                 let Some(server) = backend.servers.find(&server) else { return };
                 for (_, name) in self.names.iter_mut() {
-                    name.followers.retain(|follower| name.wanted == Wanted::Service || !follower.is(&server));
+                    name.followers
+                        .retain(|follower| name.kind == QueryKind::Service || !follower.is(&server));
                 }
                 let name = message::canonical(&name);
                 if !is_renamed {
                     follow::rename(&server, Some(&name));
                 }
-                let follower = Follower::new(&backend, &server);
+                let follower = ResolvedServer::new(&backend, &server);
                 self.follow(name, family(&follower), follower, now);
             }
         }
     }
 
     /// Finds or creates the entry for a name. Returns `None` if the section tracks too many names.
-    fn name(&mut self, name: String, wanted: Wanted, now: Instant) -> Option<usize> {
-        let full = self.names.len() >= MOST_NAMES;
+    fn name(&mut self, name: String, kind: QueryKind, now: Instant) -> Option<usize> {
+        let full = self.names.len() >= MAX_NAMES;
         let config = &self.config;
-        match self.index.entry((name.clone(), wanted)) {
+        match self.index.entry((name.clone(), kind)) {
             Entry::Occupied(known) => Some(*known.get()),
             Entry::Vacant(_) if full => None,
             Entry::Vacant(vacant) => {
                 let timing = Timing::new(config);
-                let key = self.names.insert(Name {
+                let key = self.names.insert(TrackedName {
                     name,
-                    wanted,
-                    machine: Machine::new(wanted, timing, now).accepting(self.families),
-                    open: None,
-                    kept: Kept::default(),
-                    valid: now,
+                    kind,
+                    resolution: Resolution::new(kind, timing, now).accepting(self.families),
+                    pending_query: None,
+                    cache: RecordCache::default(),
+                    last_valid: now,
                     found: false,
                     followers: Vec::new(),
                     waiting: Vec::new(),
@@ -331,26 +332,26 @@ impl Task {
                     due: now,
                 });
                 vacant.insert(key);
-                self.agenda.insert((now, key));
+                self.deadlines.insert((now, key));
                 Some(key)
             }
         }
     }
 
-    fn follow(&mut self, name: String, wanted: Wanted, follower: Follower, now: Instant) {
+    fn follow(&mut self, name: String, wanted: QueryKind, follower: ResolvedServer, now: Instant) {
         let Some(key) = self.name(message::canonical(&name), wanted, now) else { return };
         let Some(name) = self.names.get_mut(key) else { return };
         name.followers.push(follower);
         if name.found {
-            self.settle(key, "DNS cache");
+            self.apply_records(key, "DNS cache");
         }
     }
 
     fn forget(&mut self, key: usize) {
         let Some(name) = self.names.try_remove(key) else { return };
-        self.agenda.remove(&(name.due, key));
-        self.index.remove(&(name.name, name.wanted));
-        if let Some((id, _)) = name.open {
+        self.deadlines.remove(&(name.due, key));
+        self.index.remove(&(name.name, name.kind));
+        if let Some((id, _)) = name.pending_query {
             self.ids.remove(&id);
         }
     }
@@ -358,9 +359,9 @@ impl Task {
     /// Reschedules a name according to its state machine's next deadline.
     fn schedule(&mut self, key: usize) {
         if let Some(name) = self.names.get_mut(key) {
-            self.agenda.remove(&(name.due, key));
-            name.due = name.machine.due();
-            self.agenda.insert((name.due, key));
+            self.deadlines.remove(&(name.due, key));
+            name.due = name.resolution.due();
+            self.deadlines.insert((name.due, key));
         }
     }
 
@@ -368,11 +369,11 @@ impl Task {
         let config = Arc::clone(&self.config);
         match step {
             Step::Wait => {}
-            Step::Ask(question) => {
+            Step::Query(question) => {
                 self.close(key);
-                let servers = self.ask(key, question);
+                let servers = self.send_query(key, question);
                 if let Some(name) = self.names.get_mut(key) {
-                    name.machine.asked(servers);
+                    name.resolution.query_sent(servers);
                 }
             }
             Step::Found(mut records) => {
@@ -382,17 +383,18 @@ impl Task {
                     }
                 }
                 self.close(key);
-                let by = from.and_then(|index| self.nameservers.get(index));
-                let by = by.map_or_else(String::new, |server| format!("{}/{}", config.name, server.name));
+                let source = from.and_then(|index| self.nameservers.get(index));
+                let source =
+                    source.map_or_else(String::new, |server| format!("{}/{}", config.name, server.name));
                 if let Some(name) = self.names.get_mut(key) {
-                    name.kept.update(records, now, config.hold.obsolete);
-                    (name.valid, name.found) = (now, true);
-                    answer(&mut name.kept, name.waiting.drain(..));
+                    name.cache.update(records, now, config.hold.obsolete);
+                    (name.last_valid, name.found) = (now, true);
+                    answer(&mut name.cache, name.waiting.drain(..));
                     for client in name.clients.drain(..) {
-                        let _ = client.send(name.kept.addresses().collect());
+                        let _ = client.send(name.cache.addresses().collect());
                     }
                 }
-                let moves = self.settle(key, &by);
+                let moves = self.apply_records(key, &source);
                 if let Some(server) = from.and_then(|index| self.nameservers.get(index)) {
                     server.counters.update.fetch_add(moves, Ordering::Relaxed);
                 }
@@ -410,12 +412,14 @@ impl Task {
                 if let Some(name) = self.names.get_mut(key) {
                     name.waiting.clear();
                     name.clients.clear();
-                    if now.saturating_duration_since(name.valid) >= hold {
-                        (name.found, name.kept) = (false, Kept::default());
+                    if now.saturating_duration_since(name.last_valid) >= hold {
+                        (name.found, name.cache) = (false, RecordCache::default());
                         for follower in &mut name.followers {
-                            match name.wanted {
-                                Wanted::Service => targets.extend(follow::leave(follower, cause)),
-                                _ => follower.lose(cause),
+                            match name.kind {
+                                QueryKind::Service => {
+                                    targets.extend(follow::release_srv_record(follower, cause))
+                                }
+                                _ => follower.mark_unresolved(cause),
                             }
                         }
                     }
@@ -427,31 +431,31 @@ impl Task {
     }
 
     /// Applies a name's cached records to its servers. Returns the number of changed addresses.
-    fn settle(&mut self, key: usize, by: &str) -> u64 {
+    fn apply_records(&mut self, key: usize, source: &str) -> u64 {
         let now = Instant::now();
         let Some(name) = self.names.get_mut(key) else { return 0 };
-        if name.wanted != Wanted::Service {
-            return follow::addresses(&mut name.followers, &mut name.kept, by);
+        if name.kind != QueryKind::Service {
+            return follow::assign_addresses(&mut name.followers, &mut name.cache, source);
         }
         let services: Vec<Service> = name
-            .kept
+            .cache
             .records()
             .filter_map(|record| match record {
                 Record::Service(service) => Some(service.clone()),
                 Record::Address(_) => None,
             })
             .collect();
-        let targets = follow::services(&mut name.followers, &services);
+        let targets = follow::assign_srv_records(&mut name.followers, &services);
         self.retarget(targets, now);
         0
     }
 
-    fn retarget(&mut self, targets: Vec<Target>, now: Instant) {
+    fn retarget(&mut self, targets: Vec<TargetChange>, now: Instant) {
         for target in targets {
             match target {
-                Target::Begin(follower, name) => self.follow(name, family(&follower), follower, now),
-                Target::End(server, name) => {
-                    for wanted in [Wanted::Ipv4First, Wanted::Ipv6First] {
+                TargetChange::Begin(follower, name) => self.follow(name, family(&follower), follower, now),
+                TargetChange::End(server, name) => {
+                    for wanted in [QueryKind::Ipv4First, QueryKind::Ipv6First] {
                         let key = self.index.get(&(name.clone(), wanted)).copied();
                         if let Some(name) = key.and_then(|key| self.names.get_mut(key)) {
                             name.followers.retain(|follower| !follower.is(&server));
@@ -464,13 +468,13 @@ impl Task {
 
     /// Discards a name's outstanding query.
     fn close(&mut self, key: usize) {
-        if let Some((id, _)) = self.names.get_mut(key).and_then(|name| name.open.take()) {
+        if let Some((id, _)) = self.names.get_mut(key).and_then(|name| name.pending_query.take()) {
             self.ids.remove(&id);
         }
     }
 
     /// Sends a query to all name servers and returns the number of successful sends.
-    fn ask(&mut self, key: usize, question: super::Question) -> usize {
+    fn send_query(&mut self, key: usize, question: super::Question) -> usize {
         let Some(id) = self.fresh_id() else { return 0 };
         self.open_sockets();
         let Some(name) = self.names.get_mut(key) else { return 0 };
@@ -484,7 +488,7 @@ impl Task {
             answered.push(!sent);
         }
         let servers = answered.iter().filter(|answered| !**answered).count();
-        name.open = Some((id, answered));
+        name.pending_query = Some((id, answered));
         self.ids.insert(id, key);
         servers
     }
@@ -501,7 +505,7 @@ impl Task {
                         Arc::clone(&socket),
                         index,
                         size,
-                        self.tell.clone(),
+                        self.responses.clone(),
                     )));
                     *slot = Some(socket);
                 }
@@ -513,8 +517,8 @@ impl Task {
     /// Returns an unpredictable id that no outstanding query uses.
     fn fresh_id(&mut self) -> Option<u16> {
         (0..64).find_map(|_| {
-            self.asked = self.asked.wrapping_add(1);
-            let id = (self.secret.hash_one(self.asked) & 0xffff) as u16;
+            self.id_counter = self.id_counter.wrapping_add(1);
+            let id = (self.secret.hash_one(self.id_counter) & 0xffff) as u16;
             (!self.ids.contains_key(&id)).then_some(id)
         })
     }
@@ -529,20 +533,20 @@ fn send(socket: &UdpSocket, bytes: &[u8]) -> bool {
 }
 
 /// Sends each waiting request the next address in round-robin order.
-fn answer(kept: &mut Kept, waiting: impl IntoIterator<Item = oneshot::Sender<IpAddr>>) {
-    for tell in waiting {
+fn answer(kept: &mut RecordCache, waiting: impl IntoIterator<Item = oneshot::Sender<IpAddr>>) {
+    for sender in waiting {
         if let Some(ip) = kept.next() {
             // The requesting exchange may have ended.
-            let _ = tell.send(ip);
+            let _ = sender.send(ip);
         }
     }
 }
 
-fn family(follower: &Follower) -> Wanted {
-    if follower.server.config.resolve.prefer_ipv4 { Wanted::Ipv4First } else { Wanted::Ipv6First }
+fn family(follower: &ResolvedServer) -> QueryKind {
+    if follower.server.config.resolve.prefer_ipv4 { QueryKind::Ipv4First } else { QueryKind::Ipv6First }
 }
 
-fn note(server: &Nameserver, reply: &Reply) {
+fn count_reply(server: &Nameserver, reply: &Reply) {
     let counters = &server.counters;
     match reply {
         Reply::Records { aliased, .. } => {
@@ -567,11 +571,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_first_question_goes_out_at_once() {
+    async fn first_query_is_sent_immediately() {
         let server = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let socket = open(server.local_addr().unwrap()).unwrap();
         assert!(send(&socket, b"question"));
-        let mut heard = [0; 9];
-        assert_eq!(server.recv(&mut heard).unwrap(), 8);
+        let mut received = [0; 9];
+        assert_eq!(server.recv(&mut received).unwrap(), 8);
     }
 }

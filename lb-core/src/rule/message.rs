@@ -45,7 +45,7 @@ impl Message {
     /// Sets the body and appends `content-length`, unless the status forbids a body.
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
-        if has_length(self.status) {
+        if allows_body(self.status) {
             let length = self.body.len().to_string();
             self = self.header("content-length", length);
         }
@@ -122,6 +122,6 @@ impl Message {
 }
 
 /// Returns whether the status allows a body; 1xx, 204 and 304 do not (RFC 9110 6.4.1).
-fn has_length(status: u16) -> bool {
+fn allows_body(status: u16) -> bool {
     !(100..200).contains(&status) && status != 204 && status != 304
 }

@@ -1,6 +1,6 @@
 //! Error responses of a proxy: configured pages, falling back to the built-in ones.
 
-use super::action::{Build, Error, Payload};
+use super::action::{ActionBuilder, Error, Payload};
 use super::message::Message;
 use super::{Kind, builtin};
 use crate::exchange::Exchange;
@@ -15,42 +15,42 @@ static BUILTIN: LazyLock<HashMap<u16, Arc<Message>>> =
 /// A proxy's custom error responses (`errorfile`, `errorloc`), which override the built-in pages.
 #[derive(Debug, Default)]
 pub struct Replies {
-    own: HashMap<u16, Payload>,
+    custom: HashMap<u16, Payload>,
 }
 
 impl Replies {
     /// Compiles a proxy's `errorfile`, `errorfiles`, `errorloc`, `errorloc302`, `errorloc303` and
     /// `http-error` directives. Records errors in `context`.
     pub fn compile(proxy: &model::Proxy, context: &mut Context<'_>) -> Self {
-        let mut own = HashMap::new();
+        let mut custom = HashMap::new();
         for page in &proxy.error_pages {
             match page {
                 ErrorPage::File(file) => {
-                    own.extend(read(file, context).map(|page| (file.status, Payload::Fixed(page))));
+                    custom.extend(read(file, context).map(|page| (file.status, Payload::Fixed(page))));
                 }
                 ErrorPage::Location { status, code, url } => {
                     let message = Message::new(*code)
                         .header("cache-control", "no-cache")
                         .header("content-length", "0")
                         .header("location", url.as_str());
-                    own.insert(*status, Payload::Fixed(Arc::new(message)));
+                    custom.insert(*status, Payload::Fixed(Arc::new(message)));
                 }
                 ErrorPage::Section { name, statuses, .. } => {
                     let wanted = |status| statuses.is_empty() || statuses.contains(&status);
                     let pages = section(name, context).into_iter().filter(|(status, _)| wanted(*status));
-                    own.extend(pages.map(|(status, page)| (status, Payload::Fixed(page))));
+                    custom.extend(pages.map(|(status, page)| (status, Payload::Fixed(page))));
                 }
                 ErrorPage::Reply { status, args, place } => {
-                    own.extend(reply(*status, args, place, context).map(|page| (*status, page)));
+                    custom.extend(reply(*status, args, place, context).map(|page| (*status, page)));
                 }
             }
         }
-        Self { own }
+        Self { custom }
     }
 
     /// Returns the proxy's custom response for a status, if it has one.
-    pub(crate) fn own(&self, status: u16, exchange: &Exchange) -> Option<Arc<Message>> {
-        Some(self.own.get(&status)?.message(exchange))
+    pub(crate) fn custom(&self, status: u16, exchange: &Exchange) -> Option<Arc<Message>> {
+        Some(self.custom.get(&status)?.message(exchange))
     }
 
     /// Returns the built-in page for a status, falling back to the 500 page.
@@ -89,7 +89,7 @@ fn read(file: &ErrorFile, context: &mut Context<'_>) -> Option<Arc<Message>> {
 fn reply(status: u16, args: &[ActionArg], place: &Place, context: &mut Context<'_>) -> Option<Payload> {
     let kind = Kind::HttpRequest;
     let proxy = context.proxy.map(|proxy| proxy.kind);
-    match Payload::answer(&mut Build { args, kind, place: kind.place(proxy), context }) {
+    match Payload::for_return(&mut ActionBuilder { args, kind, place: kind.place(proxy), context }) {
         // `default-errorfiles` selects the built-in page.
         Ok(Payload::Page(_)) => Some(Payload::Fixed(Replies::builtin(status))),
         Ok(payload) => Some(payload),
@@ -104,10 +104,10 @@ fn reply(status: u16, args: &[ActionArg], place: &Place, context: &mut Context<'
 /// Returns the error response for a status: the backend's, else the frontend's, else the built-in
 /// page.
 pub fn error_reply(exchange: &Exchange, status: u16) -> Arc<Message> {
-    let backend = exchange.backend.as_ref().and_then(|backend| backend.replies.own(status, exchange));
-    let own = backend.or_else(|| exchange.frontend.replies.own(status, exchange));
+    let backend = exchange.backend.as_ref().and_then(|backend| backend.replies.custom(status, exchange));
+    let own = backend.or_else(|| exchange.frontend.replies.custom(status, exchange));
     let reply = own.unwrap_or_else(|| Replies::builtin(status));
-    exchange.stands_in(reply.status, status);
+    exchange.record_error_page(reply.status, status);
     reply
 }
 
@@ -118,7 +118,7 @@ mod tests {
     use crate::http::Response;
 
     #[test]
-    fn pages_are_haproxys() {
+    fn builtin_pages_match_haproxy() {
         let mut response = Response::default();
         let message = Replies::builtin(403);
         message.write(&mut response);

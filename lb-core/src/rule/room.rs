@@ -7,14 +7,14 @@ use crate::exchange::Exchange;
 /// Size budget for rewriting a message head.
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
-    most: usize,
+    max_size: usize,
     /// Lower bound on the free bytes, recomputed whenever a rewrite needs more.
     spare: usize,
 }
 
 impl Default for Room {
     fn default() -> Self {
-        Self { most: usize::MAX, spare: usize::MAX }
+        Self { max_size: usize::MAX, spare: usize::MAX }
     }
 }
 
@@ -22,20 +22,20 @@ impl Room {
     /// Computes the budget for a head of `head` bytes that shares a buffer of `size` bytes with
     /// `waiting` bytes of body. The body always leaves `reserve` bytes free.
     pub(crate) fn new(size: usize, reserve: usize, head: usize, waiting: usize) -> Self {
-        let most = size - waiting.min(size.saturating_sub(reserve.saturating_add(head)));
-        Self { most, spare: most.saturating_sub(head) }
+        let max_size = size - waiting.min(size.saturating_sub(reserve.saturating_add(head)));
+        Self { max_size, spare: max_size.saturating_sub(head) }
     }
 }
 
 impl Exchange {
     /// Reserves `more` bytes in the request or response head, depending on `kind`. Returns false if
     /// they do not fit.
-    pub(crate) fn takes_room(&mut self, kind: Kind, more: usize) -> bool {
+    pub(crate) fn reserve_rewrite_space(&mut self, kind: Kind, more: usize) -> bool {
         let of_response = kind.is_response();
         let room = if of_response { &mut self.response_room } else { &mut self.request_room };
         if more > room.spare {
             let size = if of_response { self.response.counted_size() } else { self.request.counted_size() };
-            room.spare = room.most.saturating_sub(usize::try_from(size).unwrap_or(usize::MAX));
+            room.spare = room.max_size.saturating_sub(usize::try_from(size).unwrap_or(usize::MAX));
         }
         let fits = more <= room.spare;
         room.spare -= if fits { more } else { 0 };
@@ -45,7 +45,7 @@ impl Exchange {
     /// Counts a rewrite that did not fit and responds with 500, unless `strict-mode off` is in
     /// effect.
     #[cold]
-    pub(crate) fn without_room(&mut self, kind: Kind) -> Verdict {
+    pub(crate) fn rewrite_failed(&mut self, kind: Kind) -> Verdict {
         self.frontend.stats.counters.mine().wrew.inc();
         self.session.listener.count(|counters| counters.wrew.inc());
         if let Some(backend) = &self.backend {
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_leave_the_reserve_to_rules() {
+    fn body_does_not_use_the_rewrite_reserve() {
         let spare = |head, waiting| Room::new(2048, 128, head, waiting).spare;
         assert_eq!((spare(100, 0), spare(100, 500), spare(100, 2000)), (1948, 1448, 128));
     }

@@ -168,7 +168,7 @@ struct Rule {
     action: Box<dyn Action>,
     name: &'static str,
     /// Whether the action leaves the samples used by the selector unchanged.
-    is_harmless: bool,
+    preserves_samples: bool,
     /// Source location, kept only if the configuration uses it: copying it for each request updates
     /// a reference count shared by all threads.
     place: Option<model::Place>,
@@ -223,7 +223,7 @@ impl Ruleset {
             *next = place + 1;
             if rule.condition.as_ref().is_none_or(|condition| condition.holds(exchange)) {
                 match rule.action.run(exchange) {
-                    Verdict::Continue if rule.is_harmless => {}
+                    Verdict::Continue if rule.preserves_samples => {}
                     Verdict::Continue => walk.forget(),
                     wait @ Verdict::Wait(_) => return wait,
                     verdict => {
@@ -248,7 +248,8 @@ impl Ruleset {
             let verdict = rule.action.run(exchange);
             // Captures and tracking keys wait for the complete sample; other actions use the data
             // available.
-            if unsettled(exchange) && (rule.name == "capture" || rule.name.starts_with("track-sc")) {
+            if take_needs_more_data(exchange) && (rule.name == "capture" || rule.name.starts_with("track-sc"))
+            {
                 return None;
             }
             match verdict {
@@ -264,7 +265,7 @@ impl Ruleset {
 }
 
 /// Returns and clears the flag that a fetch sets when it needs more data.
-fn unsettled(exchange: &Exchange) -> bool {
+fn take_needs_more_data(exchange: &Exchange) -> bool {
     exchange.peeked.as_ref().is_some_and(|peeked| peeked.take_unsettled())
 }
 
@@ -279,11 +280,11 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
         context.error(&rule.place, format!("'{} {name}' is not supported yet", kind.keyword()));
         return None;
     };
-    let mut build = action::Build { args: &rule.action.args, kind, place, context };
+    let mut build = action::ActionBuilder { args: &rule.action.args, kind, place, context };
     match (row.build)(&mut build) {
         Ok(action) => {
             let place = context.tells_rules().then(|| rule.place.clone());
-            Some(Rule { condition, action, name, is_harmless: action::is_harmless(name), place })
+            Some(Rule { condition, action, name, preserves_samples: action::preserves_samples(name), place })
         }
         Err(action::Error::Reported) => None,
         Err(action::Error::Text(reason)) => {

@@ -15,7 +15,7 @@ fn run(lines: &str) -> (Verdict, Exchange) {
 }
 
 /// Runs the rules and formats the response's termination flags, status line and headers.
-fn answer(lines: &str) -> String {
+fn format_reply(lines: &str) -> String {
     let (verdict, _) = run(lines);
     let (Verdict::Reply(reply) | Verdict::Tarpit(reply)) = verdict else { return format!("{verdict:?}") };
     let message = &reply.message;
@@ -34,7 +34,7 @@ fn answer(lines: &str) -> String {
 
 /// The expected responses were recorded from HAProxy 2.6.12.
 #[test]
-fn answers_are_haproxys() {
+fn responses_match_haproxy() {
     for (rule, expected) in [
         ("redirect location /a code 301", "LR 301 Moved Permanently|content-length: 0|location: /a"),
         ("redirect location /a", "LR 302 Found|content-length: 0|location: /a|cache-control: no-cache"),
@@ -93,7 +93,7 @@ fn answers_are_haproxys() {
         ("silent-drop rst-ttl 7", "SilentDrop { ttl: 7 }"),
         ("allow", "Accept"),
     ] {
-        assert_eq!(answer(&format!(" http-request {rule}")), expected, "{rule}");
+        assert_eq!(format_reply(&format!(" http-request {rule}")), expected, "{rule}");
     }
 }
 
@@ -187,7 +187,7 @@ fn responses_are_changed() {
 }
 
 #[test]
-fn users_are_known_by_their_passwords() {
+fn basic_auth_checks_passwords_and_groups() {
     let users = " http-request auth unless { http_auth(u) }\n http-request set-header g yes if { http_auth_group(u) staff }\nuserlist u\n group staff users alice\n user alice insecure-password secret\n user bob password $5$rounds=1000$salt$V0MtQXsRpGXUZNgMs7bvxk8EuTkwmMFyVIpzdAzJIy1\n";
     let frontend = http_frontend(users);
     // Credentials: `alice:secret`, `alice:wrong` and none.
@@ -203,7 +203,7 @@ fn users_are_known_by_their_passwords() {
 /// Uses enough similar conditions to build a selector. Some match the request, and some rules
 /// modify the samples that later ones test.
 #[test]
-fn many_rules_do_what_each_does_in_turn() {
+fn selector_gives_the_same_result_as_sequential_rules() {
     const REQUEST: &[u8] = b"GET /api/v1/x?y HTTP/1.1\r\nhost: Shop.example.com\r\nx-a: one, two\r\n\r\n";
     let beginnings = ["/", "/api", "/api/v", "/apis", "/b", "/c/d", "/new", "/new/api"];
     let hosts = ["shop.example.com", "example.com", "two", "one", "x", "y", "z", "other"];

@@ -74,7 +74,7 @@ impl Expr {
         let fetch = match built {
             Ok(fetch) if met && reads_http(row.needs, place, context) => {
                 context.reads_http = true;
-                fetch::of_http(fetch)
+                fetch::require_http(fetch)
             }
             Ok(fetch) if met => fetch,
             Ok(_) => fetch::never(),

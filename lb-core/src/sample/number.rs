@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_stop_at_the_first_stranger_and_saturate() {
+    fn integers_stop_at_the_first_non_digit_and_saturate() {
         for (text, value) in [
             ("12", 12),
             ("12abc", 12),

@@ -2,7 +2,7 @@
 
 /// Formats like `%g`: six significant digits without trailing zeros, in scientific notation if the
 /// exponent is below -4 or at least 6.
-pub(super) fn general(number: f64) -> Vec<u8> {
+pub(super) fn format_g(number: f64) -> Vec<u8> {
     let scientific = format!("{number:.5e}");
     let Some((digits, exponent)) = scientific.split_once('e') else { return scientific.into_bytes() };
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -20,7 +20,7 @@ pub(super) fn general(number: f64) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn as_printf() {
+    fn matches_c_printf() {
         for (number, text) in [
             (0.0, "0"),
             (1.25, "1.25"),
@@ -32,7 +32,7 @@ mod tests {
             (0.0001, "0.0001"),
             (0.00001, "1e-05"),
         ] {
-            assert_eq!(String::from_utf8_lossy(&super::general(number)), text);
+            assert_eq!(String::from_utf8_lossy(&super::format_g(number)), text);
         }
     }
 }

@@ -46,7 +46,7 @@ fn unescape(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn values_are_haproxys() {
+fn values_match_haproxy() {
     let mut wrong = Vec::new();
     for line in RECORD.lines().filter(|line| !line.starts_with('#')) {
         let (expr, expected) = line.split_once('\t').unwrap();
@@ -72,7 +72,7 @@ fn parts_of_a_token_are_decoded() {
 }
 
 #[test]
-fn other_sections_are_asked() {
+fn fetches_read_the_state_of_other_proxies() {
     let text = "defaults\n mode http\n timeout client 1s\n timeout server 1s\n timeout connect 1s\nfrontend f\n bind 127.0.0.1:80\n http-request return content-type a/b lf-string \"%[nbsrv(b)] %[str(b),nbsrv] %[srv_is_up(b/s1)] %[be_conn(b)] %[queue(b)] %[avg_queue(b)] %[connslots(b)] %[srv_iweight(b/s2)] %[fe_conn] %[str(x),fe_exists]\"\nbackend b\n server s1 127.0.0.1:1 maxconn 5 maxqueue 7\n server s2 127.0.0.1:2 weight 3 disabled\n";
     let frontend = frontend(text).unwrap();
     let Verdict::Reply(reply) = frontend.rules.http_request.run(&mut exchange(frontend.clone(), REQUEST))
@@ -83,15 +83,18 @@ fn other_sections_are_asked() {
 }
 
 #[test]
-fn what_is_not_there_is_refused() {
+fn unavailable_fetches_and_bad_arguments_are_rejected() {
     for (lines, reason) in [
         (" http-request set-header x %[status]", "not available here"),
         (" http-request set-header x %[str(a),add(x)]", "invalid arg"),
         (" log-format %[path]\n log stdout local0", "not available here"),
     ] {
         let text = format!("listen f\n mode http\n bind 127.0.0.1:80\n{lines}\n");
-        let findings = frontend(&text).expect_err(lines);
-        assert!(findings.iter().any(|finding| finding.message.contains(reason)), "{lines}: {findings:#?}");
+        let diagnostics = frontend(&text).expect_err(lines);
+        assert!(
+            diagnostics.iter().any(|finding| finding.message.contains(reason)),
+            "{lines}: {diagnostics:#?}"
+        );
     }
 }
 

@@ -109,8 +109,8 @@ type Values = Vec<(VarKey, Value)>;
 pub struct Vars {
     // Keep this struct small when empty, because every connection has one.
     values: Values,
-    waiting: Mutex<Option<Box<Values>>>,
-    any_waiting: AtomicBool,
+    pending: Mutex<Option<Box<Values>>>,
+    has_pending: AtomicBool,
     /// Storage for all values after [`Self::share`] has been called; the other fields then stay
     /// empty.
     shared: Option<Arc<Mutex<Values>>>,
@@ -121,16 +121,16 @@ impl Clone for Vars {
         if self.shared.is_some() {
             return Self { shared: self.shared.clone(), ..Self::default() };
         }
-        let waiting = lock(&self.waiting).clone();
-        let any_waiting = AtomicBool::new(waiting.is_some());
-        Self { values: self.values.clone(), waiting: Mutex::new(waiting), any_waiting, shared: None }
+        let waiting = lock(&self.pending).clone();
+        let has_pending = AtomicBool::new(waiting.is_some());
+        Self { values: self.values.clone(), pending: Mutex::new(waiting), has_pending, shared: None }
     }
 }
 
 impl Vars {
     /// Makes all later clones refer to the same variables, as the streams of an HTTP/2 connection do.
     pub(crate) fn share(&mut self) {
-        self.merge_waiting();
+        self.merge_pending();
         let values = std::mem::take(&mut self.values);
         self.shared.get_or_insert_with(|| Arc::new(Mutex::new(values)));
     }
@@ -138,15 +138,15 @@ impl Vars {
     /// Returns true if no variable was ever set.
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
-            && !self.any_waiting.load(Ordering::Relaxed)
+            && !self.has_pending.load(Ordering::Relaxed)
             && self.shared.as_ref().is_none_or(|shared| lock(shared).is_empty())
     }
 
     /// Returns the value of a variable.
     pub fn get(&self, key: VarKey) -> Option<Sample<'_>> {
-        if self.any_waiting.load(Ordering::Relaxed)
+        if self.has_pending.load(Ordering::Relaxed)
             && let Some((_, value)) =
-                lock(&self.waiting).iter().flat_map(|all| all.iter().rev()).find(|(name, _)| *name == key)
+                lock(&self.pending).iter().flat_map(|all| all.iter().rev()).find(|(name, _)| *name == key)
         {
             return value.clone();
         }
@@ -159,7 +159,7 @@ impl Vars {
     /// Sets a variable, or removes it with `None`. Writes to parent scopes are ignored, because no
     /// stream has a parent.
     pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
-        self.merge_waiting();
+        self.merge_pending();
         match &self.shared {
             Some(shared) => put(&mut lock(shared), key, value),
             None => put(&mut self.values, key, value),
@@ -167,9 +167,9 @@ impl Vars {
     }
 
     #[inline]
-    fn merge_waiting(&mut self) {
-        if std::mem::take(self.any_waiting.get_mut()) {
-            let waiting = std::mem::take(self.waiting.get_mut().unwrap_or_else(PoisonError::into_inner));
+    fn merge_pending(&mut self) {
+        if std::mem::take(self.has_pending.get_mut()) {
+            let waiting = std::mem::take(self.pending.get_mut().unwrap_or_else(PoisonError::into_inner));
             for (key, value) in waiting.into_iter().flat_map(|all| *all) {
                 put(&mut self.values, key, value);
             }
@@ -184,12 +184,12 @@ impl Vars {
         if let Some(shared) = &self.shared {
             return put(&mut lock(shared), key, value);
         }
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = lock(&self.pending);
         let waiting = waiting.get_or_insert_default();
         // Keep one entry per name, because a session's list lives as long as its connection.
         waiting.retain(|(name, _)| *name != key);
         waiting.push((key, value));
-        self.any_waiting.store(true, Ordering::Relaxed);
+        self.has_pending.store(true, Ordering::Relaxed);
     }
 
     /// Removes all variables.
@@ -198,15 +198,15 @@ impl Vars {
         if self.shared.is_some() {
             self.shared = None;
         }
-        self.any_waiting = AtomicBool::new(false);
-        *self.waiting.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
+        self.has_pending = AtomicBool::new(false);
+        *self.pending.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Removes the variables of scope `req`. Called when the response begins.
     pub fn end_request(&mut self) {
         self.values.retain(|(key, _)| !key.is(Scope::Req));
-        if *self.any_waiting.get_mut()
-            && let Some(waiting) = self.waiting.get_mut().unwrap_or_else(PoisonError::into_inner)
+        if *self.has_pending.get_mut()
+            && let Some(waiting) = self.pending.get_mut().unwrap_or_else(PoisonError::into_inner)
         {
             waiting.retain(|(key, _)| !key.is(Scope::Req));
         }
@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_values_are_seen_and_kept() {
+    fn pending_values_are_visible_and_merged() {
         let (a, b) = (VarKey::parse("txn.a").unwrap(), VarKey::parse("req.a").unwrap());
         let mut vars = Vars::default();
         vars.set(a, Some(Sample::Int(1)));

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// An address that can be read without a lock or reference count, and its change counter.
 #[derive(Debug)]
-pub(super) struct Whereabouts {
+pub(super) struct AddressCell {
     now: ArcSwap<ServerAddress>,
     moves: AtomicU32,
 }
 
-impl Whereabouts {
+impl AddressCell {
     pub(super) fn new(address: ServerAddress) -> Self {
         Self { now: ArcSwap::from_pointee(address), moves: AtomicU32::new(0) }
     }
@@ -24,31 +24,31 @@ impl Server {
     /// Returns the server's current address.
     #[inline]
     pub fn address(&self) -> ServerAddress {
-        (**self.whereabouts.now.load()).clone()
+        (**self.current_address.now.load()).clone()
     }
 
     /// Returns whether the server uses a Unix socket, where connecting fails while the socket file
     /// is missing.
     pub(crate) fn is_on_socket(&self) -> bool {
-        matches!(**self.whereabouts.now.load(), ServerAddress::Unix(_) | ServerAddress::Abstract(_))
+        matches!(**self.current_address.now.load(), ServerAddress::Unix(_) | ServerAddress::Abstract(_))
     }
 
     /// Returns the number of address changes. Read it before [`Self::address`] to detect later
     /// whether a connection's address is stale.
     #[inline]
     pub fn moves(&self) -> u32 {
-        self.whereabouts.moves.load(Ordering::Acquire)
+        self.current_address.moves.load(Ordering::Acquire)
     }
 
     /// Sets the address for new connections and returns whether it changed. Each thread closes its
     /// idle connections to the old address, active ones are not reused, and state derived from the
     /// address is rebuilt. As in HAProxy, the health state is kept until the next check.
     pub fn set_address(self: &Arc<Self>, address: ServerAddress) -> bool {
-        let before = self.whereabouts.now.swap(Arc::new(address.clone()));
+        let before = self.current_address.now.swap(Arc::new(address.clone()));
         if *before == address {
             return false;
         }
-        self.whereabouts.moves.fetch_add(1, Ordering::Release);
+        self.current_address.moves.fetch_add(1, Ordering::Release);
         self.address_changed();
         true
     }
@@ -57,7 +57,7 @@ impl Server {
     pub(crate) fn set_encrypted(&self, encrypted: bool) {
         if let Some(connector) = self.way.tls.as_ref().filter(|one| one.is_for_traffic() != encrypted) {
             connector.set_for_traffic(encrypted);
-            self.whereabouts.moves.fetch_add(1, Ordering::Release);
+            self.current_address.moves.fetch_add(1, Ordering::Release);
         }
     }
 
@@ -96,7 +96,7 @@ mod tests {
     use crate::server::testing::servers;
 
     #[test]
-    fn a_move_counts_once() {
+    fn address_change_is_counted_once() {
         let server = &servers(&[1], |_| ())[0];
         let old = server.address();
         assert!(!server.set_address(old.clone()));

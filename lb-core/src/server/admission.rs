@@ -59,7 +59,8 @@ pub fn admit(
     let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
     let hash = || backend.balance.hash(exchange);
     let servers = backend.servers.load();
-    let admission = enter(&backend.balance, &servers, hash, direct, avoid, redispatch, exchange.priority);
+    let admission =
+        admit_with(&backend.balance, &servers, hash, direct, avoid, redispatch, exchange.priority);
     if let (Admission::Slot(slot), None) = (&admission, direct)
         && let Some(server) = slot.server()
     {
@@ -107,7 +108,7 @@ pub async fn acquire(
 
 /// Implements [`admit`] without a backend or exchange. `hash` computes the key for hash-based
 /// algorithms.
-pub(crate) fn enter(
+pub(crate) fn admit_with(
     balance: &Balance,
     servers: &[Arc<Server>],
     hash: impl Fn() -> Option<u32>,

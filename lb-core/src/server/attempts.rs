@@ -15,13 +15,13 @@ pub struct Attempts {
     /// Whether the next attempt avoids the failed server (`option redispatch`).
     pub redispatch: bool,
     /// Whether the server was chosen by a cookie or rule and no redispatch has happened yet.
-    tied: bool,
+    is_pinned: bool,
 }
 
 impl Attempts {
     /// Allows `left` retries after a first attempt, which goes to `wanted` if given.
     pub fn new(left: u32, wanted: Option<&Arc<Server>>) -> Self {
-        Self { left, tied: wanted.is_some(), ..Self::default() }
+        Self { left, is_pinned: wanted.is_some(), ..Self::default() }
     }
 
     /// Returns the server that the next attempt must use: initially `wanted`, then the failed
@@ -65,7 +65,8 @@ impl Attempts {
     pub fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
         self.failed = Some(server);
         self.left = self.left.saturating_sub(1);
-        let spreads = || backend.balance.spreads() && backend.balance.in_use(&backend.servers.load()).0 > 1;
+        let spreads =
+            || backend.balance.varies_on_retry() && backend.balance.in_use(&backend.servers.load()).0 > 1;
         self.decide(retries, backend.options.redispatch, spreads);
     }
 
@@ -79,8 +80,8 @@ impl Attempts {
             every @ 1.. => retries.is_multiple_of(every.unsigned_abs()),
             before @ ..0 => self.left + 1 == before.unsigned_abs(),
         };
-        self.redispatch = due || !self.tied && spreads();
-        self.tied &= !self.redispatch;
+        self.redispatch = due || !self.is_pinned && spreads();
+        self.is_pinned &= !self.redispatch;
     }
 }
 
@@ -89,8 +90,8 @@ mod tests {
     use super::*;
 
     /// Returns, for each of three retries, whether it is redispatched.
-    fn elsewhere(tied: bool, interval: Option<i32>, spreads: bool) -> Vec<bool> {
-        let mut attempts = Attempts { left: 3, tied, ..Attempts::default() };
+    fn redispatches(is_pinned: bool, interval: Option<i32>, spreads: bool) -> Vec<bool> {
+        let mut attempts = Attempts { left: 3, is_pinned, ..Attempts::default() };
         let mut decide = |retries| {
             attempts.left -= 1;
             attempts.decide(retries, interval, || spreads);
@@ -101,7 +102,7 @@ mod tests {
 
     #[test]
     fn redispatch_follows_its_interval() {
-        let elsewhere = |interval| elsewhere(false, interval, false);
+        let elsewhere = |interval| redispatches(false, interval, false);
         assert_eq!(elsewhere(None), [false, false, false]);
         assert_eq!(elsewhere(Some(-1)), [false, false, true]);
         assert_eq!(elsewhere(Some(-2)), [false, true, false]);
@@ -110,11 +111,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_tied_goes_elsewhere_at_once() {
-        assert_eq!(elsewhere(false, None, true), [false, false, false]);
-        assert_eq!(elsewhere(false, Some(0), true), [true, true, true]);
-        assert_eq!(elsewhere(true, Some(-1), true), [false, false, true]);
+    fn unpinned_request_is_redispatched_immediately() {
+        assert_eq!(redispatches(false, None, true), [false, false, false]);
+        assert_eq!(redispatches(false, Some(0), true), [true, true, true]);
+        assert_eq!(redispatches(true, Some(-1), true), [false, false, true]);
         // After one redispatch the request is no longer pinned.
-        assert_eq!(elsewhere(true, Some(-2), true), [false, true, true]);
+        assert_eq!(redispatches(true, Some(-2), true), [false, true, true]);
     }
 }

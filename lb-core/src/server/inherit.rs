@@ -4,7 +4,7 @@ use super::{Operational, Server, admin};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Administrative state bits set by operators or the configuration.
-const COMMANDED: u8 = admin::FORCED_MAINT | admin::CONFIG_MAINT | admin::FORCED_DRAIN;
+const OPERATOR_BITS: u8 = admin::FORCED_MAINT | admin::CONFIG_MAINT | admin::FORCED_DRAIN;
 const INHERITED: u8 = admin::INHERITED_MAINT | admin::INHERITED_DRAIN;
 
 impl Server {
@@ -12,30 +12,31 @@ impl Server {
     /// are kept where the corresponding setting is unchanged. Health is kept if `healthy` is set,
     /// meaning that the check and its target are unchanged. Must be called before the server
     /// carries traffic.
-    pub(crate) fn inherit(&self, known: &Self, healthy: bool) {
-        if self.config.disabled == known.config.disabled {
-            let bits = self.admin.load(Relaxed) & !COMMANDED | known.admin.load(Relaxed) & COMMANDED;
+    pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
+        if self.config.disabled == previous.config.disabled {
+            let bits =
+                self.admin.load(Relaxed) & !OPERATOR_BITS | previous.admin.load(Relaxed) & OPERATOR_BITS;
             self.admin.store(bits, Relaxed);
         }
-        if self.config.weight == known.config.weight {
-            self.weight.store(known.weight.load(Relaxed), Relaxed);
+        if self.config.weight == previous.config.weight {
+            self.weight.store(previous.weight.load(Relaxed), Relaxed);
         }
-        if self.config.maxconn == known.config.maxconn && self.config.minconn == known.config.minconn {
-            self.maxconn.store(known.maxconn.load(Relaxed), Relaxed);
+        if self.config.maxconn == previous.config.maxconn && self.config.minconn == previous.config.minconn {
+            self.maxconn.store(previous.maxconn.load(Relaxed), Relaxed);
         }
-        self.served_max.store(known.served_max.load(Relaxed), Relaxed);
-        self.queued_max.store(known.queued_max.load(Relaxed), Relaxed);
+        self.served_max.store(previous.served_max.load(Relaxed), Relaxed);
+        self.queued_max.store(previous.queued_max.load(Relaxed), Relaxed);
         for (own, before) in [
-            (&self.last_session, &known.last_session),
-            (&self.downs, &known.downs),
-            (&self.downtime, &known.downtime),
-            (&self.observed.reactions, &known.observed.reactions),
+            (&self.last_session, &previous.last_session),
+            (&self.downs, &previous.downs),
+            (&self.downtime, &previous.downtime),
+            (&self.observed.reactions, &previous.observed.reactions),
         ] {
             own.store(before.load(Relaxed), Relaxed);
         }
         // Health is not inherited when the server enters or leaves maintenance.
-        let healthy = healthy && known.in_maintenance() == self.in_maintenance();
-        let probes = [(&self.check, &known.check), (&self.agent, &known.agent)];
+        let healthy = healthy && previous.in_maintenance() == self.in_maintenance();
+        let probes = [(&self.check, &previous.check), (&self.agent, &previous.agent)];
         for (own, before) in probes {
             if let (Some(own), Some(before)) = (own, before) {
                 own.inherit(before, healthy);
@@ -44,14 +45,14 @@ impl Server {
         if self.in_maintenance() {
             self.halt();
         } else if healthy {
-            self.operational.store(known.operational.load(Relaxed), Relaxed);
-            self.changed.store(known.changed.load(Relaxed), Relaxed);
+            self.operational.store(previous.operational.load(Relaxed), Relaxed);
+            self.changed.store(previous.changed.load(Relaxed), Relaxed);
         }
     }
 
     /// Copies the state of the tracked server without logging. Returns whether it changed.
-    pub(crate) fn mirror(&self, leader: &Self) -> bool {
-        let theirs = leader.admin.load(Relaxed);
+    pub(crate) fn copy_tracked_state(&self, tracked: &Self) -> bool {
+        let theirs = tracked.admin.load(Relaxed);
         let mut inherited = 0;
         if theirs & admin::MAINT != 0 {
             inherited |= admin::INHERITED_MAINT;
@@ -64,14 +65,14 @@ impl Server {
         if self.in_maintenance() {
             self.halt();
         } else {
-            self.operational.store(leader.state() as u8, Relaxed);
+            self.operational.store(tracked.state() as u8, Relaxed);
         }
         before != (self.admin.load(Relaxed), self.state())
     }
 
     /// Initialises a server added through the runtime API: in maintenance, with its checks
     /// disabled.
-    pub(crate) fn await_commands(&self) {
+    pub(crate) fn init_dynamic(&self) {
         self.admin.fetch_or(admin::FORCED_MAINT, Relaxed);
         for probe in [&self.check, &self.agent].into_iter().flatten() {
             probe.enabled.store(false, Relaxed);

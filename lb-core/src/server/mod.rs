@@ -3,13 +3,13 @@
 mod address;
 pub mod admission;
 mod attempts;
-mod farm;
+mod connect;
 mod inherit;
-mod lease;
-mod lineup;
+mod kill;
+mod list;
 pub mod persistence;
+mod pool_state;
 pub mod queue;
-mod reach;
 pub(crate) mod report;
 pub mod slowstart;
 mod state;
@@ -17,23 +17,25 @@ mod state;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
-mod ties;
-mod turn;
+mod transition;
+mod uid;
 
+#[doc(hidden)]
+pub use crate::compat::server::*;
 pub use address::ServerAddress;
 pub use admission::{Acquired, Admission, Refusal, acquire, admit};
 pub use attempts::Attempts;
-pub use farm::Farm;
-pub use lineup::Lineup;
+pub(crate) use connect::{NoConnection, Waiter, connect_to_server};
+pub use kill::{KillHandle, KillRegistry, KillStatus};
+pub use list::ServerList;
+pub use pool_state::ServerPool;
 pub use queue::{Priority, Slot, Turn, Waiting};
-pub(crate) use reach::{NoConnection, Waiter, reach};
 pub use state::{Operational, ServerState, admin};
-pub use ties::{Severed, Tie, Ties};
-pub use turn::Cause;
+pub use transition::Cause;
 
 use crate::check::{Observed, Probe};
-use crate::connect::pool::Shelves;
-use crate::connect::{Arrivals, Offers, Route, Way};
+use crate::connect::pool::IdlePools;
+use crate::connect::{Offers, ReverseConnections, Route, TransportOptions};
 use crate::exchange::Exchange;
 use crate::log::Format;
 use crate::proxy::ProxyCounters;
@@ -58,7 +60,7 @@ pub struct Server {
     pub id: u32,
     /// Process-wide index, unique for the server's lifetime. Used for per-thread pools.
     pub uid: usize,
-    _lease: lease::Lease,
+    _lease: uid::UidLease,
     /// Whether the server was added through the runtime API.
     pub dynamic: bool,
     /// Whether the server was added by service discovery (`discover`).
@@ -66,23 +68,23 @@ pub struct Server {
     /// The host name that the address is resolved from.
     hostname: ArcSwapOption<String>,
     /// The current address; see [`Server::address`] and [`Server::set_address`].
-    whereabouts: address::Whereabouts,
+    current_address: address::AddressCell,
     /// Offset added to the client's destination port when the `server` line has no fixed port.
     /// Applies until a command or an SRV record sets one.
     port_offset: Option<u16>,
     /// Whether the `server` line has a wildcard address, which forwards clients to their original
     /// destination.
-    anywhere: bool,
+    has_wildcard_address: bool,
     /// PROXY protocol header sent at the start of each connection.
     pub introduces: Option<proxy_protocol::Style>,
     /// Extra PROXY protocol v2 TLVs, by type (`set-proxy-v2-tlv-fmt`).
     pub tlvs: Vec<(u8, Format)>,
     /// Transport options for connections to this server.
-    pub way: Way,
+    pub way: TransportOptions,
     /// The parsed `server` line.
     pub config: Arc<model::ServerLine>,
     /// State shared with the other servers of the backend.
-    pub farm: Arc<Farm>,
+    pub farm: Arc<ServerPool>,
     /// Current weight, before slow start scaling. Change it with [`Server::set_weight`].
     pub weight: AtomicU32,
     /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
@@ -103,11 +105,11 @@ pub struct Server {
     /// Number of idle connections.
     pub idle: AtomicU32,
     /// Pools of idle connections.
-    pub idle_connections: Shelves,
+    pub idle_connections: IdlePools,
     /// Multiplexed connections offered to threads that have none of their own.
     pub offers: Offers,
     /// Connections opened by the server itself (reverse HTTP).
-    pub arrivals: Arrivals,
+    pub arrivals: ReverseConnections,
     /// Time of the last session, in milliseconds since process start; 0 if there was none.
     pub last_session: AtomicU64,
     /// Time of the last state change (`lastchg`), in milliseconds since process start.
@@ -133,9 +135,9 @@ pub struct Server {
     /// The servers that track this one; see [`Server::set_trackers`].
     trackers: ArcSwap<Vec<Weak<Server>>>,
     /// Kill handles of the server's sessions, if anything may shut them down.
-    pub ties: OnceLock<Ties>,
+    pub ties: OnceLock<KillRegistry>,
     /// Lock that serialises state changes.
-    turning: Mutex<()>,
+    state_lock: Mutex<()>,
     /// Set once a reload has removed the server. Its connections are then not kept idle.
     pub retired: AtomicBool,
     /// Per-thread statistics counters.
@@ -150,10 +152,10 @@ impl Server {
         backend: &str,
         id: u32,
         address: ServerAddress,
-        farm: Arc<Farm>,
+        farm: Arc<ServerPool>,
         threads: usize,
     ) -> Self {
-        let lease = lease::Lease::take();
+        let uid_lease = uid::UidLease::take();
         let config = config.into();
         let hostname = match &config.address {
             model::Address::Inet { host: model::Host::Name(name), .. }
@@ -176,17 +178,17 @@ impl Server {
             name: config.name.clone(),
             backend: backend.to_owned(),
             id,
-            uid: lease.number(),
-            _lease: lease,
+            uid: uid_lease.number(),
+            _lease: uid_lease,
             dynamic: false,
             discovered: false,
             start: address.clone(),
-            whereabouts: address::Whereabouts::new(address),
+            current_address: address::AddressCell::new(address),
             port_offset: port_offset(&config.address),
-            anywhere: is_anywhere(&config.address),
+            has_wildcard_address: is_wildcard(&config.address),
             introduces: proxy_protocol::Style::of(&config),
             tlvs: Vec::new(),
-            way: Way::default(),
+            way: TransportOptions::default(),
             farm,
             weight: AtomicU32::new(config.weight),
             admin: AtomicU8::new(maintenance),
@@ -202,9 +204,9 @@ impl Server {
             queued: AtomicU32::new(0),
             queued_max: AtomicU32::new(0),
             idle: AtomicU32::new(0),
-            idle_connections: Shelves::default(),
+            idle_connections: IdlePools::default(),
             offers: Offers::default(),
-            arrivals: Arrivals::default(),
+            arrivals: ReverseConnections::default(),
             last_session: AtomicU64::new(0),
             changed: AtomicU64::new(crate::clock::millis()),
             rotating: AtomicBool::new(false),
@@ -217,12 +219,12 @@ impl Server {
             tracked: ArcSwapOption::empty(),
             trackers: ArcSwap::default(),
             ties: OnceLock::new(),
-            turning: Mutex::new(()),
+            state_lock: Mutex::new(()),
             retired: AtomicBool::new(false),
             counters: Arc::new(PerThread::new(threads)),
             config,
         };
-        server.assume();
+        server.apply_init_state();
         if maintenance == 0 && server.check.as_ref().is_some_and(|check| !check.allows_up()) {
             server.operational.store(Operational::Stopped as u8, Ordering::Relaxed);
         }
@@ -233,7 +235,7 @@ impl Server {
     }
 
     /// Initialises the health counter from `init-state`.
-    fn assume(&self) {
+    fn apply_init_state(&self) {
         let initial = self.config.check.initial;
         if let Some(check) = &self.check {
             check.set_health(|health| health.assume(initial));
@@ -251,7 +253,7 @@ impl Server {
     pub fn reach(&self, dst: Option<SocketAddr>) -> ServerAddress {
         let now = self.address();
         let ServerAddress::Inet(mut address) = now else { return now };
-        if let Some(dst) = dst.filter(|_| self.is_anywhere(&address)) {
+        if let Some(dst) = dst.filter(|_| self.is_wildcard(&address)) {
             address.set_ip(dst.ip());
         }
         if let Some(offset) = self.port_offset.filter(|_| address.port() == 0) {
@@ -263,13 +265,13 @@ impl Server {
     /// Returns whether the server's address or port depends on the client's destination.
     #[inline]
     pub(crate) fn follows_client(&self) -> bool {
-        (self.anywhere || self.port_offset.is_some()) && self.is_by_client()
+        (self.has_wildcard_address || self.port_offset.is_some()) && self.uses_client_destination()
     }
 
     #[cold]
-    fn is_by_client(&self) -> bool {
+    fn uses_client_destination(&self) -> bool {
         let ServerAddress::Inet(address) = self.address() else { return false };
-        self.is_anywhere(&address) || (self.port_offset.is_some() && address.port() == 0)
+        self.is_wildcard(&address) || (self.port_offset.is_some() && address.port() == 0)
     }
 
     /// Returns the offset from the client's destination port, unless a fixed port has been set.
@@ -278,33 +280,33 @@ impl Server {
     }
 
     /// Returns whether the server was configured with a wildcard address and still has one.
-    fn is_anywhere(&self, address: &SocketAddr) -> bool {
-        self.anywhere && address.ip().is_unspecified()
+    fn is_wildcard(&self, address: &SocketAddr) -> bool {
+        self.has_wildcard_address && address.ip().is_unspecified()
     }
 
     /// Returns whether connections carry or depend on client or request data, which restricts their
     /// reuse.
     pub fn is_personal(&self) -> bool {
-        self.presents_client() || self.follows_client() || self.way.is_personal()
+        self.presents_client() || self.follows_client() || self.way.has_dynamic_name()
     }
 
     /// Returns whether connections identify the client, through a PROXY header or their source
     /// address.
     pub(crate) fn presents_client(&self) -> bool {
-        self.introduces.is_some() || self.way.source.is_personal()
+        self.introduces.is_some() || self.way.source.is_client_specific()
     }
 
     /// Returns whether connections carry or depend on per-request data, so that each serves only
     /// one request.
     pub fn is_single_use(&self) -> bool {
         let introduced = |style: proxy_protocol::Style| style.unique_id || !self.tlvs.is_empty();
-        self.introduces.is_some_and(introduced) || self.way.source.is_by_request()
+        self.introduces.is_some_and(introduced) || self.way.source.is_request_specific()
     }
 
     /// Returns the connection route for an exchange.
     #[inline]
     pub(crate) fn route(&self, exchange: &Exchange) -> Route<'_> {
-        self.way.to(self.reach(exchange.dst()), exchange)
+        self.way.route(self.reach(exchange.dst()), exchange)
     }
 
     /// Returns the current concurrency limit, or 0 for none. It scales from `minconn` to `maxconn`
@@ -313,7 +315,7 @@ impl Server {
     pub fn limit(&self) -> u32 {
         let maxconn = self.maxconn.load(Ordering::Relaxed);
         let limit = match self.config.minconn {
-            Some(minconn) if minconn > 0 && minconn < maxconn => self.farm.scaled(minconn, maxconn),
+            Some(minconn) if minconn > 0 && minconn < maxconn => self.farm.dynamic_limit(minconn, maxconn),
             _ => maxconn,
         };
         if limit == 0 { 0 } else { self.throttled(limit) }
@@ -328,7 +330,7 @@ impl Server {
 }
 
 /// Returns whether `address` is a wildcard address.
-fn is_anywhere(address: &model::Address) -> bool {
+fn is_wildcard(address: &model::Address) -> bool {
     let model::Address::Inet { host, .. } = address else { return false };
     match host {
         model::Host::Ip(ip) => ip.is_unspecified(),

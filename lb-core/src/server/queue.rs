@@ -3,7 +3,7 @@
 //! Below the limit, taking a slot costs one atomic operation. The server pool's lock is taken only
 //! to queue a request, or to release a slot while others are queued.
 
-use super::{Farm, Server};
+use super::{Server, ServerPool};
 use crate::clock;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Slot {
     }
 
     /// Releases the slot without dequeuing another request.
-    pub(crate) fn give_back_quietly(mut self) {
+    pub(crate) fn release_without_dispatch(mut self) {
         if let Some(server) = self.server.take() {
             server.served.fetch_sub(1, Ordering::SeqCst);
         }
@@ -65,7 +65,7 @@ pub enum Turn {
 
 /// Identifies the queue that a request waits in.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum QueueId {
     /// The queue of one server.
     Server(Arc<Server>),
     /// The backend's shared queue.
@@ -91,20 +91,20 @@ pub(crate) struct Rank {
 
 /// A queued request's entry.
 #[derive(Debug)]
-pub(crate) struct Waiter {
+pub(crate) struct QueueEntry {
     pub(crate) tell: oneshot::Sender<Turn>,
     start: u32,
 }
 
 /// A queue of requests, sorted by rank.
 #[derive(Debug, Default)]
-pub(crate) struct Line {
-    pub(crate) waiters: BTreeMap<Rank, Waiter>,
+pub(crate) struct Queue {
+    pub(crate) waiters: BTreeMap<Rank, QueueEntry>,
     /// Wrapping count of the requests dequeued from the front.
     advanced: u32,
 }
 
-impl Line {
+impl Queue {
     /// Returns the number of requests dequeued since `rank` was queued, plus one for itself; 0 if
     /// it is not queued.
     pub(crate) fn position(&self, rank: Rank) -> u32 {
@@ -119,55 +119,60 @@ pub(crate) struct Queues {
     /// Latest arrival time in milliseconds, kept monotonic because the threads' clocks differ
     /// slightly.
     now: i64,
-    backend: Line,
+    backend: Queue,
     /// Per-server queues by uid, created on first use.
-    servers: HashMap<usize, Line>,
+    servers: HashMap<usize, Queue>,
 }
 
 impl Queues {
-    pub(crate) fn line(&mut self, place: &Place) -> Option<&mut Line> {
+    pub(crate) fn queue(&mut self, place: &QueueId) -> Option<&mut Queue> {
         match place {
-            Place::Backend => Some(&mut self.backend),
-            Place::Server(server) => self.servers.get_mut(&server.uid),
+            QueueId::Backend => Some(&mut self.backend),
+            QueueId::Server(server) => self.servers.get_mut(&server.uid),
         }
     }
 
     /// Queues a request and returns its rank.
-    pub(crate) fn push(&mut self, place: &Place, priority: Priority, tell: oneshot::Sender<Turn>) -> Rank {
+    pub(crate) fn push(
+        &mut self,
+        place: &QueueId,
+        priority: Priority,
+        sender: oneshot::Sender<Turn>,
+    ) -> Rank {
         self.next_ticket += 1;
         self.now = self.now.max(i64::try_from(clock::millis()).unwrap_or(i64::MAX));
         let due = self.now.saturating_add(i64::from(priority.offset));
         let rank = Rank { class: priority.class, due, ticket: self.next_ticket };
         let line = match place {
-            Place::Backend => &mut self.backend,
-            Place::Server(server) => self.servers.entry(server.uid).or_default(),
+            QueueId::Backend => &mut self.backend,
+            QueueId::Server(server) => self.servers.entry(server.uid).or_default(),
         };
-        line.waiters.insert(rank, Waiter { tell, start: line.advanced });
+        line.waiters.insert(rank, QueueEntry { tell: sender, start: line.advanced });
         rank
     }
 
     /// Drops the empty per-server queues.
-    pub(crate) fn forget_empty(&mut self) {
+    pub(crate) fn remove_empty(&mut self) {
         self.servers.retain(|_, line| !line.waiters.is_empty());
     }
 
     /// Returns the queue that holds the highest-priority request eligible for `server`.
-    pub(crate) fn first(&self, server: &Arc<Server>, takes_any: bool) -> Option<Place> {
-        let first = |line: &Line| line.waiters.first_key_value().map(|(rank, _)| *rank);
+    pub(crate) fn first(&self, server: &Arc<Server>, takes_any: bool) -> Option<QueueId> {
+        let first = |line: &Queue| line.waiters.first_key_value().map(|(rank, _)| *rank);
         let own = self.servers.get(&server.uid).and_then(first);
         let any = if takes_any { first(&self.backend) } else { None };
         match (own, any) {
             (None, None) => None,
-            (Some(own), Some(any)) if any < own => Some(Place::Backend),
-            (None, Some(_)) => Some(Place::Backend),
-            _ => Some(Place::Server(server.clone())),
+            (Some(own), Some(any)) if any < own => Some(QueueId::Backend),
+            (None, Some(_)) => Some(QueueId::Backend),
+            _ => Some(QueueId::Server(server.clone())),
         }
     }
 
     /// Dequeues the first request. Also returns the number of requests dequeued while it waited,
     /// including itself.
-    pub(crate) fn pop(&mut self, place: &Place) -> Option<(Waiter, u32)> {
-        let line = self.line(place)?;
+    pub(crate) fn pop(&mut self, place: &QueueId) -> Option<(QueueEntry, u32)> {
+        let line = self.queue(place)?;
         let (_, waiter) = line.waiters.pop_first()?;
         line.advanced = line.advanced.wrapping_add(1);
         let position = line.advanced.wrapping_sub(waiter.start);
@@ -178,41 +183,46 @@ impl Queues {
 /// A queued request that can await its [`Turn`]. Dropping it leaves the queue.
 #[derive(Debug)]
 pub struct Waiting {
-    farm: Arc<Farm>,
-    place: Place,
+    farm: Arc<ServerPool>,
+    queue: QueueId,
     rank: Rank,
-    told: oneshot::Receiver<Turn>,
+    receiver: oneshot::Receiver<Turn>,
 }
 
 impl Waiting {
-    pub(crate) fn new(farm: Arc<Farm>, place: Place, rank: Rank, told: oneshot::Receiver<Turn>) -> Self {
-        Self { farm, place, rank, told }
+    pub(crate) fn new(
+        farm: Arc<ServerPool>,
+        queue: QueueId,
+        rank: Rank,
+        receiver: oneshot::Receiver<Turn>,
+    ) -> Self {
+        Self { farm, queue, rank, receiver }
     }
 
     /// Returns the server whose queue holds the request, or `None` for the backend's queue.
     pub fn server(&self) -> Option<&Arc<Server>> {
-        match &self.place {
-            Place::Server(server) => Some(server),
-            Place::Backend => None,
+        match &self.queue {
+            QueueId::Server(server) => Some(server),
+            QueueId::Backend => None,
         }
     }
 
     /// Returns the queue position to log if the request gives up: the number dequeued while it
     /// waited, plus one.
     pub fn position(&self) -> u32 {
-        self.farm.position(&self.place, self.rank)
+        self.farm.position(&self.queue, self.rank)
     }
 
     /// Waits until the request is dequeued. Cancel safe.
     pub async fn turn(&mut self) -> Turn {
         // The queue holds the sender until it sends, and `self` keeps the queue alive.
-        (&mut self.told).await.unwrap_or(Turn::Again(0))
+        (&mut self.receiver).await.unwrap_or(Turn::Again(0))
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        // If a slot was assigned meanwhile, dropping `told` passes it on.
-        drop(self.farm.leave(&self.place, self.rank));
+        // If a slot was assigned meanwhile, dropping `receiver` passes it on.
+        drop(self.farm.leave(&self.queue, self.rank));
     }
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 const LEVEL_NOTICE: u8 = 5;
 
-fn say(backend: &Backend, level: u8, line: &str) {
+fn emit(backend: &Backend, level: u8, line: &str) {
     if let Some(logger) = &backend.logger {
         logger.send(level, line.as_bytes());
     }
@@ -14,7 +14,13 @@ fn say(backend: &Backend, level: u8, line: &str) {
 }
 
 /// Logs a change of the server's address or port.
-pub(crate) fn moved(backend: &Backend, server: &Server, from: &ServerAddress, to: SocketAddr, by: &str) {
+pub(crate) fn address_changed(
+    backend: &Backend,
+    server: &Server,
+    from: &ServerAddress,
+    to: SocketAddr,
+    by: &str,
+) {
     let mut changes = Vec::new();
     if from.ip() != Some(to.ip()) {
         let from = from.ip().map_or_else(|| "(none)".to_owned(), |ip| ip.to_string());
@@ -26,17 +32,17 @@ pub(crate) fn moved(backend: &Backend, server: &Server, from: &ServerAddress, to
         changes.push(format!("port changed from '{relative}{}' to '{}'", from.port(), to.port()));
     }
     let line = format!("{}/{}: {} by '{by}'.", backend.name, server.name, changes.join(", "));
-    say(backend, LEVEL_NOTICE, &line);
+    emit(backend, LEVEL_NOTICE, &line);
 }
 
 /// Logs a change of the server's host name.
 pub(crate) fn renamed(backend: &Backend, server: &Server, from: &str, to: &str, by: &str) {
     let line = format!("{}/{} changed its FQDN from {from} to {to} by {by}", backend.name, server.name);
-    say(backend, LEVEL_NOTICE, &line);
+    emit(backend, LEVEL_NOTICE, &line);
 }
 
 /// Logs that the server's name resolves again.
-pub(crate) fn resolves(backend: &Backend, server: &Server) {
+pub(crate) fn resolves_again(backend: &Backend, server: &Server) {
     let title = format!("Server {}/{}", backend.name, server.name);
-    say(backend, LEVEL_NOTICE, &format!("{title} administratively READY thanks to valid DNS answer."));
+    emit(backend, LEVEL_NOTICE, &format!("{title} administratively READY thanks to valid DNS answer."));
 }

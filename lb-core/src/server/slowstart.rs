@@ -9,11 +9,11 @@ use std::time::Duration;
 pub const STEPS: u32 = 16;
 
 /// Minimum interval between weight updates.
-const TICK: Duration = Duration::from_secs(1);
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Server {
     /// Returns the elapsed and total slow start time in seconds, or `None` outside slow start.
-    fn warming(&self) -> Option<(u64, u64)> {
+    fn slow_start_progress(&self) -> Option<(u64, u64)> {
         if Operational::of(self.operational.load(Ordering::Relaxed)) != Operational::Starting {
             return None;
         }
@@ -24,26 +24,26 @@ impl Server {
 
     /// Returns whether the server is in slow start.
     pub fn is_warming(&self) -> bool {
-        self.warming().is_some()
+        self.slow_start_progress().is_some()
     }
 
     /// Returns the current fraction of the server's weight, out of [`STEPS`].
     pub fn warmth(&self) -> u32 {
-        let Some((since, whole)) = self.warming() else { return STEPS };
+        let Some((since, whole)) = self.slow_start_progress() else { return STEPS };
         let parts = (u64::from(STEPS) * since + whole) / whole;
         u32::try_from(parts).unwrap_or(STEPS).clamp(1, STEPS)
     }
 
     /// Returns the milliseconds until the next weight update, or `None` outside slow start.
-    pub(crate) fn warms_in(&self) -> Option<u64> {
-        self.warming()?;
+    pub(crate) fn next_weight_update_in(&self) -> Option<u64> {
+        self.slow_start_progress()?;
         let step = self.config.slowstart? / 20;
-        u64::try_from(step.max(TICK).as_millis()).ok()
+        u64::try_from(step.max(MIN_UPDATE_INTERVAL).as_millis()).ok()
     }
 
     /// Scales a connection limit by the slow start progress, to no less than 1.
     pub(super) fn throttled(&self, limit: u32) -> u32 {
-        match self.warming() {
+        match self.slow_start_progress() {
             Some((since, whole)) if limit > 0 => {
                 let part = u64::from(limit) * (100 * since / whole) / 100;
                 u32::try_from(part).unwrap_or(limit).max(1)

@@ -112,7 +112,7 @@ impl Server {
             self.farm.changed();
             self.farm.dispatch(self);
             if let Some(announcer) = announcer {
-                announcer.look(before);
+                announcer.update_availability(before);
             }
         }
     }

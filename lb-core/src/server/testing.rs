@@ -1,6 +1,6 @@
 //! Servers and proxies for tests.
 
-use super::{Farm, Server, ServerAddress};
+use super::{Server, ServerAddress, ServerPool};
 use crate::proxy::ProxyStats;
 use haproxy_cfg_parser::model;
 use std::sync::Arc;
@@ -38,13 +38,13 @@ pub(crate) fn line(name: &str, weight: u32) -> model::ServerLine {
 /// Creates servers `s1`, `s2`, ... of backend `b` with the given weights. `edit` may modify their
 /// `server` lines.
 pub(crate) fn servers(weights: &[u32], edit: impl Fn(&mut model::ServerLine)) -> Vec<Arc<Server>> {
-    let farm = Farm::new(Arc::new(ProxyStats::new(1)), 0, true);
+    let farm = ServerPool::new(Arc::new(ProxyStats::new(1)), 0, true);
     servers_of(&farm, weights, edit)
 }
 
 /// Like [`servers`], but in an existing server pool.
 pub(crate) fn servers_of(
-    farm: &Arc<Farm>,
+    farm: &Arc<ServerPool>,
     weights: &[u32],
     edit: impl Fn(&mut model::ServerLine),
 ) -> Vec<Arc<Server>> {

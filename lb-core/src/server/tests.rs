@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use super::admission::enter;
+use super::admission::admit_with;
 use super::*;
 use crate::balance::Balance;
 use crate::proxy::ProxyStats;
@@ -22,7 +22,7 @@ impl Bench {
         // Simulate other active sessions; without any, the balancer lets new requests bypass the
         // queue.
         stats.current.store(1000, Ordering::Relaxed);
-        let farm = Farm::new(stats.clone(), 0, true);
+        let farm = ServerPool::new(stats.clone(), 0, true);
         let servers = testing::servers_of(&farm, &vec![1; count], edit);
         let mut proxy = testing::proxy();
         proxy.balance = Some(model::Balance { algorithm, args: vec![], expr: None, place: testing::place() });
@@ -32,7 +32,7 @@ impl Bench {
 
     fn enter(&self, direct: Option<usize>) -> Admission {
         let direct = direct.map(|index| &self.servers[index]);
-        enter(&self.balance, &self.servers, || None, direct, None, true, self.priority)
+        admit_with(&self.balance, &self.servers, || None, direct, None, true, self.priority)
     }
 
     fn slot(&self) -> Slot {
@@ -92,7 +92,7 @@ fn the_oldest_of_both_queues_goes_first() {
 }
 
 #[test]
-fn the_port_is_the_clients_until_one_is_named() {
+fn client_port_is_used_until_a_port_is_set() {
     let edit = |ip: std::net::IpAddr| {
         move |line: &mut model::ServerLine| {
             line.address = model::Address::Inet { host: model::Host::Ip(ip), ports: (0, 0), offset: None };
@@ -113,7 +113,7 @@ fn the_port_is_the_clients_until_one_is_named() {
 }
 
 #[test]
-fn one_that_leaves_loses_nothing() {
+fn aborted_request_passes_its_slot_on() {
     let bench = Bench::new("roundrobin", 1, |line| line.maxconn = Some(1));
     let slot = bench.slot();
     let (first, mut second, third) = (bench.wait(None), bench.wait(None), bench.wait(None));
@@ -138,13 +138,20 @@ fn a_full_queue_refuses_or_redispatches() {
     let _slot = bench.slot();
     let _waiting = bench.wait(Some(0));
     assert!(matches!(bench.enter(Some(0)), Admission::Slot(slot) if slot.server().unwrap().name == "s2"));
-    let direct =
-        enter(&bench.balance, &bench.servers, || None, Some(&bench.servers[0]), None, false, bench.priority);
+    let direct = admit_with(
+        &bench.balance,
+        &bench.servers,
+        || None,
+        Some(&bench.servers[0]),
+        None,
+        false,
+        bench.priority,
+    );
     assert!(matches!(direct, Admission::Refused(Refusal::QueueFull)));
 }
 
 #[test]
-fn a_server_that_goes_down_sends_its_queue_away() {
+fn queue_of_a_failed_server_is_redispatched() {
     let bench = Bench::new("roundrobin", 2, |line| line.maxconn = Some(1));
     let _slots = (bench.slot(), bench.slot());
     let mut waiting = bench.wait(Some(0));
@@ -154,7 +161,7 @@ fn a_server_that_goes_down_sends_its_queue_away() {
 }
 
 #[test]
-fn one_that_comes_up_takes_from_the_backend() {
+fn recovered_server_serves_the_backend_queue() {
     let bench = Bench::new("roundrobin", 2, |line| line.maxconn = Some(1));
     bench.servers[1].set_operational(Operational::Stopped);
     let _slot = bench.slot();
@@ -176,7 +183,7 @@ fn a_raised_limit_is_used_at_once() {
 #[test]
 fn minconn_grows_with_the_load() {
     let stats = Arc::new(ProxyStats::new(1));
-    let farm = Farm::new(stats.clone(), 100, false);
+    let farm = ServerPool::new(stats.clone(), 100, false);
     let servers = testing::servers_of(&farm, &[1], |line| {
         line.minconn = Some(5);
         line.maxconn = Some(50);
@@ -281,7 +288,7 @@ fn threads_share_slots() {
 /// `set-priority-class` and `set-priority-offset`: lower classes go first, then earlier arrival
 /// time plus offset.
 #[test]
-fn turns_go_by_class_and_then_by_time() {
+fn queue_is_ordered_by_class_then_time() {
     let mut bench = Bench::new("roundrobin", 1, |line| line.maxconn = Some(1));
     let mut slot = Some(bench.slot());
     let mut waiting = Vec::new();
@@ -315,7 +322,7 @@ fn turns_go_by_class_and_then_by_time() {
 
 /// `init-state` sets a server's health at startup and when it leaves maintenance.
 #[test]
-fn servers_begin_as_their_lines_say() {
+fn init_state_applies_at_start_and_after_maintenance() {
     use model::InitState::{Down, FullyDown, FullyUp, Up};
     for (initial, state, failures) in [
         (FullyUp, Operational::Running, 3),

@@ -3,9 +3,9 @@
 use super::health::{active, code, duration, enabled, info, result};
 use super::row::Row;
 use super::value::{Tags, Value};
-use crate::check::shown;
+use crate::check::status_text;
 use crate::clock;
-use crate::permit::Entrance;
+use crate::lease::FrontendState;
 use crate::proxy::{Backend, Frontend, Listener, ProxyCounters, ProxyStats};
 use crate::server::{Operational, Server, ServerAddress, admin};
 use crate::thread::PerThread;
@@ -195,15 +195,15 @@ pub(super) fn status(server: &Server) -> String {
             format!("MAINT (via {}/{})", tracked.backend, tracked.name)
         }
         _ if bits & admin::MAINT != 0 => "MAINT".into(),
-        _ => shown(server),
+        _ => status_text(server),
     }
 }
 
-fn entrance(frontend: &Frontend) -> &'static str {
+fn frontend_status(frontend: &Frontend) -> &'static str {
     match frontend.gate.get() {
-        Entrance::Open => "OPEN",
-        Entrance::Paused => "PAUSED",
-        Entrance::Shut => "STOP",
+        FrontendState::Open => "OPEN",
+        FrontendState::Paused => "PAUSED",
+        FrontendState::Shut => "STOP",
     }
 }
 
@@ -242,7 +242,7 @@ fn protocol(listener: &Listener) -> &'static str {
 }
 
 /// Returns a per-protocol frontend counter, or 0 if the frontend does not use that protocol.
-fn spoken(frontend: &Frontend, speaks: bool, count: fn(&ProxyCounters) -> u64) -> Value {
+fn protocol_count(frontend: &Frontend, speaks: bool, count: fn(&ProxyCounters) -> u64) -> Value {
     Value::U64(if speaks { frontend.stats.counters.sum(count) } else { 0 })
 }
 
@@ -283,8 +283,8 @@ pub static COLUMNS: &[Column] = &[
     counter!("wretr", "Connections tried again", c => c.wretr.get(), b s),
     counter!("wredis", "Requests sent to another server after a failure", c => c.wredis.get(), b s),
     column("status", b"SGP", "State: OPEN, UP, DOWN, MAINT, DRAIN, no check")
-        .f(|f| Value::Str(entrance(f).into())).b(|b| Value::Str(backend_status(b).into())).s(|_, s| text(&status(s)))
-        .l(|f, _| Value::Str(entrance(f).into())),
+        .f(|f| Value::Str(frontend_status(f).into())).b(|b| Value::Str(backend_status(b).into())).s(|_, s| text(&status(s)))
+        .l(|f, _| Value::Str(frontend_status(f).into())),
     column("weight", b"MaP", "Weight in use")
         .b(|b| Value::U32(b.balance.in_use(&b.servers.load()).2)).s(|_, s| Value::U32(s.weight.load(Relaxed))),
     column("act", b"SGP", "Active servers that can be used; 1 for an active server")
@@ -409,13 +409,13 @@ pub static COLUMNS: &[Column] = &[
     column("agg_server_check_status", b"MGP", "Servers by state, for Prometheus; deprecated"),
     column("agg_check_status", b"MGP", "Servers by result of the last health check, for Prometheus"),
     column("srid", b"MGP", "Revision of the server's configuration"),
-    column("sess_other", b"MCP", "Sessions of any other protocol").f(|f| spoken(f, f.mode != Mode::Http, |c| c.sess_tot.get())),
-    column("h1sess", b"MCP", "Sessions of HTTP/1").f(|f| spoken(f, f.mode == Mode::Http, |c| c.sess_tot.get() - c.h2sess.get())),
-    column("h2sess", b"MCP", "Sessions of HTTP/2").f(|f| spoken(f, f.mode == Mode::Http, |c| c.h2sess.get())),
+    column("sess_other", b"MCP", "Sessions of any other protocol").f(|f| protocol_count(f, f.mode != Mode::Http, |c| c.sess_tot.get())),
+    column("h1sess", b"MCP", "Sessions of HTTP/1").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.sess_tot.get() - c.h2sess.get())),
+    column("h2sess", b"MCP", "Sessions of HTTP/2").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.h2sess.get())),
     column("h3sess", b"MCP", "Sessions of HTTP/3"),
     column("req_other", b"MCP", "Requests of any other protocol"),
-    column("h1req", b"MCP", "Requests of HTTP/1").f(|f| spoken(f, f.mode == Mode::Http, |c| c.req_tot.get() - c.h2req.get())),
-    column("h2req", b"MCP", "Requests of HTTP/2").f(|f| spoken(f, f.mode == Mode::Http, |c| c.h2req.get())),
+    column("h1req", b"MCP", "Requests of HTTP/1").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.req_tot.get() - c.h2req.get())),
+    column("h2req", b"MCP", "Requests of HTTP/2").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.h2req.get())),
     column("h3req", b"MCP", "Requests of HTTP/3"),
     column("proto", b"CNS", "Protocol").l(|_, l| Value::Str(protocol(l).into())),
     column("priv_idle_cur", b"MGP", "Idle connections bound to one session"),

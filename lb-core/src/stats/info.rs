@@ -65,7 +65,7 @@ fn none(_: &Source<'_>) -> Value {
 }
 
 /// Reader for fields that are always 0 in lb, such as the number of forwarded logs.
-fn never(_: &Source<'_>) -> Value {
+fn zero(_: &Source<'_>) -> Value {
     Value::U32(0)
 }
 
@@ -91,14 +91,14 @@ fn sum(of_threads: &AtomicU64) -> Value {
 
 /// Returns 0 if no listener uses TLS. Otherwise there is no value, because the TLS library does not
 /// report its session cache lookups.
-fn looked_up(source: &Source<'_>) -> Value {
+fn ssl_cache_lookups(source: &Source<'_>) -> Value {
     let is_asked = source.plan.binds.iter().any(|spec| spec.listener.tls.is_some());
     if is_asked { Value::None } else { Value::U32(0) }
 }
 
 /// Counts connected peers. They also count as active, because lb starts the handshake as soon as it
 /// connects.
-fn greeted(source: &Source<'_>) -> Value {
+fn connected_peers(source: &Source<'_>) -> Value {
     let peers = source.plan.peers.iter().flat_map(|section| &section.peers);
     Value::u32(peers.filter(|peer| peer.state().open > 0).count() as u64)
 }
@@ -122,7 +122,7 @@ pub static FIELDS: &[Field] = &[
     field("Memmax_MB", b"CLP", "Limit of memory in megabytes, 0 for none", |_| sum(&live().memory)),
     field("PoolAlloc_MB", b"MGP", "Memory of buffers for exchanges, in megabytes", |_| megabytes(&live().threads.buffers)),
     field("PoolUsed_MB", b"MGP", "Memory of buffers that exchanges use, in megabytes", |_| megabytes(&live().threads.lent)),
-    field("PoolFailed", b"MCP", "Buffers that could not be had; lb ends where there is no memory", never),
+    field("PoolFailed", b"MCP", "Buffers that could not be had; lb ends where there is no memory", zero),
     field("Ulimit-n", b"CLP", "Limit of open files", |s| Value::U32(s.process.files.load(Ordering::Relaxed))),
     field("Maxsock", b"CLP", "Limit of sockets", |s| Value::U32(s.process.files.load(Ordering::Relaxed))),
     field("Maxconn", b"CLP", "Limit of client connections now", |s| Value::U32(s.plan.connections.max())),
@@ -150,11 +150,11 @@ pub static FIELDS: &[Field] = &[
     field("SslFrontendSessionReuse_pct", b"MGP", "Share of TLS sessions of clients that were resumed, in percent", resumed),
     field("SslBackendKeyRate", b"MRP", "TLS keys made for servers over the last second", |s| Value::u32(s.plan.tls_keys[1].read())),
     field("SslBackendMaxKeyRate", b"MMP", "Highest SslBackendKeyRate", |s| Value::u32(s.plan.tls_keys[1].highest())),
-    field("SslCacheLookups", b"MCP", "Look-ups in the cache of TLS sessions", looked_up),
-    field("SslCacheMisses", b"MCP", "Look-ups in the cache of TLS sessions that found nothing", looked_up),
+    field("SslCacheLookups", b"MCP", "Look-ups in the cache of TLS sessions", ssl_cache_lookups),
+    field("SslCacheMisses", b"MCP", "Look-ups in the cache of TLS sessions that found nothing", ssl_cache_lookups),
     field("CompressBpsIn", b"MRP", "Bytes given to compression over the last second", |_| sum(&live().threads.compressing)),
     field("CompressBpsOut", b"MRP", "Bytes that compression made of them over the last second", |_| sum(&live().threads.compressed)),
-    field("CompressBpsRateLim", b"CLP", "Limit of CompressBpsOut, 0 for none", never),
+    field("CompressBpsRateLim", b"CLP", "Limit of CompressBpsOut, 0 for none", zero),
     field("ZlibMemUsage", b"MGP", "Memory of compression, in bytes", none),
     field("MaxZlibMemUsage", b"CLP", "Limit of the memory of compression, in bytes, 0 for none", none),
     field("Tasks", b"MGP", "Tasks, sleeping ones included", |_| sum(&live().threads.tasks)),
@@ -166,10 +166,10 @@ pub static FIELDS: &[Field] = &[
     field("Jobs", b"MGP", "Connections and listeners", |s| {
         Value::u32(u64::from(s.plan.connections.current()) + s.plan.binds.len() as u64)
     }),
-    field("Unstoppable Jobs", b"MGP", "Jobs that a soft stop does not wait for", never),
+    field("Unstoppable Jobs", b"MGP", "Jobs that a soft stop does not wait for", zero),
     field("Listeners", b"MGP", "Addresses listened on", |s| Value::u32(s.plan.binds.len() as u64)),
-    field("ActivePeers", b"MGP", "Peers that are connected and verified", greeted),
-    field("ConnectedPeers", b"MGP", "Peers that are connected", greeted),
+    field("ActivePeers", b"MGP", "Peers that are connected and verified", connected_peers),
+    field("ConnectedPeers", b"MGP", "Peers that are connected", connected_peers),
     field("DroppedLogs", b"MGP", "Log messages that could not be sent", |_| Value::u32(live().dropped_logs.load(Ordering::Relaxed))),
     field("BusyPolling", b"MGP", "1 when threads poll without sleeping", |_| Value::U32(0)),
     field("FailedResolutions", b"MGP", "Names that did not resolve at run time", |_| sum(&live().unresolved)),
@@ -177,7 +177,7 @@ pub static FIELDS: &[Field] = &[
     field("TotalSplicedBytesOut", b"MGP", "Bytes sent through pipes", |_| large(&live().spliced)),
     field("BytesOutRate", b"MRP", "Bytes sent to clients over the last second", |_| large(&live().threads.sent)),
     field("DebugCommandsIssued", b"MGP", "Debugging commands that were given", |_| Value::U32(0)),
-    field("CumRecvLogs", b"MCP", "Log messages received for forwarding", never),
+    field("CumRecvLogs", b"MCP", "Log messages received for forwarding", zero),
     field("Build info", b"POS", "The exact version", |s| text(&s.process.version)),
     field("Memmax_bytes", b"CLP", "Limit of memory in bytes, 0 for none", |_| Value::U64(live().memory.load(Ordering::Relaxed) << 20)),
     field("PoolAlloc_bytes", b"MGP", "Memory of buffers for exchanges, in bytes", |_| large(&live().threads.buffers)),
@@ -189,10 +189,10 @@ pub static FIELDS: &[Field] = &[
     field("TotalWarnings", b"MCP", "Warnings since the start, those of the configuration included", |s| Value::U32(s.process.warnings.load(Ordering::Relaxed) + crate::process::live().warnings.load(Ordering::Relaxed))),
     field("MaxconnReached", b"MCP", "How often Maxconn was reached", |_| sum(&live().full)),
     field("BootTime_ms", b"MDP", "Time from the start to being ready, in milliseconds", |_| sum(&live().boot)),
-    field("Niced_tasks", b"MGP", "Tasks of another priority that are ready to run", never),
+    field("Niced_tasks", b"MGP", "Tasks of another priority that are ready to run", zero),
     field("CurrStreams", b"MGP", "Streams now", |_| large(&live().threads.streams)),
     field("CumStreams", b"MGP", "Streams since the start", |_| large(&live().threads.begun)),
-    field("BlockedTrafficWarnings", b"MGP", "Warnings of blocked traffic", never),
+    field("BlockedTrafficWarnings", b"MGP", "Warnings of blocked traffic", zero),
     field("PatternsAdded", b"MCP", "Patterns added to ACLs and maps", none),
     field("PatternsFreed", b"MCP", "Patterns removed from ACLs and maps", none),
     field("NbThreadGroups", b"MGP", "Groups of threads, always 1", |_| Value::U32(1)),

@@ -13,12 +13,14 @@ mod resolvers;
 mod row;
 mod value;
 
+#[doc(hidden)]
+pub use crate::compat::stats::*;
 pub use column::{COLUMNS, Column};
 pub use info::{FIELDS, Field, Source};
 pub use print::{Style, json_text, print_info, print_stat};
 pub use process::Process;
 pub use resolvers::print_resolvers;
-pub use row::{Only, Row, Walk, rows};
+pub use row::{Row, RowFilter, Walk, rows};
 pub use value::{Tags, Value};
 
 #[cfg(test)]

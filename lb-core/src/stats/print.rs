@@ -2,7 +2,7 @@
 
 use super::column::COLUMNS;
 use super::info::{FIELDS, Source};
-use super::row::{Only, Row, Walk, rows};
+use super::row::{Row, RowFilter, Walk, rows};
 use super::value::{Tags, Value};
 use super::{Process, column};
 use crate::plan::Plan;
@@ -26,7 +26,7 @@ pub struct Style {
 }
 
 /// Returns the complete output of `show stat`.
-pub fn print_stat(plan: &Plan, only: Only, style: Style) -> String {
+pub fn print_stat(plan: &Plan, only: RowFilter, style: Style) -> String {
     let mut out = String::new();
     begin_stat(style, &mut out);
     for (at, row) in rows(plan, only).iter().enumerate() {
@@ -159,14 +159,14 @@ fn json_row(row: &Row<'_>, style: Style) -> String {
                 row.proxy_id(),
                 row.id()
             );
-            json((&head, NUMBER), (at, column.name), column.tags, &value, column.doc, style)
+            json((&head, PROCESS_NUM), (at, column.name), column.tags, &value, column.doc, style)
         })
         .collect();
     format!("[{}]", fields.join(","))
 }
 
 /// The JSON `processNum` member, which is always 1.
-const NUMBER: &str = "\"processNum\":1,";
+const PROCESS_NUM: &str = "\"processNum\":1,";
 
 /// Formats one field as a JSON object. `head` and `behind` are extra members placed before and
 /// after `field`.
@@ -239,7 +239,7 @@ pub fn print_info(plan: &Plan, process: &Process, style: Style) -> String {
     if style.json {
         let fields: Vec<_> = fields()
             .map(|(at, field, value)| {
-                json(("", NUMBER), (at, field.name), field.tags, &value, field.doc, style)
+                json(("", PROCESS_NUM), (at, field.name), field.tags, &value, field.doc, style)
             })
             .collect();
         let _ = writeln!(out, "[{}]", fields.join(","));

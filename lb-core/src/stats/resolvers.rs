@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 /// The definition of one nameserver counter.
 #[derive(Debug)]
-pub(super) struct Number {
+pub(super) struct NameserverCounter {
     /// The name in `show stat` and Prometheus output.
     pub(super) name: &'static str,
     /// The description of the counter.
@@ -18,14 +18,14 @@ pub(super) struct Number {
     counter: &'static str,
 }
 
-const fn number(name: &'static str, doc: &'static str) -> Number {
-    Number { name, doc, counter: name }
+const fn number(name: &'static str, doc: &'static str) -> NameserverCounter {
+    NameserverCounter { name, doc, counter: name }
 }
 
 /// All nameserver counters in HAProxy's order.
-pub(super) static NUMBERS: &[Number] = &[
+pub(super) static COUNTERS: &[NameserverCounter] = &[
     number("sent", "Questions sent"),
-    Number { name: "send_error", doc: "Questions that could not be sent", counter: "snd_error" },
+    NameserverCounter { name: "send_error", doc: "Questions that could not be sent", counter: "snd_error" },
     number("valid", "Valid answers"),
     number("update", "Answers that gave a server another address"),
     number("cname", "Answers with other names only"),
@@ -41,7 +41,7 @@ pub(super) static NUMBERS: &[Number] = &[
     number("outdated", "Answers that came late"),
 ];
 
-impl Number {
+impl NameserverCounter {
     /// Returns this counter's value for `server`.
     pub(super) fn read(&self, server: &Nameserver) -> u64 {
         let all = server.counters.all();
@@ -65,7 +65,7 @@ pub fn print_resolvers(plan: &Plan, style: Style) -> String {
             ("id", OWN, text(&server.name), "The name server"),
             ("pid", OWN, text(&section.config.name), "Its section"),
         ];
-        let numbers = NUMBERS.iter().map(|one| (one.name, COUNTED, Value::U64(one.read(server)), one.doc));
+        let numbers = COUNTERS.iter().map(|one| (one.name, COUNTED, Value::U64(one.read(server)), one.doc));
         names.into_iter().chain(numbers).enumerate().collect::<Vec<_>>()
     };
     let mut out = String::new();
@@ -83,7 +83,7 @@ pub fn print_resolvers(plan: &Plan, style: Style) -> String {
     }
     if !style.typed {
         out.push_str("# id,pid,");
-        NUMBERS.iter().for_each(|one| out.extend([one.name, ","]));
+        COUNTERS.iter().for_each(|one| out.extend([one.name, ","]));
         out.push('\n');
     }
     for (section, server) in nameservers(plan) {
@@ -128,7 +128,7 @@ mod tests {
         let first = "[[{\"field\":{\"pos\":0,\"name\":\"id\"},\"tags\":{\"origin\":\"Config\",\"nature\":\"Gauge\",\
                      \"scope\":\"Process\"},\"value\":{\"type\":\"str\",\"value\":\"d\"}},";
         assert!(print(false, true).starts_with(first), "{}", print(false, true));
-        assert!(NUMBERS.iter().all(|one| {
+        assert!(COUNTERS.iter().all(|one| {
             plan.resolvers[0].nameservers[0].counters.all().iter().any(|(name, _)| *name == one.counter)
         }));
     }

@@ -78,7 +78,7 @@ impl Row<'_> {
 /// A row filter, from the `show stat` arguments `{<proxy>|<iid>} <type> <sid>`, `up` and
 /// `no-maint`.
 #[derive(Clone, Copy, Debug)]
-pub struct Only {
+pub struct RowFilter {
     /// The proxy ID to select, or `None` for all proxies.
     pub proxy: Option<u32>,
     /// Bitmask of the row types to select.
@@ -91,13 +91,13 @@ pub struct Only {
     pub no_maint: bool,
 }
 
-impl Default for Only {
+impl Default for RowFilter {
     fn default() -> Self {
         Self { proxy: None, kinds: u32::MAX, server: None, up: false, no_maint: false }
     }
 }
 
-impl Only {
+impl RowFilter {
     /// Returns true if `row` passes the filter.
     pub fn wants(&self, row: &Row<'_>) -> bool {
         if self.kinds & 1 << row.kind() == 0 || self.proxy.is_some_and(|id| id != row.proxy_id()) {
@@ -124,7 +124,7 @@ impl Only {
 pub struct Walk {
     /// Snapshot of the backends, taken when the cursor was created.
     backends: Arc<Roster>,
-    sides: Vec<Side>,
+    sides: Vec<ProxySide>,
     at: usize,
     /// Index of the next server or listener within the current proxy.
     next: usize,
@@ -132,7 +132,7 @@ pub struct Walk {
 
 /// The frontend or backend side of a proxy, as an index into the corresponding list.
 #[derive(Clone, Copy, Debug)]
-enum Side {
+enum ProxySide {
     Frontend(usize),
     Backend(usize),
 }
@@ -147,24 +147,24 @@ impl Walk {
             if section.kind.is_frontend()
                 && plan.frontends.get(front).is_some_and(|one| one.name == section.name)
             {
-                sides.push(Side::Frontend(front));
+                sides.push(ProxySide::Frontend(front));
                 front += 1;
             }
             if section.kind.is_backend() && backends.get(back).is_some_and(|one| one.name == section.name) {
-                sides.push(Side::Backend(back));
+                sides.push(ProxySide::Backend(back));
                 back += 1;
             }
         }
         // Append the proxies that are not in the configuration, such as backends added at runtime.
-        sides.extend((front..plan.frontends.len()).map(Side::Frontend));
-        sides.extend((back..backends.len()).map(Side::Backend));
+        sides.extend((front..plan.frontends.len()).map(ProxySide::Frontend));
+        sides.extend((back..backends.len()).map(ProxySide::Backend));
         Self { sides, backends, at: 0, next: 0 }
     }
 
     /// Returns the next row. `plan` must be the plan for which the cursor was created.
     pub fn next<'a>(&mut self, plan: &'a Plan) -> Option<Row<'a>> {
         match *self.sides.get(self.at)? {
-            Side::Frontend(index) => {
+            ProxySide::Frontend(index) => {
                 let frontend = plan.frontends.get(index)?;
                 let mut listeners = frontend.listeners.iter().filter_map(Weak::upgrade);
                 let mut counted = listeners.by_ref().filter(|listener| listener.stats.is_some());
@@ -180,7 +180,7 @@ impl Walk {
                 }
                 row
             }
-            Side::Backend(index) => {
+            ProxySide::Backend(index) => {
                 let backend = Arc::clone(self.backends.get(index)?);
                 let server = backend.servers.load().get(self.next).cloned();
                 if let Some(server) = server {
@@ -195,7 +195,7 @@ impl Walk {
 }
 
 /// Returns the rows of `plan` that pass the filter, in order.
-pub fn rows(plan: &Plan, only: Only) -> Vec<Row<'_>> {
+pub fn rows(plan: &Plan, only: RowFilter) -> Vec<Row<'_>> {
     let mut walk = Walk::new(plan);
     std::iter::from_fn(|| walk.next(plan)).filter(|row| only.wants(row)).collect()
 }

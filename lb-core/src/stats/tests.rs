@@ -5,7 +5,7 @@ use crate::balance::Balance;
 use crate::check::Announcer;
 use crate::compile::{Plan, Variables, check_settings};
 use crate::proxy::{Backend, Backends, Frontend, Logging, ProxyStats, RetryOn, Rules};
-use crate::server::{Farm, Lineup, Server, ServerAddress, testing};
+use crate::server::{Server, ServerAddress, ServerList, ServerPool, testing};
 use crate::thread::{Limit, RateLimit};
 use haproxy_cfg_parser::model;
 use std::collections::{BTreeSet, HashMap};
@@ -65,7 +65,7 @@ fn backend(
     lines: Vec<model::ServerLine>,
 ) -> Arc<Backend> {
     let stats = Arc::new(ProxyStats::new(1));
-    let farm = Farm::new(stats.clone(), fullconn, false);
+    let farm = ServerPool::new(stats.clone(), fullconn, false);
     let servers: Vec<_> = lines
         .into_iter()
         .zip(1u32..)
@@ -77,7 +77,7 @@ fn backend(
             Arc::new(Server::new(line, name, sid, address, farm.clone(), 1))
         })
         .collect();
-    let lineup = Arc::new(Lineup::new(servers.clone()));
+    let lineup = Arc::new(ServerList::new(servers.clone()));
     let announcer = Announcer {
         kind: "backend",
         name: name.into(),
@@ -222,7 +222,7 @@ pub(crate) fn plan() -> Arc<Plan> {
         outlets: vec![],
         backends: Arc::new(Backends::new(backends)),
         checks: check_settings(&model::Config::default(), &crate::testing::options(None)),
-        follows: vec![],
+        tracking: vec![],
         variables: Variables::default(),
         config: Arc::new(model::Config {
             proxies: [
@@ -237,10 +237,10 @@ pub(crate) fn plan() -> Arc<Plan> {
         }),
         saved: Default::default(),
         pinned: Default::default(),
-        named: Default::default(),
+        referenced_backends: Default::default(),
         directory: Default::default(),
         revised: tokio::sync::watch::Sender::new(()),
-        entrances: tokio::sync::watch::Sender::new(()),
+        frontend_changes: tokio::sync::watch::Sender::new(()),
         permit: Default::default(),
         permits: Default::default(),
         generation: 0,
@@ -281,9 +281,9 @@ const NOT_COUNTED: &[&str] = &[
 const TIMED: &[&str] = &["lastchg"];
 
 #[test]
-fn values_are_haproxys() {
+fn values_match_haproxy() {
     let style = Style { private: true, ..Style::default() };
-    let ours = print_stat(&plan(), Only::default(), style);
+    let ours = print_stat(&plan(), RowFilter::default(), style);
     let table = |text: &str| -> Vec<Vec<String>> {
         text.lines().map(|line| line.trim_start_matches("# ").split(',').map(Into::into).collect()).collect()
     };
@@ -319,9 +319,9 @@ const NEWER: [&str; 5] = [
 ];
 
 #[test]
-fn typed_lines_are_haproxys() {
+fn typed_lines_match_haproxy() {
     let style = Style { typed: true, private: true, ..Style::default() };
-    let ours = print_stat(&plan(), Only::default(), style);
+    let ours = print_stat(&plan(), RowFilter::default(), style);
     let theirs: BTreeSet<String> = include_str!("testdata/stat-2.6.12.typed").lines().map(shape).collect();
     for line in ours.lines() {
         let newer = NEWER.iter().any(|end| line.ends_with(end));
@@ -354,13 +354,13 @@ fn columns_are_described_and_unique() {
 
 #[test]
 fn users_do_not_see_addresses() {
-    let text = print_stat(&plan(), Only::default(), Style::default());
+    let text = print_stat(&plan(), RowFilter::default(), Style::default());
     assert!(!text.contains("127.0.0.1") && !text.contains("c1") && !text.contains("roundrobin"));
 }
 
 #[test]
 fn rows_are_selected() {
-    let names = |only: Only| -> Vec<String> {
+    let names = |only: RowFilter| -> Vec<String> {
         let plan = plan();
         rows(&plan, only)
             .iter()
@@ -368,17 +368,20 @@ fn rows_are_selected() {
             .collect()
     };
     let all = ["F20", "S31", "S32", "S33", "B30", "S41", "S42", "B40", "F50", "S51", "B50"];
-    assert_eq!(names(Only::default()), all);
-    assert_eq!(names(Only { proxy: Some(3), kinds: 4, ..Only::default() }), ["S31", "S32", "S33"]);
-    assert_eq!(names(Only { server: Some(3), kinds: 4, ..Only::default() }), ["S33"]);
-    assert_eq!(names(Only { up: true, proxy: Some(3), ..Only::default() }), ["S31", "S32", "B30"]);
-    assert_eq!(names(Only { no_maint: true, proxy: Some(3), ..Only::default() }), ["S31", "S32", "B30"]);
+    assert_eq!(names(RowFilter::default()), all);
+    assert_eq!(names(RowFilter { proxy: Some(3), kinds: 4, ..RowFilter::default() }), ["S31", "S32", "S33"]);
+    assert_eq!(names(RowFilter { server: Some(3), kinds: 4, ..RowFilter::default() }), ["S33"]);
+    assert_eq!(names(RowFilter { up: true, proxy: Some(3), ..RowFilter::default() }), ["S31", "S32", "B30"]);
+    assert_eq!(
+        names(RowFilter { no_maint: true, proxy: Some(3), ..RowFilter::default() }),
+        ["S31", "S32", "B30"]
+    );
 }
 
 #[test]
 fn json_has_haproxys_shape() {
     let style = Style { json: true, ..Style::default() };
-    let text = print_stat(&plan(), Only { proxy: Some(2), ..Only::default() }, style);
+    let text = print_stat(&plan(), RowFilter { proxy: Some(2), ..RowFilter::default() }, style);
     let first = "[[{\"objType\":\"Frontend\",\"proxyId\":2,\"id\":0,\"field\":{\"pos\":0,\"name\":\"pxname\"},\
                  \"processNum\":1,\"tags\":{\"origin\":\"Key\",\"nature\":\"Name\",\"scope\":\"Service\"},\
                  \"value\":{\"type\":\"str\",\"value\":\"fe\"}},";
@@ -401,7 +404,7 @@ fn info_has_haproxys_lines_in_its_order() {
 }
 
 #[test]
-fn info_has_what_hatop_reads() {
+fn info_has_the_fields_hatop_needs() {
     let text = print_info(&plan(), &process(), Style::default());
     let names: BTreeSet<&str> =
         text.lines().filter_map(|line| line.split_once(": ")).map(|(name, _)| name).collect();

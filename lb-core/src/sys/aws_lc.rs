@@ -27,7 +27,7 @@ const NO_LEVEL: &str = "this build's TLS library cannot measure the security of 
 const NO_CLIENT_LIST: &str = "this build's TLS library cannot have signature algorithms for clients' certificates alone; write `sigalgs`";
 
 /// TLS keywords that this library does not support, with the error message for each.
-pub(crate) const LACKS: &[(&str, &str)] = &[
+pub(crate) const UNSUPPORTED_KEYWORDS: &[(&str, &str)] = &[
     ("client-sigalgs", NO_CLIENT_LIST),
     ("ssl-default-bind-client-sigalgs", NO_CLIENT_LIST),
     ("ssl-default-server-client-sigalgs", NO_CLIENT_LIST),
@@ -48,7 +48,7 @@ pub(crate) const OPTIONS: SslOptions =
     SslOptions::from_bits_retain(openssl_sys::SSL_OP_IGNORE_UNEXPECTED_EOF as u32);
 
 /// Options that enforce the server's cipher preference.
-pub(crate) const OWN_ORDER: SslOptions = SslOptions::CIPHER_SERVER_PREFERENCE;
+pub(crate) const SERVER_CIPHER_ORDER: SslOptions = SslOptions::CIPHER_SERVER_PREFERENCE;
 
 /// Empty, because AWS-LC's session tickets are always reusable.
 pub(crate) const REUSABLE_TICKETS: SslOptions = SslOptions::empty();
@@ -69,7 +69,7 @@ pub(crate) fn add_to_chain(context: &mut SslContextBuilder, authority: &X509Ref)
 }
 
 /// Sets the CA store used to verify peer certificates.
-pub(crate) fn set_authorities(context: &mut SslContextBuilder, store: X509Store) -> Result<(), ErrorStack> {
+pub(crate) fn set_ca_store(context: &mut SslContextBuilder, store: X509Store) -> Result<(), ErrorStack> {
     // SAFETY: both pointers are valid, and the context takes its own reference.
     let done = unsafe { openssl_sys::SSL_CTX_set1_verify_cert_store(context.as_ptr(), store.as_ptr()) };
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
@@ -105,7 +105,7 @@ pub(crate) fn set_lifetime(context: &mut SslContextBuilder, seconds: i64) {
 }
 
 /// Sends clients the signed certificate timestamps (SCTs), if there is exactly one list.
-pub(crate) fn show_timestamps(
+pub(crate) fn set_sct_lists(
     context: &mut SslContextBuilder,
     lists: Vec<(X509, Vec<u8>)>,
 ) -> Result<(), ErrorStack> {
@@ -202,14 +202,14 @@ pub(crate) fn set_early_data(session: &mut SslRef, most: u32) -> Result<(), Erro
 }
 
 /// Returns whether the server accepted the early data.
-pub(crate) fn took_early_data(session: &SslRef) -> bool {
+pub(crate) fn early_data_accepted(session: &SslRef) -> bool {
     // SAFETY: the session is borrowed, and the call only reads a number from it.
     unsafe { openssl_sys::SSL_early_data_accepted(session.as_ptr()) == 1 }
 }
 
 /// Returns an empty slice: AWS-LC itself sends early data only if the session's ALPN protocol is
 /// offered again.
-pub(crate) fn earlier_protocol(_: &SslSessionRef) -> &[u8] {
+pub(crate) fn session_alpn(_: &SslSessionRef) -> &[u8] {
     &[]
 }
 

@@ -18,7 +18,7 @@ pub(super) use openssl_sys::EVP_MAC_CTX as TicketMac;
 pub(crate) const INTERFACE: Option<&str> = None;
 
 /// TLS keywords that this library does not support, with the error message for each.
-pub(crate) const LACKS: &[(&str, &str)] = &[];
+pub(crate) const UNSUPPORTED_KEYWORDS: &[(&str, &str)] = &[];
 
 /// Whether signed certificate timestamps are set per context instead of per certificate.
 pub(crate) const SHARES_TIMESTAMPS: bool = false;
@@ -33,7 +33,7 @@ pub(crate) const OPTIONS: SslOptions = SslOptions::NO_COMPRESSION
     .union(SslOptions::IGNORE_UNEXPECTED_EOF);
 
 /// Options that enforce the server's cipher preference.
-pub(crate) const OWN_ORDER: SslOptions =
+pub(crate) const SERVER_CIPHER_ORDER: SslOptions =
     SslOptions::CIPHER_SERVER_PREFERENCE.union(SslOptions::PRIORITIZE_CHACHA);
 
 /// `SSL_OP_NO_ANTI_REPLAY`: keeps tickets reusable when early data is enabled. This is safe because
@@ -84,7 +84,7 @@ pub(crate) fn add_to_chain(context: &mut SslContextBuilder, authority: &X509Ref)
 }
 
 /// Sets the CA store used to verify peer certificates.
-pub(crate) fn set_authorities(context: &mut SslContextBuilder, store: X509Store) -> Result<(), ErrorStack> {
+pub(crate) fn set_ca_store(context: &mut SslContextBuilder, store: X509Store) -> Result<(), ErrorStack> {
     context.set_verify_cert_store(store)
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn set_lifetime(context: &mut SslContextBuilder, seconds: i64) {
 }
 
 /// Sends clients the signed certificate timestamps (SCTs) of the selected certificate.
-pub(crate) fn show_timestamps(
+pub(crate) fn set_sct_lists(
     context: &mut SslContextBuilder,
     lists: Vec<(X509, Vec<u8>)>,
 ) -> Result<(), ErrorStack> {
@@ -199,7 +199,7 @@ pub(crate) fn set_early_data(session: &mut SslRef, most: u32) -> Result<(), Erro
 }
 
 /// Returns whether the server accepted the early data.
-pub(crate) fn took_early_data(session: &SslRef) -> bool {
+pub(crate) fn early_data_accepted(session: &SslRef) -> bool {
     /// `SSL_EARLY_DATA_ACCEPTED`.
     const ACCEPTED: libc::c_int = 2;
     unsafe extern "C" {
@@ -210,7 +210,7 @@ pub(crate) fn took_early_data(session: &SslRef) -> bool {
 }
 
 /// Returns the ALPN protocol negotiated in a stored session, or an empty slice.
-pub(crate) fn earlier_protocol(session: &SslSessionRef) -> &[u8] {
+pub(crate) fn session_alpn(session: &SslSessionRef) -> &[u8] {
     unsafe extern "C" {
         fn SSL_SESSION_get0_alpn_selected(
             session: *const openssl_sys::SSL_SESSION,

@@ -6,7 +6,7 @@ use openssl::cipher_ctx::CipherCtxRef;
 use openssl::ssl::{SslContextBuilder, SslRef};
 
 /// Provides the keys that encrypt and decrypt session tickets.
-pub(crate) trait Seal {
+pub(crate) trait TicketKeyProvider {
     /// Initialises `cipher` for a ticket and passes the HMAC key to `mac`. If `seals` is set,
     /// writes the key `name` and the IV `start`; otherwise they come from the ticket. Returns 0 if
     /// the key is unknown, 1 on success, or 2 if the ticket is valid but must be renewed.
@@ -32,11 +32,11 @@ pub(super) type Callback = unsafe extern "C" fn(
 ) -> libc::c_int;
 
 /// Makes a context protect its session tickets with keys from `S`.
-pub(crate) fn seal_tickets<S: Seal>(context: &mut SslContextBuilder) {
+pub(crate) fn set_ticket_key_provider<S: TicketKeyProvider>(context: &mut SslContextBuilder) {
     library::set_ticket_callback(context, prepare::<S>);
 }
 
-unsafe extern "C" fn prepare<S: Seal>(
+unsafe extern "C" fn prepare<S: TicketKeyProvider>(
     session: *mut openssl_sys::SSL,
     name: *mut u8,
     start: *mut u8,

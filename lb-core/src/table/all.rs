@@ -1,6 +1,6 @@
 //! The set of stick tables of a configuration.
 
-use super::{Heard, Table, Usage};
+use super::{AckTracker, Table, Usage};
 use crate::peers;
 use haproxy_cfg_parser::model::{Config, StickTable};
 use std::collections::{HashMap, HashSet};
@@ -13,11 +13,11 @@ pub struct Tables {
     all: Vec<Arc<Table>>,
     by_name: HashMap<String, usize>,
     /// Signalled when a table that is replicated to peers has changed.
-    pub(crate) bell: Arc<watch::Sender<()>>,
+    pub(crate) peers_notify: Arc<watch::Sender<()>>,
     /// Signalled when a table that is shared by cluster nodes has changed.
-    pub(super) cluster_bell: Arc<watch::Sender<()>>,
+    pub(super) cluster_notify: Arc<watch::Sender<()>>,
     /// Progress of replication to the other cluster nodes.
-    pub heard: Arc<Heard>,
+    pub heard: Arc<AckTracker>,
 }
 
 impl Tables {
@@ -30,25 +30,29 @@ impl Tables {
         let of_peers = config.peers.iter().flat_map(|peers| &peers.stick_tables);
         let of_proxies = config.proxies.iter().filter_map(|proxy| proxy.stick_table.as_ref());
         let shared: HashMap<&str, i32> =
-            peers::joined(config).map(|peers| (peers.name.as_str(), peers.shards)).collect();
+            peers::local_sections(config).map(|peers| (peers.name.as_str(), peers.shards)).collect();
         let mut tables = Self::default();
         if let Some(before) = before {
-            tables.bell = Arc::clone(&before.bell);
-            tables.cluster_bell = Arc::clone(&before.cluster_bell);
+            tables.peers_notify = Arc::clone(&before.peers_notify);
+            tables.cluster_notify = Arc::clone(&before.cluster_notify);
             tables.heard = Arc::clone(&before.heard);
         }
         for spec in of_peers.chain(of_proxies) {
             let known = before.and_then(|before| before.get(&spec.name));
-            let servers = sticky.contains(spec.name.as_str());
+            let stores_servers = sticky.contains(spec.name.as_str());
             tables.by_name.insert(spec.name.clone(), tables.all.len());
             let shards = section(spec).and_then(|name| shared.get(name).copied());
-            let bell = match shards.filter(|_| !spec.recv_only) {
-                _ if spec.cluster => Some(&tables.cluster_bell),
-                peers => peers.map(|_| &tables.bell),
+            let notify = match shards.filter(|_| !spec.recv_only) {
+                _ if spec.cluster => Some(&tables.cluster_notify),
+                peers => peers.map(|_| &tables.peers_notify),
             };
-            let usage =
-                Usage { servers, bell, shards: shards.unwrap_or(0), heard: Arc::clone(&tables.heard) };
-            tables.all.push(Table::succeed(spec, &usage, known.as_ref()));
+            let usage = Usage {
+                stores_servers,
+                notify,
+                shards: shards.unwrap_or(0),
+                heard: Arc::clone(&tables.heard),
+            };
+            tables.all.push(Table::reuse_or_migrate(spec, &usage, known.as_ref()));
         }
         tables
     }
@@ -57,7 +61,7 @@ impl Tables {
     ///
     /// # Errors
     /// Fails with HAProxy's message if a target is missing or has a different key type or size.
-    pub(crate) fn tie(&self) -> Result<(), String> {
+    pub(crate) fn link_write_to(&self) -> Result<(), String> {
         for table in &self.all {
             let StickTable { name, key, length, write_to: Some(other), .. } = &table.spec else { continue };
             let title = format!("Proxy '{name}': failed to initialize stick-table: write-to: ");
@@ -74,7 +78,7 @@ impl Tables {
                 return Err(format!("{title}cannot mix key sizes ('{other}' and '{name}')."));
             }
             if !Arc::ptr_eq(&target, table) {
-                table.follow(target);
+                table.set_write_to(target);
             }
         }
         Ok(())

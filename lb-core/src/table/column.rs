@@ -1,7 +1,7 @@
 //! Data types and memory layout of stick table entries. Values are stored as 32-bit words, in the
 //! order that `show table` prints them.
 
-use super::{Moment, heard, rate};
+use super::{Timestamp, acks, rate};
 use haproxy_cfg_parser::model::Stored;
 
 /// A data type that a stick table can `store`.
@@ -38,11 +38,11 @@ pub enum Data {
 }
 
 /// Number of data types.
-const COUNT: usize = 27;
+const DATA_TYPE_COUNT: usize = 27;
 
 /// Storage format of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum StorageFormat {
     /// A 32-bit integer.
     Number,
     /// A 64-bit integer.
@@ -53,7 +53,7 @@ pub(super) enum Form {
     Name,
 }
 
-impl Form {
+impl StorageFormat {
     fn words(self) -> usize {
         match self {
             Self::Number | Self::Name => 1,
@@ -64,54 +64,54 @@ impl Form {
 }
 
 #[rustfmt::skip]
-const ROWS: [(&str, Data, Form); COUNT] = [
-    ("server_id", Data::ServerId, Form::Number),
-    ("gpt0", Data::Gpt0, Form::Number),
-    ("gpc0", Data::Gpc0, Form::Number),
-    ("gpc0_rate", Data::Gpc0Rate, Form::Rate),
-    ("conn_cnt", Data::ConnCnt, Form::Number),
-    ("conn_rate", Data::ConnRate, Form::Rate),
-    ("conn_cur", Data::ConnCur, Form::Number),
-    ("sess_cnt", Data::SessCnt, Form::Number),
-    ("sess_rate", Data::SessRate, Form::Rate),
-    ("http_req_cnt", Data::HttpReqCnt, Form::Number),
-    ("http_req_rate", Data::HttpReqRate, Form::Rate),
-    ("http_err_cnt", Data::HttpErrCnt, Form::Number),
-    ("http_err_rate", Data::HttpErrRate, Form::Rate),
-    ("bytes_in_cnt", Data::BytesInCnt, Form::Long),
-    ("bytes_in_rate", Data::BytesInRate, Form::Rate),
-    ("bytes_out_cnt", Data::BytesOutCnt, Form::Long),
-    ("bytes_out_rate", Data::BytesOutRate, Form::Rate),
-    ("gpc1", Data::Gpc1, Form::Number),
-    ("gpc1_rate", Data::Gpc1Rate, Form::Rate),
-    ("server_key", Data::ServerKey, Form::Name),
-    ("http_fail_cnt", Data::HttpFailCnt, Form::Number),
-    ("http_fail_rate", Data::HttpFailRate, Form::Rate),
-    ("gpt", Data::Gpt, Form::Number),
-    ("gpc", Data::Gpc, Form::Number),
-    ("gpc_rate", Data::GpcRate, Form::Rate),
-    ("glitch_cnt", Data::GlitchCnt, Form::Number),
-    ("glitch_rate", Data::GlitchRate, Form::Rate),
+const DATA_TYPES: [(&str, Data, StorageFormat); DATA_TYPE_COUNT] = [
+    ("server_id", Data::ServerId, StorageFormat::Number),
+    ("gpt0", Data::Gpt0, StorageFormat::Number),
+    ("gpc0", Data::Gpc0, StorageFormat::Number),
+    ("gpc0_rate", Data::Gpc0Rate, StorageFormat::Rate),
+    ("conn_cnt", Data::ConnCnt, StorageFormat::Number),
+    ("conn_rate", Data::ConnRate, StorageFormat::Rate),
+    ("conn_cur", Data::ConnCur, StorageFormat::Number),
+    ("sess_cnt", Data::SessCnt, StorageFormat::Number),
+    ("sess_rate", Data::SessRate, StorageFormat::Rate),
+    ("http_req_cnt", Data::HttpReqCnt, StorageFormat::Number),
+    ("http_req_rate", Data::HttpReqRate, StorageFormat::Rate),
+    ("http_err_cnt", Data::HttpErrCnt, StorageFormat::Number),
+    ("http_err_rate", Data::HttpErrRate, StorageFormat::Rate),
+    ("bytes_in_cnt", Data::BytesInCnt, StorageFormat::Long),
+    ("bytes_in_rate", Data::BytesInRate, StorageFormat::Rate),
+    ("bytes_out_cnt", Data::BytesOutCnt, StorageFormat::Long),
+    ("bytes_out_rate", Data::BytesOutRate, StorageFormat::Rate),
+    ("gpc1", Data::Gpc1, StorageFormat::Number),
+    ("gpc1_rate", Data::Gpc1Rate, StorageFormat::Rate),
+    ("server_key", Data::ServerKey, StorageFormat::Name),
+    ("http_fail_cnt", Data::HttpFailCnt, StorageFormat::Number),
+    ("http_fail_rate", Data::HttpFailRate, StorageFormat::Rate),
+    ("gpt", Data::Gpt, StorageFormat::Number),
+    ("gpc", Data::Gpc, StorageFormat::Number),
+    ("gpc_rate", Data::GpcRate, StorageFormat::Rate),
+    ("glitch_cnt", Data::GlitchCnt, StorageFormat::Number),
+    ("glitch_rate", Data::GlitchRate, StorageFormat::Rate),
 ];
 
 impl Data {
     /// Returns the data type with this `store` keyword.
     pub fn of(name: &str) -> Option<Self> {
-        ROWS.iter().find(|(known, ..)| *known == name).map(|(_, data, _)| *data)
+        DATA_TYPES.iter().find(|(known, ..)| *known == name).map(|(_, data, _)| *data)
     }
 
     /// Returns the data type's `store` keyword.
     pub fn name(self) -> &'static str {
-        ROWS[self as usize].0
+        DATA_TYPES[self as usize].0
     }
 
-    pub(super) fn form(self) -> Form {
-        ROWS[self as usize].2
+    pub(super) fn format(self) -> StorageFormat {
+        DATA_TYPES[self as usize].2
     }
 
     /// Iterates over all data types.
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        ROWS.iter().map(|(_, data, _)| *data)
+        DATA_TYPES.iter().map(|(_, data, _)| *data)
     }
 
     /// Returns the data type's number in the peers protocol.
@@ -120,7 +120,7 @@ impl Data {
     }
 
     /// Returns whether the value is a counter that is summed over cluster nodes.
-    fn adds_up(self) -> bool {
+    fn is_additive(self) -> bool {
         !matches!(self, Self::ServerId | Self::ServerKey | Self::Gpt0 | Self::Gpt)
     }
 
@@ -152,24 +152,24 @@ pub struct Column {
     /// The period of a rate, in milliseconds.
     pub period: u32,
     /// Offset of the column's first word.
-    at: usize,
+    offset: usize,
     /// Index of the column's first value among all values of an entry.
     first: u32,
     /// Per-node layout, as in [`Cell`].
-    blocks: Blocks,
+    blocks: NodeBlocks,
 }
 
 /// Per-node layout of an entry in a cluster table: this node's block of words, followed by one
 /// block per other node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Blocks {
+pub(super) struct NodeBlocks {
     /// Size of this node's block in words; 0 if the table is not shared by a cluster.
     own: u32,
     /// Size of each other node's block in words.
     other: u32,
 }
 
-impl Blocks {
+impl NodeBlocks {
     /// Returns the offset of a node's block. Node 0 is this node.
     pub(super) fn begin(self, node: usize) -> usize {
         if node == 0 { 0 } else { self.own as usize + self.other as usize * (node - 1) }
@@ -184,38 +184,43 @@ impl Blocks {
 /// Location of a single value, or array element, within an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Cell {
-    form: Form,
-    at: usize,
+    format: StorageFormat,
+    offset: usize,
     period: u32,
     /// Index of the value among all values of an entry.
     number: u32,
     /// Location of the other nodes' counts that are added to this value; all zero if it is not
     /// summed.
-    blocks: Blocks,
+    blocks: NodeBlocks,
 }
 
 /// Memory layout of a table's entries.
 #[derive(Debug)]
 pub struct Layout {
-    columns: [Option<Column>; COUNT],
+    columns: [Option<Column>; DATA_TYPE_COUNT],
     /// Size of an entry in 32-bit words, excluding the blocks of other cluster nodes.
     pub words: usize,
     /// Per-node block sizes, for a cluster table.
-    pub(super) blocks: Blocks,
+    pub(super) blocks: NodeBlocks,
     /// Offset of the bitmap that records which values were overwritten.
     marks: usize,
-    /// Offset of the counts that other nodes have not acknowledged yet (see the `heard` module).
-    pub(super) unheard: usize,
+    /// Offset of the counts that other nodes have not acknowledged yet (see the `acks` module).
+    pub(super) unacked: usize,
 }
 
 impl Layout {
     /// Computes the layout for the data types in `store`. `servers` adds `server_id` and
     /// `server_key`; `shared` adds the bookkeeping of a cluster table.
     pub fn new(store: &[Stored], servers: bool, shared: bool) -> Self {
-        let mut layout =
-            Self { columns: [None; COUNT], words: 0, blocks: Blocks::default(), marks: 0, unheard: 0 };
+        let mut layout = Self {
+            columns: [None; DATA_TYPE_COUNT],
+            words: 0,
+            blocks: NodeBlocks::default(),
+            marks: 0,
+            unacked: 0,
+        };
         let mut values = 0;
-        for (name, data, form) in ROWS {
+        for (name, data, form) in DATA_TYPES {
             let item = store.iter().find(|item| item.name == name);
             let implied = servers && matches!(data, Data::ServerId | Data::ServerKey);
             if item.is_none() && !implied {
@@ -224,18 +229,18 @@ impl Layout {
             let (count, period) = item.map_or((1, 0), |item| (item.count, item.period.as_millis()));
             // Clamp a zero period to 1 ms.
             let period = u32::try_from(period).unwrap_or(u32::MAX).max(1);
-            let at = layout.words;
+            let offset = layout.words;
             layout.columns[data as usize] =
-                Some(Column { data, count, period, at, first: values, blocks: Blocks::default() });
+                Some(Column { data, count, period, offset, first: values, blocks: NodeBlocks::default() });
             layout.words += form.words() * count as usize;
             values += count;
         }
         if shared {
             layout.marks = layout.words;
-            layout.unheard = layout.marks + values.div_ceil(u32::BITS) as usize;
-            layout.words = layout.unheard + heard::words(values);
-            layout.blocks = Blocks { own: layout.words as u32, other: layout.marks as u32 };
-            for column in layout.columns.iter_mut().flatten().filter(|column| column.data.adds_up()) {
+            layout.unacked = layout.marks + values.div_ceil(u32::BITS) as usize;
+            layout.words = layout.unacked + acks::words(values);
+            layout.blocks = NodeBlocks { own: layout.words as u32, other: layout.marks as u32 };
+            for column in layout.columns.iter_mut().flatten().filter(|column| column.data.is_additive()) {
                 column.blocks = layout.blocks;
             }
         }
@@ -261,15 +266,15 @@ impl Layout {
 
 impl Layout {
     /// Returns the words of an entry that hold its unacknowledged counts.
-    pub(super) fn unheard_of<'w>(&self, words: &'w mut [u32]) -> Option<&'w mut [u32]> {
-        words.get_mut(self.unheard..self.blocks.begin(1))
+    pub(super) fn unacked_words<'w>(&self, words: &'w mut [u32]) -> Option<&'w mut [u32]> {
+        words.get_mut(self.unacked..self.blocks.begin(1))
     }
 
     /// Resets a value for all nodes, including its unacknowledged counts.
-    pub(super) fn blank(&self, cell: Cell, words: &mut [u32]) {
-        cell.blank(words);
-        if let Some(unheard) = self.unheard_of(words).filter(|_| cell.is_summed()) {
-            heard::forget(unheard, cell.number());
+    pub(super) fn reset(&self, cell: Cell, words: &mut [u32]) {
+        cell.reset(words);
+        if let Some(unheard) = self.unacked_words(words).filter(|_| cell.is_summed()) {
+            acks::reset(unheard, cell.number());
         }
     }
 
@@ -284,7 +289,7 @@ impl Layout {
     /// index.
     pub(super) fn take_marks(&self, words: &mut [u32]) -> Vec<(u32, u32)> {
         let Some(marks) =
-            words.get_mut(self.marks..self.unheard).filter(|marks| marks.iter().any(|word| *word != 0))
+            words.get_mut(self.marks..self.unacked).filter(|marks| marks.iter().any(|word| *word != 0))
         else {
             return Vec::new();
         };
@@ -303,10 +308,10 @@ impl Column {
     /// Returns the location of one element, or `None` if the index is out of range.
     #[inline]
     pub fn cell(&self, index: u32) -> Option<Cell> {
-        let form = self.data.form();
+        let format = self.data.format();
         (index < self.count).then(|| Cell {
-            form,
-            at: self.at + form.words() * index as usize,
+            format,
+            offset: self.offset + format.words() * index as usize,
             period: self.period,
             number: self.first + index,
             blocks: self.blocks,
@@ -321,15 +326,15 @@ impl Cell {
     }
 
     /// Returns the offset of the value's first word.
-    pub(super) fn at(self) -> usize {
-        self.at
+    pub(super) fn offset(self) -> usize {
+        self.offset
     }
 
     /// Returns the current time in milliseconds for a rate, and 0 for values that do not depend on
     /// time.
     #[inline]
     pub(super) fn now(self) -> u32 {
-        if self.form == Form::Rate { Moment::now().millis() } else { 0 }
+        if self.format == StorageFormat::Rate { Timestamp::now().millis() } else { 0 }
     }
 
     /// Returns the period of a rate, in milliseconds.
@@ -345,12 +350,12 @@ impl Cell {
 
     fn sum(self, words: &[u32], now: u32) -> u64 {
         (0..self.blocks.nodes(words))
-            .fold(0, |sum: u64, node| sum.saturating_add(self.of(node).own(words, now)))
+            .fold(0, |sum: u64, node| sum.saturating_add(self.for_node(node).own(words, now)))
     }
 
     /// Returns the location of a node's copy of this value. Node 0 is this node.
-    pub(super) fn of(self, node: usize) -> Self {
-        Self { at: self.at + self.blocks.begin(node), ..self }
+    pub(super) fn for_node(self, node: usize) -> Self {
+        Self { offset: self.offset + self.blocks.begin(node), ..self }
     }
 
     /// Returns whether the value is summed over cluster nodes.
@@ -359,18 +364,18 @@ impl Cell {
     }
 
     /// Resets the value to zero for all nodes.
-    fn blank(self, words: &mut [u32]) {
-        (0..self.blocks.nodes(words)).for_each(|node| self.of(node).set(words, 0, 0));
+    fn reset(self, words: &mut [u32]) {
+        (0..self.blocks.nodes(words)).for_each(|node| self.for_node(node).set(words, 0, 0));
     }
 
     /// Reads the value without adding other nodes' counts.
     #[inline]
     pub(super) fn own(self, words: &[u32], now: u32) -> u64 {
-        let rest = words.get(self.at..).unwrap_or_default();
-        match (self.form, rest) {
-            (Form::Number | Form::Name, [value, ..]) => u64::from(*value),
-            (Form::Long, [low, high, ..]) => u64::from(*high) << 32 | u64::from(*low),
-            (Form::Rate, [began, count, before, ..]) => {
+        let rest = words.get(self.offset..).unwrap_or_default();
+        match (self.format, rest) {
+            (StorageFormat::Number | StorageFormat::Name, [value, ..]) => u64::from(*value),
+            (StorageFormat::Long, [low, high, ..]) => u64::from(*high) << 32 | u64::from(*low),
+            (StorageFormat::Rate, [began, count, before, ..]) => {
                 u64::from(rate::read(&[*began, *count, *before], self.period, now))
             }
             _ => 0,
@@ -380,21 +385,21 @@ impl Cell {
     /// Adds to the value, wrapping on overflow as HAProxy does.
     #[inline]
     pub fn add(self, words: &mut [u32], now: u32, amount: u64) {
-        if self.form != Form::Rate {
+        if self.format != StorageFormat::Rate {
             let value = self.own(words, now).wrapping_add(amount);
             self.set(words, now, value);
-        } else if let Some(rate) = words.get_mut(self.at..).and_then(|rest| rest.first_chunk_mut()) {
+        } else if let Some(rate) = words.get_mut(self.offset..).and_then(|rest| rest.first_chunk_mut()) {
             rate::add(rate, self.period, now, amount as u32);
         }
     }
 
     /// Overwrites the value.
     pub fn set(self, words: &mut [u32], now: u32, value: u64) {
-        let rest = words.get_mut(self.at..).unwrap_or_default();
-        match (self.form, rest) {
-            (Form::Number | Form::Name, [word, ..]) => *word = value as u32,
-            (Form::Long, [low, high, ..]) => (*low, *high) = (value as u32, (value >> 32) as u32),
-            (Form::Rate, rest) => {
+        let rest = words.get_mut(self.offset..).unwrap_or_default();
+        match (self.format, rest) {
+            (StorageFormat::Number | StorageFormat::Name, [word, ..]) => *word = value as u32,
+            (StorageFormat::Long, [low, high, ..]) => (*low, *high) = (value as u32, (value >> 32) as u32),
+            (StorageFormat::Rate, rest) => {
                 if let Some(rate) = rest.first_chunk_mut() {
                     rate::set(rate, now, value as u32);
                 }
@@ -405,8 +410,9 @@ impl Cell {
 
     /// Copies a value of the same format from another entry.
     pub(super) fn copy(self, words: &mut [u32], from: Self, others: &[u32]) {
-        let length = self.form.words();
-        let (to, from) = (words.get_mut(self.at..self.at + length), others.get(from.at..from.at + length));
+        let length = self.format.words();
+        let (to, from) =
+            (words.get_mut(self.offset..self.offset + length), others.get(from.offset..from.offset + length));
         if let (Some(to), Some(from)) = (to, from) {
             to.copy_from_slice(from);
         }
@@ -418,8 +424,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_stand_where_their_numbers_say() {
-        for (index, (name, data, _)) in ROWS.iter().enumerate() {
+    fn data_types_are_listed_in_discriminant_order() {
+        for (index, (name, data, _)) in DATA_TYPES.iter().enumerate() {
             assert_eq!(*data as usize, index, "{name}");
         }
     }

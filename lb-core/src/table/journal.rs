@@ -10,30 +10,30 @@ use tokio::sync::watch;
 pub(super) struct Journal {
     changed: Mutex<Vec<Arc<Entry>>>,
     /// Wakes the replication task.
-    bell: Arc<watch::Sender<()>>,
+    notify: Arc<watch::Sender<()>>,
     /// Maximum number of queued entries. The queue is discarded if it grows beyond this.
-    most: usize,
+    max_len: usize,
 }
 
 impl Journal {
     /// Creates a journal for a table with capacity for `size` entries.
-    pub(super) fn new(bell: &Arc<watch::Sender<()>>, size: u64) -> Self {
-        let most = usize::try_from(size).unwrap_or(usize::MAX).saturating_mul(2);
-        Self { changed: Mutex::default(), bell: Arc::clone(bell), most }
+    pub(super) fn new(notify: &Arc<watch::Sender<()>>, size: u64) -> Self {
+        let max_len = usize::try_from(size).unwrap_or(usize::MAX).saturating_mul(2);
+        Self { changed: Mutex::default(), notify: Arc::clone(notify), max_len }
     }
 
     /// Queues a locally changed entry, unless it is already queued.
-    pub(super) fn note(&self, entry: &Arc<Entry>) {
-        if entry.is_noted.swap(true, Relaxed) {
+    pub(super) fn record(&self, entry: &Arc<Entry>) {
+        if entry.is_journaled.swap(true, Relaxed) {
             return;
         }
         let mut changed = self.changed.lock().unwrap_or_else(PoisonError::into_inner);
         changed.push(Arc::clone(entry));
-        if changed.len() > self.most {
-            changed.drain(..).for_each(|entry| entry.is_noted.store(false, Relaxed));
+        if changed.len() > self.max_len {
+            changed.drain(..).for_each(|entry| entry.is_journaled.store(false, Relaxed));
         }
         if changed.len() == 1 {
-            self.bell.send_replace(());
+            self.notify.send_replace(());
         }
     }
 }
@@ -44,7 +44,7 @@ impl Table {
         let Some(journal) = &self.journal else { return Vec::new() };
         let changed = std::mem::take(&mut *journal.changed.lock().unwrap_or_else(PoisonError::into_inner));
         // Clear the flags so that later changes queue the entries again.
-        changed.iter().for_each(|entry| entry.is_noted.store(false, Relaxed));
+        changed.iter().for_each(|entry| entry.is_journaled.store(false, Relaxed));
         changed
     }
 }

@@ -28,7 +28,7 @@ pub fn of_sample(table: &StickTable, sample: Sample<'_>) -> Option<Key> {
         KeyType::Ip => match sample.to_ip()? {
             IpAddr::V4(address) => Key::from_slice(&address.octets()),
             IpAddr::V6(_) if is_text => return None,
-            IpAddr::V6(address) => Key::from_slice(&inner(address)?),
+            IpAddr::V6(address) => Key::from_slice(&embedded_ipv4(address)?),
         },
         KeyType::Ipv6 => match sample.to_ip()? {
             IpAddr::V4(_) if is_text => return None,
@@ -46,7 +46,7 @@ pub fn of_sample(table: &StickTable, sample: Sample<'_>) -> Option<Key> {
 
 /// Returns the IPv4 address embedded in a mapped, compatible (RFC 4291) or 6to4 (RFC 3056) IPv6
 /// address.
-fn inner(address: Ipv6Addr) -> Option<[u8; 4]> {
+fn embedded_ipv4(address: Ipv6Addr) -> Option<[u8; 4]> {
     match address.octets() {
         [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, a, b, c, d]
         | [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, a, b, c, d]

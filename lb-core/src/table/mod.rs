@@ -3,28 +3,30 @@
 //! Tables are shared by all threads. Each is partitioned by key hash, and every partition and entry
 //! has its own lock, which is held only briefly.
 
+mod acks;
 mod all;
+mod cluster;
 mod column;
-mod heard;
 mod journal;
 mod key;
 mod names;
-mod part;
+mod partition;
 mod rate;
 mod shard;
-mod share;
-pub(crate) mod shared;
 #[cfg(test)]
 mod tests;
 mod tracker;
 mod values;
+pub(crate) mod wire;
 
+#[doc(hidden)]
+pub use crate::compat::table::*;
+pub use acks::AckTracker;
 pub use all::Tables;
+pub use cluster::{FullSync, MAX_OTHER_NODES as MOST_NODES};
 pub use column::{Cell, Column, Data, Layout};
-pub use heard::Heard;
 pub use key::Key;
 pub(crate) use key::{of_sample, parse as parse_key, sample as key_sample, sample_type, write as write_key};
-pub use share::{Lesson, MOST as MOST_NODES};
 pub use tracker::{Event, Tracked, Tracker};
 
 use crate::clock;
@@ -33,7 +35,7 @@ use foldhash::fast::RandomState;
 use haproxy_cfg_parser::model::StickTable;
 use journal::Journal;
 use names::Names;
-use part::Part;
+use partition::Partition;
 use shard::Shards;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -42,8 +44,8 @@ use tokio::sync::watch;
 
 /// Number of partitions of a large table. A small table has one, so that it evicts strictly the
 /// oldest entry.
-const PARTS: usize = 32;
-const SMALL: u64 = 4096;
+const PARTITIONS: usize = 32;
+const MAX_SMALL_TABLE_SIZE: u64 = 4096;
 
 /// A stick table.
 #[derive(Debug)]
@@ -53,8 +55,8 @@ pub struct Table {
     /// Layout of the data stored in each entry.
     pub layout: Layout,
     /// Whether `stick` rules store servers in this table.
-    servers: bool,
-    parts: Box<[Mutex<Part>]>,
+    stores_servers: bool,
+    parts: Box<[Mutex<Partition>]>,
     /// Number of entries across all partitions.
     used: AtomicUsize,
     hasher: RandomState,
@@ -65,24 +67,24 @@ pub struct Table {
     /// Sharding of the keys among peers.
     shards: Shards,
     /// Progress of replication to the other cluster nodes.
-    heard: Arc<Heard>,
+    heard: Arc<AckTracker>,
     /// Creation sequence number, which increases with each new table.
     number: u64,
     /// Table that also receives this table's updates from peers (`write-to`).
-    follower: ArcSwapOption<Self>,
+    write_to: ArcSwapOption<Self>,
 }
 
 /// How the rest of the configuration uses a table.
 #[derive(Default)]
 pub(crate) struct Usage<'b> {
     /// Whether `stick` rules store servers in the table.
-    pub(crate) servers: bool,
+    pub(crate) stores_servers: bool,
     /// Notifies the replication task of changes; `None` if the table is not replicated.
-    pub(crate) bell: Option<&'b Arc<watch::Sender<()>>>,
+    pub(crate) notify: Option<&'b Arc<watch::Sender<()>>>,
     /// The `shards` setting of the table's `peers` section.
     pub(crate) shards: i32,
     /// Progress of replication to the other cluster nodes.
-    pub(crate) heard: Arc<Heard>,
+    pub(crate) heard: Arc<AckTracker>,
 }
 
 /// A stick table entry: a key and its stored data.
@@ -94,13 +96,13 @@ pub struct Entry {
     hash: u64,
     /// Expiry time in microseconds since process start. In a table without `expire`, the time of
     /// last use.
-    due: AtomicU64,
+    expires_at: AtomicU64,
     /// Number of exchanges and connections that track the entry, which prevents its removal.
     trackers: AtomicU32,
     /// Whether the entry has been removed from the table.
-    gone: AtomicBool,
+    removed: AtomicBool,
     /// Whether the entry is queued in the journal for replication.
-    is_noted: AtomicBool,
+    is_journaled: AtomicBool,
     words: Mutex<Box<[u32]>>,
 }
 
@@ -111,8 +113,8 @@ impl Entry {
     }
 
     /// Returns whether the entry has been removed from the table.
-    pub(crate) fn is_gone(&self) -> bool {
-        self.gone.load(Relaxed)
+    pub(crate) fn is_removed(&self) -> bool {
+        self.removed.load(Relaxed)
     }
 
     fn words(&self) -> MutexGuard<'_, Box<[u32]>> {
@@ -122,9 +124,9 @@ impl Entry {
 
 /// A table timestamp, in microseconds since process start.
 #[derive(Clone, Copy, Debug)]
-struct Moment(u64);
+struct Timestamp(u64);
 
-impl Moment {
+impl Timestamp {
     #[inline]
     fn now() -> Self {
         let passed = clock::now().saturating_duration_since(clock::start());
@@ -141,35 +143,39 @@ impl Moment {
 impl Table {
     /// Returns the table to use after a reload. Reuses `before` if its settings and usage are
     /// unchanged; otherwise creates a table and copies the compatible data into it.
-    pub(crate) fn succeed(spec: &StickTable, usage: &Usage<'_>, before: Option<&Arc<Self>>) -> Arc<Self> {
-        let &Usage { servers, bell, shards, ref heard } = usage;
+    pub(crate) fn reuse_or_migrate(
+        spec: &StickTable,
+        usage: &Usage<'_>,
+        before: Option<&Arc<Self>>,
+    ) -> Arc<Self> {
+        let &Usage { stores_servers, notify, shards, ref heard } = usage;
         let shards = Shards::new(spec, shards);
         let same = |known: &&Arc<Self>| {
-            known.servers == servers
+            known.stores_servers == stores_servers
                 && known.shards == shards
-                && known.journal.is_some() == bell.is_some()
+                && known.journal.is_some() == notify.is_some()
                 && StickTable { place: spec.place.clone(), ..known.spec.clone() } == *spec
         };
         if let Some(known) = before.filter(same) {
             return Arc::clone(known);
         }
-        let mut table = Self::new(spec.clone(), servers);
+        let mut table = Self::new(spec.clone(), stores_servers);
         (table.shards, table.heard) = (shards, Arc::clone(heard));
-        table.journal = bell.map(|bell| Journal::new(bell, spec.size));
+        table.journal = notify.map(|notify| Journal::new(notify, spec.size));
         let fits = |known: &&Arc<Self>| known.spec.key == spec.key && known.spec.length == spec.length;
         if let Some(before) = before.filter(fits) {
-            table.adopt(before);
+            table.copy_entries_from(before);
         }
         Arc::new(table)
     }
 
     /// Creates an empty table.
-    pub fn new(spec: StickTable, servers: bool) -> Self {
-        let parts = if spec.size > SMALL { PARTS } else { 1 };
+    pub fn new(spec: StickTable, stores_servers: bool) -> Self {
+        let parts = if spec.size > MAX_SMALL_TABLE_SIZE { PARTITIONS } else { 1 };
         Self {
-            layout: Layout::new(&spec.store, servers, spec.cluster),
+            layout: Layout::new(&spec.store, stores_servers, spec.cluster),
             spec,
-            servers,
+            stores_servers,
             parts: (0..parts).map(|_| Mutex::default()).collect(),
             used: AtomicUsize::new(0),
             hasher: RandomState::default(),
@@ -177,20 +183,20 @@ impl Table {
             journal: None,
             shards: Shards::default(),
             heard: Arc::default(),
-            number: share::number(),
-            follower: ArcSwapOption::empty(),
+            number: cluster::number(),
+            write_to: ArcSwapOption::empty(),
         }
     }
 
     /// Makes `other` also receive this table's updates from peers (`write-to`).
-    pub(crate) fn follow(&self, other: Arc<Self>) {
-        self.follower.store(Some(other));
+    pub(crate) fn set_write_to(&self, other: Arc<Self>) {
+        self.write_to.store(Some(other));
     }
 
     /// Copies the entries of a table with the same key type. `conn_cur` is skipped, because open
     /// connections still decrement the old table.
-    fn adopt(&self, other: &Self) {
-        let now = Moment::now();
+    fn copy_entries_from(&self, other: &Self) {
+        let now = Timestamp::now();
         other.each(|entry| {
             let Some(new) = self.find_or_add(&entry.key, now, false) else { return };
             let (mut words, others) = (new.words(), entry.words());
@@ -202,7 +208,7 @@ impl Table {
                     to.copy(&mut words, from, &others);
                     if column.data == Data::ServerKey {
                         let name = other.names.get(from.read(&others, 0));
-                        to.set(&mut words, 0, name.map_or(0, |name| self.names.number(&name)));
+                        to.set(&mut words, 0, name.map_or(0, |name| self.names.intern(&name)));
                     }
                 }
             }
@@ -216,11 +222,11 @@ impl Table {
 
     /// Removes expired entries and returns the number that remain.
     pub fn used(&self) -> usize {
-        let now = Moment::now();
+        let now = Timestamp::now();
         if self.spec.expire.is_some() {
             for part in &self.parts {
-                let ended = lock(part).expire(now.0, usize::MAX);
-                self.used.fetch_sub(ended, Relaxed);
+                let expired = lock(part).expire(now.0, usize::MAX);
+                self.used.fetch_sub(expired, Relaxed);
             }
         }
         self.used.load(Relaxed)
@@ -232,37 +238,38 @@ impl Table {
     }
 
     /// Returns the expiry time of an entry that is used at `now`.
-    fn due(&self, now: Moment) -> u64 {
-        let stay = self.spec.expire.map_or(0, |stay| u64::try_from(stay.as_micros()).unwrap_or(u64::MAX));
-        now.0.saturating_add(stay)
+    fn expires_at(&self, now: Timestamp) -> u64 {
+        let expire =
+            self.spec.expire.map_or(0, |expire| u64::try_from(expire.as_micros()).unwrap_or(u64::MAX));
+        now.0.saturating_add(expire)
     }
 
     /// Returns the entry for a key, unless it is missing or expired.
     pub fn find(&self, key: &[u8]) -> Option<Arc<Entry>> {
-        self.find_at(key, Moment::now())
+        self.find_at(key, Timestamp::now())
     }
 
     #[inline]
-    fn find_at(&self, key: &[u8], now: Moment) -> Option<Arc<Entry>> {
+    fn find_at(&self, key: &[u8], now: Timestamp) -> Option<Arc<Entry>> {
         let hash = self.hasher.hash_one(key);
         let entry = lock(self.parts.get(self.part(hash))?).find(hash, key)?;
-        (!self.has_ended(&entry, now)).then_some(entry)
+        (!self.is_expired(&entry, now)).then_some(entry)
     }
 
     /// Returns whether the entry has expired, even if it has not been removed yet.
-    fn has_ended(&self, entry: &Entry, now: Moment) -> bool {
-        self.spec.expire.is_some() && entry.due.load(Relaxed) <= now.0 && entry.trackers() == 0
+    fn is_expired(&self, entry: &Entry, now: Timestamp) -> bool {
+        self.spec.expire.is_some() && entry.expires_at.load(Relaxed) <= now.0 && entry.trackers() == 0
     }
 
     /// Returns the entry for a key, creating it if needed. Returns `None` if the table is full and
     /// nothing can be evicted.
     pub fn enter(&self, key: &[u8]) -> Option<Arc<Entry>> {
-        self.find_or_add(key, Moment::now(), false)
+        self.find_or_add(key, Timestamp::now(), false)
     }
 
     /// Returns the entry for a key, creating it if needed. With `tracked`, also increments its
     /// tracker count under the lock, so that it cannot be evicted before the tracker exists.
-    fn find_or_add(&self, key: &[u8], now: Moment, tracked: bool) -> Option<Arc<Entry>> {
+    fn find_or_add(&self, key: &[u8], now: Timestamp, tracked: bool) -> Option<Arc<Entry>> {
         let kept = |entry: Arc<Entry>| {
             entry.trackers.fetch_add(tracked.into(), Relaxed);
             entry
@@ -272,10 +279,10 @@ impl Table {
         {
             let mut part = lock(self.parts.get(index)?);
             // Expire only a few entries at a time, to bound the cost per request.
-            let ended = if self.spec.expire.is_some() { part.expire(now.0, 4) } else { 0 };
-            self.used.fetch_sub(ended, Relaxed);
+            let expired = if self.spec.expire.is_some() { part.expire(now.0, 4) } else { 0 };
+            self.used.fetch_sub(expired, Relaxed);
             if let Some(entry) = part.find(hash, key) {
-                if !self.has_ended(&entry, now) {
+                if !self.is_expired(&entry, now) {
                     return Some(kept(entry));
                 }
                 self.used.fetch_sub(part.remove(&entry).into(), Relaxed);
@@ -285,10 +292,10 @@ impl Table {
         let entry = Arc::new(Entry {
             key: Key::from_slice(key),
             hash,
-            due: AtomicU64::new(self.due(now)),
+            expires_at: AtomicU64::new(self.expires_at(now)),
             trackers: AtomicU32::new(0),
-            gone: AtomicBool::new(false),
-            is_noted: AtomicBool::new(false),
+            removed: AtomicBool::new(false),
+            is_journaled: AtomicBool::new(false),
             words: Mutex::new(vec![0; self.layout.words].into()),
         });
         let mut part = lock(self.parts.get(index)?);
@@ -306,7 +313,7 @@ impl Table {
     }
 
     /// Reserves capacity for a new entry, evicting the oldest one if the table is full.
-    fn make_room(&self, first: usize, now: Moment) -> Option<()> {
+    fn make_room(&self, first: usize, now: Timestamp) -> Option<()> {
         let size = usize::try_from(self.spec.size).unwrap_or(usize::MAX);
         let room = |used: usize| (used < size).then_some(used + 1);
         loop {
@@ -316,7 +323,7 @@ impl Table {
             let count = self.parts.len();
             let others = (0..count).map(|step| (first + step) % count);
             let mut parts = others.filter_map(|index| self.parts.get(index));
-            let went = parts.any(|part| {
+            let removed = parts.any(|part| {
                 let mut part = lock(part);
                 match (self.spec.nopurge, self.spec.expire) {
                     (false, _) => part.drop_oldest(now.0),
@@ -324,7 +331,7 @@ impl Table {
                     (true, None) => false,
                 }
             });
-            if !went {
+            if !removed {
                 return None;
             }
             self.used.fetch_sub(1, Relaxed);
@@ -333,14 +340,14 @@ impl Table {
 
     /// Marks an entry as used: resets its expiry and queues it for replication.
     pub fn touch(&self, entry: &Arc<Entry>) {
-        self.touch_at(entry, Moment::now());
+        self.touch_at(entry, Timestamp::now());
     }
 
     #[inline]
-    fn touch_at(&self, entry: &Arc<Entry>, now: Moment) {
-        entry.due.store(self.due(now), Relaxed);
+    fn touch_at(&self, entry: &Arc<Entry>, now: Timestamp) {
+        entry.expires_at.store(self.expires_at(now), Relaxed);
         if let Some(journal) = &self.journal {
-            journal.note(entry);
+            journal.record(entry);
         }
     }
 
@@ -348,21 +355,23 @@ impl Table {
     /// `expire`.
     pub fn left(&self, entry: &Entry) -> Option<u64> {
         self.spec.expire?;
-        Some(entry.due.load(Relaxed).saturating_sub(Moment::now().0).div_ceil(1000))
+        Some(entry.expires_at.load(Relaxed).saturating_sub(Timestamp::now().0).div_ceil(1000))
     }
 
     /// Returns the unexpired entries of a partition, or `None` if the index is out of range.
-    pub(crate) fn entries_of(&self, part: usize) -> Option<Vec<Arc<Entry>>> {
-        let now = Moment::now();
+    pub(crate) fn partition_entries(&self, part: usize) -> Option<Vec<Arc<Entry>>> {
+        let now = Timestamp::now();
         let mut entries = lock(self.parts.get(part)?).entries();
-        entries.retain(|entry| !self.has_ended(entry, now));
+        entries.retain(|entry| !self.is_expired(entry, now));
         Some(entries)
     }
 
     /// Visits every entry. Snapshots one partition at a time, so the callback never blocks traffic
     /// on a partition lock.
-    pub fn each(&self, mut look: impl FnMut(&Arc<Entry>)) {
-        (0..).map_while(|part| self.entries_of(part)).for_each(|entries| entries.iter().for_each(&mut look));
+    pub fn each(&self, mut visit: impl FnMut(&Arc<Entry>)) {
+        (0..)
+            .map_while(|part| self.partition_entries(part))
+            .for_each(|entries| entries.iter().for_each(&mut visit));
     }
 
     /// Removes an entry, or returns false if it is tracked. In a cluster table, resets the entry's
@@ -371,19 +380,19 @@ impl Table {
         if self.spec.cluster {
             let counts = self.layout.columns().filter(|column| column.data != Data::ConnCur);
             let all = counts.flat_map(|column| (0..column.count).map(|index| column.cell(index)));
-            let now = Moment::now();
+            let now = Timestamp::now();
             for cell in all.flatten() {
-                share::replace(self, &mut entry.words(), now.millis(), cell, 0);
+                cluster::replace(self, &mut entry.words(), now.millis(), cell, 0);
             }
             self.touch_at(entry, now);
             return true;
         }
-        let went = self.parts.get(self.part(entry.hash)).is_some_and(|part| lock(part).remove(entry));
-        self.used.fetch_sub(went.into(), Relaxed);
-        went
+        let removed = self.parts.get(self.part(entry.hash)).is_some_and(|part| lock(part).remove(entry));
+        self.used.fetch_sub(removed.into(), Relaxed);
+        removed
     }
 }
 
-fn lock(part: &Mutex<Part>) -> MutexGuard<'_, Part> {
+fn lock(part: &Mutex<Partition>) -> MutexGuard<'_, Partition> {
     part.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// Maximum number of interned names. The limit is needed because peers can send arbitrary names.
-const MOST: usize = 262_144;
+const MAX_NAMES: usize = 262_144;
 
 #[derive(Debug, Default)]
-pub(super) struct Names(RwLock<Known>);
+pub(super) struct Names(RwLock<Interner>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Interner {
     numbers: HashMap<Arc<str>, u64>,
     names: Vec<Arc<str>>,
 }
@@ -18,14 +18,14 @@ struct Known {
 impl Names {
     /// Interns a name and returns its 1-based ID. Returns 0, meaning no name, once the limit is
     /// reached.
-    pub(super) fn number(&self, name: &str) -> u64 {
+    pub(super) fn intern(&self, name: &str) -> u64 {
         let known = self.0.read().unwrap_or_else(PoisonError::into_inner).numbers.get(name).copied();
         known.unwrap_or_else(|| {
             let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
             if let Some(number) = known.numbers.get(name) {
                 return *number;
             }
-            if known.names.len() >= MOST {
+            if known.names.len() >= MAX_NAMES {
                 return 0;
             }
             let name: Arc<str> = name.into();

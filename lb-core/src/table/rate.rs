@@ -17,7 +17,7 @@ pub(super) fn age(began: u32, now: u32) -> u32 {
 
 /// Advances the counter to the period that contains `now`. Times are in wrapping milliseconds.
 #[inline]
-fn turn([began, count, before]: &mut [u32; WORDS], period: u32, now: u32) {
+fn rotate([began, count, before]: &mut [u32; WORDS], period: u32, now: u32) {
     let age = age(*began, now);
     if age < period {
         return;
@@ -32,7 +32,7 @@ fn turn([began, count, before]: &mut [u32; WORDS], period: u32, now: u32) {
 /// Adds events to the current period.
 #[inline]
 pub(super) fn add(rate: &mut [u32; WORDS], period: u32, now: u32, events: u32) {
-    turn(rate, period, now);
+    rotate(rate, period, now);
     rate[1] = rate[1].wrapping_add(events);
 }
 
@@ -46,7 +46,7 @@ pub(super) fn set(rate: &mut [u32; WORDS], now: u32, value: u32) {
 #[inline]
 pub(super) fn read(rate: &[u32; WORDS], period: u32, now: u32) -> u32 {
     let mut rate = *rate;
-    turn(&mut rate, period, now);
+    rotate(&mut rate, period, now);
     let [began, count, before] = rate;
     if count == 0 && before <= 1 {
         // Report a single event for the whole period, so that a low rate does not flap between 0

@@ -43,7 +43,7 @@ mod tests {
 
     /// The expected shards were recorded from `show table` of HAProxy 3.2 with `shards 97`.
     #[test]
-    fn keys_are_where_haproxy_has_them() {
+    fn shard_assignment_matches_haproxy() {
         let recorded: [(&str, KeyType, &[u8], i32); 9] = [
             ("text", KeyType::String, b"a", 4),
             ("text", KeyType::String, b"abcdefgh", 28),

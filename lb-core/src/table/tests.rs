@@ -44,12 +44,12 @@ fn keys(table: &Table) -> Vec<String> {
 
 /// Spins until the table clock has advanced.
 fn tick() {
-    let now = Moment::now().0;
-    while Moment::now().0 == now {}
+    let now = Timestamp::now().0;
+    while Timestamp::now().0 == now {}
 }
 
 #[test]
-fn a_full_table_lets_the_longest_unused_go() {
+fn full_table_evicts_the_least_recently_used() {
     let table = table(3, &["gpc0"]);
     for key in ["a", "b", "c"] {
         table.enter(key.as_bytes()).unwrap();
@@ -78,7 +78,7 @@ fn tracked_entries_stay() {
 }
 
 #[test]
-fn without_purge_a_full_table_takes_no_more() {
+fn full_table_with_nopurge_rejects_new_keys() {
     let table = Table::new(StickTable { nopurge: true, ..spec(1, &[]) }, false);
     assert!(table.enter(b"a").is_some());
     assert!(table.enter(b"b").is_none());
@@ -86,7 +86,7 @@ fn without_purge_a_full_table_takes_no_more() {
 }
 
 #[test]
-fn entries_end() {
+fn entries_expire() {
     let spec = StickTable { expire: Some(Duration::from_millis(30)), ..spec(10_000, &["gpc0"]) };
     let table = Arc::new(Table::new(spec, false));
     let entry = table.enter(b"a").unwrap();
@@ -101,15 +101,18 @@ fn entries_end() {
 }
 
 #[test]
-fn a_changed_line_keeps_what_it_has_room_for() {
+fn changed_table_keeps_compatible_data() {
     let before = Arc::new(Table::new(spec(10, &["gpc0", "http_req_rate", "conn_cur"]), true));
     let tracked = Tracker::new(&before, b"a", &[(Event::Request, 3)]).unwrap();
     before.add(&tracked.entry, Data::Gpc0, 0, 7);
     before.bind(&tracked.entry, "s2", 2);
-    let usage = Usage { servers: true, ..Usage::default() };
-    assert!(Arc::ptr_eq(&before, &Table::succeed(&before.spec, &usage, Some(&before))));
-    let after =
-        Table::succeed(&spec(10, &["http_req_rate", "gpt0", "conn_cur", "gpc0"]), &usage, Some(&before));
+    let usage = Usage { stores_servers: true, ..Usage::default() };
+    assert!(Arc::ptr_eq(&before, &Table::reuse_or_migrate(&before.spec, &usage, Some(&before))));
+    let after = Table::reuse_or_migrate(
+        &spec(10, &["http_req_rate", "gpt0", "conn_cur", "gpc0"]),
+        &usage,
+        Some(&before),
+    );
     let entry = after.find(b"a").unwrap();
     let read = |data| after.read(&entry, data, 0);
     assert_eq!([Data::Gpc0, Data::HttpReqRate, Data::Gpt0].map(read), [Some(7), Some(3), Some(0)]);

@@ -1,7 +1,7 @@
 //! Sticky counters: stick table entries tracked by exchanges and connections (HAProxy manual 4.3,
 //! `track-sc0`).
 
-use super::{Data, Entry, Moment, Table};
+use super::{Data, Entry, Table, Timestamp};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -62,7 +62,7 @@ pub struct Tracker {
 impl Tracker {
     /// Starts tracking a key and counts `events` for it. Returns `None` if the table is full.
     pub fn new(table: &Arc<Table>, key: &[u8], events: &[(Event, u64)]) -> Option<Self> {
-        let now = Moment::now();
+        let now = Timestamp::now();
         let entry = table.find_or_add(key, now, true)?;
         table.touch_at(&entry, now);
         table.count(&entry, [(Event::Connection, 1), (Event::Open, 1)].iter().chain(events), now);
@@ -71,7 +71,7 @@ impl Tracker {
 
     /// Counts events in the tracked entry.
     pub fn count(&self, events: &[(Event, u64)]) {
-        let now = Moment::now();
+        let now = Timestamp::now();
         self.table.count(&self.entry, events, now);
         // Touch the entry, so that peers receive the counts of a long-lived connection.
         self.table.touch_at(&self.entry, now);
@@ -80,7 +80,7 @@ impl Tracker {
 
 impl Drop for Tracker {
     fn drop(&mut self) {
-        let now = Moment::now();
+        let now = Timestamp::now();
         if let Some(cell) = self.table.layout.cell(Data::ConnCur, 0) {
             let mut words = self.entry.words();
             let open = cell.own(&words, 0).saturating_sub(1);

@@ -1,6 +1,6 @@
 //! Reading, incrementing and overwriting the values of stick table entries.
 
-use super::{Cell, Data, Entry, Event, Moment, Table, heard, share};
+use super::{Cell, Data, Entry, Event, Table, Timestamp, acks, cluster};
 use std::sync::Arc;
 
 impl Table {
@@ -9,20 +9,20 @@ impl Table {
     #[inline]
     pub fn read(&self, entry: &Entry, data: Data, index: u32) -> Option<u64> {
         let cell = self.layout.cell(data, index)?;
-        Some(self.most(cell, &entry.words(), cell.now()))
+        Some(self.upper_bound(cell, &entry.words(), cell.now()))
     }
 
     #[inline]
-    fn most(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
+    fn upper_bound(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
         let value = cell.read(words, now);
-        if cell.is_summed() { value.saturating_add(self.elsewhere(cell, words, now)) } else { value }
+        if cell.is_summed() { value.saturating_add(self.max_unseen(cell, words, now)) } else { value }
     }
 
-    fn elsewhere(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
-        let unheard = words.get(self.layout.unheard..).unwrap_or_default();
-        let unheard = heard::unheard(unheard, cell.number(), &self.heard);
+    fn max_unseen(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
+        let unacked = words.get(self.layout.unacked..).unwrap_or_default();
+        let unacked = acks::unacked(unacked, cell.number(), &self.heard);
         // Cap by the local value, so that events that have decayed out of a rate no longer count.
-        self.heard.elsewhere(unheard.min(cell.own(words, now)))
+        self.heard.max_unseen(unacked.min(cell.own(words, now)))
     }
 
     /// Adds to a value and returns the new value.
@@ -31,28 +31,28 @@ impl Table {
         let now = cell.now();
         let value = {
             let mut words = entry.words();
-            self.raise(cell, &mut words, now, amount);
-            self.most(cell, &words, now)
+            self.increment(cell, &mut words, now, amount);
+            self.upper_bound(cell, &words, now)
         };
-        self.announce(entry);
+        self.queue_for_cluster(entry);
         Some(value)
     }
 
     #[inline]
-    fn raise(&self, cell: Cell, words: &mut [u32], now: u32, amount: u64) {
+    fn increment(&self, cell: Cell, words: &mut [u32], now: u32, amount: u64) {
         cell.add(words, now, amount);
         if cell.is_summed() {
-            let unheard = words.get_mut(self.layout.unheard..).unwrap_or_default();
-            heard::count(unheard, cell.number(), amount);
+            let unacked = words.get_mut(self.layout.unacked..).unwrap_or_default();
+            acks::count(unacked, cell.number(), amount);
         }
     }
 
     /// Queues an entry for immediate replication to cluster nodes. Peers only receive it when it is
     /// next touched.
     #[inline]
-    fn announce(&self, entry: &Arc<Entry>) {
+    fn queue_for_cluster(&self, entry: &Arc<Entry>) {
         if let Some(journal) = self.journal.as_ref().filter(|_| self.spec.cluster) {
-            journal.note(entry);
+            journal.record(entry);
         }
     }
 
@@ -62,7 +62,7 @@ impl Table {
         let now = cell.now();
         let mut words = entry.words();
         let before = cell.read(&words, now);
-        share::replace(self, &mut words, now, cell, value);
+        cluster::replace(self, &mut words, now, cell, value);
         Some(before)
     }
 
@@ -73,12 +73,12 @@ impl Table {
 
     /// Overwrites the value at `cell`.
     pub fn set_value(&self, entry: &Entry, cell: Cell, value: u64) {
-        share::replace(self, &mut entry.words(), cell.now(), cell, value);
+        cluster::replace(self, &mut entry.words(), cell.now(), cell, value);
     }
 
     /// Counts one event and marks the entry as used.
     pub fn count_one(&self, entry: &Arc<Entry>, event: Event) {
-        let now = Moment::now();
+        let now = Timestamp::now();
         self.count(entry, &[(event, 1)], now);
         self.touch_at(entry, now);
     }
@@ -88,26 +88,26 @@ impl Table {
         &self,
         entry: &Arc<Entry>,
         events: impl IntoIterator<Item = &'e (Event, u64)>,
-        now: Moment,
+        now: Timestamp,
     ) {
         let mut words = entry.words();
         for (event, amount) in events {
             let (count, rate) = event.data();
             if let Some(cell) = self.layout.cell(count, 0) {
-                self.raise(cell, &mut words, now.millis(), *amount);
+                self.increment(cell, &mut words, now.millis(), *amount);
             }
             if let Some(cell) = rate.and_then(|rate| self.layout.cell(rate, 0)) {
                 let factor = if event.is_bytes() { u64::from(self.spec.brates_factor) } else { 1 };
-                self.raise(cell, &mut words, now.millis(), amount.div_ceil(factor));
+                self.increment(cell, &mut words, now.millis(), amount.div_ceil(factor));
             }
         }
         drop(words);
-        self.announce(entry);
+        self.queue_for_cluster(entry);
     }
 
     /// Stores a server in the entry, by its name or address and its ID.
     pub fn bind(&self, entry: &Arc<Entry>, name: &str, id: u32) {
-        let number = self.names.number(name);
+        let number = self.names.intern(name);
         self.set(entry, Data::ServerKey, 0, number);
         self.set(entry, Data::ServerId, 0, u64::from(id));
         self.touch(entry);

@@ -5,8 +5,8 @@ use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Phase};
 use crate::net::{Deadline, Io};
 use crate::proxy::Backend;
-use crate::roll::Entry;
-use crate::server::{Attempts, NoConnection, Server, Waiter, reach};
+use crate::server::{Attempts, NoConnection, Server, Waiter, connect_to_server};
+use crate::sessions::Entry;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// Time for which a connection attempt continues after the client has half-closed without sending
 /// data. A live server accepts sooner.
-const GRACE: Duration = Duration::from_millis(100);
+const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
 impl Stream {
     /// Connects to a server of `backend`, retrying until the attempts are exhausted.
@@ -24,18 +24,18 @@ impl Stream {
         backend: &Arc<Backend>,
     ) -> Result<Box<Upstream<Io>>, NoConnection> {
         let ruled = backend.ruled_server(&self.exchange).or_else(|| backend.rdp_server(&self.exchange));
-        let ruled = backend.stuck_server(ruled, &mut self.exchange);
+        let ruled = backend.sticky_server(ruled, &mut self.exchange);
         let retries = self.exchange.limits.retries.unwrap_or(backend.retries);
         let mut attempts = Attempts::new(retries, ruled.as_ref());
-        let (upstream, _) = reach(self, backend, ruled.as_ref(), &mut attempts, b"").await?;
+        let (upstream, _) = connect_to_server(self, backend, ruled.as_ref(), &mut attempts, b"").await?;
         if self.exchange.server.as_ref().is_some_and(|server| server.introduces.is_some()) {
             // `dial` delays ACKs to piggyback them on a reply, but in TCP mode there may be none.
             upstream.io.acknowledge();
         }
-        backend.remember(&mut self.exchange);
+        backend.store_sticky_server(&mut self.exchange);
         let exchange = &mut self.exchange;
-        exchange.server_ends = exchange.frontend.log.ends_of(&upstream.io);
-        exchange.frontend.log.measure(&upstream.io, &mut exchange.server_connection);
+        exchange.server_ends = exchange.frontend.log.server_addresses(&upstream.io);
+        exchange.frontend.log.record_server_info(&upstream.io, &mut exchange.server_connection);
         Ok(upstream)
     }
 
@@ -45,7 +45,7 @@ impl Stream {
         if reason.is_from_queue() || unserved {
             self.exchange.times.dequeued = Some(Instant::now());
         }
-        self.look_at_client();
+        self.try_read_client();
         let (cause, phase) = reason.termination();
         if let (NoConnection::Refused(_), Some(backend)) = (&reason, &self.exchange.backend) {
             backend.stats.counters.mine().econ.inc();
@@ -59,9 +59,9 @@ impl Stream {
 }
 
 impl Waiter for Stream {
-    type Part = Io;
+    type ServerConnection = Io;
 
-    fn carry(&mut self, _backend: &Backend, _server: &Arc<Server>, io: Io) -> Io {
+    fn wrap_connection(&mut self, _backend: &Backend, _server: &Arc<Server>, io: Io) -> Io {
         io
     }
 
@@ -75,7 +75,7 @@ impl Waiter for Stream {
 
     /// Waits for `wanted` while monitoring the client. Aborts if the client closes with no data
     /// pending, or with `option abortonclose`.
-    async fn meanwhile<T>(
+    async fn wait_watching_client<T>(
         &mut self,
         backend: &Backend,
         phase: Phase,
@@ -85,10 +85,10 @@ impl Waiter for Stream {
         let (mut until, now) = (Deadline::default(), Instant::now());
         until.after(now, limit);
         let mut wanted = pin!(wanted);
-        let impatient = backend.options.abortonclose.unwrap_or(false);
-        let patience = self.exchange.frontend.timeouts.client.filter(|patience| !patience.is_zero());
+        let aborts_on_close = backend.options.abortonclose.unwrap_or(false);
+        let timeout = self.exchange.frontend.timeouts.client.filter(|timeout| !timeout.is_zero());
         // A client that had already half-closed is still served, unless it would have to queue.
-        let excused = self.client.ended && phase == Phase::Connect;
+        let closed_before_connect = self.client.ended && phase == Phase::Connect;
         poll_fn(|cx| {
             if let Poll::Ready(value) = wanted.as_mut().poll(cx) {
                 return Poll::Ready(Ok(Some(value)));
@@ -100,7 +100,7 @@ impl Waiter for Stream {
                 return Poll::Ready(Err(NoConnection::Killed));
             }
             self.poll_client(cx);
-            self.exchange.beat(cx, now);
+            self.exchange.poll_trace_idle(cx, now);
             let termination = &mut self.exchange.termination;
             if termination.cause == Cause::Client {
                 termination.phase = Phase::Data;
@@ -108,21 +108,21 @@ impl Waiter for Stream {
             }
             if self.client.ended {
                 let nothing = self.exchange.peeked.as_ref().is_none_or(|peeked| peeked.request.is_empty());
-                let gone = nothing && !excused;
-                if impatient || (gone && phase != Phase::Connect) {
+                let gone = nothing && !closed_before_connect;
+                if aborts_on_close || (gone && phase != Phase::Connect) {
                     return Poll::Ready(Err(NoConnection::Aborted(phase)));
                 }
                 if gone {
                     // A client may half-close without sending data and still expect the server's
                     // banner.
-                    self.deadline.after(self.client.heard, Some(GRACE));
+                    self.deadline.after(self.client.last_activity, Some(HALF_CLOSE_GRACE));
                     if self.deadline.poll(cx) {
                         return Poll::Ready(Err(NoConnection::Aborted(phase)));
                     }
                 }
                 return Poll::Pending;
             }
-            self.deadline.after(self.client.heard, patience);
+            self.deadline.after(self.client.last_activity, timeout);
             if self.deadline.poll(cx) {
                 self.client.ended = true;
                 (termination.cause, termination.phase) = (Cause::ClientTimeout, phase);

@@ -51,10 +51,10 @@ impl Stream {
         let (bytes_in, bytes_out) = (exchange.bytes_in, exchange.bytes_out);
         self.meter.flush(exchange, bytes_in, bytes_out);
         if let Some(backend) = &exchange.backend {
-            exchange.times.spent(now).count(backend.stats.counters.mine());
+            exchange.times.stage_times(now).count(backend.stats.counters.mine());
         }
         if let Some(server) = &exchange.server {
-            exchange.times.spent(now).count(server.counters.mine());
+            exchange.times.stage_times(now).count(server.counters.mine());
         }
         // Release first: the logged connection counts exclude this session.
         self.in_backend = None;

@@ -1,6 +1,6 @@
 //! One direction of a TCP session: copies or splices bytes from a sender to a receiver.
 
-use super::lend;
+use super::buffer_pool;
 use super::pipe::{self, Pipe};
 use crate::http::work::{LARGE_BUFFER, give_large, take_large};
 use crate::net::{Buffer, Io};
@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 
 /// Progress made by one poll of a flow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Moved {
+pub(super) struct FlowProgress {
     /// Whether data or EOF was read.
     pub(super) read: bool,
     /// Whether data was written.
@@ -20,13 +20,13 @@ pub(super) struct Moved {
 
 /// Number of consecutive full-buffer reads after which splicing starts. A value above 1 would copy
 /// 100 KB responses entirely, because their last read resets the count.
-const RICH_READS: u32 = 1;
+const FULL_READS_BEFORE_SPLICE: u32 = 1;
 /// Read size below which copying is cheaper than splicing.
-const POOR_READ: usize = 4096;
+const MIN_SPLICE_READ: usize = 4096;
 
 /// Operation that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failed {
+pub(super) enum FlowError {
     /// Reading from the sender.
     Read,
     /// Writing to the receiver.
@@ -43,7 +43,7 @@ pub(super) struct Flow {
     /// Process-wide limit on pipes for splicing. 0 disables splicing for this flow.
     pipes: u32,
     /// Number of consecutive full-buffer reads.
-    rich: u32,
+    full_reads: u32,
     /// Pipe for splicing, held only while in use.
     pipe: Option<Pipe>,
     /// Whether forwarding is suspended while rules inspect the data.
@@ -65,7 +65,7 @@ impl Flow {
             size,
             bulk: false,
             pipes: 0,
-            rich: 0,
+            full_reads: 0,
             pipe: None,
             held: false,
             ended: false,
@@ -84,18 +84,18 @@ impl Flow {
     /// Returns whether data is waiting to be written to the receiver.
     #[inline]
     pub(super) fn is_pending(&self) -> bool {
-        self.pipe.is_some() || self.buffers_some()
+        self.pipe.is_some() || self.has_buffered_data()
     }
 
     /// Returns whether the buffer holds data.
     #[inline]
-    fn buffers_some(&self) -> bool {
+    fn has_buffered_data(&self) -> bool {
         self.buffer.as_ref().is_some_and(|buffer| !buffer.is_empty())
     }
 
     /// Takes the unforwarded data for rules to inspect. Return it with [`Self::put_back`].
     pub(super) fn take_buffer(&mut self) -> Buffer {
-        self.buffer.take().unwrap_or_else(|| lend::take(self.size))
+        self.buffer.take().unwrap_or_else(|| buffer_pool::take(self.size))
     }
 
     /// Restores the buffer taken by [`Self::take_buffer`].
@@ -121,15 +121,21 @@ impl Flow {
 
     /// Transfers as much data as possible without blocking.
     #[inline]
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>, from: &mut Io, to: &mut Io) -> Result<Moved, Failed> {
-        let mut moved = Moved::default();
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut Io,
+        to: &mut Io,
+    ) -> Result<FlowProgress, FlowError> {
+        let mut moved = FlowProgress::default();
         loop {
             if !self.held {
-                moved.wrote |= self.write(cx, to).map_err(|_| Failed::Write)?;
-                if self.rich >= RICH_READS && self.pipes > 0 && !self.buffers_some() {
+                moved.wrote |= self.write(cx, to).map_err(|_| FlowError::Write)?;
+                if self.full_reads >= FULL_READS_BEFORE_SPLICE && self.pipes > 0 && !self.has_buffered_data()
+                {
                     self.release();
                     self.splice(cx, from, to, &mut moved)?;
-                    if self.rich >= RICH_READS {
+                    if self.full_reads >= FULL_READS_BEFORE_SPLICE {
                         return Ok(moved);
                     }
                 }
@@ -138,15 +144,15 @@ impl Flow {
                 break;
             }
             if self.bulk
-                && !self.buffers_some()
+                && !self.has_buffered_data()
                 && self.buffer.as_ref().is_some_and(|buffer| buffer.capacity() < LARGE_BUFFER)
             {
                 self.release();
             }
             let size = if self.bulk { LARGE_BUFFER } else { self.size };
-            let buffer = self
-                .buffer
-                .get_or_insert_with(|| if size == LARGE_BUFFER { take_large() } else { lend::take(size) });
+            let buffer = self.buffer.get_or_insert_with(|| {
+                if size == LARGE_BUFFER { take_large() } else { buffer_pool::take(size) }
+            });
             let space = buffer.space();
             if space.is_empty() {
                 break;
@@ -157,13 +163,13 @@ impl Flow {
                     moved.read = true;
                 }
                 Poll::Ready(Ok(n)) => {
-                    self.rich = if n >= self.size { self.rich.saturating_add(1) } else { 0 };
+                    self.full_reads = if n >= self.size { self.full_reads.saturating_add(1) } else { 0 };
                     self.bulk = n == space.len() || (self.bulk && n >= self.size);
                     buffer.advance(n);
                     self.total += n as u64;
                     moved.read = true;
                 }
-                Poll::Ready(Err(_)) => return Err(Failed::Read),
+                Poll::Ready(Err(_)) => return Err(FlowError::Read),
                 Poll::Pending => break,
             }
         }
@@ -178,30 +184,33 @@ impl Flow {
         cx: &mut Context<'_>,
         from: &mut Io,
         to: &mut Io,
-        moved: &mut Moved,
-    ) -> Result<(), Failed> {
+        moved: &mut FlowProgress,
+    ) -> Result<(), FlowError> {
         loop {
             if let Some(pipe) = &mut self.pipe {
-                while pipe.held > 0 {
-                    match to.poll_splice_to(cx, pipe.exit(), pipe.held) {
+                while pipe.len > 0 {
+                    match to.poll_splice_to(cx, pipe.read_end(), pipe.len) {
                         Poll::Ready(Ok(n)) if n > 0 => {
-                            pipe.held -= n.min(pipe.held);
+                            pipe.len -= n.min(pipe.len);
                             moved.wrote = true;
                             live().spliced.fetch_add(n as u64, Ordering::Relaxed);
                         }
-                        Poll::Ready(_) => return Err(Failed::Write),
+                        Poll::Ready(_) => return Err(FlowError::Write),
                         Poll::Pending => return Ok(()),
                     }
                 }
             }
-            if self.ended || self.rich < RICH_READS || from.poll_read_ready(cx).is_pending() {
+            if self.ended
+                || self.full_reads < FULL_READS_BEFORE_SPLICE
+                || from.poll_read_ready(cx).is_pending()
+            {
                 break;
             }
             let Some(pipe) = self.pipe.take().or_else(|| pipe::take(self.pipes)) else {
-                self.rich = 0;
+                self.full_reads = 0;
                 break;
             };
-            let came = from.poll_splice_from(cx, pipe.entry(), pipe::SIZE);
+            let came = from.poll_splice_from(cx, pipe.write_end(), pipe::SIZE);
             let pipe = self.pipe.insert(pipe);
             match came {
                 Poll::Ready(Ok(0)) => {
@@ -209,14 +218,14 @@ impl Flow {
                     moved.read = true;
                 }
                 Poll::Ready(Ok(n)) => {
-                    pipe.held = n;
+                    pipe.len = n;
                     self.total += n as u64;
                     moved.read = true;
-                    if n < POOR_READ {
-                        self.rich = 0;
+                    if n < MIN_SPLICE_READ {
+                        self.full_reads = 0;
                     }
                 }
-                Poll::Ready(Err(_)) => return Err(Failed::Read),
+                Poll::Ready(Err(_)) => return Err(FlowError::Read),
                 Poll::Pending => break,
             }
         }
@@ -252,7 +261,7 @@ impl Flow {
             if buffer.capacity() == LARGE_BUFFER && self.size != LARGE_BUFFER {
                 give_large(buffer);
             } else {
-                lend::give(buffer);
+                buffer_pool::give(buffer);
             }
         }
     }
@@ -298,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_of_100_kb_are_spliced_after_their_first_buffer() {
+    async fn responses_of_100_kb_are_spliced_after_the_first_buffer() {
         assert_eq!(spliced(2_000).await, 0);
         assert!(spliced(100_000).await >= 64_000);
     }

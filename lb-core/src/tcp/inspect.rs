@@ -33,7 +33,7 @@ impl Stream {
         if rules.is_empty() && !reads_http {
             return Inspected::Passed;
         }
-        self.look_at_client();
+        self.try_read_client();
         let delay = delay.filter(|delay| !delay.is_zero());
         let mut until = None;
         let verdict = loop {
@@ -78,13 +78,13 @@ impl Stream {
         let verdict = loop {
             let flow = &mut relay.down.flow;
             let now = Instant::now();
-            let expired = relay.until.is_some_and(|until| until <= now);
+            let expired = relay.inspect_deadline.is_some_and(|until| until <= now);
             let Some(peeked) = &mut self.exchange.peeked else { break Verdict::Continue };
             peeked.response = flow.take_buffer();
             peeked.last = delay.is_none() || flow.ended || peeked.response.is_full() || expired;
             let verdict = rules.inspect(&mut self.exchange);
             if matches!(verdict, Some(Verdict::Continue | Verdict::Accept)) {
-                backend.remember(&mut self.exchange);
+                backend.store_sticky_server(&mut self.exchange);
             }
             if let Some(peeked) = &mut self.exchange.peeked {
                 flow.put_back(std::mem::replace(&mut peeked.response, Buffer::none()));
@@ -92,14 +92,15 @@ impl Stream {
             if let Some(verdict) = verdict {
                 break verdict;
             }
-            relay.until = relay.until.or_else(|| now.checked_add(delay.unwrap_or_default()));
+            relay.inspect_deadline =
+                relay.inspect_deadline.or_else(|| now.checked_add(delay.unwrap_or_default()));
             relay.run(&mut self.io, server, &mut self.deadline, &mut self.exchange).await;
             if self.deadline.was_cut() {
                 break Verdict::Continue;
             }
         };
         std::mem::take(&mut self.exchange.marking).apply(&self.io);
-        relay.until = None;
+        relay.inspect_deadline = None;
         relay.down.flow.held = false;
         match verdict {
             Verdict::Continue | Verdict::Accept => {}
@@ -130,17 +131,17 @@ impl Stream {
 
     /// Waits for data, EOF or an error from the client, or for a timeout.
     async fn await_client(&mut self, until: Option<Instant>) {
-        let patience = self.exchange.frontend.timeouts.client.filter(|patience| !patience.is_zero());
+        let timeout = self.exchange.frontend.timeouts.client.filter(|timeout| !timeout.is_zero());
         poll_fn(|cx| {
             if self.poll_client(cx) {
                 return Poll::Ready(());
             }
-            let patience = patience.and_then(|patience| self.client.heard.checked_add(patience));
-            self.deadline.set([until, patience].into_iter().flatten().min());
+            let timeout = timeout.and_then(|timeout| self.client.last_activity.checked_add(timeout));
+            self.deadline.set([until, timeout].into_iter().flatten().min());
             if !self.deadline.poll(cx) {
                 return Poll::Pending;
             }
-            if patience.is_some_and(|at| at <= Instant::now()) {
+            if timeout.is_some_and(|at| at <= Instant::now()) {
                 self.client.ended = true;
                 self.terminate(Cause::ClientTimeout, Phase::Request);
             }
@@ -150,7 +151,7 @@ impl Stream {
     }
 
     /// Reads any available client data without waiting.
-    pub(super) fn look_at_client(&mut self) {
+    pub(super) fn try_read_client(&mut self) {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         self.poll_client(&mut cx);
     }
@@ -158,14 +159,14 @@ impl Stream {
     /// Reads from the client until the buffer is full. Returns whether there was data, EOF or an
     /// error.
     pub(super) fn poll_client(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut came = false;
+        let mut progressed = false;
         let Some(peeked) = &mut self.exchange.peeked else { return false };
         while !self.client.ended && !peeked.request.is_full() {
             match self.io.poll_read(cx, peeked.request.space()) {
                 Poll::Ready(Ok(0)) => self.client.ended = true,
                 Poll::Ready(Ok(n)) => {
                     peeked.request.advance(n);
-                    self.client.heard = Instant::now();
+                    self.client.last_activity = Instant::now();
                 }
                 Poll::Ready(Err(_)) => {
                     self.client.ended = true;
@@ -176,9 +177,9 @@ impl Stream {
                 }
                 Poll::Pending => break,
             }
-            came = true;
+            progressed = true;
         }
         self.exchange.bytes_in = peeked.request.len() as u64;
-        came
+        progressed
     }
 }

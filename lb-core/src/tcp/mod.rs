@@ -5,16 +5,16 @@
 //! `connect` obtains a server connection, `relay` copies data until both sides have closed, and
 //! `finish` updates counters and logs. An idle session holds no buffer.
 
+mod buffer_pool;
 mod connect;
 mod finish;
 mod flow;
 mod inspect;
-mod lend;
 mod pipe;
 mod relay;
 mod session;
 
 pub use crate::exchange::Peeked;
-pub(crate) use lend::trim;
+pub(crate) use buffer_pool::trim;
 pub(crate) use pipe::count as pipes;
 pub use session::spawn;

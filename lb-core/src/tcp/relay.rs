@@ -4,11 +4,11 @@
 //! Like HAProxy's channels, each direction has a read timer and a write timer. A write to a side
 //! also counts as activity of that side, unless `option independent-streams` is set.
 
-use super::flow::{Failed, Flow};
+use super::flow::{Flow, FlowError};
 use crate::clock;
 use crate::exchange::{Cause, Exchange, Meter};
 use crate::net::{Deadline, Io};
-use crate::server::Severed;
+use crate::server::KillStatus;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -23,7 +23,7 @@ pub(super) enum Side {
 
 /// Timeout settings of a relay.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Patience {
+pub(super) struct RelayTimeouts {
     /// `timeout tunnel` if set, otherwise `timeout client`.
     pub(super) client: Option<Duration>,
     /// `timeout tunnel` if set, otherwise `timeout server`.
@@ -41,27 +41,27 @@ pub(super) struct Patience {
 
 /// One direction of the relay with its read and write timers.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct Direction {
     pub(super) flow: Flow,
-    read: Clock,
-    write: Clock,
+    read: Timer,
+    write: Timer,
 }
 
 /// Inactivity timer: the time of the last activity and the timeout.
 #[derive(Clone, Copy, Debug)]
-struct Clock {
+struct Timer {
     since: Instant,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
 }
 
-impl Clock {
+impl Timer {
     fn at(&self) -> Option<Instant> {
-        self.patience
-            .filter(|patience| !patience.is_zero())
-            .and_then(|patience| self.since.checked_add(patience))
+        self.timeout
+            .filter(|timeouts| !timeouts.is_zero())
+            .and_then(|timeouts| self.since.checked_add(timeouts))
     }
 
-    fn passed(&self, now: Instant) -> bool {
+    fn has_expired(&self, now: Instant) -> bool {
         self.at().is_some_and(|at| at <= now)
     }
 }
@@ -75,13 +75,9 @@ fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
     }
 }
 
-impl Lane {
+impl Direction {
     fn new(flow: Flow, read: Option<Duration>, write: Option<Duration>, now: Instant) -> Self {
-        Self {
-            flow,
-            read: Clock { since: now, patience: read },
-            write: Clock { since: now, patience: write },
-        }
+        Self { flow, read: Timer { since: now, timeout: read }, write: Timer { since: now, timeout: write } }
     }
 
     /// Returns the earliest expiry of the active timers.
@@ -111,31 +107,31 @@ pub(super) struct Incident {
 /// Relay state of a connected TCP session.
 pub(super) struct Relay {
     /// Client-to-server direction.
-    pub(super) up: Lane,
+    pub(super) up: Direction,
     /// Server-to-client direction.
-    pub(super) down: Lane,
-    patience: Patience,
+    pub(super) down: Direction,
+    timeouts: RelayTimeouts,
     /// First error or timeout.
     pub(super) incident: Option<Incident>,
     /// Whether the server connection failed, possibly after an earlier incident.
     pub(super) server_failed: bool,
     /// Deadline of response inspection, while the server's data is held back.
-    pub(super) until: Option<Instant>,
+    pub(super) inspect_deadline: Option<Instant>,
     /// Records whether a server state change killed the server connection, which ends both
     /// directions.
-    pub(super) severed: Option<Arc<Severed>>,
+    pub(super) severed: Option<Arc<KillStatus>>,
     pub(super) meter: Meter,
 }
 
 impl Relay {
-    pub(super) fn new(up: Flow, down: Flow, patience: Patience, now: Instant) -> Self {
+    pub(super) fn new(up: Flow, down: Flow, timeouts: RelayTimeouts, now: Instant) -> Self {
         Self {
-            up: Lane::new(up, patience.client, patience.server, now),
-            down: Lane::new(down, patience.server, patience.client, now),
-            patience,
+            up: Direction::new(up, timeouts.client, timeouts.server, now),
+            down: Direction::new(down, timeouts.server, timeouts.client, now),
+            timeouts,
             incident: None,
             server_failed: false,
-            until: None,
+            inspect_deadline: None,
             severed: None,
             meter: Meter::default(),
         }
@@ -154,7 +150,7 @@ impl Relay {
             let polled = self.poll(cx, client, server, deadline);
             if polled.is_pending() {
                 self.meter.update(exchange, self.up.flow.total, self.down.flow.total);
-                exchange.beat(cx, self.up.write.since.max(self.down.write.since));
+                exchange.poll_trace_idle(cx, self.up.write.since.max(self.down.write.since));
             }
             polled
         })
@@ -172,19 +168,19 @@ impl Relay {
             let (up, down) = (self.up.flow.poll(cx, client, server), self.down.flow.poll(cx, server, client));
             let moved = |result: &Result<_, _>| match result {
                 Ok(moved) => *moved,
-                Err(_) => super::flow::Moved::default(),
+                Err(_) => super::flow::FlowProgress::default(),
             };
             let (sent, received) = (moved(&up), moved(&down));
             if sent.read || sent.wrote || received.read || received.wrote {
-                self.note(sent, received, clock::now());
+                self.record_activity(sent, received, clock::now());
             }
             for (result, reader, writer) in
                 [(up, Side::Client, Side::Server), (down, Side::Server, Side::Client)]
             {
                 match result {
                     Ok(_) => {}
-                    Err(Failed::Read) => self.lost(reader),
-                    Err(Failed::Write) => self.refused(writer),
+                    Err(FlowError::Read) => self.on_read_error(reader),
+                    Err(FlowError::Write) => self.on_write_error(writer),
                 }
             }
             let ended = self.down.flow.ended || self.server_failed;
@@ -194,11 +190,11 @@ impl Relay {
                 self.down.flow.ended = true;
                 self.server_failed = false;
             }
-            self.pass_ends(cx, client, server);
+            self.propagate_shutdowns(cx, client, server);
             if self.is_over() || (self.down.flow.held && received.read) {
                 return Poll::Ready(());
             }
-            deadline.set(earlier(self.until, earlier(self.up.at(), self.down.at())));
+            deadline.set(earlier(self.inspect_deadline, earlier(self.up.at(), self.down.at())));
             if !deadline.poll(cx) {
                 return Poll::Pending;
             }
@@ -210,15 +206,20 @@ impl Relay {
             }
             let now = Instant::now();
             self.expire(now);
-            if self.until.is_some_and(|until| until <= now) {
+            if self.inspect_deadline.is_some_and(|until| until <= now) {
                 return Poll::Ready(());
             }
         }
     }
 
     /// Restarts the timers of the sides that were active.
-    fn note(&mut self, sent: super::flow::Moved, received: super::flow::Moved, now: Instant) {
-        let (client, server) = self.patience.independent;
+    fn record_activity(
+        &mut self,
+        sent: super::flow::FlowProgress,
+        received: super::flow::FlowProgress,
+        now: Instant,
+    ) {
+        let (client, server) = self.timeouts.independent;
         if sent.read || (received.wrote && !client) {
             self.up.read.since = now;
         }
@@ -234,7 +235,7 @@ impl Relay {
     }
 
     /// Propagates each sender's EOF to its receiver once all pending data is written.
-    fn pass_ends(&mut self, cx: &mut Context<'_>, client: &mut Io, server: &mut Io) {
+    fn propagate_shutdowns(&mut self, cx: &mut Context<'_>, client: &mut Io, server: &mut Io) {
         let is_open = |flow: &Flow| !flow.ended && !flow.shut;
         if is_open(&self.up.flow) && is_open(&self.down.flow) {
             return;
@@ -258,31 +259,31 @@ impl Relay {
 
     /// Marks `side` as shut down for writing and switches it to its `-fin` timeout.
     fn shut(&mut self, side: Side) {
-        let Patience { client_fin, server_fin, tunnel, .. } = self.patience;
+        let RelayTimeouts { client_fin, server_fin, tunnel, .. } = self.timeouts;
         let (fin, other_fin) = match side {
             Side::Server => (server_fin, client_fin),
             Side::Client => (client_fin, server_fin),
         };
-        let (to, from) = self.lanes(side);
+        let (to, from) = self.directions(side);
         to.flow.shut = true;
         if fin.is_some() {
-            from.read.patience = fin;
+            from.read.timeout = fin;
         }
         if tunnel && other_fin.is_some() {
-            from.write.patience = other_fin;
+            from.write.timeout = other_fin;
         }
     }
 
     /// Handles a read error on `side`. Data already read from it is still delivered.
-    fn lost(&mut self, side: Side) {
-        self.refused(side);
-        let (_, from) = self.lanes(side);
+    fn on_read_error(&mut self, side: Side) {
+        self.on_write_error(side);
+        let (_, from) = self.directions(side);
         from.flow.ended = true;
     }
 
     /// Handles a write error on `side`. Data that it has sent can still be read.
-    fn refused(&mut self, side: Side) {
-        let (to, _) = self.lanes(side);
+    fn on_write_error(&mut self, side: Side) {
+        let (to, _) = self.directions(side);
         to.kill();
         self.server_failed |= side == Side::Server;
         let cause = if side == Side::Client { Cause::Client } else { Cause::Server };
@@ -290,7 +291,7 @@ impl Relay {
     }
 
     /// Returns the directions towards and from `side`, in that order.
-    fn lanes(&mut self, side: Side) -> (&mut Lane, &mut Lane) {
+    fn directions(&mut self, side: Side) -> (&mut Direction, &mut Direction) {
         match side {
             Side::Client => (&mut self.down, &mut self.up),
             Side::Server => (&mut self.up, &mut self.down),
@@ -300,17 +301,21 @@ impl Relay {
     /// Ends the directions whose timers have expired. Uses HAProxy's order, because the log only
     /// shows the first timeout.
     fn expire(&mut self, now: Instant) {
-        let lanes = [
+        let directions = [
             (&mut self.up, Cause::ClientTimeout, Cause::ServerTimeout),
             (&mut self.down, Cause::ServerTimeout, Cause::ClientTimeout),
         ];
-        for (lane, reader, writer) in lanes {
-            if lane.flow.wants_more() && lane.read.passed(now) {
-                lane.flow.ended = true;
+        for (direction, reader, writer) in directions {
+            if direction.flow.wants_more() && direction.read.has_expired(now) {
+                direction.flow.ended = true;
                 self.incident.get_or_insert(Incident { cause: reader, failed: None });
             }
-            if lane.flow.is_pending() && !lane.flow.shut && !lane.flow.held && lane.write.passed(now) {
-                lane.kill();
+            if direction.flow.is_pending()
+                && !direction.flow.shut
+                && !direction.flow.held
+                && direction.write.has_expired(now)
+            {
+                direction.kill();
                 self.incident.get_or_insert(Incident { cause: writer, failed: None });
             }
         }

@@ -2,20 +2,20 @@
 
 use super::flow::Flow;
 use super::inspect::Inspected;
-use super::relay::{Patience, Relay, Side};
-use super::{Peeked, lend};
-use crate::arrival::{Arrival, enter};
+use super::relay::{Relay, RelayTimeouts, Side};
+use super::{Peeked, buffer_pool};
+use crate::arrival::{Arrival, admit_boxed};
 use crate::clock;
 use crate::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
-use crate::http::client::{Client, Prelude};
+use crate::http::client::{Client, InheritedState};
 use crate::net::{Buffer, Deadline, Io};
 use crate::otel::Event as Traced;
 use crate::plan::Plan;
 use crate::plan::current::on_plan;
 use crate::process;
 use crate::proxy::{Backend, Frontend, InBackend};
-use crate::roll::{Entry, Mark, Stage};
-use crate::thread::{Woken, with_waker};
+use crate::sessions::{Entry, KillWatch, Stage};
+use crate::thread::{PhaseWatch, watch_phase};
 use haproxy_cfg_parser::model::{Mode, Options};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -35,7 +35,7 @@ pub(super) struct Stream {
     /// Session table entry that lets operators list and kill the session.
     pub(super) entry: Entry,
     /// Registration that wakes the task on every change of the process phase.
-    woken: Woken,
+    woken: PhaseWatch,
     /// Whether the log line has been written.
     pub(super) logged: bool,
     pub(super) meter: Meter,
@@ -47,7 +47,7 @@ pub(super) struct ClientSide {
     /// Whether the client has closed its sending side.
     pub(super) ended: bool,
     /// Time of the client's last activity.
-    pub(super) heard: Instant,
+    pub(super) last_activity: Instant,
 }
 
 /// Starts the task of an accepted connection.
@@ -57,8 +57,8 @@ pub fn spawn(arrival: Arrival) {
 }
 
 async fn run(arrival: Box<Arrival>) {
-    let woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
-    let Some(arrival) = enter(arrival).await else { return };
+    let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+    let Some(arrival) = admit_boxed(arrival).await else { return };
     let Arrival { io, deadline, session, plan, frontend, counted, tenure } = *arrival;
     let generation = plan.generation;
     let Some(session) = session else { return };
@@ -100,16 +100,16 @@ impl Stream {
         session: Box<Session>,
         plan: Arc<Plan>,
         frontend: Arc<Frontend>,
-        woken: Woken,
+        woken: PhaseWatch,
     ) -> Self {
         let times = Times::begin(session.accepted, session.accepted_at);
-        let heard = session.accepted;
+        let last_activity = session.accepted;
         let size = plan.bufsize;
         let mut exchange = Exchange::new(session, frontend, times);
         exchange.session.requests = 1;
         exchange.number = process::live().next_exchange();
-        exchange.peeked = Some(Box::new(Peeked::new(lend::take(size))));
-        let client = ClientSide { ended: false, heard };
+        exchange.peeked = Some(Box::new(Peeked::new(buffer_pool::take(size))));
+        let client = ClientSide { ended: false, last_activity };
         let entry = Entry::of(exchange.row(plan.generation), &woken);
         deadline.watch(entry.mark());
         Self {
@@ -132,7 +132,7 @@ impl Stream {
         match self.route().await {
             Routed::Relayed => self.forward().await,
             Routed::Http => {
-                self.exchange.forget_traces();
+                self.exchange.discard_traces();
                 return true;
             }
             Routed::Over => {}
@@ -144,10 +144,10 @@ impl Stream {
     /// Converts the session into an HTTP client connection, keeping the data already received.
     fn into_client(self: Box<Self>) -> Client {
         let Self { io, mut deadline, plan, mut exchange, woken, .. } = *self;
-        deadline.watch(Mark::default());
+        deadline.watch(KillWatch::default());
         let received = exchange.peeked.take().map(|peeked| peeked.request);
-        let (session, prelude) = Prelude::of(exchange);
-        Client::of(io, deadline, session, plan, woken, received).after(prelude)
+        let (session, prelude) = InheritedState::of(exchange);
+        Client::of(io, deadline, session, plan, woken, received).with_inherited_state(prelude)
     }
 
     /// Runs the frontend's rules, selects the backend and runs the backend's rules.
@@ -155,7 +155,7 @@ impl Stream {
         let frontend = Arc::clone(&self.exchange.frontend);
         if !frontend.filters.is_empty() {
             self.exchange.trace(&frontend.filters);
-            self.exchange.passes(&[
+            self.exchange.trace_events(&[
                 Traced::StreamStart,
                 Traced::ClientSessionStart,
                 Traced::FrontendTcpRequest,
@@ -167,19 +167,19 @@ impl Stream {
             Inspected::Http => return self.upgraded(Cause::Proxy),
             Inspected::Refused => return Routed::Over,
         }
-        self.exchange.passes(&[Traced::SwitchingRulesRequest]);
+        self.exchange.trace_events(&[Traced::SwitchingRulesRequest]);
         let Some(backend) = frontend.switch(&self.exchange) else {
-            self.look_at_client();
+            self.try_read_client();
             self.terminate(Cause::Server, Phase::Connect);
             return Routed::Over;
         };
         if backend.mode == Mode::Http {
-            if self.exchange.session.listener.stays_tcp {
-                self.enter(&backend);
+            if self.exchange.session.listener.tcp_only {
+                self.enter_backend(&backend);
             }
             return self.upgraded(Cause::Resource);
         }
-        self.enter(&backend);
+        self.enter_backend(&backend);
         self.exchange.trace_backend();
         if self.client_lost() {
             return Routed::Over;
@@ -196,7 +196,7 @@ impl Stream {
     /// Upgrades the session to HTTP, or ends it with the cause `forbidden` if its `bind` line
     /// disallows that.
     fn upgraded(&mut self, forbidden: Cause) -> Routed {
-        if !self.exchange.session.listener.stays_tcp {
+        if !self.exchange.session.listener.tcp_only {
             return Routed::Http;
         }
         self.terminate(forbidden, Phase::Request);
@@ -204,7 +204,7 @@ impl Stream {
     }
 
     /// Assigns the backend and counts the session there.
-    fn enter(&mut self, backend: &Arc<Backend>) {
+    fn enter_backend(&mut self, backend: &Arc<Backend>) {
         self.exchange.enter(Arc::clone(backend));
         self.in_backend = Some(InBackend::new(Arc::clone(backend)));
         self.entry.in_backend(backend);
@@ -228,7 +228,7 @@ impl Stream {
     /// Connects to a server of the backend and relays the session.
     async fn forward(&mut self) {
         let Some(backend) = self.exchange.backend.clone() else { return };
-        self.exchange.passes(&[
+        self.exchange.trace_events(&[
             Traced::ProcessServerRulesRequest,
             Traced::TcpRdpCookieRequest,
             Traced::ProcessStickingRulesRequest,
@@ -237,7 +237,7 @@ impl Stream {
             Ok(connected) => connected,
             Err(reason) => return self.no_connection(reason),
         };
-        self.exchange.passes_to_server();
+        self.exchange.trace_server_connected();
         self.log_early();
         self.entry.enter(Stage::Data);
         let Some(peeked) = &mut self.exchange.peeked else { return };
@@ -254,16 +254,16 @@ impl Stream {
         if splices && on(|options| options.splice.1 || options.splice.2) {
             down.splice_through(self.plan.pipes);
         }
-        let patience = self.patience(&backend);
-        let mut relay = Relay::new(up, down, patience, Instant::now());
+        let timeouts = self.relay_timeouts(&backend);
+        let mut relay = Relay::new(up, down, timeouts, Instant::now());
         relay.severed.clone_from(&self.exchange.severed);
-        if !backend.rules.tcp_response_content.is_empty() || backend.sticks_to_answers() {
+        if !backend.rules.tcp_response_content.is_empty() || backend.has_store_response() {
             Box::pin(self.inspect_response(&backend, &mut relay, &mut upstream.io)).await;
         }
-        self.exchange.passes(&[Traced::ProcessStoreRulesResponse]);
+        self.exchange.trace_events(&[Traced::ProcessStoreRulesResponse]);
         relay.run(&mut self.io, &mut upstream.io, &mut self.deadline, &mut self.exchange).await;
-        self.exchange.frontend.log.measure(&upstream.io, &mut self.exchange.server_connection);
-        self.conclude(&relay);
+        self.exchange.frontend.log.record_server_info(&upstream.io, &mut self.exchange.server_connection);
+        self.record_relay_end(&relay);
         let options = &self.exchange.frontend.options;
         if options.nolinger {
             self.io.reset_on_close();
@@ -273,11 +273,11 @@ impl Stream {
         }
     }
 
-    fn patience(&self, backend: &Backend) -> Patience {
+    fn relay_timeouts(&self, backend: &Backend) -> RelayTimeouts {
         let (client, server) = (&self.exchange.frontend.timeouts, &backend.timeouts);
         let tunnel = server.tunnel.filter(|tunnel| !tunnel.is_zero());
         let set = |timeout: Option<Duration>| timeout.filter(|timeout| !timeout.is_zero());
-        Patience {
+        RelayTimeouts {
             client: tunnel.or(client.client),
             server: tunnel.or(server.server),
             client_fin: set(client.client_fin),
@@ -288,7 +288,7 @@ impl Stream {
     }
 
     /// Updates the counters and termination state from the finished relay.
-    fn conclude(&mut self, relay: &Relay) {
+    fn record_relay_end(&mut self, relay: &Relay) {
         self.meter = relay.meter;
         self.exchange.bytes_in = relay.up.flow.total;
         self.exchange.bytes_out = relay.down.flow.total;

@@ -1,6 +1,6 @@
 //! ACME account keys, JWS signing and certificate requests (RFC 8555 6.2, RFC 7515, RFC 7638).
 
-use super::pair::told;
+use super::pair::library_reason;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use openssl::asn1::Asn1Time;
@@ -34,7 +34,7 @@ pub(crate) fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-fn make(kind: &KeyType) -> Result<PKey<Private>, ErrorStack> {
+fn generate_key(kind: &KeyType) -> Result<PKey<Private>, ErrorStack> {
     match kind {
         KeyType::Rsa(bits) => PKey::from_rsa(Rsa::generate(*bits)?),
         KeyType::Curve(name) => {
@@ -54,8 +54,8 @@ impl Account {
     /// # Errors
     /// Fails if the TLS library runs out of memory.
     pub(crate) fn create(kind: &KeyType) -> Result<(Self, Vec<u8>), String> {
-        let key = make(kind).map_err(|error| told(&error))?;
-        let text = key.private_key_to_pem_pkcs8().map_err(|error| told(&error))?;
+        let key = generate_key(kind).map_err(|error| library_reason(&error))?;
+        let text = key.private_key_to_pem_pkcs8().map_err(|error| library_reason(&error))?;
         Ok((Self(key), text))
     }
 
@@ -71,10 +71,10 @@ impl Account {
     /// # Errors
     /// Fails if the TLS library runs out of memory.
     pub(crate) fn public(&self) -> Result<String, String> {
-        self.members().map_err(|error| told(&error))
+        self.jwk().map_err(|error| library_reason(&error))
     }
 
-    fn members(&self) -> Result<String, ErrorStack> {
+    fn jwk(&self) -> Result<String, ErrorStack> {
         if self.0.id() == Id::RSA {
             let key = self.0.rsa()?;
             let (e, n) = (encode(&key.e().to_vec()), encode(&key.n().to_vec()));
@@ -95,7 +95,8 @@ impl Account {
     /// Fails if the TLS library runs out of memory.
     pub(crate) fn thumbprint(&self) -> Result<String, String> {
         let public = self.public()?;
-        let digest = hash(MessageDigest::sha256(), public.as_bytes()).map_err(|error| told(&error))?;
+        let digest =
+            hash(MessageDigest::sha256(), public.as_bytes()).map_err(|error| library_reason(&error))?;
         Ok(encode(&digest))
     }
 
@@ -110,7 +111,7 @@ impl Account {
         account: Option<&str>,
         payload: &str,
     ) -> Result<String, String> {
-        self.signed((url, nonce), account, payload).map_err(|error| told(&error))
+        self.signed((url, nonce), account, payload).map_err(|error| library_reason(&error))
     }
 
     fn signed(
@@ -123,7 +124,7 @@ impl Account {
         let algorithm = if is_rsa { "RS256" } else { curve(&self.0.ec_key()?).1 };
         let who = match account {
             Some(address) => format!(r#""kid":"{address}""#),
-            None => format!(r#""jwk":{}"#, self.members()?),
+            None => format!(r#""jwk":{}"#, self.jwk()?),
         };
         let head =
             encode(format!(r#"{{"alg":"{algorithm}",{who},"nonce":"{nonce}","url":"{url}"}}"#).as_bytes());
@@ -159,9 +160,9 @@ fn curve(key: &EcKey<Private>) -> (&'static str, &'static str, i32) {
 ///
 /// # Errors
 /// Fails if the TLS library runs out of memory.
-pub(crate) fn request(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, String), String> {
+pub(crate) fn create_csr(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, String), String> {
     let made = || -> Result<_, ErrorStack> {
-        let key = make(kind)?;
+        let key = generate_key(kind)?;
         let mut subject = X509NameBuilder::new()?;
         if let Some(first) = names.first().filter(|name| name.len() <= 64) {
             subject.append_entry_by_nid(Nid::COMMONNAME, first)?;
@@ -179,7 +180,7 @@ pub(crate) fn request(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, Stri
         builder.sign(&key, MessageDigest::sha256())?;
         Ok((builder.build().to_der()?, key.private_key_to_pem_pkcs8()?))
     };
-    let (request, key) = made().map_err(|error| told(&error))?;
+    let (request, key) = made().map_err(|error| library_reason(&error))?;
     Ok((request, String::from_utf8_lossy(&key).into_owned()))
 }
 
@@ -187,9 +188,9 @@ pub(crate) fn request(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, Stri
 ///
 /// # Errors
 /// Fails if the TLS library runs out of memory.
-pub(crate) fn dummy() -> Result<String, String> {
+pub(crate) fn placeholder_certificate() -> Result<String, String> {
     let made = || -> Result<Vec<u8>, ErrorStack> {
-        let key = make(&KeyType::Curve("P-256".into()))?;
+        let key = generate_key(&KeyType::Curve("P-256".into()))?;
         let mut subject = X509NameBuilder::new()?;
         subject.append_entry_by_nid(Nid::COMMONNAME, "expired")?;
         let subject = subject.build();
@@ -207,7 +208,7 @@ pub(crate) fn dummy() -> Result<String, String> {
         builder.sign(&key, MessageDigest::sha256())?;
         Ok([builder.build().to_pem()?, key.private_key_to_pem_pkcs8()?].concat())
     };
-    let text = made().map_err(|error| told(&error))?;
+    let text = made().map_err(|error| library_reason(&error))?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
@@ -217,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_sign_and_have_prints() {
+    fn keys_sign_and_have_stable_thumbprints() {
         for (kind, length) in [
             (KeyType::Curve("P-256".into()), 64),
             (KeyType::Curve("P-384".into()), 96),
@@ -236,7 +237,7 @@ mod tests {
     #[test]
     fn requests_name_all_hosts() {
         let (request, key) =
-            request(&["a.test".into(), "b.test".into()], &KeyType::Curve("P-256".into())).unwrap();
+            create_csr(&["a.test".into(), "b.test".into()], &KeyType::Curve("P-256".into())).unwrap();
         assert!(memchr::memmem::find(&request, b"b.test").is_some() && key.contains("PRIVATE KEY"));
         assert!(X509Req::from_der(&request).is_ok());
     }

@@ -13,7 +13,7 @@ pub(crate) enum Side {
 
 /// Selects the part of a distinguished name that a fetch returns.
 #[derive(Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct DnSelector {
     /// Attribute type, such as `CN`; `None` selects the whole name.
     part: Option<String>,
     /// Occurrence of the attribute, counted from 1, or from -1 backwards.
@@ -22,7 +22,7 @@ pub(crate) struct Wanted {
     rfc2253: bool,
 }
 
-impl Wanted {
+impl DnSelector {
     /// Builds a selector from a fetch's arguments.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ pub(crate) fn entry(entry: &X509NameEntryRef) -> Option<(String, String)> {
 
 /// Formats the subject alternative names as `DNS:a.test, DNS:b.test`. As in HAProxy, an IP address
 /// yields an empty entry.
-pub(crate) fn alternatives(certificate: &X509) -> String {
+pub(crate) fn subject_alt_names(certificate: &X509) -> String {
     let names = certificate.subject_alt_names();
     let shown = |name: &GeneralNameRef| {
         let text = name.dnsname().map(|text| format!("DNS:{text}"));
@@ -131,7 +131,7 @@ pub(crate) fn not_after(certificate: &X509) -> Option<String> {
 }
 
 /// Returns the short name of the certificate's signature algorithm.
-pub(crate) fn signed_by(certificate: &X509) -> Option<String> {
+pub(crate) fn signature_algorithm(certificate: &X509) -> Option<String> {
     short(certificate.signature_algorithm().object().nid())
 }
 

@@ -1,12 +1,12 @@
 //! TLS connections to servers, including SNI and host name verification (manual 5.2 "ssl", "sni",
 //! "verify", "verifyhost").
 
-use super::context::{Side, Trust, begin, show};
-use super::pair::told;
+use super::context::{Role, Trust, add_certificates, new_builder};
+use super::pair::library_reason;
 use super::protocols::{Protocols, TO_SERVERS};
 use super::settings::{Defaults, Settings, Verify};
-use super::store::{Files, Found, Store};
-use super::{Failure, Unshaken, blame, kept};
+use super::store::{CrtTarget, Files, Store};
+use super::{Failure, HandshakeError, capture, verify};
 use crate::clock;
 use crate::exchange::Exchange;
 use crate::net::{Deadline, Io, Tls};
@@ -29,48 +29,48 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
 /// HAProxy's error message for a server with verification enabled but no CA file.
-const NO_AUTHORITIES: &str = "verify is enabled by default but no CA file specified. If you're running on a LAN where you're \
+const NO_CA_FILE: &str = "verify is enabled by default but no CA file specified. If you're running on a LAN where you're \
     certain to trust the server's certificate, please set an explicit 'verify none' statement on the 'server' line, or use \
     'ssl-server-verify none' in the global section to disable server-side verifications by default.";
 
 /// The most recent TLS session and its SNI, kept for resumption.
-type Latest = Arc<Mutex<Option<(Option<String>, SslSession)>>>;
+type LastSession = Arc<Mutex<Option<(Option<String>, SslSession)>>>;
 
 /// Sources of the SNI that are not literal values on the `server` line.
 #[derive(Default)]
-pub(crate) struct Names {
+pub(crate) struct SniSources {
     /// The `sni` expression.
-    pub(crate) said: Option<Expr>,
+    pub(crate) explicit: Option<Expr>,
     /// Expression for the request's host (`sni-auto`).
     pub(crate) host: Option<Expr>,
     /// The host used in check requests (`check-sni-auto`).
-    pub(crate) checked: Option<String>,
+    pub(crate) check_host: Option<String>,
     /// Verify an IP address against the certificate without sending it as SNI (RFC 6066, 3).
     pub(crate) omits_ip_sni: bool,
 }
 
 /// Whether lb itself speaks HTTP to the server, rather than tunnelling, in traffic and in checks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spoken {
+pub(crate) struct HttpUse {
     pub(crate) in_traffic: bool,
     pub(crate) in_checks: bool,
 }
 
 /// The TLS context, which is replaced when its files change.
-struct Ready {
+struct ClientContext {
     context: SslContext,
     /// The session to resume, which is valid only with this context.
-    latest: Latest,
+    latest: LastSession,
 }
 
 /// Creates TLS connections to one server.
 pub struct Connector {
-    ready: ArcSwap<Ready>,
+    ready: ArcSwap<ClientContext>,
     settings: Settings,
     /// Store names of the client certificates.
     certificates: Vec<String>,
     /// Whether sessions capture extra data for sample fetches.
-    keeps: bool,
+    captures: bool,
     /// Whether to resume TLS sessions (`ssl-reuse`).
     reuses: bool,
     /// TLS for traffic, encoded as in server state files: 1 for `ssl`, 0 for off, -1 for explicit
@@ -79,7 +79,7 @@ pub struct Connector {
     /// Whether checks use TLS: with `check-ssl`, or with `ssl` if checks use the traffic address
     /// and port.
     pub(crate) for_checks: bool,
-    /// See [`Names::omits_ip_sni`].
+    /// See [`SniSources::omits_ip_sni`].
     omits_ip_sni: bool,
     /// Whether the server's certificate is verified.
     verifies: bool,
@@ -109,7 +109,7 @@ impl Connector {
     /// Returns HAProxy's error message for invalid settings.
     pub(crate) fn compile(
         line: &ServerLine,
-        (names, speaks_http, keeps): (Names, Spoken, bool),
+        (names, speaks_http, keeps): (SniSources, HttpUse, bool),
         store: &Store,
         world: &dyn World,
     ) -> Result<Self, String> {
@@ -131,37 +131,37 @@ impl Connector {
                 "check-alpn" => check_protocols = Some(Protocols::read(value, speaks_http.in_checks)?),
                 "check-ssl" => for_checks = true,
                 "no-check-ssl" => for_checks = false,
-                name => settings.take(name, value)?,
+                name => settings.apply_keyword(name, value)?,
             }
         }
         let mut settings = settings.or(store.defaults.for_server(&line.place));
         if speaks_http.in_traffic {
-            settings.keep(TO_SERVERS);
+            settings.retain_alpn(TO_SERVERS);
         }
         let verifies = *settings.verify.get_or_insert(Verify::Required) != Verify::None;
         if verifies && settings.ca_file.is_none() {
-            return Err(NO_AUTHORITIES.to_owned());
+            return Err(NO_CA_FILE.to_owned());
         }
-        store.trust(&settings, world)?;
+        store.load_trust_files(&settings, world)?;
         let certificates = match certificate.map(|word| store.find(word, world)).transpose()? {
-            Some(Found::Certificates(names)) => names,
-            Some(Found::List(path)) => return Err(format!("'crt' : '{path}' is a folder")),
+            Some(CrtTarget::Certificates(names)) => names,
+            Some(CrtTarget::List(path)) => return Err(format!("'crt' : '{path}' is a folder")),
             None => Vec::new(),
         };
         let parameters = store.parameters(world)?;
-        let ready = ready(&settings, &certificates, (&store.files(), &store.defaults), &parameters)?;
+        let client_context = ready(&settings, &certificates, (&store.files(), &store.defaults), &parameters)?;
         Ok(Self {
-            ready: ArcSwap::from_pointee(ready),
+            ready: ArcSwap::from_pointee(client_context),
             certificates,
-            keeps: keeps || settings.keeps_secrets,
+            captures: keeps || settings.keeps_secrets,
             omits_ip_sni: names.omits_ip_sni,
             reuses,
-            name: names.said.or_else(|| names.host.filter(|_| settings.asks_host == Some(true))),
+            name: names.explicit.or_else(|| names.host.filter(|_| settings.asks_host == Some(true))),
             settings,
             for_traffic: AtomicI8::new(i8::from(line.ssl) - i8::from(line.no_ssl)),
             for_checks,
             verifies,
-            check_name: check_name.or_else(|| names.checked.filter(|_| checks_host)),
+            check_name: check_name.or_else(|| names.check_host.filter(|_| checks_host)),
             check_protocols,
             host,
         })
@@ -184,27 +184,27 @@ impl Connector {
     }
 
     /// Returns how many times this server uses the certificate `name`.
-    pub(crate) fn shows(&self, name: &str) -> usize {
+    pub(crate) fn certificate_uses(&self, name: &str) -> usize {
         self.certificates.iter().filter(|one| *one == name).count()
     }
 
     /// Returns whether this server uses `path` as a CA or CRL file.
-    pub(crate) fn trusts(&self, path: &str, defaults: &Defaults) -> bool {
+    pub(crate) fn uses_trust_file(&self, path: &str, defaults: &Defaults) -> bool {
         let files = [&self.settings.ca_file, &self.settings.ca_verify_file, &self.settings.crl_file];
-        files.into_iter().flatten().any(|file| defaults.authorities(file) == path)
+        files.into_iter().flatten().any(|file| defaults.ca_path(file) == path)
     }
 
     /// Builds a new context from updated `files`, to be passed to [`Self::renew`].
     ///
     /// # Errors
     /// Fails if the files are incompatible with the server's settings.
-    pub(crate) fn anew(&self, files: &Files, store: &Store) -> Result<Renewal, String> {
+    pub(crate) fn rebuild(&self, files: &Files, store: &Store) -> Result<RebuiltContext, String> {
         let parameters = store.parameters(&SystemWorld::default())?;
-        ready(&self.settings, &self.certificates, (files, &store.defaults), &parameters).map(Renewal)
+        ready(&self.settings, &self.certificates, (files, &store.defaults), &parameters).map(RebuiltContext)
     }
 
     /// Switches new connections to a rebuilt context.
-    pub(crate) fn renew(&self, renewal: Renewal) {
+    pub(crate) fn renew(&self, renewal: RebuiltContext) {
         self.ready.store(Arc::new(renewal.0));
     }
 
@@ -217,13 +217,13 @@ impl Connector {
     }
 
     /// Returns whether the SNI may vary between requests.
-    pub(crate) fn is_personal(&self) -> bool {
+    pub(crate) fn has_dynamic_sni(&self) -> bool {
         self.is_for_traffic() && self.name.as_ref().is_some_and(|name| !is_constant(name.text()))
     }
 
     /// Returns whether an exchange may be sent as early data (`allow-0rtt`). The client must have
     /// used early data itself, or the backend's `retry-on` must cover its rejection.
-    pub(crate) fn hurries(&self, exchange: &Exchange) -> bool {
+    pub(crate) fn allows_early_data(&self, exchange: &Exchange) -> bool {
         let client = || exchange.session.tls.as_ref().is_some_and(|facts| facts.early);
         let backend = || exchange.backend.as_ref().is_some_and(|backend| backend.retry_on.zero_rtt_rejected);
         self.settings.early == Some(true) && (client() || backend())
@@ -241,9 +241,9 @@ impl Connector {
         (name, protocols): (Option<&str>, Option<&Protocols>),
         early: &[u8],
         deadline: &mut Deadline,
-    ) -> Result<(Io, usize), Unshaken> {
+    ) -> Result<(Io, usize), HandshakeError> {
         let plan = current::plan();
-        if plan.as_ref().is_some_and(|plan| plan.is_full_of_tls()) {
+        if plan.as_ref().is_some_and(|plan| plan.is_at_tls_limit()) {
             return Err(Failure::Full.into());
         }
         // The name may come from a client. OpenSSL reads a leading dot as "any subdomain".
@@ -254,8 +254,8 @@ impl Connector {
             protocols.map_or(Ok(()), |protocols| session.set_alpn_protos(protocols.wire()))?;
             Tls::new(session, io)
         });
-        let mut tls = session.map_err(|error| Failure::Refused(told(&error)))?;
-        let early = if protocols.is_none() && self.speaks_as_before(tls.ssl()) { early } else { b"" };
+        let mut tls = session.map_err(|error| Failure::Refused(library_reason(&error)))?;
+        let early = if protocols.is_none() && self.offers_resumed_alpn(tls.ssl()) { early } else { b"" };
         let mut sent = None;
         poll_fn(|cx| {
             let done = match sent {
@@ -271,7 +271,7 @@ impl Connector {
             };
             match done {
                 Poll::Ready(done) => {
-                    Poll::Ready(done.map_err(|error| Unshaken::of(&error, tls.ssl(), name.is_some())))
+                    Poll::Ready(done.map_err(|error| HandshakeError::of(&error, tls.ssl(), name.is_some())))
                 }
                 Poll::Pending if deadline.poll(cx) => Poll::Ready(Err(Failure::Timeout.into())),
                 Poll::Pending => Poll::Pending,
@@ -279,7 +279,7 @@ impl Connector {
         })
         .await?;
         // Rejected early data was not processed, so the caller sends it again after the handshake.
-        let taken = sent.filter(|_| library::took_early_data(tls.ssl())).unwrap_or(0);
+        let taken = sent.filter(|_| library::early_data_accepted(tls.ssl())).unwrap_or(0);
         if let Some(plan) = plan.filter(|_| !tls.ssl().session_reused()) {
             plan.tls_keys[1].count(clock::millis());
         }
@@ -288,23 +288,23 @@ impl Connector {
 
     /// Returns whether the resumed session's ALPN protocol is offered again, which early data
     /// requires.
-    fn speaks_as_before(&self, session: &SslRef) -> bool {
-        let before = session.session().map_or(&[][..], library::earlier_protocol);
+    fn offers_resumed_alpn(&self, session: &SslRef) -> bool {
+        let before = session.session().map_or(&[][..], library::session_alpn);
         before.is_empty() || self.settings.alpn.as_ref().is_some_and(|protocols| protocols.has(before))
     }
 
     fn session(&self, name: Option<&str>) -> Result<Ssl, ErrorStack> {
-        let ready = self.ready.load();
-        let mut session = Ssl::new(&ready.context)?;
+        let client_context = self.ready.load();
+        let mut session = Ssl::new(&client_context.context)?;
         session.set_connect_state();
-        if self.keeps {
-            kept::begin(&mut session)?;
+        if self.captures {
+            capture::enable(&mut session)?;
         }
         if let Some(name) = name.filter(|name| !self.omits_ip_sni || name.parse::<IpAddr>().is_err()) {
             session.set_hostname(name)?;
         }
         if self.verifies {
-            blame::watch(&mut session)?;
+            verify::record_errors(&mut session)?;
             // If there is an SNI, the certificate must match it rather than `verifyhost`.
             if let Some(host) = name.or(self.host.as_deref()) {
                 let wanted = session.param_mut();
@@ -315,33 +315,34 @@ impl Connector {
                 }
             }
         }
-        if let Some((known, latest)) = &*ready.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        if let Some((known, latest)) = &*client_context.latest.lock().unwrap_or_else(PoisonError::into_inner)
             && self.reuses
             && known.as_deref() == name
         {
-            library::resume(&mut session, latest, &ready.context)?;
+            library::resume(&mut session, latest, &client_context.context)?;
         }
         Ok(session)
     }
 }
 
-/// A context built by [`Connector::anew`] and not yet in use.
-pub(crate) struct Renewal(Ready);
+/// A context built by [`Connector::rebuild`] and not yet in use.
+pub(crate) struct RebuiltContext(ClientContext);
 
 fn ready(
     settings: &Settings,
     certificates: &[String],
     (files, defaults): (&Files, &Defaults),
     parameters: &DhRef<Params>,
-) -> Result<Ready, String> {
-    let mut context = begin(settings, Side::Asking, &Trust::find(settings, defaults, files))?;
+) -> Result<ClientContext, String> {
+    let mut context = new_builder(settings, Role::Client, &Trust::find(settings, defaults, files))?;
     if !certificates.is_empty() {
         let pair = |name: &String| files.certificates.get(name.as_str())?.pair().cloned();
         let pairs: Vec<_> = certificates.iter().filter_map(pair).collect();
-        show(&mut context, &pairs, parameters)
-            .map_err(|error| format!("unable to use '{}': {}", certificates.join(","), told(&error)))?;
+        add_certificates(&mut context, &pairs, parameters).map_err(|error| {
+            format!("unable to use '{}': {}", certificates.join(","), library_reason(&error))
+        })?;
     }
-    let latest = Latest::default();
+    let latest = LastSession::default();
     // Disable the internal cache, which cannot associate a session with its server.
     context.set_session_cache_mode(SslSessionCacheMode::CLIENT | SslSessionCacheMode::NO_INTERNAL);
     let kept = Arc::clone(&latest);
@@ -349,7 +350,7 @@ fn ready(
         let name = ssl.servername(openssl::ssl::NameType::HOST_NAME).map(str::to_owned);
         *kept.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, session));
     });
-    Ok(Ready { context: context.build(), latest })
+    Ok(ClientContext { context: context.build(), latest })
 }
 
 /// Returns whether an SNI expression is a constant string.

@@ -1,9 +1,9 @@
 //! Builds TLS library contexts from `bind` and `server` settings.
 
-use super::pair::Pair;
+use super::pair::CertifiedKey;
 use super::settings::{Defaults, Settings, Verify};
 use super::store::Files;
-use super::{authorities, blame, kept};
+use super::{ca, capture, verify};
 use crate::sys::{self, library};
 use foreign_types::ForeignTypeRef;
 use haproxy_cfg_parser::World;
@@ -19,20 +19,20 @@ use std::sync::{Arc, OnceLock};
 
 /// lb's role in a TLS connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub(crate) enum Role {
     /// TLS server, on a `bind` line.
-    Answering,
+    Server,
     /// TLS client, on a `server` line.
-    Asking,
+    Client,
 }
 
 /// The CAs and CRLs of a `bind` or `server` line, shared by all of its contexts.
 #[derive(Clone, Default)]
 pub(crate) struct Trust {
     /// CAs from `ca-file`, whose names are sent to clients.
-    named: Arc<Vec<X509>>,
+    advertised_cas: Arc<Vec<X509>>,
     /// CAs from `ca-verify-file`, whose names are not sent to clients.
-    further: Arc<Vec<X509>>,
+    verify_only_cas: Arc<Vec<X509>>,
     revoked: Arc<Vec<X509Crl>>,
     /// Whether a `crl-file` is configured. If that file is empty or deleted, every certificate is
     /// rejected.
@@ -44,14 +44,14 @@ impl Trust {
     /// Collects the CA and CRL files that `settings` refers to.
     pub(crate) fn find(settings: &Settings, defaults: &Defaults, files: &Files) -> Self {
         let authorities = |file: &Option<String>| {
-            let path = defaults.authorities(file.as_deref()?);
-            files.authorities.get(path.as_str()).cloned()
+            let path = defaults.ca_path(file.as_deref()?);
+            files.ca_files.get(path.as_str()).cloned()
         };
-        let path = settings.crl_file.as_ref().map(|file| defaults.authorities(file));
+        let path = settings.crl_file.as_ref().map(|file| defaults.ca_path(file));
         Self {
-            named: authorities(&settings.ca_file).unwrap_or_default(),
-            further: authorities(&settings.ca_verify_file).unwrap_or_default(),
-            revoked: path.and_then(|path| files.revoked.get(path.as_str()).cloned()).unwrap_or_default(),
+            advertised_cas: authorities(&settings.ca_file).unwrap_or_default(),
+            verify_only_cas: authorities(&settings.ca_verify_file).unwrap_or_default(),
+            revoked: path.and_then(|path| files.crls.get(path.as_str()).cloned()).unwrap_or_default(),
             checks_revocation: settings.crl_file.is_some(),
             digest: Arc::default(),
         }
@@ -70,8 +70,11 @@ impl Trust {
                     "{:?}",
                     (settings.crt_ignored, settings.ca_ignored, strength, self.checks_revocation)
                 ));
-                let authorities =
-                    self.named.iter().chain(&*self.further).map(|one| crate::sys::der_with_trust(one));
+                let authorities = self
+                    .advertised_cas
+                    .iter()
+                    .chain(&*self.verify_only_cas)
+                    .map(|one| crate::sys::der_with_trust(one));
                 let contents = authorities.chain(self.revoked.iter().map(|list| list.to_der()));
                 // If encoding fails, hash random bytes so that the digest matches no other.
                 contents.for_each(|der| {
@@ -87,8 +90,12 @@ impl Trust {
 ///
 /// # Errors
 /// Returns HAProxy's message, without the line's location, if the library rejects a setting.
-pub(crate) fn begin(settings: &Settings, side: Side, trust: &Trust) -> Result<SslContextBuilder, String> {
-    let method = if side == Side::Answering { SslMethod::tls_server() } else { SslMethod::tls_client() };
+pub(crate) fn new_builder(
+    settings: &Settings,
+    side: Role,
+    trust: &Trust,
+) -> Result<SslContextBuilder, String> {
+    let method = if side == Role::Server { SslMethod::tls_server() } else { SslMethod::tls_client() };
     let mut context = SslContext::builder(method).map_err(|error| unexpected(&error))?;
     let range = settings.versions.range().ok_or_else(|| "all SSL/TLS versions are disabled".to_owned())?;
     let set = |done: Result<(), ErrorStack>, what: &str, value: &str| {
@@ -123,7 +130,7 @@ pub(crate) fn begin(settings: &Settings, side: Side, trust: &Trust) -> Result<Ss
 fn finish(
     context: &mut SslContextBuilder,
     settings: &Settings,
-    side: Side,
+    side: Role,
     trust: &Trust,
     (min, max): (openssl::ssl::SslVersion, openssl::ssl::SslVersion),
 ) -> Result<(), ErrorStack> {
@@ -131,9 +138,9 @@ fn finish(
     context.set_max_proto_version(Some(max))?;
     let mut options = library::OPTIONS | SslOptions::NO_RENEGOTIATION;
     if !settings.prefer_client {
-        options |= library::OWN_ORDER;
+        options |= library::SERVER_CIPHER_ORDER;
     }
-    if side == Side::Answering {
+    if side == Role::Server {
         options |= library::REUSABLE_TICKETS;
     }
     if settings.no_tickets == Some(true) {
@@ -148,18 +155,17 @@ fn finish(
     // Read ahead to get a whole record in one system call, instead of its header first.
     context.set_read_ahead(true);
     if settings.keeps_secrets {
-        context.set_keylog_callback(kept::secret);
+        context.set_keylog_callback(capture::secret);
     }
-    let all = [&trust.named[..], &trust.further[..]].concat();
+    let all = [&trust.advertised_cas[..], &trust.verify_only_cas[..]].concat();
     if !all.is_empty() {
-        library::set_authorities(
-            context,
-            authorities::store(&all, trust.checks_revocation.then_some(&trust.revoked))?,
-        )?;
+        library::set_ca_store(context, ca::store(&all, trust.checks_revocation.then_some(&trust.revoked))?)?;
     }
     let ignored = (settings.crt_ignored, settings.ca_ignored);
-    context.set_verify_callback(mode(settings, side), move |good, found| blame::judge(good, found, ignored));
-    if side == Side::Asking {
+    context.set_verify_callback(mode(settings, side), move |good, found| {
+        verify::verify_callback(good, found, ignored)
+    });
+    if side == Role::Client {
         return match &settings.alpn {
             Some(protocols) if !protocols.wire().is_empty() => context.set_alpn_protos(protocols.wire()),
             _ => Ok(()),
@@ -174,8 +180,8 @@ fn finish(
     if let Some(lifetime) = settings.lifetime {
         library::set_lifetime(context, lifetime);
     }
-    if !settings.no_ca_names && !trust.named.is_empty() {
-        context.set_client_ca_list(authorities::names(&trust.named)?);
+    if !settings.no_ca_names && !trust.advertised_cas.is_empty() {
+        context.set_client_ca_list(ca::names(&trust.advertised_cas)?);
     }
     if let Some(protocols) = settings.alpn.clone().filter(|protocols| !protocols.wire().is_empty()) {
         context.set_alpn_select_callback(move |_, offered| protocols.choose(offered).ok_or(AlpnError::NOACK));
@@ -185,18 +191,18 @@ fn finish(
 
 /// Returns the verification mode. Servers always present a certificate, so only clients can be
 /// required to.
-pub(crate) fn mode(settings: &Settings, side: Side) -> SslVerifyMode {
+pub(crate) fn mode(settings: &Settings, side: Role) -> SslVerifyMode {
     match (settings.verify.unwrap_or_default(), side) {
         (Verify::None, _) => SslVerifyMode::NONE,
-        (Verify::Required, Side::Answering) => SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,
+        (Verify::Required, Role::Server) => SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,
         (Verify::Optional | Verify::Required, _) => SslVerifyMode::PEER,
     }
 }
 
 /// Adds certificates to a context. The library selects one that the peer can verify.
-pub(crate) fn show(
+pub(crate) fn add_certificates(
     context: &mut SslContextBuilder,
-    pairs: &[Arc<Pair>],
+    pairs: &[Arc<CertifiedKey>],
     parameters: &DhRef<Params>,
 ) -> Result<(), ErrorStack> {
     context.set_tmp_dh(parameters)?;
@@ -214,24 +220,30 @@ pub(crate) fn show(
 }
 
 /// Enables OCSP stapling and signed certificate timestamps for clients that request them.
-pub(crate) fn vouch(context: &mut SslContextBuilder, pairs: &[Arc<Pair>]) -> Result<(), ErrorStack> {
+pub(crate) fn enable_stapling(
+    context: &mut SslContextBuilder,
+    pairs: &[Arc<CertifiedKey>],
+) -> Result<(), ErrorStack> {
     if pairs.iter().any(|pair| pair.ocsp_id.get().is_some()) {
         let shown = pairs.to_vec();
         context.set_status_callback(move |session| {
-            let response = shown_by(&shown, session.certificate()).and_then(|pair| pair.current_ocsp());
+            let response = find_presented(&shown, session.certificate()).and_then(|pair| pair.current_ocsp());
             match response {
                 Some(response) => library::staple(session, &response).map(|()| true),
                 None => Ok(false),
             }
         })?;
     }
-    let timestamps = |pair: &Arc<Pair>| Some((pair.certificate.clone(), pair.parts.sctl.clone()?));
+    let timestamps = |pair: &Arc<CertifiedKey>| Some((pair.certificate.clone(), pair.parts.sctl.clone()?));
     let timestamps: Vec<_> = pairs.iter().filter_map(timestamps).collect();
-    if timestamps.is_empty() { Ok(()) } else { library::show_timestamps(context, timestamps) }
+    if timestamps.is_empty() { Ok(()) } else { library::set_sct_lists(context, timestamps) }
 }
 
 /// Finds the entry of `pairs` that holds the certificate a session presents.
-pub(crate) fn shown_by<'a>(pairs: &'a [Arc<Pair>], own: Option<&X509Ref>) -> Option<&'a Arc<Pair>> {
+pub(crate) fn find_presented<'a>(
+    pairs: &'a [Arc<CertifiedKey>],
+    own: Option<&X509Ref>,
+) -> Option<&'a Arc<CertifiedKey>> {
     let own = own?.as_ptr();
     pairs.iter().find(|pair| pair.certificate.as_ptr() == own)
 }
@@ -257,5 +269,5 @@ pub(crate) fn parameters(defaults: &Defaults, world: &dyn World) -> Result<Dh<Pa
 
 /// Formats an error that should occur only when memory is exhausted.
 fn unexpected(error: &ErrorStack) -> String {
-    format!("unable to allocate SSL context: {}", super::pair::told(error))
+    format!("unable to allocate SSL context: {}", super::pair::library_reason(error))
 }

@@ -1,14 +1,14 @@
 //! TLS termination for a `bind` line, with certificate selection by SNI.
 
-use super::context::{Side, Trust, begin};
-use super::made::Signer;
-use super::pair::Pair;
+use super::context::{Role, Trust, new_builder};
+use super::generate::Signer;
+use super::pair::CertifiedKey;
 use super::protocols::TO_CLIENTS;
 use super::settings::{Defaults, Settings};
-use super::store::{Files, Found, Store};
-use super::table::Table;
-use super::tickets::{self, Keys, Shared};
-use super::{blame, kept};
+use super::store::{CrtTarget, Files, Store};
+use super::table::CertificateTable;
+use super::tickets::{self, SessionTicketKeys, TicketKeys};
+use super::{capture, verify};
 use crate::sys::{self, library};
 use crate::tls_hello;
 use arc_swap::ArcSwap;
@@ -27,18 +27,18 @@ pub(crate) struct Endpoint {
     /// line.
     context: SslContext,
     /// The certificates. Runtime API changes do not affect sessions that have already selected one.
-    table: Arc<ArcSwap<Table>>,
-    pub(crate) line: Line,
+    table: Arc<ArcSwap<CertificateTable>>,
+    pub(crate) line: BindLine,
     /// Session ticket keys.
-    tickets: Arc<Keys>,
+    tickets: Arc<TicketKeys>,
     /// Whether sessions capture extra data for sample fetches.
-    keeps: bool,
-    /// A runtime command has changed [`Table::admission`] since the line was compiled.
+    captures: bool,
+    /// A runtime command has changed [`CertificateTable::admission`] since the line was compiled.
     admission_changed: AtomicBool,
 }
 
 /// The TLS configuration of a `bind` line.
-pub(crate) struct Line {
+pub(crate) struct BindLine {
     pub(crate) settings: Arc<Settings>,
     /// Whether lb terminates HTTP itself, rather than tunnelling to a server.
     pub(crate) speaks_http: bool,
@@ -60,7 +60,7 @@ pub(crate) enum Source {
     List(String),
 }
 
-impl Line {
+impl BindLine {
     /// Returns whether this `bind` line uses the crt-list or directory `path`.
     pub(crate) fn has_list(&self, path: &str) -> bool {
         self.sources.iter().any(|source| matches!(source, Source::List(known) if known == path))
@@ -75,17 +75,17 @@ impl fmt::Debug for Endpoint {
 
 /// Error in the TLS configuration of a `bind` line.
 #[derive(Debug)]
-pub(crate) enum Wrong {
+pub(crate) enum EndpointError {
     /// An invalid keyword or referenced file.
-    Word(String),
+    Keyword(String),
     /// An error in the line as a whole: the message parts before and after the line's description.
-    Line(String, &'static str),
+    BindLine(String, &'static str),
     /// A missing prerequisite; the message includes its location.
-    Need(String),
+    Prerequisite(String),
 }
 
 /// Maximum amount of early data accepted from a client, in bytes.
-pub(super) const EARLY: u32 = 15360;
+pub(super) const MAX_EARLY_DATA: u32 = 15360;
 
 /// The `server_name` extension type (RFC 6066 3).
 const SERVER_NAME: u16 = 0;
@@ -101,38 +101,38 @@ impl Endpoint {
         (speaks_http, keeps): (bool, bool),
         store: &Store,
         world: &dyn World,
-    ) -> Result<Self, Wrong> {
+    ) -> Result<Self, EndpointError> {
         let mut settings = Settings::default();
         let (mut named, mut tickets) = (Vec::new(), None);
-        let (mut makes, mut signs, mut pass) = (false, None, "");
+        let (mut generates, mut ca_sign_file, mut pass) = (false, None, "");
         for (name, words) in &bind.options.others {
             let value = words.first().map_or("", String::as_str);
             match *name {
                 "crt" | "default-crt" | "crt-list" => named.push((*name, value)),
                 "tls-ticket-keys" => {
-                    tickets = Some(store.ticket_keys(value, world).map_err(Wrong::Word)?);
+                    tickets = Some(store.ticket_keys(value, world).map_err(EndpointError::Keyword)?);
                 }
-                "generate-certificates" => makes = true,
-                "ca-sign-file" => signs = Some(value),
+                "generate-certificates" => generates = true,
+                "ca-sign-file" => ca_sign_file = Some(value),
                 "ca-sign-pass" => pass = value,
-                name => settings.take(name, value).map_err(Wrong::Word)?,
+                name => settings.apply_keyword(name, value).map_err(EndpointError::Keyword)?,
             }
         }
         let defaults = &store.defaults;
         let mut settings = settings.or(defaults.for_bind(&bind.place));
         if speaks_http {
             if settings.alpn.is_none() {
-                settings.take("alpn", "h2,http/1.1").map_err(Wrong::Word)?;
+                settings.apply_keyword("alpn", "h2,http/1.1").map_err(EndpointError::Keyword)?;
             }
-            settings.keep(TO_CLIENTS);
+            settings.retain_alpn(TO_CLIENTS);
         }
-        store.trust(&settings, world).map_err(Wrong::Word)?;
+        store.load_trust_files(&settings, world).map_err(EndpointError::Keyword)?;
         let addresses: Vec<&str> = bind.addresses.iter().map(|address| address.1.as_str()).collect();
-        let mut line = Line {
+        let mut line = BindLine {
             settings: Arc::new(settings),
             speaks_http,
             sources: Vec::new(),
-            signer: if makes { Some(signer((signs, pass), bind, defaults, world)?) } else { None },
+            signer: if generates { Some(signer((ca_sign_file, pass), bind, defaults, world)?) } else { None },
             proxy: proxy.name.clone(),
             title: addresses.join(","),
             place: bind.place.clone(),
@@ -140,52 +140,54 @@ impl Endpoint {
         for (word, value) in named {
             let source = match word {
                 "crt-list" => {
-                    listed(value, &line, store, world)
-                        .map_err(|why| Wrong::Word(format!("'crt-list' : {why}")))?;
+                    load_crt_list(value, &line, store, world)
+                        .map_err(|why| EndpointError::Keyword(format!("'crt-list' : {why}")))?;
                     Source::List(value.to_owned())
                 }
-                _ => match store.find(value, world).map_err(Wrong::Word)? {
-                    Found::Certificates(names) => {
+                _ => match store.find(value, world).map_err(EndpointError::Keyword)? {
+                    CrtTarget::Certificates(names) => {
                         for name in &names {
-                            let wanted = store.updates.want(name, None, defaults.updates_ocsp, false);
-                            wanted.map_err(Wrong::Word)?;
+                            let wanted = store.updates.register(name, None, defaults.updates_ocsp, false);
+                            wanted.map_err(EndpointError::Keyword)?;
                         }
                         Source::Certificates { names, settings: None, is_default: word == "default-crt" }
                     }
-                    Found::List(path) => Source::List(path),
+                    CrtTarget::List(path) => Source::List(path),
                 },
             };
             line.sources.push(source);
         }
         // As in HAProxy, later `ssl-f-use` lines take precedence.
         for (_, words, _) in proxy.others.iter().rev().filter(|(name, ..)| *name == "ssl-f-use") {
-            line.sources.push(used(words, &line, store, world).map_err(Wrong::Word)?);
+            line.sources.push(load_ssl_f_use(words, &line, store, world).map_err(EndpointError::Keyword)?);
         }
-        let parameters = store.parameters(world).map_err(Wrong::Word)?;
-        let table = Table::build(&line, &store.files(), defaults, (&parameters, &store.made))?;
+        let parameters = store.parameters(world).map_err(EndpointError::Keyword)?;
+        let table =
+            CertificateTable::build(&line, &store.files(), defaults, (&parameters, &store.generated))?;
         let table = Arc::new(ArcSwap::from_pointee(table));
-        let context = first(&line, Arc::clone(&table), defaults.capture)?;
+        let context = initial_context(&line, Arc::clone(&table), defaults.capture)?;
         // Other processes identify the `bind` line by its index within the proxy.
         let place = proxy.binds.iter().position(|other| other.place == bind.place).unwrap_or_default();
-        let own = || store.lines.keys(format!("{}/{place}", proxy.name));
-        let tickets =
-            tickets.or_else(own).ok_or_else(|| Wrong::Word("there is no chance for keys".into()))?;
+        let own = || store.derived_ticket_keys.keys(format!("{}/{place}", proxy.name));
+        let tickets = tickets
+            .or_else(own)
+            .ok_or_else(|| EndpointError::Keyword("there is no chance for keys".into()))?;
         Ok(Self {
             context,
             table,
             line,
             tickets,
             admission_changed: AtomicBool::new(false),
-            keeps: keeps || defaults.bind.keeps_secrets || defaults.capture > 0,
+            captures: keeps || defaults.bind.keeps_secrets || defaults.capture > 0,
         })
     }
 
     /// Returns a warning for each expired certificate.
-    pub(crate) fn remarks(&self) -> Vec<String> {
+    pub(crate) fn expiry_warnings(&self) -> Vec<String> {
         let Ok(now) = Asn1Time::days_from_now(0) else { return Vec::new() };
         let table = self.table();
         let mut names: Vec<_> = table
-            .shown
+            .certificates
             .iter()
             .filter(|shown| shown.pair.certificate.not_after() < now)
             .map(|shown| (&shown.name, shown.pair.certificate.not_after()))
@@ -198,7 +200,7 @@ impl Endpoint {
     }
 
     /// Returns the current certificate table.
-    pub(crate) fn table(&self) -> Arc<Table> {
+    pub(crate) fn table(&self) -> Arc<CertificateTable> {
         self.table.load_full()
     }
 
@@ -206,11 +208,12 @@ impl Endpoint {
     ///
     /// # Errors
     /// Returns HAProxy's error message if the files are incompatible with the `bind` line.
-    pub(crate) fn anew(&self, files: &Files, store: &Store) -> Result<Table, String> {
+    pub(crate) fn rebuild(&self, files: &Files, store: &Store) -> Result<CertificateTable, String> {
         // The DH parameters were cached when the line was first compiled.
         let parameters = store.parameters(&haproxy_cfg_parser::SystemWorld::default())?;
-        let table = Table::build(&self.line, files, &store.defaults, (&parameters, &store.made));
-        table.map_err(|wrong| self.words(wrong))
+        let table =
+            CertificateTable::build(&self.line, files, &store.defaults, (&parameters, &store.generated));
+        table.map_err(|wrong| self.describe_error(wrong))
     }
 
     /// Rebuilds the table for a single replaced certificate. Returns `None` if a full rebuild is
@@ -220,27 +223,27 @@ impl Endpoint {
     /// Returns HAProxy's error message if the certificate is incompatible with the `bind` line.
     pub(crate) fn renewed(
         &self,
-        pair: &Arc<Pair>,
+        pair: &Arc<CertifiedKey>,
         files: &Files,
         store: &Store,
-    ) -> Result<Option<Table>, String> {
-        self.table().renewed(pair, &store.defaults, files).map_err(|wrong| self.words(wrong))
+    ) -> Result<Option<CertificateTable>, String> {
+        self.table().renewed(pair, &store.defaults, files).map_err(|wrong| self.describe_error(wrong))
     }
 
     /// Formats an error for a runtime API response.
-    fn words(&self, wrong: Wrong) -> String {
+    fn describe_error(&self, wrong: EndpointError) -> String {
         match wrong {
-            Wrong::Word(reason) => reason,
-            Wrong::Need(reason) => format!("Proxy '{}': {reason}", self.line.proxy),
-            Wrong::Line(reason, end) => {
-                let Line { proxy, title, place, .. } = &self.line;
+            EndpointError::Keyword(reason) => reason,
+            EndpointError::Prerequisite(reason) => format!("Proxy '{}': {reason}", self.line.proxy),
+            EndpointError::BindLine(reason, end) => {
+                let BindLine { proxy, title, place, .. } = &self.line;
                 format!("Proxy '{proxy}': {reason} bind '{title}' at [{place}]{end}")
             }
         }
     }
 
     /// Installs a new certificate table for future handshakes.
-    pub(crate) fn show(&self, table: Table) {
+    pub(crate) fn set_table(&self, table: CertificateTable) {
         self.admission_changed.fetch_or(table.admission != self.table.load().admission, Ordering::Relaxed);
         self.table.store(Arc::new(table));
     }
@@ -259,16 +262,16 @@ impl Endpoint {
         let mut session = Ssl::new(&self.context)?;
         let table = self.table.load();
         if table.verifies {
-            blame::watch(&mut session)?;
+            verify::record_errors(&mut session)?;
             tickets::limit_lifetime(&mut session, self.line.settings.lifetime)?;
         }
-        if table.takes_early {
-            library::set_early_data(&mut session, EARLY)?;
+        if table.accepts_early_data {
+            library::set_early_data(&mut session, MAX_EARLY_DATA)?;
         }
-        if self.keeps {
-            kept::begin(&mut session)?;
+        if self.captures {
+            capture::enable(&mut session)?;
         }
-        tickets::lend(&mut session, &self.tickets)?;
+        tickets::attach_keys(&mut session, &self.tickets)?;
         session.set_accept_state();
         Ok(session)
     }
@@ -276,18 +279,25 @@ impl Endpoint {
 
 /// Builds the initial context. The ClientHello callback switches each session to its certificate's
 /// context.
-fn first(line: &Line, table: Arc<ArcSwap<Table>>, capture: usize) -> Result<SslContext, Wrong> {
+fn initial_context(
+    line: &BindLine,
+    table: Arc<ArcSwap<CertificateTable>>,
+    capture: usize,
+) -> Result<SslContext, EndpointError> {
     let wrong = |error: &ErrorStack| {
-        Wrong::Word(format!("unable to allocate SSL context: {}", super::pair::told(error)))
+        EndpointError::Keyword(format!(
+            "unable to allocate SSL context: {}",
+            super::pair::library_reason(error)
+        ))
     };
-    let mut context = begin(&line.settings, Side::Answering, &Trust::default())
-        .map_err(|reason| Wrong::Line(format!("{reason} for"), "."))?;
+    let mut context = new_builder(&line.settings, Role::Server, &Trust::default())
+        .map_err(|reason| EndpointError::BindLine(format!("{reason} for"), "."))?;
     // A certificate may allow different TLS versions than its `bind` line.
     context.set_min_proto_version(None).map_err(|error| wrong(&error))?;
     context.set_max_proto_version(None).map_err(|error| wrong(&error))?;
-    sys::ticket::seal_tickets::<Shared>(&mut context);
+    sys::ticket::set_ticket_key_provider::<SessionTicketKeys>(&mut context);
     library::choose_by_hello(&mut context, move |session| {
-        kept::hello(session, capture);
+        capture::hello(session, capture);
         choose(session, &table.load())
     });
     // Acknowledge the client's SNI extension.
@@ -296,11 +306,11 @@ fn first(line: &Line, table: Arc<ArcSwap<Table>>, capture: usize) -> Result<SslC
 }
 
 /// Selects a session's certificate by SNI. Returns `false` if none applies.
-fn choose(session: &mut SslRef, table: &Table) -> Result<bool, ErrorStack> {
+fn choose(session: &mut SslRef, table: &CertificateTable) -> Result<bool, ErrorStack> {
     let name = sys::hello_extension(session, SERVER_NAME).and_then(tls_hello::host_name);
     let name = name.and_then(|name| str::from_utf8(name).ok());
     let Some(choice) = table.choose(name) else { return Ok(false) };
-    choice.enter(session)?;
+    choice.apply_to(session)?;
     Ok(true)
 }
 
@@ -310,24 +320,24 @@ fn signer(
     bind: &Bind,
     defaults: &Defaults,
     world: &dyn World,
-) -> Result<Arc<Signer>, Wrong> {
+) -> Result<Arc<Signer>, EndpointError> {
     let place = &bind.place;
     let Some(file) = file else {
-        return Err(Wrong::Need(format!(
+        return Err(EndpointError::Prerequisite(format!(
             "cannot enable certificate generation, no CA certificate File configured at [{place}]."
         )));
     };
-    let file = defaults.authorities(file);
+    let file = defaults.ca_path(file);
     let signer = Signer::read(&file, pass, defaults, world);
     signer.map(Arc::new).map_err(|why| {
-        Wrong::Need(format!(
+        EndpointError::Prerequisite(format!(
             "Failed to read CA certificate file '{file}' at [{place}]. Chain loading failed: {why}"
         ))
     })
 }
 
 /// Loads a crt-list and the CA files that its entries refer to.
-fn listed(path: &str, line: &Line, store: &Store, world: &dyn World) -> Result<(), String> {
+fn load_crt_list(path: &str, line: &BindLine, store: &Store, world: &dyn World) -> Result<(), String> {
     store.list(path, world)?;
     let list = store.files().lists.get(path).cloned().unwrap_or_default();
     for item in &list.items {
@@ -341,22 +351,27 @@ fn listed(path: &str, line: &Line, store: &Store, world: &dyn World) -> Result<(
         }
     }
     for item in list.items.iter().filter(|item| !item.options.is_empty()) {
-        store.trust(&line.with(item.settings())?, world)?;
+        store.load_trust_files(&line.with(item.settings())?, world)?;
     }
     Ok(())
 }
 
 /// Loads the certificate of an `ssl-f-use` directive.
-fn used(words: &[String], line: &Line, store: &Store, world: &dyn World) -> Result<Source, String> {
+fn load_ssl_f_use(
+    words: &[String],
+    line: &BindLine,
+    store: &Store,
+    world: &dyn World,
+) -> Result<Source, String> {
     let text = match words {
         [word, certificate, options @ ..] if word == "crt" => {
             format!("{certificate} [{}]", options.join(" "))
         }
         _ => return Err("'ssl-f-use' expects 'crt' with a certificate first".into()),
     };
-    let item = super::list::Item::read(&text, 0)?.unwrap_or_default();
-    let names = store.named(&item, world)?;
+    let item = super::list::CrtListEntry::read(&text, 0)?.unwrap_or_default();
+    let names = store.load_entry(&item, world)?;
     let settings = line.with(item.settings())?;
-    store.trust(&settings, world)?;
+    store.load_trust_files(&settings, world)?;
     Ok(Source::Certificates { names, settings: Some(Arc::new(settings)), is_default: false })
 }

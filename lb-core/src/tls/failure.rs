@@ -1,6 +1,6 @@
 //! TLS handshake failures, with HAProxy's error codes and messages.
 
-use super::blame;
+use super::verify;
 use crate::net::Fault;
 use crate::sys::library;
 use openssl::ssl::{Error, ErrorCode, SslRef};
@@ -30,9 +30,9 @@ pub(crate) enum Failure {
 impl Failure {
     /// Classifies the handshake error of `session`.
     pub(crate) fn of(error: &Error, session: &SslRef) -> Self {
-        let blamed = blame::of(session);
+        let blamed = verify::of(session);
         match LibraryError::of(error) {
-            Some(_) if session.verify_result().as_raw() != 0 && blamed.authority != 0 => Self::Authority,
+            Some(_) if session.verify_result().as_raw() != 0 && blamed.ca != 0 => Self::Authority,
             Some(_) if session.verify_result().as_raw() != 0 && blamed.certificate != 0 => Self::Certificate,
             Some(first) => Self::Refused(first.text),
             None if error.io_error().is_some() => Self::Broken,
@@ -84,13 +84,13 @@ impl Failure {
 
 /// A failed TLS handshake with a server.
 #[derive(Debug)]
-pub(crate) struct Unshaken {
+pub(crate) struct HandshakeError {
     pub(crate) why: Failure,
     /// The underlying library error, if any.
     pub(crate) error: Option<LibraryError>,
 }
 
-impl Unshaken {
+impl HandshakeError {
     /// Classifies the handshake error of `session`. `asked` is set if an SNI was sent.
     pub(crate) fn of(error: &Error, session: &SslRef, asked: bool) -> Self {
         let verdict = session.verify_result().as_raw();
@@ -100,7 +100,7 @@ impl Unshaken {
     }
 }
 
-impl From<Failure> for Unshaken {
+impl From<Failure> for HandshakeError {
     fn from(why: Failure) -> Self {
         Self { why, error: None }
     }

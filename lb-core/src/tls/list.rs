@@ -1,11 +1,11 @@
 //! Parses crt-lists (manual 5.1 "crt-list"). Each line has a certificate, options in brackets and
 //! SNI filters.
 
-use super::pair::Part;
+use super::pair::CompanionFile;
 
 /// One entry of a crt-list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Item {
+pub(crate) struct CrtListEntry {
     /// The certificate's name as written in the list.
     pub(crate) certificate: String,
     /// Option names and values; the value is empty for flags.
@@ -18,11 +18,11 @@ pub(crate) struct Item {
 
 /// A crt-list, or a certificate directory treated as one.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct List {
-    pub(crate) is_folder: bool,
+pub(crate) struct CrtList {
+    pub(crate) is_directory: bool,
     /// Highest line number assigned so far.
     pub(crate) lines: usize,
-    pub(crate) items: Vec<Item>,
+    pub(crate) items: Vec<CrtListEntry>,
 }
 
 /// Supported crt-list options in display order, and whether each takes a value.
@@ -53,9 +53,9 @@ const OPTIONS: [(&str, bool); 22] = [
 
 /// Options that refer to a certificate's files rather than sessions. `show ssl crt-list` displays
 /// only `ocsp-update` of these.
-const OF_FILES: [&str; 7] = ["ca-verify-file", "key", "ocsp", "issuer", "sctl", "ocsp-update", "jwt"];
+const FILE_OPTIONS: [&str; 7] = ["ca-verify-file", "key", "ocsp", "issuer", "sctl", "ocsp-update", "jwt"];
 
-impl Item {
+impl CrtListEntry {
     /// Parses a crt-list line. Returns `None` for a blank line or comment.
     ///
     /// # Errors
@@ -96,24 +96,25 @@ impl Item {
     }
 
     /// Returns the companion files named in the options.
-    pub(crate) fn files(&self) -> Vec<(Part, String)> {
-        let part = |name: &str| Part::ALL.iter().find(|(end, _)| *end == name).map(|(_, part)| *part);
+    pub(crate) fn files(&self) -> Vec<(CompanionFile, String)> {
+        let part =
+            |name: &str| CompanionFile::ALL.iter().find(|(end, _)| *end == name).map(|(_, part)| *part);
         self.options.iter().filter_map(|(name, value)| Some((part(name)?, value.clone()))).collect()
     }
 
     /// Returns the `ocsp-update` setting, if given.
-    pub(crate) fn updates(&self) -> Option<bool> {
+    pub(crate) fn ocsp_update(&self) -> Option<bool> {
         self.options.iter().rfind(|(name, _)| *name == "ocsp-update").map(|(_, value)| value == "on")
     }
 
     /// Returns whether JWT converters may use the certificate's key (`jwt on`).
-    pub(crate) fn opens_tokens(&self) -> bool {
+    pub(crate) fn allows_jwt(&self) -> bool {
         self.options.iter().rfind(|(name, _)| *name == "jwt").is_some_and(|(_, value)| value == "on")
     }
 
     /// Returns the options that affect TLS sessions.
     pub(crate) fn settings(&self) -> impl Iterator<Item = &(&'static str, String)> {
-        self.options.iter().filter(|(name, _)| *name == "ca-verify-file" || !OF_FILES.contains(name))
+        self.options.iter().filter(|(name, _)| *name == "ca-verify-file" || !FILE_OPTIONS.contains(name))
     }
 
     /// Formats the entry as a crt-list line.
@@ -132,7 +133,7 @@ impl Item {
         if numbered {
             text.push_str(&format!(":{}", self.line));
         }
-        let shown = OPTIONS.iter().filter(|(name, _)| *name == "ocsp-update" || !OF_FILES.contains(name));
+        let shown = OPTIONS.iter().filter(|(name, _)| *name == "ocsp-update" || !FILE_OPTIONS.contains(name));
         let said = |(name, has_value): &(&str, bool)| {
             let (_, value) = self.options.iter().rfind(|(known, _)| known == name)?;
             Some(if *has_value { format!("{name} {value}") } else { (*name).to_owned() })
@@ -153,15 +154,15 @@ impl Item {
 ///
 /// # Errors
 /// Returns the number of the invalid line and the reason.
-pub(crate) fn read(text: &str) -> Result<Vec<Item>, (usize, String)> {
+pub(crate) fn read(text: &str) -> Result<Vec<CrtListEntry>, (usize, String)> {
     if !text.is_empty() && !text.ends_with('\n') {
         let (line, last) = text.lines().enumerate().last().map_or((1, ""), |(at, last)| (at + 1, last));
         let reason = "Missing LF on last line, file might have been truncated at position";
         return Err((line, format!("{reason} {}.", last.len() + 1)));
     }
     let lines = text.lines().enumerate().map(|(index, text)| (index + 1, text));
-    let items =
-        lines.filter_map(|(line, text)| Item::read(text, line).map_err(|why| (line, why)).transpose());
+    let items = lines
+        .filter_map(|(line, text)| CrtListEntry::read(text, line).map_err(|why| (line, why)).transpose());
     items.collect()
 }
 
@@ -181,7 +182,7 @@ mod tests {
         );
         assert_eq!(found[1].settings().count(), 3);
         for item in &found {
-            assert_eq!(Item::read(&item.text(), item.line).unwrap().as_ref(), Some(item));
+            assert_eq!(CrtListEntry::read(&item.text(), item.line).unwrap().as_ref(), Some(item));
         }
         assert_eq!(read("a.pem\nb.pem [foo]\n").unwrap_err(), (2, "unknown ssl keyword foo".into()));
         assert_eq!(read("b.pem [alpn]\n").unwrap_err().0, 1);
@@ -193,9 +194,9 @@ mod tests {
     #[test]
     fn options_name_files() {
         let found = read("a.crt [key a.key ssl-min-ver TLSv1.3] a.test\n").unwrap();
-        assert_eq!(found[0].files(), [(Part::Key, "a.key".to_owned())]);
+        assert_eq!(found[0].files(), [(CompanionFile::Key, "a.key".to_owned())]);
         assert_eq!(found[0].show(false), "a.crt [ssl-min-ver TLSv1.3] a.test");
-        assert_eq!(read("a.crt [ocsp-update on]\n").unwrap()[0].updates(), Some(true));
+        assert_eq!(read("a.crt [ocsp-update on]\n").unwrap()[0].ocsp_update(), Some(true));
         assert!(read("a.crt [ocsp-update x]\n").is_err());
     }
 }

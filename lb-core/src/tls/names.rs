@@ -5,29 +5,29 @@ use std::hash::Hash;
 
 /// Certificates indexed by exact and wildcard names.
 #[derive(Debug)]
-pub(crate) struct Names<T> {
-    whole: HashMap<String, Vec<T>>,
+pub(crate) struct SniIndex<T> {
+    exact: HashMap<String, Vec<T>>,
     /// Wildcard entries, keyed by the suffix after the `*`, such as `.example.com`.
-    open: HashMap<String, Vec<T>>,
+    wildcard: HashMap<String, Vec<T>>,
     /// Negative filters: names excluded from a certificate's wildcards.
-    without: HashMap<String, Vec<T>>,
+    excluded: HashMap<String, Vec<T>>,
 }
 
-impl<T> Default for Names<T> {
+impl<T> Default for SniIndex<T> {
     fn default() -> Self {
-        Self { whole: HashMap::new(), open: HashMap::new(), without: HashMap::new() }
+        Self { exact: HashMap::new(), wildcard: HashMap::new(), excluded: HashMap::new() }
     }
 }
 
-impl<T: Copy + Eq + Hash> Names<T> {
+impl<T: Copy + Eq + Hash> SniIndex<T> {
     /// Adds a certificate under `example.com` or `*.example.com`, or excludes it with `!name`.
     pub(crate) fn add(&mut self, name: &str, certificate: T) {
         let name = name.to_ascii_lowercase();
         let (table, name) = match name.strip_prefix('!') {
-            Some(name) => (&mut self.without, name),
+            Some(name) => (&mut self.excluded, name),
             None => match name.strip_prefix('*') {
-                Some(rest) => (&mut self.open, rest),
-                None => (&mut self.whole, name.as_str()),
+                Some(rest) => (&mut self.wildcard, rest),
+                None => (&mut self.exact, name.as_str()),
             },
         };
         let known = table.entry(name.to_owned()).or_default();
@@ -40,18 +40,18 @@ impl<T: Copy + Eq + Hash> Names<T> {
     /// those may get a wildcard match.
     pub(crate) fn find(&self, name: &str) -> Vec<T> {
         let name = name.to_ascii_lowercase();
-        let whole = self.whole.get(&name).map_or(&[][..], Vec::as_slice);
+        let whole = self.exact.get(&name).map_or(&[][..], Vec::as_slice);
         let rest = name.find('.').and_then(|dot| name.get(dot..)).unwrap_or_default();
-        let without = self.without.get(&name).map_or(&[][..], Vec::as_slice);
-        let open = self.open.get(rest).into_iter().flatten();
+        let without = self.excluded.get(&name).map_or(&[][..], Vec::as_slice);
+        let open = self.wildcard.get(rest).into_iter().flatten();
         let open = open.filter(|one| !without.contains(one) && !whole.contains(one));
         whole.iter().chain(open).copied().collect()
     }
 
     /// Iterates over every set of certificates that a lookup can return.
     pub(crate) fn sets(&self) -> impl Iterator<Item = Vec<T>> {
-        let named = self.whole.keys().chain(self.without.keys()).map(|name| self.find(name));
-        named.chain(self.open.values().cloned())
+        let named = self.exact.keys().chain(self.excluded.keys()).map(|name| self.find(name));
+        named.chain(self.wildcard.values().cloned())
     }
 }
 
@@ -60,8 +60,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_names_count_before_open_ones() {
-        let mut names = Names::default();
+    fn exact_names_take_precedence_over_wildcards() {
+        let mut names = SniIndex::default();
         for (name, certificate) in [
             ("Shop.site.test", 1),
             ("*.site.test", 2),

@@ -49,7 +49,7 @@ pub(crate) fn verify(response: &[u8], issuer: &X509) -> Result<(), ErrorStack> {
 }
 
 /// Returns a response's `nextUpdate` in seconds since 1970.
-pub(crate) fn end(response: &[u8], id: &OcspCertId) -> Option<i64> {
+pub(crate) fn next_update(response: &[u8], id: &OcspCertId) -> Option<i64> {
     let basic = OcspResponse::from_der(response).ok()?.basic().ok()?;
     let text = basic.find_status(id)?.next_update()?.to_string();
     let time = jiff::civil::DateTime::strptime("%b %d %H:%M:%S %Y GMT", text.trim()).ok()?;

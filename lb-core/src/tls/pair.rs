@@ -2,7 +2,7 @@
 //! 3.1 "ssl-load-extra-files", 3.12.1).
 
 use super::settings::Defaults;
-use super::{beside, ocsp};
+use super::{companion, ocsp};
 use crate::sys::library;
 use arc_swap::ArcSwapOption;
 use haproxy_cfg_parser::World;
@@ -20,7 +20,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Paths of the files that a certificate was loaded from, for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Files {
+pub(crate) struct SourceFiles {
     pub(crate) certificate: Option<String>,
     pub(crate) key: Option<String>,
     pub(crate) ocsp: Option<String>,
@@ -30,21 +30,21 @@ pub(crate) struct Files {
 
 /// Kind of a certificate's companion file, identified by its extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum CompanionFile {
     Key,
     Ocsp,
     Issuer,
     Sctl,
 }
 
-impl Part {
+impl CompanionFile {
     pub(crate) const ALL: [(&'static str, Self); 4] =
         [("key", Self::Key), ("ocsp", Self::Ocsp), ("issuer", Self::Issuer), ("sctl", Self::Sctl)];
 }
 
 /// A certificate and its associated data, possibly still incomplete.
 #[derive(Clone, Default)]
-pub(crate) struct Draft {
+pub(crate) struct CertificateDraft {
     pub(crate) certificate: Option<X509>,
     /// Intermediate certificates sent with the leaf.
     pub(crate) chain: Vec<X509>,
@@ -57,18 +57,18 @@ pub(crate) struct Draft {
     pub(crate) ocsp: Option<Vec<u8>>,
     /// Signed certificate timestamp list (RFC 6962 3.3).
     pub(crate) sctl: Option<Vec<u8>>,
-    pub(crate) files: Files,
+    pub(crate) files: SourceFiles,
     pub(crate) provenance: Option<super::Provenance>,
 }
 
 /// A certificate with its matching private key, ready for use.
-pub(crate) struct Pair {
+pub(crate) struct CertifiedKey {
     /// Name in the certificate store and in the runtime API.
     pub(crate) name: Arc<str>,
     pub(crate) certificate: X509,
     pub(crate) key: PKey<Private>,
     /// All the data that this certificate was built from.
-    pub(crate) parts: Draft,
+    pub(crate) parts: CertificateDraft,
     /// The certificate's DNS alternative names and common names, in lower case.
     pub(crate) names: Vec<String>,
     /// The DER-encoded OCSP id; set if stapling is enabled for this certificate.
@@ -79,14 +79,15 @@ pub(crate) struct Pair {
     ocsp_expires: AtomicI64,
 }
 
-impl Draft {
+impl CertificateDraft {
     /// Parses a PEM certificate file. `file` is used in error messages.
     ///
     /// # Errors
     /// Returns HAProxy's error message if the text contains no valid certificate.
     pub(crate) fn read(text: &[u8], file: &str) -> Result<Self, String> {
         let wrong = |why: String| format!("unable to load certificate from file '{file}': {why}.");
-        let mut certificates = self::certificates(text).map_err(|error| wrong(told(&error)))?.into_iter();
+        let mut certificates =
+            self::certificates(text).map_err(|error| wrong(library_reason(&error)))?.into_iter();
         let certificate = certificates.next().ok_or_else(|| wrong("no start line".into()))?;
         let has_parameters = memchr::memmem::find(text, b"BEGIN DH PARAMETERS").is_some();
         let parameters = if has_parameters { Dh::params_from_pem(text).ok() } else { None };
@@ -101,18 +102,20 @@ impl Draft {
     }
 
     /// Adds the content of a companion file. Returns `false` if it is invalid for `part`.
-    pub(crate) fn take(&mut self, part: Part, content: &[u8]) -> bool {
+    pub(crate) fn add_companion(&mut self, part: CompanionFile, content: &[u8]) -> bool {
         match part {
-            Part::Key => match key(content) {
+            CompanionFile::Key => match key(content) {
                 Some(key) => self.key = Some(key),
                 None => return false,
             },
-            Part::Issuer => match certificates(content).ok().and_then(|all| all.into_iter().next()) {
-                Some(issuer) => self.issuer = Some(issuer),
-                None => return false,
-            },
-            Part::Ocsp => self.ocsp = Some(content.to_vec()),
-            Part::Sctl => match content {
+            CompanionFile::Issuer => {
+                match certificates(content).ok().and_then(|all| all.into_iter().next()) {
+                    Some(issuer) => self.issuer = Some(issuer),
+                    None => return false,
+                }
+            }
+            CompanionFile::Ocsp => self.ocsp = Some(content.to_vec()),
+            CompanionFile::Sctl => match content {
                 [high, low, list @ ..]
                     if list.len() >= 2 && usize::from(u16::from_be_bytes([*high, *low])) == list.len() =>
                 {
@@ -144,14 +147,14 @@ impl Draft {
     }
 
     /// Returns the extensions and contents of the issuer, OCSP and SCTL companion files.
-    pub(crate) fn beside(&self) -> Vec<(String, Vec<u8>)> {
+    pub(crate) fn companion_files(&self) -> Vec<(String, Vec<u8>)> {
         let issuer = self.issuer.as_ref().and_then(|issuer| issuer.to_pem().ok());
         let parts = [("issuer", issuer), ("ocsp", self.ocsp.clone()), ("sctl", self.sctl.clone())];
         parts.into_iter().filter_map(|(end, content)| Some((end.to_owned(), content?))).collect()
     }
 
     /// Returns the issuer's certificate from the chain or the issuer file.
-    pub(crate) fn signer(&self) -> Option<&X509> {
+    pub(crate) fn find_issuer(&self) -> Option<&X509> {
         let certificate = self.certificate.as_ref()?;
         let has_signed = |authority: &&X509| authority.issued(certificate) == X509VerifyResult::OK;
         // An explicit issuer is not checked here; a mismatching OCSP response is rejected later.
@@ -163,7 +166,7 @@ impl Draft {
     ///
     /// # Errors
     /// Returns HAProxy's error message if a part is missing or inconsistent.
-    pub(crate) fn finish(self, name: &str) -> Result<(Pair, Option<String>), String> {
+    pub(crate) fn finish(self, name: &str) -> Result<(CertifiedKey, Option<String>), String> {
         let (Some(certificate), Some(key)) = (self.certificate.clone(), self.key.clone()) else {
             return Err(format!("No Private Key found in '{name}.key'."));
         };
@@ -172,7 +175,7 @@ impl Draft {
         }
         let (ocsp_id, mut response, mut remark) = (OnceLock::new(), None, None);
         if let Some(bytes) = &self.ocsp {
-            let id = self.signer().and_then(|issuer| ocsp::id(&certificate, issuer));
+            let id = self.find_issuer().and_then(|issuer| ocsp::id(&certificate, issuer));
             let id = id.ok_or_else(|| {
                 let file = self.files.ocsp.clone().unwrap_or_else(|| format!("{name}.ocsp"));
                 format!(
@@ -188,8 +191,16 @@ impl Draft {
         }
         let names = names(&certificate);
         let (ocsp, ocsp_expires) = Default::default();
-        let pair =
-            Pair { name: name.into(), certificate, key, parts: self, names, ocsp_id, ocsp, ocsp_expires };
+        let pair = CertifiedKey {
+            name: name.into(),
+            certificate,
+            key,
+            parts: self,
+            names,
+            ocsp_id,
+            ocsp,
+            ocsp_expires,
+        };
         if let Some(response) = response {
             pair.set_ocsp(response);
         }
@@ -197,7 +208,7 @@ impl Draft {
     }
 }
 
-impl Pair {
+impl CertifiedKey {
     /// Returns the start and the end of the validity period in seconds since 1970.
     pub(crate) fn validity(&self) -> Option<(i64, i64)> {
         Some((unix_time(self.certificate.not_before())?, unix_time(self.certificate.not_after())?))
@@ -212,13 +223,13 @@ impl Pair {
         self.certificate.not_after() > other.certificate.not_after()
     }
     /// Returns the key type. Clients may support only some types.
-    pub(crate) fn kind(&self) -> Id {
+    pub(crate) fn key_type(&self) -> Id {
         self.key.id()
     }
 
     /// Replaces the OCSP response, which the caller has checked.
     pub(crate) fn set_ocsp(&self, response: Vec<u8>) {
-        let expires = self.identity().and_then(|id| ocsp::end(&response, &id));
+        let expires = self.ocsp_cert_id().and_then(|id| ocsp::next_update(&response, &id));
         self.ocsp.store(Some(Arc::new(response)));
         self.ocsp_expires.store(expires.unwrap_or(0), Ordering::Release);
     }
@@ -230,15 +241,15 @@ impl Pair {
     }
 
     /// Enables OCSP stapling even though no response has been loaded yet.
-    pub(crate) fn await_response(&self) {
-        if let Some(id) = self.identity().and_then(|id| crate::sys::ocsp_id(&id)) {
+    pub(crate) fn enable_stapling(&self) {
+        if let Some(id) = self.ocsp_cert_id().and_then(|id| crate::sys::ocsp_id(&id)) {
             let _ = self.ocsp_id.set(id);
         }
     }
 
     /// Returns the OCSP certificate id, if the issuer is known.
-    pub(crate) fn identity(&self) -> Option<OcspCertId> {
-        ocsp::id(&self.certificate, self.parts.signer()?)
+    pub(crate) fn ocsp_cert_id(&self) -> Option<OcspCertId> {
+        ocsp::id(&self.certificate, self.parts.find_issuer()?)
     }
 }
 
@@ -246,40 +257,42 @@ impl Pair {
 ///
 /// # Errors
 /// Returns HAProxy's error message if a file is missing or invalid.
-pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result<Draft, String> {
+pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result<CertificateDraft, String> {
     let text = world.read(Path::new(file)).map_err(|error| {
         format!("unable to stat SSL certificate from file '{file}' : {}.", reason(&error))
     })?;
-    let mut draft = Draft::read(&text, file)?;
+    let mut draft = CertificateDraft::read(&text, file)?;
     draft.files.certificate = Some(file.to_owned());
     let has_key = draft.key.is_some();
     draft.files.key = Some(file.to_owned()).filter(|_| has_key);
-    for (end, part) in Part::ALL {
+    for (end, part) in CompanionFile::ALL {
         // The issuer is only needed for OCSP.
         let is_wanted = match part {
-            Part::Key => !has_key,
-            Part::Issuer => draft.ocsp.is_some() && draft.signer().is_none(),
-            Part::Ocsp | Part::Sctl => true,
+            CompanionFile::Key => !has_key,
+            CompanionFile::Issuer => draft.ocsp.is_some() && draft.find_issuer().is_none(),
+            CompanionFile::Ocsp | CompanionFile::Sctl => true,
         };
         if !is_wanted || !defaults.reads_extra(end) {
             continue;
         }
-        let path = beside::file(file, end, defaults);
+        let path = companion::file(file, end, defaults);
         let content = world.read(Path::new(&path));
         if let Ok(content) = &content
-            && !draft.take(part, content)
+            && !draft.add_companion(part, content)
         {
             return Err(match part {
-                Part::Key => format!("No Private Key found in '{path}'."),
+                CompanionFile::Key => format!("No Private Key found in '{path}'."),
                 _ => format!(" '{path}' is present but cannot be read or parsed'."),
             });
         }
         match part {
-            Part::Key if content.is_err() => return Err(format!("No Private Key found in '{path}'.")),
-            Part::Key => draft.files.key = Some(path),
-            Part::Issuer => draft.files.issuer = Some(path).filter(|_| content.is_ok()),
-            Part::Ocsp => draft.files.ocsp = Some(path),
-            Part::Sctl => draft.files.sctl = Some(path),
+            CompanionFile::Key if content.is_err() => {
+                return Err(format!("No Private Key found in '{path}'."));
+            }
+            CompanionFile::Key => draft.files.key = Some(path),
+            CompanionFile::Issuer => draft.files.issuer = Some(path).filter(|_| content.is_ok()),
+            CompanionFile::Ocsp => draft.files.ocsp = Some(path),
+            CompanionFile::Sctl => draft.files.sctl = Some(path),
         }
     }
     defaults.issuers.complete(&mut draft);
@@ -292,32 +305,32 @@ pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result
 /// Returns HAProxy's error message if a file is missing or invalid.
 pub(crate) fn read_named(
     file: &str,
-    named: &[(Part, String)],
+    named: &[(CompanionFile, String)],
     defaults: &Defaults,
     world: &dyn World,
-) -> Result<Draft, String> {
+) -> Result<CertificateDraft, String> {
     let text = world.read(Path::new(file)).map_err(|_| format!("cannot open the file '{file}'."))?;
-    let mut draft = Draft::read(&text, file)?;
+    let mut draft = CertificateDraft::read(&text, file)?;
     draft.files.certificate = Some(file.to_owned());
     // A file that ACME wrote holds its own key; a separate key file may be older.
     let has_own_key = draft.provenance.is_some() && draft.key.is_some();
-    for (part, path) in named.iter().filter(|(part, _)| !has_own_key || *part != Part::Key) {
+    for (part, path) in named.iter().filter(|(part, _)| !has_own_key || *part != CompanionFile::Key) {
         let content = world.read(Path::new(path));
-        let taken = content.as_ref().is_ok_and(|content| draft.take(*part, content));
+        let taken = content.as_ref().is_ok_and(|content| draft.add_companion(*part, content));
         if !taken {
             return Err(match (part, content) {
-                (Part::Key, Ok(_)) => format!("unable to load private key from file '{path}'."),
-                (Part::Ocsp, _) => {
+                (CompanionFile::Key, Ok(_)) => format!("unable to load private key from file '{path}'."),
+                (CompanionFile::Ocsp, _) => {
                     format!("Error opening OCSP response file '{path}' cannot be read or parsed.")
                 }
                 _ => format!(" '{path}' cannot be read or parsed."),
             });
         }
         let place = match part {
-            Part::Key => &mut draft.files.key,
-            Part::Ocsp => &mut draft.files.ocsp,
-            Part::Issuer => &mut draft.files.issuer,
-            Part::Sctl => &mut draft.files.sctl,
+            CompanionFile::Key => &mut draft.files.key,
+            CompanionFile::Ocsp => &mut draft.files.ocsp,
+            CompanionFile::Issuer => &mut draft.files.issuer,
+            CompanionFile::Sctl => &mut draft.files.sctl,
         };
         *place = Some(path.clone());
     }
@@ -350,7 +363,7 @@ pub(crate) fn certificates(text: &[u8]) -> Result<Vec<X509>, ErrorStack> {
 }
 
 /// Encodes a CA certificate in PEM, as a `TRUSTED CERTIFICATE` if it has trust settings.
-pub(crate) fn authority_pem(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
+pub(crate) fn ca_pem(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
     let der = crate::sys::der_with_trust(certificate)?;
     if der == certificate.to_der()? {
         return certificate.to_pem();
@@ -380,7 +393,7 @@ fn key(text: &[u8]) -> Option<PKey<Private>> {
 }
 
 /// Returns the reason of a TLS library error, without its codes.
-pub(crate) fn told(error: &ErrorStack) -> String {
+pub(crate) fn library_reason(error: &ErrorStack) -> String {
     let last = error.errors().last();
     last.and_then(library::reason).unwrap_or_else(|| "not in PEM form".to_owned())
 }

@@ -23,14 +23,14 @@ impl Protocols {
         }
         let mut read = Self(wire);
         if speaks_http {
-            read.keep(TO_SERVERS);
+            read.retain_supported(TO_SERVERS);
         }
         Ok(read)
     }
 
     /// Keeps only the protocols in `spoken`, because lb could not serve a peer that selected
     /// another.
-    pub(crate) fn keep(&mut self, spoken: &[&str]) {
+    pub(crate) fn retain_supported(&mut self, spoken: &[&str]) {
         let is_spoken = |name: &&[u8]| spoken.iter().any(|one| one.as_bytes() == *name);
         let kept = self.names().filter(is_spoken).flat_map(|name| [&[name.len() as u8], name].concat());
         self.0 = kept.collect();
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lb_offers_what_it_speaks() {
+    fn unsupported_protocols_are_removed() {
         for (list, speaks_http, wire) in [
             ("h2,http/1.1", false, &b"\x02h2\x08http/1.1"[..]),
             ("h2,mqtt", true, b"\x02h2"),
@@ -82,12 +82,12 @@ mod tests {
         }
         assert!(Protocols::read("h2,,http/1.1", false).is_err());
         let mut own = Protocols::read("http/1.1,mqtt,h2", false).unwrap();
-        own.keep(TO_CLIENTS);
+        own.retain_supported(TO_CLIENTS);
         assert_eq!(own.wire(), b"\x08http/1.1\x02h2");
     }
 
     #[test]
-    fn the_own_order_decides() {
+    fn server_preference_decides() {
         let own = Protocols::read("http/1.1,h2", false).unwrap();
         assert_eq!(own.choose(b"\x02h2\x08http/1.1"), Some(&b"http/1.1"[..]));
         assert_eq!(own.choose(b"\x04mqtt"), None);

@@ -1,9 +1,9 @@
 //! TLS settings of `bind` lines, `server` lines and crt-list entries.
 
-use super::beside::Issuers;
-use super::blame::{self, Ignored};
-use super::made;
+use super::companion::Issuers;
+use super::generate;
 use super::protocols::Protocols;
+use super::verify::{self, Ignored};
 use super::versions::Versions;
 use haproxy_cfg_parser::model::{Class, Config, Place, Word};
 use std::collections::HashMap;
@@ -70,9 +70,9 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// Removes the ALPN protocols that are not in `spoken`.
-    pub(crate) fn keep(&mut self, spoken: &[&str]) {
+    pub(crate) fn retain_alpn(&mut self, spoken: &[&str]) {
         if let Some(protocols) = &mut self.alpn {
-            protocols.keep(spoken);
+            protocols.retain_supported(spoken);
         }
     }
 
@@ -80,7 +80,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails if the value is invalid.
-    pub(crate) fn take(&mut self, name: &str, value: &str) -> Result<(), String> {
+    pub(crate) fn apply_keyword(&mut self, name: &str, value: &str) -> Result<(), String> {
         let text = || Some(value.to_owned());
         match name {
             "ciphers" => self.ciphers = text(),
@@ -106,8 +106,8 @@ impl Settings {
             "ca-file" => self.ca_file = text(),
             "ca-verify-file" => self.ca_verify_file = text(),
             "crl-file" => self.crl_file = text(),
-            "crt-ignore-err" => self.crt_ignored = blame::ignored(name, value)?,
-            "ca-ignore-err" => self.ca_ignored = blame::ignored(name, value)?,
+            "crt-ignore-err" => self.crt_ignored = verify::parse_ignored(name, value)?,
+            "ca-ignore-err" => self.ca_ignored = verify::parse_ignored(name, value)?,
             "no-tls-tickets" => self.no_tickets = Some(true),
             "tls-tickets" => self.no_tickets = Some(false),
             "prefer-client-ciphers" => self.prefer_client = true,
@@ -118,7 +118,7 @@ impl Settings {
             "sni-auto" => self.asks_host = Some(true),
             "no-sni-auto" => self.asks_host = Some(false),
             _ => {
-                self.versions.take(name, value);
+                self.versions.apply_keyword(name, value);
             }
         }
         Ok(())
@@ -176,21 +176,21 @@ pub(crate) struct Defaults {
     /// `ssl-load-extra-files`: the companion files to load; `None` loads all.
     extra: Option<Vec<String>>,
     /// `ssl-load-extra-del-ext`: the companion files of `NAME.crt` are `NAME.key` and so on.
-    pub(crate) drops_end: bool,
+    pub(crate) deletes_extension: bool,
     /// `issuers-chain-path`.
-    pub(crate) issuers_folder: Option<String>,
+    pub(crate) issuers_chain_path: Option<String>,
     /// The chains loaded from `issuers-chain-path`.
     pub(crate) issuers: Issuers,
     /// `ocsp-update.mode`: whether OCSP responses are refreshed by default.
     pub(crate) updates_ocsp: bool,
     /// `ocsp-update.disable`: turns off all OCSP updates.
-    pub(crate) keeps_ocsp: bool,
+    pub(crate) disables_ocsp_update: bool,
     /// `ocsp-update.mindelay` and `maxdelay`, in seconds.
     pub(crate) ocsp_delays: (i64, i64),
     /// `tune.ssl.capture-buffer-size`: bytes captured from each ClientHello list.
     pub(crate) capture: usize,
     /// `tune.ssl.ssl-ctx-cache-size`: number of generated certificates to cache.
-    pub(crate) made: usize,
+    pub(crate) generated_cache_size: usize,
     /// Defaults for `bind` and `server` lines that precede an `ssl-default-*` directive and so are
     /// not affected by it.
     earlier: HashMap<Place, Arc<(Settings, Settings)>>,
@@ -252,7 +252,11 @@ impl Defaults {
 
     /// Applies all global TLS lines, but only the first `positional` of the `ssl-default-*` ones.
     fn after(lines: &[(String, Vec<String>)], mut positional: usize) -> Self {
-        let mut all = Self { ocsp_delays: (300, 3600), made: made::KEPT, ..Self::default() };
+        let mut all = Self {
+            ocsp_delays: (300, 3600),
+            generated_cache_size: generate::DEFAULT_CACHE_SIZE,
+            ..Self::default()
+        };
         for (name, words) in lines {
             if name.starts_with(POSITIONAL) {
                 let Some(left) = positional.checked_sub(1) else { continue };
@@ -265,19 +269,19 @@ impl Defaults {
                 "ssl-dh-param-file" => all.dh_file = Some(value.to_owned()),
                 "ssl-load-extra-files" => all.extra = Some(words.clone()),
                 "tune.ssl.default-dh-param" => all.dh_bits = value.parse().ok(),
-                "ssl-load-extra-del-ext" => all.drops_end = true,
+                "ssl-load-extra-del-ext" => all.deletes_extension = true,
                 "ssl-skip-self-issued-ca" => all.issuers.skips_roots = true,
-                "issuers-chain-path" => all.issuers_folder = Some(value.to_owned()),
+                "issuers-chain-path" => all.issuers_chain_path = Some(value.to_owned()),
                 "key-base" => all.key_base = Some(value.to_owned()),
                 "tune.ssl.capture-buffer-size" | "tune.ssl.capture-cipherlist-size" => {
                     all.capture = value.parse().unwrap_or(0);
                 }
-                "tune.ssl.ssl-ctx-cache-size" => all.made = value.parse().unwrap_or(0),
+                "tune.ssl.ssl-ctx-cache-size" => all.generated_cache_size = value.parse().unwrap_or(0),
                 "tune.ssl.keylog" => {
                     (all.bind.keeps_secrets, all.server.keeps_secrets) = (value == "on", value == "on");
                 }
                 "ocsp-update.mode" => all.updates_ocsp = value == "on",
-                "ocsp-update.disable" => all.keeps_ocsp = value == "on",
+                "ocsp-update.disable" => all.disables_ocsp_update = value == "on",
                 "ocsp-update.mindelay" | "tune.ssl.ocsp-update.mindelay" => {
                     all.ocsp_delays.0 = value.parse().unwrap_or(300);
                 }
@@ -291,7 +295,7 @@ impl Defaults {
                     (all.bind.security_level, all.server.security_level) = (level, level);
                 }
                 "ssl-server-verify" => {
-                    let _ = all.server.take("verify", value);
+                    let _ = all.server.apply_keyword("verify", value);
                 }
                 _ => {
                     let (side, rest) = match name.strip_prefix("ssl-default-bind-") {
@@ -302,13 +306,13 @@ impl Defaults {
                         },
                     };
                     if rest != "options" {
-                        let _ = side.take(rest, value);
+                        let _ = side.apply_keyword(rest, value);
                         continue;
                     }
                     let mut words = words.iter();
                     while let Some(word) = words.next() {
                         let value = if word.ends_with("-ver") { words.next() } else { None };
-                        let _ = side.take(word, value.map_or("", String::as_str));
+                        let _ = side.apply_keyword(word, value.map_or("", String::as_str));
                     }
                 }
             }
@@ -322,18 +326,18 @@ impl Defaults {
     }
 
     /// Resolves a certificate path against `crt-base`.
-    pub(crate) fn certificate(&self, path: &str) -> String {
-        below(self.crt_base.as_deref(), path)
+    pub(crate) fn certificate_path(&self, path: &str) -> String {
+        join_base(self.crt_base.as_deref(), path)
     }
 
     /// Resolves a CA or CRL path against `ca-base`.
-    pub(crate) fn authorities(&self, path: &str) -> String {
-        below(self.ca_base.as_deref(), path)
+    pub(crate) fn ca_path(&self, path: &str) -> String {
+        join_base(self.ca_base.as_deref(), path)
     }
 }
 
 /// Joins `path` to `base`, unless it is absolute or an `@` reference.
-pub(crate) fn below(base: Option<&str>, path: &str) -> String {
+pub(crate) fn join_base(base: Option<&str>, path: &str) -> String {
     match base {
         Some(base) if !path.starts_with(['/', '@']) => format!("{base}/{path}"),
         _ => path.to_owned(),

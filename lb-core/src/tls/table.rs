@@ -1,12 +1,12 @@
 //! Certificate table of a `bind` line: maps SNI names to certificates, with a TLS context for each
 //! choice.
 
-use super::context::{Side, Trust, begin, mode, show, vouch};
-use super::endpoint::{EARLY, Line, Source, Wrong};
-use super::kept;
-use super::made::{Cache, Maker};
-use super::names::Names;
-use super::pair::{Pair, told};
+use super::capture;
+use super::context::{Role, Trust, add_certificates, enable_stapling, mode, new_builder};
+use super::endpoint::{BindLine, EndpointError, MAX_EARLY_DATA, Source};
+use super::generate::{Cache, CertificateGenerator};
+use super::names::SniIndex;
+use super::pair::{CertifiedKey, library_reason};
 use super::protocols::TO_CLIENTS;
 use super::settings::{Defaults, Settings, Verify};
 use super::store::Files;
@@ -24,10 +24,10 @@ use std::sync::{Arc, OnceLock};
 
 /// A certificate as configured on a `bind` line.
 #[derive(Clone)]
-pub(crate) struct Shown {
+pub(crate) struct ServedCertificate {
     /// Name in the certificate store.
     pub(crate) name: Arc<str>,
-    pub(crate) pair: Arc<Pair>,
+    pub(crate) pair: Arc<CertifiedKey>,
     pub(crate) settings: Arc<Settings>,
     /// SNI filters, which replace the names in the certificate.
     pub(crate) names: Vec<String>,
@@ -39,7 +39,7 @@ pub(crate) struct Shown {
     pub(crate) line: Option<usize>,
 }
 
-impl Shown {
+impl ServedCertificate {
     /// Returns the SNI filters, or the certificate's own names if there are none.
     pub(crate) fn all_names(&self) -> &[String] {
         if self.names.is_empty() { &self.pair.names } else { &self.names }
@@ -47,24 +47,24 @@ impl Shown {
 }
 
 /// The certificates of a `bind` line, indexed by SNI.
-pub(crate) struct Table {
-    pub(crate) shown: Vec<Arc<Shown>>,
-    names: Arc<Names<u32>>,
-    choices: HashMap<Arc<[u32]>, Arc<Choice>>,
-    default: Option<Arc<Choice>>,
+pub(crate) struct CertificateTable {
+    pub(crate) certificates: Vec<Arc<ServedCertificate>>,
+    names: Arc<SniIndex<u32>>,
+    choices: HashMap<Arc<[u32]>, Arc<CertificateChoice>>,
+    default: Option<Arc<CertificateChoice>>,
     /// Generator for names without a certificate (`generate-certificates`).
-    maker: Option<Maker>,
+    generator: Option<CertificateGenerator>,
     /// Whether any entry verifies client certificates.
     pub(crate) verifies: bool,
     /// Whether any entry accepts early data.
-    pub(crate) takes_early: bool,
+    pub(crate) accepts_early_data: bool,
     /// Digest of the conditions under which a handshake succeeds. Renewing a certificate does not change it.
     pub(crate) admission: u64,
 }
 
 /// The certificates for one set of names, one per key type, with their session settings.
-pub(crate) struct Choice {
-    pairs: Vec<Arc<Pair>>,
+pub(crate) struct CertificateChoice {
+    pairs: Vec<Arc<CertifiedKey>>,
     settings: Arc<Settings>,
     trust: Trust,
     parameters: Arc<Dh<Params>>,
@@ -72,42 +72,42 @@ pub(crate) struct Choice {
     context: OnceLock<Option<SslContext>>,
 }
 
-impl Table {
+impl CertificateTable {
     /// Builds the table for a `bind` line from the store's files.
     ///
     /// # Errors
     /// Returns HAProxy's error message for invalid settings.
     pub(crate) fn build(
-        line: &Line,
+        line: &BindLine,
         files: &Files,
         defaults: &Defaults,
         (parameters, cache): (&Arc<Dh<Params>>, &Arc<Cache>),
-    ) -> Result<Self, Wrong> {
-        let shown = shown(line, files)?;
+    ) -> Result<Self, EndpointError> {
+        let certificates = shown(line, files)?;
         let is_strict = line.settings.strict.unwrap_or_default();
         // Generated certificates reuse an existing certificate's key, so they also require one.
-        if shown.is_empty() && (!is_strict || line.signer.is_some()) {
-            return Err(Wrong::Line("no SSL certificate specified for".into(), " (use 'crt')."));
+        if certificates.is_empty() && (!is_strict || line.signer.is_some()) {
+            return Err(EndpointError::BindLine("no SSL certificate specified for".into(), " (use 'crt')."));
         }
         let mut trusts: HashMap<*const Settings, Trust> = HashMap::new();
         let mut trials: HashMap<*const Settings, SslContextBuilder> = HashMap::new();
-        for one in &shown {
+        for one in &certificates {
             let settings = Arc::as_ptr(&one.settings);
             let trial = match trials.entry(settings) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(place) => {
-                    let (trust, trial) = examine(&one.settings, defaults, files)?;
+                    let (trust, trial) = validate_settings(&one.settings, defaults, files)?;
                     trusts.insert(settings, trust);
                     place.insert(trial)
                 }
             };
             // The key may be too short for the library's security level.
-            fit(trial, &one.name, &one.pair)?;
+            validate(trial, &one.name, &one.pair)?;
         }
         let choice = |set: &[u32]| {
-            let chosen = one_of_each_kind(set.iter().filter_map(|&index| shown.get(index as usize)));
+            let chosen = one_of_each_kind(set.iter().filter_map(|&index| certificates.get(index as usize)));
             let settings = Arc::clone(&chosen.first()?.settings);
-            Some(Arc::new(Choice {
+            Some(Arc::new(CertificateChoice {
                 trust: trusts.get(&Arc::as_ptr(&settings)).cloned().unwrap_or_default(),
                 pairs: chosen.iter().map(|one| Arc::clone(&one.pair)).collect(),
                 settings,
@@ -115,9 +115,9 @@ impl Table {
                 context: OnceLock::new(),
             }))
         };
-        let mut names = Names::default();
+        let mut names = SniIndex::default();
         let mut unnamed = Vec::new();
-        for (index, one) in (0..).zip(&shown) {
+        for (index, one) in (0..).zip(&certificates) {
             one.all_names().iter().filter(|name| *name != "*").for_each(|name| names.add(name, index));
             if one.is_default {
                 unnamed.push(index);
@@ -134,14 +134,23 @@ impl Table {
         // The default certificates serve unmatched names unless `strict-sni` is set, and are the
         // template for generated ones.
         let first = choice(&unnamed);
-        let maker = line.signer.as_ref().zip(first.clone());
-        let maker = maker.map(|(signer, first)| Maker::new(signer, cache, first));
+        let generator = line.signer.as_ref().zip(first.clone());
+        let generator = generator.map(|(signer, first)| CertificateGenerator::new(signer, cache, first));
         let default = first.filter(|_| !is_strict);
-        choices.values().chain(&default).try_for_each(|choice| choice.fit())?;
-        let verifies = shown.iter().any(|one| one.settings.verify.unwrap_or_default() != Verify::None);
-        let takes_early = shown.iter().any(|one| one.settings.early == Some(true));
-        let admission = admission(&shown, &trusts, is_strict);
-        Ok(Self { shown, names: Arc::new(names), choices, default, maker, verifies, takes_early, admission })
+        choices.values().chain(&default).try_for_each(|choice| choice.validate())?;
+        let verifies = certificates.iter().any(|one| one.settings.verify.unwrap_or_default() != Verify::None);
+        let accepts_early_data = certificates.iter().any(|one| one.settings.early == Some(true));
+        let admission = admission(&certificates, &trusts, is_strict);
+        Ok(Self {
+            certificates,
+            names: Arc::new(names),
+            choices,
+            default,
+            generator,
+            verifies,
+            accepts_early_data,
+            admission,
+        })
     }
 
     /// Returns a copy of the table with one certificate replaced, a fast path for renewals. Returns
@@ -151,50 +160,55 @@ impl Table {
     /// Fails if the certificate is incompatible with the `bind` line.
     pub(crate) fn renewed(
         &self,
-        pair: &Arc<Pair>,
+        pair: &Arc<CertifiedKey>,
         defaults: &Defaults,
         files: &Files,
-    ) -> Result<Option<Self>, Wrong> {
-        let mut shown = self.shown.clone();
-        for one in shown.iter_mut().filter(|one| one.name == pair.name) {
-            if one.pair.names != pair.names || one.pair.kind() != pair.kind() {
+    ) -> Result<Option<Self>, EndpointError> {
+        let mut certificates = self.certificates.clone();
+        for one in certificates.iter_mut().filter(|one| one.name == pair.name) {
+            if one.pair.names != pair.names || one.pair.key_type() != pair.key_type() {
                 return Ok(None);
             }
-            let (_, mut trial) = examine(&one.settings, defaults, files)?;
-            fit(&mut trial, &pair.name, pair)?;
-            *one = Arc::new(Shown { pair: Arc::clone(pair), ..Shown::clone(one) });
+            let (_, mut trial) = validate_settings(&one.settings, defaults, files)?;
+            validate(&mut trial, &pair.name, pair)?;
+            *one = Arc::new(ServedCertificate { pair: Arc::clone(pair), ..ServedCertificate::clone(one) });
         }
-        let with = |choice: &Arc<Choice>| match choice.pairs.iter().any(|one| one.name == pair.name) {
-            true => Arc::new(choice.with(pair)),
-            false => Arc::clone(choice),
-        };
+        let with =
+            |choice: &Arc<CertificateChoice>| match choice.pairs.iter().any(|one| one.name == pair.name) {
+                true => Arc::new(choice.with(pair)),
+                false => Arc::clone(choice),
+            };
         let choices: HashMap<_, _> =
             self.choices.iter().map(|(set, choice)| (Arc::clone(set), with(choice))).collect();
-        choices.values().try_for_each(|choice| choice.fit())?;
+        choices.values().try_for_each(|choice| choice.validate())?;
         Ok(Some(Self {
-            shown,
+            certificates,
             names: Arc::clone(&self.names),
             choices,
             default: self.default.as_ref().map(with),
-            maker: self.maker.as_ref().map(|maker| maker.anew(with)),
+            generator: self.generator.as_ref().map(|maker| maker.with_template(with)),
             verifies: self.verifies,
-            takes_early: self.takes_early,
+            accepts_early_data: self.accepts_early_data,
             admission: self.admission,
         }))
     }
 
     /// Selects the certificates for a client's SNI, if it sent one.
-    pub(crate) fn choose(&self, name: Option<&str>) -> Option<Arc<Choice>> {
+    pub(crate) fn choose(&self, name: Option<&str>) -> Option<Arc<CertificateChoice>> {
         let set = name.map(|name| self.names.find(name)).unwrap_or_default();
-        let made = || self.maker.as_ref()?.choose(name?);
+        let made = || self.generator.as_ref()?.choose(name?);
         self.choices.get(&set[..]).cloned().or_else(made).or_else(|| self.default.clone())
     }
 }
 
-/// Computes [`Table::admission`].
-fn admission(shown: &[Arc<Shown>], trusts: &HashMap<*const Settings, Trust>, is_strict: bool) -> u64 {
+/// Computes [`CertificateTable::admission`].
+fn admission(
+    shown: &[Arc<ServedCertificate>],
+    trusts: &HashMap<*const Settings, Trust>,
+    is_strict: bool,
+) -> u64 {
     let mut policies: HashMap<*const Settings, u64> = HashMap::new();
-    let mut policy = |one: &Shown| {
+    let mut policy = |one: &ServedCertificate| {
         let (settings, address) = (&one.settings, Arc::as_ptr(&one.settings));
         *policies.entry(address).or_insert_with(|| {
             let trust = trusts.get(&address).map(|trust| trust.digest(settings));
@@ -212,36 +226,36 @@ fn admission(shown: &[Arc<Shown>], trusts: &HashMap<*const Settings, Trust>, is_
 }
 
 /// Checks that the library accepts a certificate, by loading it into a trial context.
-fn fit(trial: &mut SslContextBuilder, name: &str, pair: &Pair) -> Result<(), Wrong> {
+fn validate(trial: &mut SslContextBuilder, name: &str, pair: &CertifiedKey) -> Result<(), EndpointError> {
     trial.set_certificate(&pair.certificate).map_err(|error| {
-        let why = told(&error);
-        Wrong::Word(format!("unable to load SSL certificate into SSL Context '{name}': {why}."))
+        let why = library_reason(&error);
+        EndpointError::Keyword(format!("unable to load SSL certificate into SSL Context '{name}': {why}."))
     })
 }
 
 /// Validates `settings` by building a trial context, and collects their CAs and CRLs.
-fn examine(
+fn validate_settings(
     settings: &Settings,
     defaults: &Defaults,
     files: &Files,
-) -> Result<(Trust, SslContextBuilder), Wrong> {
+) -> Result<(Trust, SslContextBuilder), EndpointError> {
     let wants = settings.verify.unwrap_or_default() != Verify::None;
     // Without a CA no client could be verified; fail instead of silently skipping verification.
     if wants && settings.ca_file.is_none() && settings.ca_verify_file.is_none() {
-        return Err(Wrong::Line("verify is enabled but no CA file specified for".into(), "."));
+        return Err(EndpointError::BindLine("verify is enabled but no CA file specified for".into(), "."));
     }
     let trust = Trust::find(settings, defaults, files);
-    let trial = begin(settings, Side::Answering, &trust)
-        .map_err(|reason| Wrong::Line(format!("{reason} for"), "."))?;
+    let trial = new_builder(settings, Role::Server, &trust)
+        .map_err(|reason| EndpointError::BindLine(format!("{reason} for"), "."))?;
     Ok((trust, trial))
 }
 
-impl Choice {
+impl CertificateChoice {
     /// Checks that the TLS library can serve these certificates' signed timestamps.
-    fn fit(&self) -> Result<(), Wrong> {
+    fn validate(&self) -> Result<(), EndpointError> {
         let stamped = self.pairs.iter().find(|pair| pair.parts.sctl.is_some());
         match stamped.filter(|_| library::SHARES_TIMESTAMPS && self.pairs.len() > 1) {
-            Some(pair) => Err(Wrong::Word(format!(
+            Some(pair) => Err(EndpointError::Keyword(format!(
                 "this build's TLS library cannot show the timestamps of '{}', for its names have certificates with other kinds of \
                  keys as well",
                 pair.name
@@ -251,17 +265,17 @@ impl Choice {
     }
 
     /// Returns a copy of this choice with `pair` replacing the certificate of the same name.
-    fn with(&self, pair: &Arc<Pair>) -> Self {
-        let other = |one: &Arc<Pair>| Arc::clone(if one.name == pair.name { pair } else { one });
-        self.showing(self.pairs.iter().map(other).collect())
+    fn with(&self, pair: &Arc<CertifiedKey>) -> Self {
+        let other = |one: &Arc<CertifiedKey>| Arc::clone(if one.name == pair.name { pair } else { one });
+        self.with_certificates(self.pairs.iter().map(other).collect())
     }
 
-    pub(crate) fn pairs(&self) -> &[Arc<Pair>] {
+    pub(crate) fn pairs(&self) -> &[Arc<CertifiedKey>] {
         &self.pairs
     }
 
     /// Returns a copy of this choice with different certificates.
-    pub(crate) fn showing(&self, pairs: Vec<Arc<Pair>>) -> Self {
+    pub(crate) fn with_certificates(&self, pairs: Vec<Arc<CertifiedKey>>) -> Self {
         Self {
             pairs,
             settings: Arc::clone(&self.settings),
@@ -272,12 +286,13 @@ impl Choice {
     }
 
     /// Switches a session to these certificates and their settings.
-    pub(crate) fn enter(&self, session: &mut SslRef) -> Result<(), ErrorStack> {
-        let context = self.context.get_or_init(|| self.make().ok()).as_ref().ok_or_else(ErrorStack::get)?;
+    pub(crate) fn apply_to(&self, session: &mut SslRef) -> Result<(), ErrorStack> {
+        let context =
+            self.context.get_or_init(|| self.build_context().ok()).as_ref().ok_or_else(ErrorStack::get)?;
         session.set_ssl_context(context)?;
-        session.set_verify(mode(&self.settings, Side::Answering));
+        session.set_verify(mode(&self.settings, Role::Server));
         let takes_early = self.settings.early == Some(true);
-        library::set_early_data(session, if takes_early { EARLY } else { 0 })?;
+        library::set_early_data(session, if takes_early { MAX_EARLY_DATA } else { 0 })?;
         // A session copies its version range at creation, so switching contexts does not update it.
         if let Some(range) = self.settings.versions.range() {
             session.set_min_proto_version(Some(range.min))?;
@@ -286,12 +301,12 @@ impl Choice {
         Ok(())
     }
 
-    fn make(&self) -> Result<SslContext, ErrorStack> {
+    fn build_context(&self) -> Result<SslContext, ErrorStack> {
         let mut context =
-            begin(&self.settings, Side::Answering, &self.trust).map_err(|_| ErrorStack::get())?;
-        show(&mut context, &self.pairs, &self.parameters)?;
-        vouch(&mut context, &self.pairs)?;
-        kept::name(&mut context, &self.pairs)?;
+            new_builder(&self.settings, Role::Server, &self.trust).map_err(|_| ErrorStack::get())?;
+        add_certificates(&mut context, &self.pairs, &self.parameters)?;
+        enable_stapling(&mut context, &self.pairs)?;
+        capture::name(&mut context, &self.pairs)?;
         // A resumed session is not verified again, so bind it to the verification settings and
         // certificates.
         let mut identity = Sha256::new_with_prefix(self.trust.digest(&self.settings));
@@ -304,21 +319,21 @@ impl Choice {
 }
 
 /// Lists the certificates of a `bind` line in configuration order.
-fn shown(line: &Line, files: &Files) -> Result<Vec<Arc<Shown>>, Wrong> {
-    let mut all: Vec<Arc<Shown>> = Vec::new();
+fn shown(line: &BindLine, files: &Files) -> Result<Vec<Arc<ServedCertificate>>, EndpointError> {
+    let mut all: Vec<Arc<ServedCertificate>> = Vec::new();
     let mut add = |(name, line): (&str, _),
                    settings: &Arc<Settings>,
                    names: &[String],
-                   (is_first, is_said)| {
+                   (is_first, is_explicit)| {
         let known = files.certificates.get_key_value(name);
         let Some((name, pair)) = known.and_then(|(name, known)| Some((name, known.pair()?))) else { return };
         let is_open = names.iter().any(|name| name == "*");
-        all.push(Arc::new(Shown {
+        all.push(Arc::new(ServedCertificate {
             name: Arc::clone(name),
             pair: Arc::clone(pair),
             settings: Arc::clone(settings),
             names: names.to_vec(),
-            is_default: is_first || is_said || is_open,
+            is_default: is_first || is_explicit || is_open,
             is_first,
             line,
         }));
@@ -338,7 +353,7 @@ fn shown(line: &Line, files: &Files) -> Result<Vec<Arc<Shown>>, Wrong> {
                 for item in &list.items {
                     let settings = match item.options.is_empty() {
                         true => Arc::clone(&line.settings),
-                        false => Arc::new(line.with(item.settings()).map_err(Wrong::Word)?),
+                        false => Arc::new(line.with(item.settings()).map_err(EndpointError::Keyword)?),
                     };
                     let settings = known.get(&settings).cloned().unwrap_or(settings);
                     known.insert(Arc::clone(&settings));
@@ -351,7 +366,7 @@ fn shown(line: &Line, files: &Files) -> Result<Vec<Arc<Shown>>, Wrong> {
     Ok(all)
 }
 
-impl Line {
+impl BindLine {
     /// Returns the `bind` line's settings overridden by a certificate's own options.
     ///
     /// # Errors
@@ -362,23 +377,25 @@ impl Line {
     ) -> Result<Settings, String> {
         let mut own = Settings::default();
         for (name, value) in options {
-            if let Some(why) = super::lacks(name) {
+            if let Some(why) = super::unsupported_reason(name) {
                 return Err(format!("'{name}' : {why}"));
             }
-            own.take(name, value)?;
+            own.apply_keyword(name, value)?;
         }
         if self.speaks_http {
-            own.keep(TO_CLIENTS);
+            own.retain_alpn(TO_CLIENTS);
         }
         Ok(own.or(&self.settings))
     }
 }
 
 /// Keeps the first certificate of each key type, because a client may support only some types.
-fn one_of_each_kind<'a>(all: impl Iterator<Item = &'a Arc<Shown>>) -> Vec<&'a Arc<Shown>> {
-    let mut chosen: Vec<&Arc<Shown>> = Vec::new();
+fn one_of_each_kind<'a>(
+    all: impl Iterator<Item = &'a Arc<ServedCertificate>>,
+) -> Vec<&'a Arc<ServedCertificate>> {
+    let mut chosen: Vec<&Arc<ServedCertificate>> = Vec::new();
     for one in all {
-        if !chosen.iter().any(|known| known.pair.kind() == one.pair.kind()) {
+        if !chosen.iter().any(|known| known.pair.key_type() == one.pair.key_type()) {
             chosen.push(one);
         }
     }

@@ -3,7 +3,7 @@
 use super::pair::unix_time;
 use super::store::decode;
 use crate::clock::unix_seconds;
-use crate::sys::ticket::Seal;
+use crate::sys::ticket::TicketKeyProvider;
 use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,10 +21,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// Number of active ticket keys, taken from the end of the file.
-const COUNT: usize = 3;
+const KEY_COUNT: usize = 3;
 
 /// Secrets from which the ticket keys of `bind` lines without a key file are derived, oldest first.
-pub type Seeds = [[u8; 32]; COUNT];
+pub type Seeds = [[u8; 32]; KEY_COUNT];
 
 /// Generates a random secret, or returns `None` if the random number generator fails.
 pub fn secret() -> Option<[u8; 32]> {
@@ -42,14 +42,14 @@ struct Key {
 
 /// A set of ticket keys. The penultimate key encrypts; the last one decrypts tickets from processes
 /// that have already rotated.
-pub(crate) struct Keys {
+pub(crate) struct TicketKeys {
     /// Path of the key file as configured, or the `bind` line's identifier for derived keys.
     pub(crate) file: String,
     /// The keys, oldest first. The runtime API can replace them.
-    keys: ArcSwap<[Key; COUNT]>,
+    keys: ArcSwap<[Key; KEY_COUNT]>,
 }
 
-impl Keys {
+impl TicketKeys {
     /// Reads a file with one base64 key per line.
     ///
     /// # Errors
@@ -68,21 +68,22 @@ impl Keys {
                 .ok_or_else(|| format!("'{path}' : wrong sized key on line {line}"))?;
             keys.push(key);
         }
-        let last = keys.split_off(keys.len().saturating_sub(COUNT));
-        let last = <[Key; COUNT]>::try_from(last);
-        last.map(|keys| Self { file: path.to_owned(), keys: ArcSwap::from_pointee(keys) })
-            .map_err(|_| format!("'{path}' : please supply at least {COUNT} keys in the tls-tickets-file"))
+        let last = keys.split_off(keys.len().saturating_sub(KEY_COUNT));
+        let last = <[Key; KEY_COUNT]>::try_from(last);
+        last.map(|keys| Self { file: path.to_owned(), keys: ArcSwap::from_pointee(keys) }).map_err(|_| {
+            format!("'{path}' : please supply at least {KEY_COUNT} keys in the tls-tickets-file")
+        })
     }
 
-    /// Appends a key and drops the oldest; with `really` unset, only validates. Returns `false` if
+    /// Appends a key and drops the oldest; with `apply` unset, only validates. Returns `false` if
     /// the key has the wrong size.
-    pub(crate) fn turn(&self, bytes: &[u8], really: bool) -> bool {
+    pub(crate) fn rotate(&self, bytes: &[u8], apply: bool) -> bool {
         let keys = self.keys.load();
         let [_, second, last] = &**keys;
         let Some(next) = key(bytes).filter(|next| next.cipher.len() == last.cipher.len()) else {
             return false;
         };
-        if really {
+        if apply {
             self.keys.store(Arc::new([second.clone(), last.clone(), next]));
         }
         true
@@ -92,14 +93,14 @@ impl Keys {
     pub(crate) fn replace<'a>(&self, texts: impl Iterator<Item = &'a str>) -> bool {
         let size = self.keys.load()[0].cipher.len();
         let read = texts.map(|text| key(&decode(text)?).filter(|key| key.cipher.len() == size));
-        let keys = read.collect::<Option<Vec<_>>>().and_then(|keys| <[Key; COUNT]>::try_from(keys).ok());
+        let keys = read.collect::<Option<Vec<_>>>().and_then(|keys| <[Key; KEY_COUNT]>::try_from(keys).ok());
         let fits = keys.is_some();
         keys.into_iter().for_each(|keys| self.keys.store(Arc::new(keys)));
         fits
     }
 
     /// Returns the keys in base64, as in a key file.
-    pub(crate) fn texts(&self) -> [String; COUNT] {
+    pub(crate) fn texts(&self) -> [String; KEY_COUNT] {
         let keys = self.keys.load();
         [0, 1, 2].map(|index| {
             let Key { name, cipher, mac } = &keys[index];
@@ -110,20 +111,20 @@ impl Keys {
 
 /// Ticket keys of the `bind` lines that have no key file.
 #[derive(Default)]
-pub(crate) struct Lines {
+pub(crate) struct DerivedKeys {
     /// Key derivation seeds, shared by all cluster nodes once replicated.
     seeds: Mutex<Option<Seeds>>,
-    all: Mutex<Vec<Arc<Keys>>>,
+    all: Mutex<Vec<Arc<TicketKeys>>>,
 }
 
-impl Lines {
+impl DerivedKeys {
     /// Derives the keys for the `bind` line identified by `name`, which is the same in all
     /// processes.
-    pub(crate) fn keys(&self, name: String) -> Option<Arc<Keys>> {
+    pub(crate) fn keys(&self, name: String) -> Option<Arc<TicketKeys>> {
         let own = || Some([secret()?, secret()?, secret()?]);
         let seeds = self.seeds().or_else(own)?;
         let keys = ArcSwap::from_pointee(derived(&name, &seeds));
-        let keys = Arc::new(Keys { file: name, keys });
+        let keys = Arc::new(TicketKeys { file: name, keys });
         self.all.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&keys));
         Some(keys)
     }
@@ -143,7 +144,7 @@ impl Lines {
 }
 
 /// Derives a `bind` line's keys with HMAC, so that they reveal nothing about another line's keys.
-fn derived(line: &str, seeds: &Seeds) -> [Key; COUNT] {
+fn derived(line: &str, seeds: &Seeds) -> [Key; KEY_COUNT] {
     seeds.map(|seed| {
         // Zero-padding to the block size is equivalent to HMAC's own key padding.
         let mut block = [0; 64];
@@ -159,8 +160,8 @@ fn derived(line: &str, seeds: &Seeds) -> [Key; COUNT] {
 }
 
 /// Returns the key that encrypts new tickets.
-fn sealing(keys: &[Key; COUNT]) -> &Key {
-    &keys[COUNT - 2]
+fn encryption_key(keys: &[Key; KEY_COUNT]) -> &Key {
+    &keys[KEY_COUNT - 2]
 }
 
 /// Splits a 48-byte or 80-byte key into name, cipher key and MAC key.
@@ -171,8 +172,8 @@ fn key(bytes: &[u8]) -> Option<Key> {
 }
 
 /// Returns the ex-data index under which a session stores its ticket keys.
-fn place() -> Result<Index<Ssl, Arc<Keys>>, ErrorStack> {
-    static PLACE: OnceLock<Index<Ssl, Arc<Keys>>> = OnceLock::new();
+fn ex_index() -> Result<Index<Ssl, Arc<TicketKeys>>, ErrorStack> {
+    static PLACE: OnceLock<Index<Ssl, Arc<TicketKeys>>> = OnceLock::new();
     match PLACE.get() {
         Some(place) => Ok(*place),
         None => Ssl::new_ex_index().map(|place| *PLACE.get_or_init(|| place)),
@@ -180,8 +181,8 @@ fn place() -> Result<Index<Ssl, Arc<Keys>>, ErrorStack> {
 }
 
 /// Attaches a `bind` line's ticket keys to a session.
-pub(crate) fn lend(session: &mut SslRef, keys: &Arc<Keys>) -> Result<(), ErrorStack> {
-    session.set_ex_data(place()?, Arc::clone(keys));
+pub(crate) fn attach_keys(session: &mut SslRef, keys: &Arc<TicketKeys>) -> Result<(), ErrorStack> {
+    session.set_ex_data(ex_index()?, Arc::clone(keys));
     Ok(())
 }
 
@@ -248,39 +249,39 @@ pub(crate) fn limit_lifetime(session: &mut SslRef, lifetime: Option<i64>) -> Res
 }
 
 /// Ticket key provider that uses the keys attached to each session.
-pub(crate) struct Shared;
+pub(crate) struct SessionTicketKeys;
 
-impl Seal for Shared {
+impl TicketKeyProvider for SessionTicketKeys {
     fn prepare(
         session: &SslRef,
         name: &mut [u8; 16],
-        start: &mut [u8; 16],
+        iv: &mut [u8; 16],
         cipher: &mut CipherCtxRef,
         mac: &mut dyn FnMut(&[u8]) -> bool,
         seals: bool,
     ) -> i32 {
-        let Some(keys) = place().ok().and_then(|place| session.ex_data(place)) else { return 0 };
+        let Some(keys) = ex_index().ok().and_then(|place| session.ex_data(place)) else { return 0 };
         let method =
             |key: &Key| if key.cipher.len() == 16 { Cipher::aes_128_cbc() } else { Cipher::aes_256_cbc() };
         let keys = keys.keys.load();
-        let sealing = sealing(&keys);
+        let sealing = encryption_key(&keys);
         let expiry = Expiry::index().ok().and_then(|index| session.ex_data(index));
         if seals {
             *name = sealing.name;
-            let is_random = rand_bytes(start).is_ok();
+            let is_random = rand_bytes(iv).is_ok();
             if let Some(expiry) = expiry {
-                expiry.stamp(session, sealing, start);
+                expiry.stamp(session, sealing, iv);
             }
             let ready = is_random
-                && cipher.encrypt_init(Some(method(sealing)), Some(&sealing.cipher), Some(start)).is_ok()
+                && cipher.encrypt_init(Some(method(sealing)), Some(&sealing.cipher), Some(iv)).is_ok()
                 && mac(&sealing.mac);
             // On failure no ticket is issued, which only prevents resumption.
             return i32::from(ready);
         }
         let Some(key) = keys.iter().find(|key| key.name == *name) else { return 0 };
-        let ready = expiry.is_none_or(|expiry| expiry.accept(key, start))
+        let ready = expiry.is_none_or(|expiry| expiry.accept(key, iv))
             && mac(&key.mac)
-            && cipher.decrypt_init(Some(method(key)), Some(&key.cipher), Some(start)).is_ok();
+            && cipher.decrypt_init(Some(method(key)), Some(&key.cipher), Some(iv)).is_ok();
         match ready {
             false => 0,
             // TLS 1.3 tickets are single-use (RFC 8446 C.4), so always issue a new one.
@@ -295,9 +296,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_have_keys_of_their_own_that_others_can_make() {
-        let (one, other) = (Lines::default(), Lines::default());
-        let keys = |lines: &Lines, name: &str| lines.keys(name.into()).map(|keys| keys.texts());
+    fn derived_keys_differ_per_line_and_match_across_nodes() {
+        let (one, other) = (DerivedKeys::default(), DerivedKeys::default());
+        let keys = |lines: &DerivedKeys, name: &str| lines.keys(name.into()).map(|keys| keys.texts());
         assert_ne!(keys(&one, "f/0"), keys(&other, "f/0"));
         let early = one.keys("f/0".into());
         let seeds = [[1; 32], [2; 32], [3; 32]];

@@ -1,8 +1,8 @@
 //! Schedules OCSP response updates and records their results (manual 3.12.1 "ocsp-update").
 
 use super::ocsp::{self, hex};
-use super::pair::Pair;
-use super::store::{Known, Store};
+use super::pair::CertifiedKey;
+use super::store::{Store, StoredCertificate};
 use crate::clock::unix_seconds;
 use openssl::ocsp::OcspRequest;
 use std::collections::BTreeMap;
@@ -22,12 +22,12 @@ pub(crate) const OUTCOMES: [&str; 6] = [
 
 /// A certificate's configured `ocsp-update` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Wish {
+struct UpdateSetting {
     on: bool,
     /// Whether a `crt-store` section set it, in which case lines without the option inherit it.
-    rules: bool,
+    is_from_crt_store: bool,
     /// The certificate's position in configuration order.
-    place: usize,
+    position: usize,
 }
 
 /// Update state of one certificate.
@@ -35,14 +35,14 @@ struct Wish {
 struct Entry {
     /// Set for a one-off update requested through the runtime API.
     once: bool,
-    place: usize,
+    position: usize,
     request: Vec<u8>,
     url: String,
     id: String,
     next: i64,
     last: Option<i64>,
-    good: u32,
-    bad: u32,
+    successes: u32,
+    failures: u32,
     /// Failures since the last success, which determine the back-off.
     consecutive_failures: u32,
     outcome: u8,
@@ -51,23 +51,23 @@ struct Entry {
 impl Entry {
     /// Prepares the OCSP request for a certificate. Returns `None` if it has no responder URL or
     /// known issuer.
-    fn of(pair: &Pair) -> Option<Self> {
+    fn of(pair: &CertifiedKey) -> Option<Self> {
         let url = pair.certificate.ocsp_responders().ok()?.iter().next()?.to_string();
         let mut request = OcspRequest::new().ok()?;
-        request.add_id(pair.identity()?).ok()?;
-        let id = hex(&crate::sys::ocsp_id(&*pair.identity()?)?, false);
+        request.add_id(pair.ocsp_cert_id()?).ok()?;
+        let id = hex(&crate::sys::ocsp_id(&*pair.ocsp_cert_id()?)?, false);
         let request = request.to_der().ok()?;
-        let (next, last, place) = (0, None, usize::MAX);
+        let (next, last, position) = (0, None, usize::MAX);
         Some(Self {
             once: false,
-            place,
+            position,
             request,
             url,
             id,
             next,
             last,
-            good: 0,
-            bad: 0,
+            successes: 0,
+            failures: 0,
             consecutive_failures: 0,
             outcome: 0,
         })
@@ -84,9 +84,9 @@ pub(crate) struct Update {
 /// The OCSP update schedule of a certificate store.
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
-    wishes: Mutex<BTreeMap<String, Wish>>,
+    settings: Mutex<BTreeMap<String, UpdateSetting>>,
     entries: Mutex<BTreeMap<String, Entry>>,
-    pub(crate) bell: Arc<Notify>,
+    pub(crate) wakeup: Arc<Notify>,
 }
 
 fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -98,23 +98,24 @@ impl Updates {
     pub(crate) fn uses_https(&self) -> bool {
         lock(&self.entries).values().any(|entry| entry.url.starts_with("https:"))
     }
-    /// Registers a certificate's `ocsp-update` setting; `said` is `None` if the option is absent.
-    /// `rules` is set for a `crt-store` section.
+    /// Registers a certificate's `ocsp-update` setting; `explicit` is `None` if the option is absent.
+    /// `is_from_crt_store` is set for a `crt-store` section.
     ///
     /// # Errors
     /// Fails if another line has a conflicting setting.
-    pub(crate) fn want(
+    pub(crate) fn register(
         &self,
         name: &str,
-        said: Option<bool>,
+        explicit: Option<bool>,
         default: bool,
-        rules: bool,
+        is_from_crt_store: bool,
     ) -> Result<(), String> {
-        let mut wishes = lock(&self.wishes);
-        let on = said.unwrap_or(default);
-        let place = wishes.len();
-        let known = *wishes.entry(name.to_owned()).or_insert(Wish { on, rules, place });
-        if known.on == on || said.is_none() && known.rules {
+        let mut wishes = lock(&self.settings);
+        let on = explicit.unwrap_or(default);
+        let position = wishes.len();
+        let known =
+            *wishes.entry(name.to_owned()).or_insert(UpdateSetting { on, is_from_crt_store, position });
+        if known.on == on || explicit.is_none() && known.is_from_crt_store {
             return Ok(());
         }
         let text = |on| if on { "on" } else { "off" };
@@ -127,13 +128,13 @@ impl Updates {
     }
 
     /// Returns whether `ocsp-update` is on for a certificate.
-    pub(crate) fn wants(&self, name: &str) -> bool {
-        lock(&self.wishes).get(name).is_some_and(|wish| wish.on)
+    pub(crate) fn is_enabled(&self, name: &str) -> bool {
+        lock(&self.settings).get(name).is_some_and(|wish| wish.on)
     }
 
     /// Stops updates for a certificate that is no longer used.
     pub(crate) fn forget(&self, name: &str) {
-        lock(&self.wishes).remove(name);
+        lock(&self.settings).remove(name);
         lock(&self.entries).remove(name);
     }
 
@@ -147,7 +148,7 @@ impl Updates {
         let now = unix_seconds();
         let entries = lock(&self.entries);
         let mut due: Vec<_> = entries.iter().filter(|(_, entry)| entry.next <= now).collect();
-        due.sort_by_key(|(_, entry)| (entry.next, entry.place));
+        due.sort_by_key(|(_, entry)| (entry.next, entry.position));
         let update = |(name, entry): (&String, &Entry)| Update {
             name: name.clone(),
             url: entry.url.clone(),
@@ -157,7 +158,7 @@ impl Updates {
     }
 
     /// Returns the seconds until the next update is due.
-    pub(crate) fn pause(&self) -> i64 {
+    pub(crate) fn seconds_until_due(&self) -> i64 {
         lock(&self.entries).values().map(|entry| entry.next - unix_seconds()).min().unwrap_or(i64::MAX)
     }
 
@@ -175,11 +176,11 @@ impl Updates {
         entries.sort_by_key(|(_, entry)| entry.next);
         for (name, entry) in entries {
             let last = entry.last.map_or_else(|| "-".to_owned(), date);
-            let Entry { id, next, good, bad, outcome, .. } = entry;
+            let Entry { id, next, successes, failures, outcome, .. } = entry;
             let text = OUTCOMES[usize::from(*outcome)];
             let _ = writeln!(
                 out,
-                "{id} | {name} | {} | {last} | {good} | {bad} | {outcome} | {text}",
+                "{id} | {name} | {} | {last} | {successes} | {failures} | {outcome} | {text}",
                 date(*next)
             );
         }
@@ -191,33 +192,37 @@ impl Store {
     /// Schedules OCSP updates, after compilation or after a runtime change to certificates or
     /// lists. A certificate without a response is due immediately.
     pub(crate) fn plan_updates(&self) {
-        if self.defaults.keeps_ocsp {
+        if self.defaults.disables_ocsp_update {
             return;
         }
         let files = self.files();
         let mut entries = lock(&self.updates.entries);
-        let wanted = files.certificates.iter().filter(|(name, _)| self.updates.wants(name));
+        let wanted = files.certificates.iter().filter(|(name, _)| self.updates.is_enabled(name));
         for (name, pair) in wanted.filter_map(|(name, known)| Some((name, known.pair()?))) {
-            pair.await_response();
+            pair.enable_stapling();
             let Some(mut entry) = Entry::of(pair) else { continue };
             if entries.get(&**name).is_some_and(|known| known.id == entry.id) {
                 continue;
             }
             let first = if pair.ocsp.load().is_some() { self.defaults.ocsp_delays.0 } else { 0 };
             entry.next = unix_seconds() + first;
-            entry.place = lock(&self.updates.wishes).get(&**name).map_or(usize::MAX, |wish| wish.place);
+            entry.position =
+                lock(&self.updates.settings).get(&**name).map_or(usize::MAX, |wish| wish.position);
             entries.insert(name.to_string(), entry);
         }
         drop(entries);
-        self.updates.bell.notify_one();
+        self.updates.wakeup.notify_one();
     }
 
     /// Schedules an immediate update, even if `ocsp-update` is off. Returns `false` if the
     /// certificate is not scheduled and has no response or no responder.
     pub(crate) fn update_now(&self, name: &str) -> bool {
         let files = self.files();
-        let pair =
-            files.certificates.get(name).and_then(Known::pair).filter(|pair| pair.ocsp.load().is_some());
+        let pair = files
+            .certificates
+            .get(name)
+            .and_then(StoredCertificate::pair)
+            .filter(|pair| pair.ocsp.load().is_some());
         let mut entries = lock(&self.updates.entries);
         if let Some(entry) = entries.get_mut(name) {
             entry.next = 0;
@@ -227,7 +232,7 @@ impl Store {
             return false;
         }
         drop(entries);
-        self.updates.bell.notify_one();
+        self.updates.wakeup.notify_one();
         true
     }
 
@@ -236,19 +241,21 @@ impl Store {
     /// # Errors
     /// Returns HAProxy's error message.
     pub(crate) fn verify_ocsp(&self, name: &str, response: &[u8]) -> Result<(), &'static str> {
-        let pair = self.files().certificates.get(name).and_then(Known::pair).cloned();
-        let found = pair.as_ref().and_then(|pair| pair.identity().zip(pair.parts.signer()));
+        let pair = self.files().certificates.get(name).and_then(StoredCertificate::pair).cloned();
+        let found = pair.as_ref().and_then(|pair| pair.ocsp_cert_id().zip(pair.parts.find_issuer()));
         let (id, issuer) = found.ok_or("the certificate has no issuer")?;
         ocsp::check(response, &id)?;
         ocsp::verify(response, issuer).map_err(|_| "OCSP_basic_verify() failed")
     }
 
     /// Records an update's result and schedules the next. Returns the total successes and failures.
-    pub(crate) fn noted(&self, name: &str, outcome: u8) -> (u32, u32) {
-        let end = match self.files().certificates.get(name).and_then(Known::pair) {
-            Some(pair) => {
-                pair.ocsp.load().as_ref().and_then(|response| ocsp::end(response, &pair.identity()?))
-            }
+    pub(crate) fn record_ocsp_update(&self, name: &str, outcome: u8) -> (u32, u32) {
+        let end = match self.files().certificates.get(name).and_then(StoredCertificate::pair) {
+            Some(pair) => pair
+                .ocsp
+                .load()
+                .as_ref()
+                .and_then(|response| ocsp::next_update(response, &pair.ocsp_cert_id()?)),
             None => None,
         };
         let mut entries = lock(&self.updates.entries);
@@ -256,20 +263,20 @@ impl Store {
         let (shortest, longest) = self.defaults.ocsp_delays;
         entry.outcome = outcome;
         if outcome == 1 {
-            entry.good += 1;
+            entry.successes += 1;
             entry.consecutive_failures = 0;
             entry.last = Some(unix_seconds());
             let left = end.map_or(i64::MAX, |end| end - unix_seconds());
             // Renew halfway, so that the next response arrives before this one expires.
             entry.next = unix_seconds() + (left / 2).clamp(shortest, longest.max(shortest));
         } else {
-            entry.bad += 1;
+            entry.failures += 1;
             entry.consecutive_failures += 1;
             // Back off exponentially with consecutive failures.
             let pause = shortest.saturating_mul(1 << entry.consecutive_failures.min(6)) / 2;
             entry.next = unix_seconds() + pause.clamp(1, longest.max(1));
         }
-        let counts = (entry.good, entry.bad);
+        let counts = (entry.successes, entry.failures);
         if entry.once {
             entries.remove(name);
         }
@@ -283,16 +290,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_agree_on_updates() {
+    fn conflicting_ocsp_update_settings_are_rejected() {
         let updates = Updates::default();
-        updates.want("a", Some(true), false, true).unwrap();
+        updates.register("a", Some(true), false, true).unwrap();
         // A `crt-store` setting applies to lines without the option, but conflicts with an explicit
         // one.
-        updates.want("a", None, false, false).unwrap();
-        let why = updates.want("a", Some(false), false, false).unwrap_err();
+        updates.register("a", None, false, false).unwrap();
+        let why = updates.register("a", Some(false), false, false).unwrap_err();
         assert!(why.contains("different parameter 'ocsp-update' : previously 'on' vs 'off'"), "{why}");
-        updates.want("b", None, false, false).unwrap();
-        assert!(updates.want("b", Some(true), false, false).is_err());
-        assert!(updates.wants("a") && !updates.wants("b") && !updates.wants("c"));
+        updates.register("b", None, false, false).unwrap();
+        assert!(updates.register("b", Some(true), false, false).is_err());
+        assert!(updates.is_enabled("a") && !updates.is_enabled("b") && !updates.is_enabled("c"));
     }
 }

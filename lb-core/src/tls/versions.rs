@@ -4,9 +4,9 @@ use openssl::ssl::SslVersion;
 
 /// A TLS version: its `ssl-min-ver` name, its suffix in `no-...` and `force-...`, and the library's
 /// constant.
-type Row = (&'static str, &'static str, SslVersion);
+type VersionSpec = (&'static str, &'static str, SslVersion);
 
-const ROWS: [Row; 5] = [
+const VERSIONS: [VersionSpec; 5] = [
     ("SSLv3", "sslv3", SslVersion::SSL3),
     ("TLSv1.0", "tlsv10", SslVersion::TLS1),
     ("TLSv1.1", "tlsv11", SslVersion::TLS1_1),
@@ -15,15 +15,15 @@ const ROWS: [Row; 5] = [
 ];
 
 /// Index of the default minimum version, TLS 1.2.
-const LOWEST: usize = 3;
+const DEFAULT_MIN_VERSION: usize = 3;
 
-/// Configured version limits and exclusions, as indices into `ROWS`.
+/// Configured version limits and exclusions, as indices into `VERSIONS`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Versions {
     min: Option<usize>,
     max: Option<usize>,
     /// Versions disabled by `no-...` keywords.
-    without: [bool; ROWS.len()],
+    without: [bool; VERSIONS.len()],
 }
 
 /// The effective range of TLS versions.
@@ -39,8 +39,8 @@ pub(crate) struct Range {
 
 impl Versions {
     /// Applies a keyword and its value. Returns `false` if it is not a version keyword.
-    pub(crate) fn take(&mut self, name: &str, value: &str) -> bool {
-        let row = |of: fn(&Row) -> &str, word: &str| ROWS.iter().position(|row| of(row) == word);
+    pub(crate) fn apply_keyword(&mut self, name: &str, value: &str) -> bool {
+        let row = |of: fn(&VersionSpec) -> &str, word: &str| VERSIONS.iter().position(|row| of(row) == word);
         match name {
             "ssl-min-ver" => self.min = row(|row| row.0, value),
             "ssl-max-ver" => self.max = row(|row| row.0, value),
@@ -59,7 +59,7 @@ impl Versions {
 
     /// Fills unset limits from the global defaults.
     pub(crate) fn or(self, default: Self) -> Self {
-        if self.min.is_none() && self.max.is_none() && self.without == [false; ROWS.len()] {
+        if self.min.is_none() && self.max.is_none() && self.without == [false; VERSIONS.len()] {
             return default;
         }
         let without = std::array::from_fn(|at| self.without[at] || default.without[at]);
@@ -70,12 +70,17 @@ impl Versions {
     pub(crate) fn range(self) -> Option<Range> {
         let forbids = self.without.contains(&true);
         let ignored = forbids && (self.min.is_some() || self.max.is_some());
-        let lowest = self.min.unwrap_or(LOWEST.min(self.max.unwrap_or(LOWEST)));
-        let highest = self.max.unwrap_or(ROWS.len() - 1);
+        let lowest = self.min.unwrap_or(DEFAULT_MIN_VERSION.min(self.max.unwrap_or(DEFAULT_MIN_VERSION)));
+        let highest = self.max.unwrap_or(VERSIONS.len() - 1);
         let allowed = |at: &usize| ignored || !self.without[*at];
         let min = (lowest..=highest).find(allowed)?;
         let max = (min..=highest).rev().find(allowed)?;
-        Some(Range { min: ROWS[min].2, max: ROWS[max].2, hole: !(min..=max).all(|at| allowed(&at)), ignored })
+        Some(Range {
+            min: VERSIONS[min].2,
+            max: VERSIONS[max].2,
+            hole: !(min..=max).all(|at| allowed(&at)),
+            ignored,
+        })
     }
 }
 
@@ -88,13 +93,13 @@ mod tests {
         let mut words = words.split_whitespace();
         while let Some(word) = words.next() {
             let value = if word.ends_with("-ver") { words.next().unwrap_or_default() } else { "" };
-            assert!(versions.take(word, value), "{word}");
+            assert!(versions.apply_keyword(word, value), "{word}");
         }
         versions.range().map(|range| (range.min, range.max, range.hole, range.ignored))
     }
 
     #[test]
-    fn words_make_a_range() {
+    fn keywords_determine_the_version_range() {
         use SslVersion as V;
         for (words, expected) in [
             ("", Some((V::TLS1_2, V::TLS1_3, false, false))),
@@ -114,11 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn a_line_counts_before_the_global_section() {
+    fn line_settings_override_global_defaults() {
         let (mut line, mut global) = (Versions::default(), Versions::default());
-        global.take("ssl-min-ver", "TLSv1.3");
+        global.apply_keyword("ssl-min-ver", "TLSv1.3");
         assert_eq!(line.or(global).range().map(|range| range.min), Some(SslVersion::TLS1_3));
-        line.take("ssl-min-ver", "TLSv1.1");
+        line.apply_keyword("ssl-min-ver", "TLSv1.1");
         assert_eq!(line.or(global).range().map(|range| range.min), Some(SslVersion::TLS1_1));
     }
 }

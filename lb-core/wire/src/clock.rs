@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_stands_still_within_a_step() {
+    fn time_is_cached_within_a_step() {
         let before = now();
         let within = step(|| {
             let first = now();

@@ -4,13 +4,16 @@
 //! same name.
 
 pub mod clock;
+mod compat;
 pub mod connect;
 pub mod http;
 pub mod net;
 pub mod process;
 pub mod proxy_protocol;
 pub mod rdp;
-pub mod roll;
+pub mod sessions;
 pub mod sys;
 pub mod thread;
 pub mod tls_hello;
+#[doc(hidden)]
+pub use crate::compat::root::*;

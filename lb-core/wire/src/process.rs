@@ -1,5 +1,7 @@
 //! Process-wide information and counters, such as the host name, start time and connection count.
 
+#[doc(hidden)]
+pub use crate::compat::process::*;
 use crate::sys;
 pub use haproxy_cfg_parser::Severity;
 use nix::sys::resource::{Resource, getrlimit};
@@ -50,36 +52,36 @@ pub fn facts() -> &'static Facts {
     })
 }
 
-type Tell = Box<dyn Fn(Severity, &str) + Send + Sync>;
+type Reporter = Box<dyn Fn(Severity, &str) + Send + Sync>;
 
-static TELL: OnceLock<Tell> = OnceLock::new();
+static REPORTER: OnceLock<Reporter> = OnceLock::new();
 
 /// Installs the handler for runtime messages to the operator. Only the first call has an effect.
-pub fn set_tell(tell: impl Fn(Severity, &str) + Send + Sync + 'static) {
-    let _ = TELL.set(Box::new(tell));
+pub fn set_reporter(reporter: impl Fn(Severity, &str) + Send + Sync + 'static) {
+    let _ = REPORTER.set(Box::new(reporter));
 }
 
-/// Reports a message to the operator. Discards it unless [`set_tell`] has been called.
-pub fn tell(severity: Severity, text: &str) {
+/// Reports a message to the operator. Discards it unless [`set_reporter`] has been called.
+pub fn report(severity: Severity, text: &str) {
     if severity == Severity::Warning {
         live().warnings.fetch_add(1, Ordering::Relaxed);
     }
-    if let Some(tell) = TELL.get() {
-        tell(severity, text);
+    if let Some(reporter) = REPORTER.get() {
+        reporter(severity, text);
     }
 }
 
 /// Resource limits that allow a thread to raise its scheduling priority.
-const CLAIMS: &[Resource] = &[Resource::RLIMIT_RTPRIO, Resource::RLIMIT_NICE];
+const PRIORITY_LIMITS: &[Resource] = &[Resource::RLIMIT_RTPRIO, Resource::RLIMIT_NICE];
 
 /// Builds the command for an external program named in the configuration. The program does not
 /// inherit this process's right to raise its priority.
 pub fn program(path: &str) -> Command {
     let mut command = Command::new(path);
-    let may_claim = |resource: &Resource| getrlimit(*resource).is_ok_and(|(_, hard)| hard > 0);
+    let is_granted = |resource: &Resource| getrlimit(*resource).is_ok_and(|(_, hard)| hard > 0);
     // Only add the `pre_exec` hook if needed, because it disables the cheaper `posix_spawn` path.
-    if CLAIMS.iter().any(may_claim) {
-        sys::deny(&mut command, CLAIMS);
+    if PRIORITY_LIMITS.iter().any(is_granted) {
+        sys::zero_limits_in_child(&mut command, PRIORITY_LIMITS);
     }
     command
 }

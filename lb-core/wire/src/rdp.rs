@@ -15,12 +15,12 @@ pub enum Cookie<'a> {
 }
 
 /// Length of the TPKT and X.224 headers that precede the cookie.
-const HEADERS: usize = 11;
+const HEADERS_LEN: usize = 11;
 const LABEL: &[u8] = b"Cookie:";
 
 /// Finds the cookie called `name`, or any cookie if `name` is empty.
 pub fn cookie<'a>(bytes: &'a [u8], name: &[u8]) -> Cookie<'a> {
-    let Some(rest) = bytes.get(HEADERS..).filter(|rest| rest.len() > LABEL.len()) else {
+    let Some(rest) = bytes.get(HEADERS_LEN..).filter(|rest| rest.len() > LABEL.len()) else {
         return Cookie::Short;
     };
     let (label, rest) = rest.split_at(LABEL.len());
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn names_a_server() {
+    fn decodes_the_server_address() {
         // Example from Microsoft's protocol documentation.
         assert_eq!(server(b"3640205228.15629.0000"), "172.31.249.216:3389".parse().ok());
         assert_eq!(server(b"3640205228"), None);

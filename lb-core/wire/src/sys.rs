@@ -66,19 +66,19 @@ pub(crate) fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAdd
 }
 
 /// Registers a connection with the event loop.
-pub(crate) fn watch(socket: &Arc<TcpStream>) -> io::Result<AsyncFd<Arc<TcpStream>>> {
+pub(crate) fn register(socket: &Arc<TcpStream>) -> io::Result<AsyncFd<Arc<TcpStream>>> {
     // SAFETY: the registered value keeps the socket open, and its descriptor never changes.
     Ok(unsafe { AsyncFd::register(Arc::clone(socket)) }?)
 }
 
 /// Registers a listening socket with the event loop.
-pub(crate) fn watch_listener(socket: TcpListener) -> io::Result<AsyncFd<TcpListener>> {
+pub(crate) fn register_listener(socket: TcpListener) -> io::Result<AsyncFd<TcpListener>> {
     // SAFETY: the registered value keeps the socket open, and its descriptor never changes.
     Ok(unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?)
 }
 
 /// Sets the limits for `resources` to zero in the child process before `exec`.
-pub(crate) fn deny(command: &mut Command, resources: &'static [Resource]) {
+pub(crate) fn zero_limits_in_child(command: &mut Command, resources: &'static [Resource]) {
     let give_up = move || {
         resources.iter().try_for_each(|resource| setrlimit(*resource, 0, 0))?;
         Ok(())

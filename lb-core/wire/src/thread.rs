@@ -1,14 +1,16 @@
 //! Index of the current traffic thread, and per-thread values and counters.
 
-mod errands;
 mod limit;
+mod mailbox;
 mod phase;
 mod rate;
 mod rate_limit;
 
-pub use errands::{Errand, Errands};
+#[doc(hidden)]
+pub use crate::compat::thread::*;
 pub use limit::Limit;
-pub use phase::{Phase, Woken, phase, set_phase, wake, wake_all, with_waker, woken};
+pub use mailbox::{Mailboxes, ThreadJob};
+pub use phase::{Phase, PhaseWatch, phase, phase_watchers, set_phase, wake, wake_all, watch_phase};
 pub use rate::Rate;
 pub use rate_limit::RateLimit;
 

@@ -18,9 +18,9 @@ const ALPN: u16 = 16;
 /// Extension type of `key_share` (RFC 8446 4.2.8).
 const KEY_SHARE: u16 = 51;
 /// Length of the version and random fields that precede the session ID in a ClientHello.
-const FIXED: usize = 34;
+const SESSION_ID_OFFSET: usize = 34;
 /// Maximum record length (RFC 5246 6.2.3).
-const LONGEST_RECORD: usize = (1 << 14) + 2048;
+const MAX_RECORD_LEN: usize = (1 << 14) + 2048;
 
 /// A parsed TLS ClientHello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ fn message(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, Short> {
     }
     let [_, _, _, _, _, kind, a, b, c, body @ ..] = bytes else { return Err(Short) };
     let length = usize::from(*a) << 16 | usize::from(*b) << 8 | usize::from(*c);
-    if length > LONGEST_RECORD {
+    if length > MAX_RECORD_LEN {
         return Ok(None);
     }
     body.get(..length).map(|body| Some((*kind, body))).ok_or(Short)
@@ -124,7 +124,7 @@ fn parse(body: &[u8]) -> Option<ClientHello<'_>> {
     if !matches!(body, [major, minor, ..] if *major >= 3 && *minor >= 1) {
         return None;
     }
-    let (_, rest) = vector(body.get(FIXED..)?, 1)?;
+    let (_, rest) = vector(body.get(SESSION_ID_OFFSET..)?, 1)?;
     let (ciphers, rest) = vector(rest, 2)?;
     let (_, rest) = vector(rest, 1)?;
     // The extensions block is optional.
@@ -153,7 +153,7 @@ pub fn version(bytes: &[u8], capacity: usize) -> Result<Option<u32>, Short> {
                 return Err(Short);
             };
             let length = usize::from(u16::from_be_bytes([*high, *low]));
-            if *major < 3 || !(6..=LONGEST_RECORD).contains(&length) {
+            if *major < 3 || !(6..=MAX_RECORD_LEN).contains(&length) {
                 return Ok(None);
             }
             (number(*hello_major, *hello_minor), 5 + length)
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_a_whole_hello_only() {
+    fn parses_only_a_complete_hello() {
         let bytes = hello(&[(10, b"\0\x02\0\x1d"), (0, b"\0\x06\0\0\x03a.b"), (16, b"\0\x03\x02h2")]);
         let found = client_hello(&bytes).map(|hello| hello.map(|hello| (hello.server_name(), hello.alpn())));
         assert_eq!(found, Ok(Some((Some(&b"a.b"[..]), Some(&b"h2"[..])))));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_of_keys() {
+    fn parses_key_share_groups() {
         let groups = |data: &[u8]| match client_hello(&hello(&[(KEY_SHARE, data)])) {
             Ok(Some(hello)) => hello.key_shares(),
             _ => None,
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn other_protocols_are_no_hello() {
+    fn other_protocols_are_not_a_hello() {
         for bytes in [&b"GET / HTTP/1.1\r\n"[..], b"\x16\x02\x00", b"SSH-2.0"] {
             assert_eq!(handshake_type(bytes), Ok(None));
         }

@@ -18,7 +18,7 @@ mod tests {
     use std::io::{Read, Write};
 
     /// Compresses `text` with an encoder and decompresses it with the matching decoder.
-    macro_rules! there_and_back {
+    macro_rules! round_trip {
         ($text:expr, $encoder:ident, $decoder:ident) => {{
             let mut encoder = $encoder::new(Vec::new(), Compression::default());
             encoder.write_all($text).unwrap();
@@ -30,12 +30,12 @@ mod tests {
     }
 
     #[test]
-    fn flate2_packs_and_unpacks_through_it() {
+    fn flate2_round_trips_through_this_crate() {
         let text: Vec<u8> = (0..200_000_u32).flat_map(|n| (n / 100).to_string().into_bytes()).collect();
         for (packed, unpacked) in [
-            there_and_back!(&text, GzEncoder, GzDecoder),
-            there_and_back!(&text, ZlibEncoder, ZlibDecoder),
-            there_and_back!(&text, DeflateEncoder, DeflateDecoder),
+            round_trip!(&text, GzEncoder, GzDecoder),
+            round_trip!(&text, ZlibEncoder, ZlibDecoder),
+            round_trip!(&text, DeflateEncoder, DeflateDecoder),
         ] {
             assert!(packed < text.len() / 10, "{packed}");
             assert_eq!(unpacked, text);

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_told_apart() {
+    fn unix_and_inet_addresses_are_distinguished() {
         assert_eq!(unix_path("/run/a:99"), Some("/run/a:99"));
         assert_eq!(unix_path("unix@a.sock"), Some("a.sock"));
         assert_eq!(unix_path("127.0.0.1:99"), None);

@@ -1,6 +1,6 @@
 //! Commands of the master CLI.
 
-use super::View;
+use super::CommandContext;
 use super::session::Session;
 use lb_core::admin::Level;
 
@@ -11,11 +11,11 @@ pub(super) struct Command {
     pub(super) usage: &'static str,
     pub(super) level: Level,
     pub(super) doc: &'static str,
-    pub(super) run: fn(&mut Session, &mut View<'_>) -> Answer,
+    pub(super) run: fn(&mut Session, &mut CommandContext<'_>) -> CommandOutput,
 }
 
 /// Result of a master CLI command.
-pub(super) enum Answer {
+pub(super) enum CommandOutput {
     /// Response text, without the terminating empty line.
     Text(String),
     /// No output, not even the terminating empty line.
@@ -27,13 +27,13 @@ const fn row(
     words: &'static [&'static str],
     level: Level,
     doc: &'static str,
-    run: fn(&mut Session, &mut View<'_>) -> Answer,
+    run: fn(&mut Session, &mut CommandContext<'_>) -> CommandOutput,
 ) -> Command {
     Command { words, usage: "", level, doc, run }
 }
 
 const fn prefix(usage: &'static str, doc: &'static str) -> Command {
-    Command { words: &[], usage, level: Level::User, doc, run: |_, _| Answer::Silent }
+    Command { words: &[], usage, level: Level::User, doc, run: |_, _| CommandOutput::Silent }
 }
 
 /// All commands, in `help` order. Prefix entries have no words, because the session strips prefixes
@@ -55,7 +55,7 @@ pub(super) const COMMANDS: &[Command] = &[
         "lower the level of the current CLI session to operator",
         |session, _| {
             session.level = session.level.min(Level::Operator);
-            Answer::Text(String::new())
+            CommandOutput::Text(String::new())
         },
     ),
     row(&["reload"], Level::Admin, "reload haproxy", |_, view| reload(view, false)),
@@ -69,31 +69,36 @@ pub(super) const COMMANDS: &[Command] = &[
                 Level::Operator => "operator",
                 Level::Admin => "admin",
             };
-            Answer::Text(format!("{name}\n"))
+            CommandOutput::Text(format!("{name}\n"))
         },
     ),
-    row(&["show", "proc"], Level::Operator, "show processes status", |_, view| Answer::Text(processes(view))),
+    row(&["show", "proc"], Level::Operator, "show processes status", |_, view| {
+        CommandOutput::Text(processes(view))
+    }),
     row(
         &["show", "startup-logs"],
         Level::Operator,
         "report logs emitted during the last start or reload",
-        |_, view| Answer::Text(view.reloads.logs.clone()),
+        |_, view| CommandOutput::Text(view.reloads.logs.clone()),
     ),
     row(&["show", "version"], Level::User, "show version of the current process", |_, view| {
-        Answer::Text(format!("{}\n", view.version))
+        CommandOutput::Text(format!("{}\n", view.version))
     }),
     row(&["user"], Level::User, "lower the level of the current CLI session to user", |session, _| {
         session.level = Level::User;
-        Answer::Text(String::new())
+        CommandOutput::Text(String::new())
     }),
     row(&["help"], Level::User, "list matching or all commands", |session, _| {
-        Answer::Text(format!("The following commands are valid at this level:\n{}", list(session.level)))
+        CommandOutput::Text(format!(
+            "The following commands are valid at this level:\n{}",
+            list(session.level)
+        ))
     }),
     row(&["prompt"], Level::User, "toggle interactive mode with prompt", |session, _| {
         session.prompt = !session.prompt;
-        Answer::Silent
+        CommandOutput::Silent
     }),
-    row(&["quit"], Level::User, "disconnect", |_, _| Answer::Close),
+    row(&["quit"], Level::User, "disconnect", |_, _| CommandOutput::Close),
 ];
 
 /// Formats the commands available at `level`, as `help` prints them.
@@ -106,27 +111,27 @@ pub(super) fn list(level: Level) -> String {
     .collect()
 }
 
-fn reload(view: &mut View<'_>, hard: bool) -> Answer {
-    let outcome = view.master.reload(hard);
-    view.reloads.count(&outcome);
-    Answer::Text(format!("Success={}\n--\n{}", u8::from(outcome.success), outcome.logs))
+fn reload(context: &mut CommandContext<'_>, hard: bool) -> CommandOutput {
+    let outcome = context.master.reload(hard);
+    context.reloads.count(&outcome);
+    CommandOutput::Text(format!("Success={}\n--\n{}", u8::from(outcome.success), outcome.logs))
 }
 
-fn processes(view: &View<'_>) -> String {
-    let uptime = view.uptime.as_secs();
+fn processes(context: &CommandContext<'_>) -> String {
+    let uptime = context.uptime.as_secs();
     let (days, hours, minutes, seconds) =
         (uptime / 86_400, uptime / 3600 % 24, uptime / 60 % 60, uptime % 60);
     let uptime = format!("{days}d{hours:02}h{minutes:02}m{seconds:02}s");
     let row =
         |a: &str, b: &str, c: &str, d: &str, e: &str| format!("{a:<15} {b:<15} {c:<15} {d:<15} {e:<15}\n");
-    let reloads = format!("{} [failed: {}]", view.reloads.done, view.reloads.failed);
+    let reloads = format!("{} [failed: {}]", context.reloads.done, context.reloads.failed);
     [
         row("#<PID>", "<type>", "<reloads>", "<uptime>", "<version>"),
-        row(&view.monitor.to_string(), "master", &reloads, &uptime, view.version),
+        row(&context.monitor.to_string(), "master", &reloads, &uptime, context.version),
         "# workers\n".to_owned(),
         // One worker serves every configuration, so there are never old workers and its reload
         // count is 0.
-        row(&view.master.worker().to_string(), "worker", "0", &uptime, view.version),
+        row(&context.master.worker().to_string(), "worker", "0", &uptime, context.version),
     ]
     .concat()
 }

@@ -34,12 +34,12 @@ pub(crate) struct MasterSocket {
     level: Level,
     clients: Vec<Client>,
     started: Instant,
-    reloads: Reloads,
+    reloads: ReloadStats,
 }
 
 /// Reload counters and logs for `show proc` and `show startup-logs`.
 #[derive(Debug, Default)]
-struct Reloads {
+struct ReloadStats {
     /// Number of successful reloads.
     done: u32,
     /// Number of failed reloads since the last successful one.
@@ -48,8 +48,8 @@ struct Reloads {
     logs: String,
 }
 
-impl Reloads {
-    fn count(&mut self, outcome: &Reloaded) {
+impl ReloadStats {
+    fn count(&mut self, outcome: &ReloadOutcome) {
         if outcome.success {
             self.done += 1;
             self.failed = 0;
@@ -69,12 +69,12 @@ struct Client {
     /// Socket on which the worker's response to the current command arrives.
     worker: Option<Socket>,
     /// Whether the client has closed its sending side.
-    ended: bool,
+    eof: bool,
 }
 
 /// Outcome of a reload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reloaded {
+pub(crate) struct ReloadOutcome {
     /// Whether the new configuration is running; otherwise the previous one still is.
     pub(crate) success: bool,
     /// Messages logged during the reload.
@@ -87,20 +87,20 @@ pub(crate) trait Master {
     fn worker(&self) -> i32;
     /// Reloads the configuration. With `hard`, sessions on the previous configuration are closed
     /// immediately.
-    fn reload(&mut self, hard: bool) -> Reloaded;
+    fn reload(&mut self, hard: bool) -> ReloadOutcome;
     /// Hands a runtime API session on `socket` over to the worker, with the input already read.
     ///
     /// # Errors
     /// Fails if the session cannot be sent to the worker.
-    fn pass(&mut self, socket: OwnedFd, level: Level, said: Vec<u8>) -> io::Result<()>;
+    fn pass(&mut self, socket: OwnedFd, level: Level, input: Vec<u8>) -> io::Result<()>;
 }
 
 /// Monitor state and operations available to a command.
-struct View<'a> {
+struct CommandContext<'a> {
     version: &'static str,
     monitor: i32,
     uptime: Duration,
-    reloads: Reloads,
+    reloads: ReloadStats,
     master: &'a mut dyn Master,
 }
 
@@ -113,11 +113,11 @@ impl MasterSocket {
     pub(crate) fn open(words: &str) -> Result<Self, OpenError> {
         let (listener, level) = address::open(words)?;
         let (clients, started) = (Vec::new(), Instant::now());
-        Ok(Self { listener, level, clients, started, reloads: Reloads::default() })
+        Ok(Self { listener, level, clients, started, reloads: ReloadStats::default() })
     }
 
     /// Records a reload that was not triggered through the master CLI.
-    pub(crate) fn note(&mut self, outcome: &Reloaded) {
+    pub(crate) fn record_reload(&mut self, outcome: &ReloadOutcome) {
         self.reloads.count(outcome);
     }
 
@@ -138,15 +138,15 @@ impl MasterSocket {
         }
         let mut clients = std::mem::take(&mut self.clients);
         clients.retain_mut(|client| {
-            let mut view = View {
+            let mut context = CommandContext {
                 version: VERSION,
                 monitor: i32::try_from(std::process::id()).unwrap_or(0),
                 uptime: self.started.elapsed(),
                 reloads: std::mem::take(&mut self.reloads),
                 master: &mut *master,
             };
-            let stays = client.serve(&mut view);
-            self.reloads = view.reloads;
+            let stays = client.serve(&mut context);
+            self.reloads = context.reloads;
             stays
         });
         self.clients = clients;
@@ -156,7 +156,7 @@ impl MasterSocket {
 impl Client {
     fn new(socket: Socket, level: Level) -> Self {
         let (input, output) = (Vec::new(), Vec::new());
-        Self { socket, input, output, session: Session::new(level), worker: None, ended: false }
+        Self { socket, input, output, session: Session::new(level), worker: None, eof: false }
     }
 
     fn sources(&self) -> impl Iterator<Item = Source<'_>> {
@@ -172,18 +172,18 @@ impl Client {
     }
 
     /// Serves the client until it would block. Returns `false` when the connection is finished.
-    fn serve(&mut self, view: &mut View<'_>) -> bool {
-        self.talk(view).unwrap_or(false)
+    fn serve(&mut self, context: &mut CommandContext<'_>) -> bool {
+        self.process(context).unwrap_or(false)
     }
 
-    fn talk(&mut self, view: &mut View<'_>) -> io::Result<bool> {
+    fn process(&mut self, context: &mut CommandContext<'_>) -> io::Result<bool> {
         loop {
             if !self.flush()? {
                 return Ok(true);
             }
             if let Some(mut worker) = self.worker.take() {
                 match read(&mut worker, &mut self.output)? {
-                    Some(0) => self.output.extend(self.session.prompt(view).into_bytes()),
+                    Some(0) => self.output.extend(self.session.prompt(context).into_bytes()),
                     Some(_) => self.worker = Some(worker),
                     None => {
                         self.worker = Some(worker);
@@ -192,18 +192,20 @@ impl Client {
                 }
                 continue;
             }
-            match self.session.next(&mut self.input, view) {
+            match self.session.next(&mut self.input, context) {
                 Some(Reply::Text(text)) => self.output.extend(text.into_bytes()),
-                Some(Reply::Worker { level, said }) => self.ask_worker(level, said, view)?,
-                Some(Reply::HandOver { level, mut said }) => {
-                    said.append(&mut self.input);
-                    view.master.pass(self.socket.try_clone()?.into(), level, said)?;
+                Some(Reply::Worker { level, request: input }) => {
+                    self.forward_to_worker(level, input, context)?
+                }
+                Some(Reply::HandOver { level, request: mut input }) => {
+                    input.append(&mut self.input);
+                    context.master.pass(self.socket.try_clone()?.into(), level, input)?;
                     return Ok(false);
                 }
                 Some(Reply::Close) => return Ok(false),
-                None if self.ended || self.input.len() > MAX_LINE => return Ok(false),
+                None if self.eof || self.input.len() > MAX_LINE => return Ok(false),
                 None => match read(&mut self.socket, &mut self.input)? {
-                    Some(0) => self.ended = true,
+                    Some(0) => self.eof = true,
                     Some(_) => {}
                     None => return Ok(true),
                 },
@@ -224,12 +226,17 @@ impl Client {
         Ok(true)
     }
 
-    fn ask_worker(&mut self, level: Level, said: Vec<u8>, view: &mut View<'_>) -> io::Result<()> {
+    fn forward_to_worker(
+        &mut self,
+        level: Level,
+        input: Vec<u8>,
+        context: &mut CommandContext<'_>,
+    ) -> io::Result<()> {
         let (near, far) = Socket::pair(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
         near.set_nonblocking(true)?;
         // Shut down the sending side, so that the worker ends the session after its response.
         near.shutdown(std::net::Shutdown::Write)?;
-        view.master.pass(far.into(), level, said)?;
+        context.master.pass(far.into(), level, input)?;
         self.worker = Some(near);
         Ok(())
     }

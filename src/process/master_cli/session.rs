@@ -1,7 +1,7 @@
 //! Sans-I/O master CLI session, which turns input lines into replies.
 
-use super::View;
-use super::command::{Answer, COMMANDS, list};
+use super::CommandContext;
+use super::command::{COMMANDS, CommandOutput, list};
 use lb_core::admin::{self, Level};
 use std::collections::VecDeque;
 
@@ -28,12 +28,12 @@ pub(super) enum Reply {
     /// Forward this command to the worker and relay its response.
     Worker {
         level: Level,
-        said: Vec<u8>,
+        request: Vec<u8>,
     },
     /// Hand the connection over to the worker, with the input already read.
     HandOver {
         level: Level,
-        said: Vec<u8>,
+        request: Vec<u8>,
     },
     Close,
 }
@@ -48,7 +48,7 @@ enum Target {
     Master,
     Worker,
     /// The worker, for the rest of the session (`@@`).
-    Whole,
+    WorkerSession,
 }
 
 impl Session {
@@ -57,7 +57,7 @@ impl Session {
     }
 
     /// Processes the next command, or returns `None` if more input is needed.
-    pub(super) fn next(&mut self, input: &mut Vec<u8>, view: &mut View<'_>) -> Option<Reply> {
+    pub(super) fn next(&mut self, input: &mut Vec<u8>, context: &mut CommandContext<'_>) -> Option<Reply> {
         if self.waiting.is_empty() {
             if self.done && !self.prompt && !input.contains(&b'\n') {
                 return Some(Reply::Close);
@@ -75,32 +75,32 @@ impl Session {
             self.waiting = commands;
         }
         let (command, payload) = self.waiting.pop_front()?;
-        Some(self.command(&command, &payload, view))
+        Some(self.command(&command, &payload, context))
     }
 
     /// Returns the prompt in interactive mode once the line is finished, otherwise an empty string.
-    pub(super) fn prompt(&self, view: &View<'_>) -> String {
+    pub(super) fn prompt(&self, context: &CommandContext<'_>) -> String {
         match (self.prompt && self.waiting.is_empty(), self.worker) {
             (false, _) => String::new(),
             (true, false) => "master> ".to_owned(),
-            (true, true) => format!("{}> ", view.master.worker()),
+            (true, true) => format!("{}> ", context.master.worker()),
         }
     }
 
-    fn command(&mut self, command: &str, payload: &str, view: &mut View<'_>) -> Reply {
+    fn command(&mut self, command: &str, payload: &str, context: &mut CommandContext<'_>) -> Reply {
         let text = command.trim();
         let (target, rest) = match text.split_once(char::is_whitespace).unwrap_or((text, "")) {
-            (word, rest) if word.starts_with('@') => match target(word, view) {
+            (word, rest) if word.starts_with('@') => match target(word, context) {
                 Some(target) => (target, rest.trim_start()),
                 None => {
                     let text = format!("Can't find the target PID matching the prefix '{word}'\n\n");
-                    return Reply::Text(text + &self.prompt(view));
+                    return Reply::Text(text + &self.prompt(context));
                 }
             },
             _ => (if self.worker { Target::Worker } else { Target::Master }, text),
         };
         if let Some(answer) = self.set_mode(text) {
-            return Reply::Text(answer + &self.prompt(view));
+            return Reply::Text(answer + &self.prompt(context));
         }
         let modes: String = MODES
             .iter()
@@ -108,34 +108,34 @@ impl Session {
             .filter(|mode| mode.1)
             .map(|mode| format!("{} on -;", mode.0))
             .collect();
-        let said = |rest: &str| format!("{modes}{rest}\n{payload}").into_bytes();
+        let request = |rest: &str| format!("{modes}{rest}\n{payload}").into_bytes();
         let level = self.level;
         match target {
-            Target::Whole => {
-                let mut all = said(rest);
+            Target::WorkerSession => {
+                let mut all = request(rest);
                 for (command, payload) in self.waiting.drain(..) {
                     // Replace the trailing newline with `;`. Only the last command can have a
                     // payload, so nothing else is lost.
                     all.pop();
                     all.extend(format!(";{command}\n{payload}").into_bytes());
                 }
-                return Reply::HandOver { level, said: all };
+                return Reply::HandOver { level, request: all };
             }
             // A prefix without a command selects the target of all later commands.
             _ if rest.is_empty() && text.starts_with('@') => {
                 self.worker = target == Target::Worker;
-                return Reply::Text(self.prompt(view));
+                return Reply::Text(self.prompt(context));
             }
-            Target::Worker => return Reply::Worker { level, said: said(rest) },
+            Target::Worker => return Reply::Worker { level, request: request(rest) },
             Target::Master => {}
         }
-        let answer = self.own(rest, command, view);
+        let answer = self.run_master_command(rest, command, context);
         let text = match answer {
-            Answer::Close => return Reply::Close,
-            Answer::Text(text) => text + "\n",
-            Answer::Silent => String::new(),
+            CommandOutput::Close => return Reply::Close,
+            CommandOutput::Text(text) => text + "\n",
+            CommandOutput::Silent => String::new(),
         };
-        Reply::Text(text + &self.prompt(view))
+        Reply::Text(text + &self.prompt(context))
     }
 
     /// Handles a command that sets a mode or lowers the level for worker commands. Returns `None`
@@ -159,23 +159,28 @@ impl Session {
     }
 
     /// Runs a command addressed to the monitor.
-    fn own(&mut self, text: &str, line: &str, view: &mut View<'_>) -> Answer {
+    fn run_master_command(
+        &mut self,
+        text: &str,
+        line: &str,
+        context: &mut CommandContext<'_>,
+    ) -> CommandOutput {
         let words: Vec<&str> = text.split_whitespace().collect();
         if words.is_empty() {
-            return if self.prompt || !line.is_empty() { Answer::Silent } else { self.unknown("") };
+            return if self.prompt || !line.is_empty() { CommandOutput::Silent } else { self.unknown("") };
         }
         match COMMANDS.iter().find(|row| !row.words.is_empty() && words.starts_with(row.words)) {
-            Some(row) if row.level <= self.level => (row.run)(self, view),
-            Some(_) => Answer::Text("Permission denied\n".to_owned()),
+            Some(row) if row.level <= self.level => (row.run)(self, context),
+            Some(_) => CommandOutput::Text("Permission denied\n".to_owned()),
             None => self.unknown(&words.join(" ")),
         }
     }
 
-    fn unknown(&self, what: &str) -> Answer {
+    fn unknown(&self, what: &str) -> CommandOutput {
         let what =
             if what.is_empty() { "Unknown command".to_owned() } else { format!("Unknown command: '{what}'") };
         let list = list(self.level);
-        Answer::Text(format!("{what}. Please enter one of the following commands only:\n{list}"))
+        CommandOutput::Text(format!("{what}. Please enter one of the following commands only:\n{list}"))
     }
 }
 
@@ -202,7 +207,7 @@ fn take_line(input: &mut Vec<u8>) -> Option<(String, Option<String>)> {
 }
 
 /// Resolves an `@` prefix to its target process, or `None` if there is no such process.
-fn target(word: &str, view: &View<'_>) -> Option<Target> {
+fn target(word: &str, context: &CommandContext<'_>) -> Option<Target> {
     let (name, whole) = match word.strip_prefix("@@") {
         Some(name) => (name, true),
         None => (word.strip_prefix('@')?, false),
@@ -210,10 +215,10 @@ fn target(word: &str, view: &View<'_>) -> Option<Target> {
     let pid = |name: &str| name.strip_prefix('!').unwrap_or(name).parse::<i32>().ok();
     match name {
         "master" | "0" if !whole => Some(Target::Master),
-        name if name == "1" || (name != "0" && pid(name) == Some(view.master.worker())) => {
-            Some(if whole { Target::Whole } else { Target::Worker })
+        name if name == "1" || (name != "0" && pid(name) == Some(context.master.worker())) => {
+            Some(if whole { Target::WorkerSession } else { Target::Worker })
         }
-        name if name.starts_with('!') && pid(name) == Some(view.monitor) && !whole => Some(Target::Master),
+        name if name.starts_with('!') && pid(name) == Some(context.monitor) && !whole => Some(Target::Master),
         _ => None,
     }
 }
@@ -221,24 +226,24 @@ fn target(word: &str, view: &View<'_>) -> Option<Target> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::super::{Master, Reloaded, Reloads};
+    use super::super::{Master, ReloadOutcome, ReloadStats};
     use super::*;
     use std::os::fd::OwnedFd;
     use std::time::Duration;
 
     /// Fake monitor whose reloads all return `outcome`.
     #[derive(Default)]
-    struct Fake {
-        outcome: Reloaded,
+    struct FakeMaster {
+        outcome: ReloadOutcome,
         reloads: Vec<bool>,
     }
 
-    impl Master for Fake {
+    impl Master for FakeMaster {
         fn worker(&self) -> i32 {
             8
         }
 
-        fn reload(&mut self, hard: bool) -> Reloaded {
+        fn reload(&mut self, hard: bool) -> ReloadOutcome {
             self.reloads.push(hard);
             self.outcome.clone()
         }
@@ -249,15 +254,20 @@ mod tests {
     }
 
     /// Feeds `input` to the session and collects all replies.
-    fn replies(session: &mut Session, master: &mut Fake, input: &str) -> Vec<Reply> {
-        let mut reloads = Reloads { done: 2, ..Reloads::default() };
+    fn replies(session: &mut Session, master: &mut FakeMaster, input: &str) -> Vec<Reply> {
+        let mut reloads = ReloadStats { done: 2, ..ReloadStats::default() };
         let mut input = input.as_bytes().to_vec();
         let mut replies = Vec::new();
         loop {
             let uptime = Duration::from_secs(90_061);
-            let mut view =
-                View { version: "3.5.0", monitor: 7, uptime, reloads: std::mem::take(&mut reloads), master };
-            match session.next(&mut input, &mut view) {
+            let mut context = CommandContext {
+                version: "3.5.0",
+                monitor: 7,
+                uptime,
+                reloads: std::mem::take(&mut reloads),
+                master,
+            };
+            match session.next(&mut input, &mut context) {
                 Some(Reply::Close) => {
                     replies.push(Reply::Close);
                     return replies;
@@ -265,7 +275,7 @@ mod tests {
                 Some(reply) => replies.push(reply),
                 None => return replies,
             }
-            reloads = view.reloads;
+            reloads = context.reloads;
         }
     }
 
@@ -278,7 +288,7 @@ mod tests {
     }
 
     fn ask(line: &str) -> String {
-        text(&replies(&mut Session::new(Level::Admin), &mut Fake::default(), line))
+        text(&replies(&mut Session::new(Level::Admin), &mut FakeMaster::default(), line))
     }
 
     #[test]
@@ -291,31 +301,31 @@ mod tests {
     }
 
     #[test]
-    fn answers_end_in_an_empty_line_and_chain() {
+    fn responses_end_with_an_empty_line_and_can_be_chained() {
         assert_eq!(ask("show version\n"), "3.5.0\n\n");
         assert_eq!(ask("show version;@master show version\n"), "3.5.0\n\n3.5.0\n\n");
         assert!(ask("help\n").starts_with("The following commands are valid at this level:\n"));
     }
 
     #[test]
-    fn a_semicolon_behind_a_backslash_separates_nothing() {
+    fn escaped_semicolon_does_not_split_commands() {
         let all = replies(
             &mut Session::new(Level::Admin),
-            &mut Fake::default(),
+            &mut FakeMaster::default(),
             "@1 add acl f a\\;b;show version\n",
         );
-        let said = b"add acl f a\\;b\n".to_vec();
-        assert_eq!(all.first(), Some(&Reply::Worker { level: Level::Admin, said }));
+        let request = b"add acl f a\\;b\n".to_vec();
+        assert_eq!(all.first(), Some(&Reply::Worker { level: Level::Admin, request }));
         assert_eq!(all.get(1), Some(&Reply::Text("3.5.0\n\n".into())));
     }
 
     #[test]
-    fn one_line_is_all_without_a_prompt() {
+    fn session_closes_after_one_line_without_a_prompt() {
         let mut session = Session::new(Level::Admin);
-        let all = replies(&mut session, &mut Fake::default(), "show version\n");
+        let all = replies(&mut session, &mut FakeMaster::default(), "show version\n");
         assert_eq!(all.last(), Some(&Reply::Close));
         let mut session = Session::new(Level::Admin);
-        let mut say = |line: &str| replies(&mut session, &mut Fake::default(), line);
+        let mut say = |line: &str| replies(&mut session, &mut FakeMaster::default(), line);
         assert_eq!(text(&say("prompt\n")), "master> ");
         assert_eq!(text(&say("show version\n")), "3.5.0\n\nmaster> ");
         assert_eq!(text(&say("\n")), "master> ");
@@ -326,23 +336,23 @@ mod tests {
     }
 
     #[test]
-    fn modes_hold_for_the_workers_commands() {
+    fn modes_persist_across_worker_commands() {
         let line = "@1; expert-mode on; debug dev log a;expert-mode off;show info\n";
-        let all = replies(&mut Session::new(Level::Admin), &mut Fake::default(), line);
-        let said = |text: &str| Reply::Worker { level: Level::Admin, said: text.as_bytes().to_vec() };
+        let all = replies(&mut Session::new(Level::Admin), &mut FakeMaster::default(), line);
+        let request = |text: &str| Reply::Worker { level: Level::Admin, request: text.as_bytes().to_vec() };
         let asked: Vec<_> = all.iter().filter(|reply| matches!(reply, Reply::Worker { .. })).collect();
-        assert_eq!(asked, [&said("expert-mode on -;debug dev log a\n"), &said("show info\n")]);
+        assert_eq!(asked, [&request("expert-mode on -;debug dev log a\n"), &request("show info\n")]);
         let line = "@1;operator;show info\n";
-        let all = replies(&mut Session::new(Level::Admin), &mut Fake::default(), line);
-        assert!(all.contains(&Reply::Worker { level: Level::Operator, said: b"show info\n".to_vec() }));
-        let all = replies(&mut Session::new(Level::Operator), &mut Fake::default(), "expert-mode on\n");
+        let all = replies(&mut Session::new(Level::Admin), &mut FakeMaster::default(), line);
+        assert!(all.contains(&Reply::Worker { level: Level::Operator, request: b"show info\n".to_vec() }));
+        let all = replies(&mut Session::new(Level::Operator), &mut FakeMaster::default(), "expert-mode on\n");
         assert_eq!(text(&all), "Permission denied\n\n");
     }
 
     #[test]
-    fn levels_only_sink() {
+    fn level_can_only_be_lowered() {
         let mut session = Session::new(Level::Admin);
-        let mut master = Fake::default();
+        let mut master = FakeMaster::default();
         let all = replies(&mut session, &mut master, "user;operator;show cli level;reload\n");
         assert_eq!(text(&all), "\n\nuser\n\nPermission denied\n\n");
         assert!(master.reloads.is_empty());
@@ -351,8 +361,8 @@ mod tests {
     #[test]
     fn reloads_are_answered_with_their_logs() {
         for (success, expected) in [(true, "Success=1\n--\nlog\n\n"), (false, "Success=0\n--\nlog\n\n")] {
-            let outcome = Reloaded { success, logs: "log\n".into() };
-            let mut master = Fake { outcome, reloads: Vec::new() };
+            let outcome = ReloadOutcome { success, logs: "log\n".into() };
+            let mut master = FakeMaster { outcome, reloads: Vec::new() };
             let all = replies(
                 &mut Session::new(Level::Admin),
                 &mut master,
@@ -364,25 +374,30 @@ mod tests {
     }
 
     #[test]
-    fn the_workers_commands_go_to_it_with_their_payload() {
-        let worker = |input: &str| replies(&mut Session::new(Level::Operator), &mut Fake::default(), input);
-        let said = |text: &str| Reply::Worker { level: Level::Operator, said: text.as_bytes().to_vec() };
-        assert_eq!(worker("@1 show info;@!8  show stat\n")[..2], [said("show info\n"), said("show stat\n")]);
-        assert_eq!(worker("@1 add map x <<\na b\n\n")[0], said("add map x <<\na b\n\n"));
+    fn worker_commands_are_forwarded_with_their_payload() {
+        let worker =
+            |input: &str| replies(&mut Session::new(Level::Operator), &mut FakeMaster::default(), input);
+        let request =
+            |text: &str| Reply::Worker { level: Level::Operator, request: text.as_bytes().to_vec() };
+        assert_eq!(
+            worker("@1 show info;@!8  show stat\n")[..2],
+            [request("show info\n"), request("show stat\n")]
+        );
+        assert_eq!(worker("@1 add map x <<\na b\n\n")[0], request("add map x <<\na b\n\n"));
         assert_eq!(worker("@1 add map x <<E\na b\n"), [], "the payload goes on");
         assert_eq!(
             worker("@@1 show info;show stat\n")[0],
-            Reply::HandOver { level: Level::Operator, said: b"show info;show stat\n".to_vec() }
+            Reply::HandOver { level: Level::Operator, request: b"show info;show stat\n".to_vec() }
         );
-        let said = b"show info;add map x <<\na b\n\n".to_vec();
+        let request = b"show info;add map x <<\na b\n\n".to_vec();
         assert_eq!(
             worker("@@1 show info;add map x <<\na b\n\n")[0],
-            Reply::HandOver { level: Level::Operator, said }
+            Reply::HandOver { level: Level::Operator, request }
         );
     }
 
     #[test]
-    fn other_processes_and_words_are_told() {
+    fn unknown_targets_and_commands_are_reported() {
         assert_eq!(ask("@2 show info\n"), "Can't find the target PID matching the prefix '@2'\n\n");
         assert!(ask("foo bar\n").starts_with("Unknown command: 'foo bar'"));
     }

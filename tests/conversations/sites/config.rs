@@ -1,6 +1,6 @@
 //! The random configuration of one site, before and after the reload.
 
-use lb_harness::Chance;
+use lb_harness::Rng;
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -27,7 +27,7 @@ const RULES: &[&str] = &[
     "http-response deny if { res.hdr(etag) -m found } { var(txn.user) -m str bob }",
 ];
 
-pub(super) struct Design {
+pub(super) struct SiteConfig {
     pub(super) has_tls: bool,
     verify: &'static str,
     server_options: String,
@@ -37,16 +37,16 @@ pub(super) struct Design {
     rules: [[Vec<String>; 2]; 2],
 }
 
-impl Design {
-    pub(super) fn random(chance: &mut Chance) -> Self {
-        let verify = chance.of(&["", "", "none", "optional", "optional", "required"]);
-        let member = [chance.of(&USERS), chance.of(&USERS)];
+impl SiteConfig {
+    pub(super) fn random(rng: &mut Rng) -> Self {
+        let verify = rng.choose(&["", "", "none", "optional", "optional", "required"]);
+        let member = [rng.choose(&USERS), rng.choose(&USERS)];
         let server_options = format!(
             "{}\n http-reuse {}",
-            chance.of(&["", "proto h2"]),
-            chance.of(&["safe", "always", "never"])
+            rng.choose(&["", "proto h2"]),
+            rng.choose(&["safe", "always", "never"])
         );
-        let rules = member.map(|member| rules(chance, member, matches!(verify, "optional" | "required")));
+        let rules = member.map(|member| rules(rng, member, matches!(verify, "optional" | "required")));
         Self { has_tls: !verify.is_empty(), verify, server_options, member, rules }
     }
 
@@ -87,7 +87,7 @@ impl Design {
     }
 }
 
-impl fmt::Display for Design {
+impl fmt::Display for SiteConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "verify '{}', server {}", self.verify, self.server_options.replace('\n', ","))?;
         for (epoch, [front, back]) in self.rules.iter().enumerate() {
@@ -102,39 +102,39 @@ impl fmt::Display for Design {
     }
 }
 
-fn rules(chance: &mut Chance, member: &str, has_certificates: bool) -> [Vec<String>; 2] {
+fn rules(rng: &mut Rng, member: &str, has_certificates: bool) -> [Vec<String>; 2] {
     let mut sections = [Vec::new(), Vec::new()];
-    let mut insert = |chance: &mut Chance, section: usize, line: String| {
+    let mut insert = |rng: &mut Rng, section: usize, line: String| {
         let lines: &mut Vec<String> = &mut sections[section];
-        lines.insert(chance.below(lines.len() + 1), line);
+        lines.insert(rng.below(lines.len() + 1), line);
     };
-    let proof = match chance.below(if has_certificates { 4 } else { 3 }) {
+    let proof = match rng.below(if has_certificates { 4 } else { 3 }) {
         0 => format!("req.cook(user) -m str {member}"),
         1 => format!("http_auth_group(people) {member}"),
         2 => format!("var(sess.user) -m str {member}"),
         _ => format!("ssl_c_s_dn(cn) -m str {member}"),
     };
-    let refusal = chance.of(&["deny", "auth realm members", "redirect location /login"]);
+    let refusal = rng.choose(&["deny", "auth realm members", "redirect location /login"]);
     let guard = format!("http-request {refusal} if {{ path /members }} !{{ {proof} }}");
-    let others: Vec<String> = (0..chance.below(6)).map(|_| chance.of(RULES).to_owned()).collect();
+    let others: Vec<String> = (0..rng.below(6)).map(|_| rng.choose(RULES).to_owned()).collect();
     for line in others.into_iter().chain([guard]) {
-        let section = chance.below(2);
-        insert(chance, section, line);
+        let section = rng.below(2);
+        insert(rng, section, line);
     }
     // A cache hit in the frontend never reaches the backend, so put the cache in the same section
     // as the access rule or a later one.
     let guard_section = usize::from(!sections[0].iter().any(|line| line.contains("/members")));
     let (section, has_cache, has_compression) =
-        (chance.of(&[guard_section, 1]), !chance.once_in(4), chance.once_in(2));
+        (rng.choose(&[guard_section, 1]), !rng.one_in(4), rng.one_in(2));
     let lines = &mut sections[section];
     if has_cache {
         for line in ["http-request cache-use CACHE", "http-response cache-store CACHE"] {
-            lines.insert(chance.below(lines.len() + 1), line.to_owned());
+            lines.insert(rng.below(lines.len() + 1), line.to_owned());
         }
         lines.push("filter cache CACHE".to_owned());
     }
     if has_compression {
-        let lines = &mut sections[chance.of(&[section, 0])];
+        let lines = &mut sections[rng.choose(&[section, 0])];
         lines.extend(
             ["filter compression", "compression algo gzip", "compression type text/plain"].map(str::to_owned),
         );

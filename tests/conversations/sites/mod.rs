@@ -9,10 +9,10 @@ mod config;
 mod play;
 mod script;
 
-use crate::conversations::number;
+use crate::conversations::env_number;
 use crate::support::{pki::Ca, site::Site};
-use config::Design;
-use lb_harness::{Chance, debian, loopback};
+use config::SiteConfig;
+use lb_harness::{Rng, debian, loopback};
 use play::{Stage, Transcript};
 use script::Script;
 
@@ -24,7 +24,7 @@ const MAX_REPORTS: usize = 4;
 #[test]
 fn random_configurations_behave_as_on_haproxy_and_leak_nothing() {
     let Some(oracle) = debian::HAPROXY.require() else { return };
-    let (seed, count) = (number("LB_SEED", 1), number("LB_CONVERSATIONS", 1000) as usize);
+    let (seed, count) = (env_number("LB_SEED", 1), env_number("LB_CONVERSATIONS", 1000) as usize);
     println!("LB_SEED={seed} LB_CONVERSATIONS={count}");
     let mut stages = [Some(oracle), None].map(|program| {
         let mut site = Site::new();
@@ -35,12 +35,12 @@ fn random_configurations_behave_as_on_haproxy_and_leak_nothing() {
         }
         Stage { site, addresses: (0..SITES_PER_BATCH).map(|_| loopback::free_port().unwrap()).collect() }
     });
-    let mut chance = Chance::new(seed);
+    let mut rng = Rng::new(seed);
     let (mut reports, mut leaks, mut differences, mut responses) = (Vec::new(), 0, 0, 0);
     for _ in 0..count.div_ceil(SITES_PER_BATCH * CONVERSATIONS_PER_SITE) {
-        let designs: Vec<Design> = (0..SITES_PER_BATCH).map(|_| Design::random(&mut chance)).collect();
+        let designs: Vec<SiteConfig> = (0..SITES_PER_BATCH).map(|_| SiteConfig::random(&mut rng)).collect();
         let sites = (0..SITES_PER_BATCH).flat_map(|site| [site; CONVERSATIONS_PER_SITE]);
-        let scripts: Vec<Script> = sites.map(|site| Script::random(&mut chance, site)).collect();
+        let scripts: Vec<Script> = sites.map(|site| Script::random(&mut rng, site)).collect();
         let [expected, actual] = play_both(&mut stages, &designs, &scripts);
         responses += actual.iter().map(|transcript| transcript.lines.len()).sum::<usize>();
         let mut suspects = Vec::new();
@@ -65,11 +65,11 @@ fn random_configurations_behave_as_on_haproxy_and_leak_nothing() {
         }
     }
     println!("{responses} responses compared: {leaks} conversations leak, {differences} differ");
-    reports.truncate(number("LB_REPORTS", MAX_REPORTS as u64) as usize);
+    reports.truncate(env_number("LB_REPORTS", MAX_REPORTS as u64) as usize);
     assert!(leaks + differences == 0, "LB_SEED={seed}\n{}", reports.join("\n\n"));
 }
 
-fn play_both(stages: &mut [Stage; 2], designs: &[Design], scripts: &[Script]) -> [Vec<Transcript>; 2] {
+fn play_both(stages: &mut [Stage; 2], designs: &[SiteConfig], scripts: &[Script]) -> [Vec<Transcript>; 2] {
     let [oracle, lb] = stages;
     std::thread::scope(|scope| {
         let expected = scope.spawn(|| oracle.play(designs, scripts, false));

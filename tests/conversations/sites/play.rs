@@ -1,7 +1,7 @@
 //! Runs conversations against one proxy and records the responses.
 
 use super::application::Application;
-use super::config::{Design, USERS};
+use super::config::{SiteConfig, USERS};
 use super::script::{Script, Step};
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{TIMEOUT, message::Message, origin::Origin, site::Site, wait_until};
@@ -39,7 +39,12 @@ impl Transcript {
 impl Stage {
     /// Runs `scripts`. `is_lb` adds requests that cannot be compared with HAProxy, because only lb
     /// keeps connections, caches and tables across a reload; those are only checked for leaks.
-    pub(super) fn play(&mut self, designs: &[Design], scripts: &[Script], is_lb: bool) -> Vec<Transcript> {
+    pub(super) fn play(
+        &mut self,
+        designs: &[SiteConfig],
+        scripts: &[Script],
+        is_lb: bool,
+    ) -> Vec<Transcript> {
         let application = Arc::new(Application::default());
         let handler = Arc::clone(&application);
         let origin = Origin::start(move |request| handler.answer(request));
@@ -98,7 +103,7 @@ fn in_parallel(conversations: &mut [Conversation<'_>], action: impl Fn(&mut Conv
 struct Conversation<'a> {
     id: usize,
     script: &'a Script,
-    design: &'a Design,
+    design: &'a SiteConfig,
     address: SocketAddr,
     application: &'a Application,
     /// TLS client settings of each visitor.

@@ -1,7 +1,7 @@
 //! The random requests of one conversation.
 
 use super::application::PERSONAL;
-use lb_harness::Chance;
+use lb_harness::Rng;
 
 /// Index of the visitor without cookie, password or certificate.
 pub(super) const ANONYMOUS: usize = 2;
@@ -27,9 +27,9 @@ pub(super) struct Script {
 }
 
 impl Script {
-    pub(super) fn random(chance: &mut Chance, site: usize) -> Self {
+    pub(super) fn random(rng: &mut Rng, site: usize) -> Self {
         // Few distinct paths per conversation make cache hits likely.
-        let personal = format!("/personal/{}", chance.below(PERSONAL.len()));
+        let personal = format!("/personal/{}", rng.below(PERSONAL.len()));
         let paths = [
             "/members",
             "/members",
@@ -42,11 +42,11 @@ impl Script {
             "/logout",
         ];
         let mut step = || Step {
-            visitor: chance.of(&[0, 0, 1, 1, ANONYMOUS]),
-            method: chance.of(&["GET", "GET", "GET", "GET", "GET", "GET", "HEAD"]),
-            path: chance.of(&paths).to_owned(),
-            sends_password: chance.once_in(4),
-            extra_header: chance.of(&[
+            visitor: rng.choose(&[0, 0, 1, 1, ANONYMOUS]),
+            method: rng.choose(&["GET", "GET", "GET", "GET", "GET", "GET", "HEAD"]),
+            path: rng.choose(&paths).to_owned(),
+            sends_password: rng.one_in(4),
+            extra_header: rng.choose(&[
                 None,
                 None,
                 None,
@@ -54,9 +54,9 @@ impl Script {
                 Some(("accept-encoding", "gzip")),
                 Some(("cache-control", "no-cache")),
             ]),
-            overlaps: chance.once_in(6),
+            overlaps: rng.one_in(6),
         };
         let steps = [8, 5].map(|count| (0..count).map(|_| step()).collect());
-        Self { site, uses_http2: [(); 3].map(|()| chance.once_in(2)), steps }
+        Self { site, uses_http2: [(); 3].map(|()| rng.one_in(2)), steps }
     }
 }

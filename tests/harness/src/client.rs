@@ -1,7 +1,7 @@
 //! A raw TCP client with no knowledge of HTTP, so that tests control the exact bytes and their
 //! timing.
 
-use crate::{End, Heard, connection::Connection};
+use crate::{End, Received, connection::Connection};
 use std::{
     io,
     net::{SocketAddr, TcpStream},
@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Timeout for connecting.
-const LIMIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One connection to the program under test, closed when dropped.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl Client {
     /// # Errors
     /// Fails if the connection cannot be established.
     pub fn connect(addr: SocketAddr) -> io::Result<Self> {
-        Ok(Self(Connection::new(TcpStream::connect_timeout(&addr, LIMIT)?)?))
+        Ok(Self(Connection::new(TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT)?)?))
     }
 
     /// Returns the local address of the connection.
@@ -46,7 +46,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`send`](Self::send).
-    pub fn drip(&self, bytes: &[u8], pause: Duration) -> io::Result<()> {
+    pub fn send_bytewise(&self, bytes: &[u8], pause: Duration) -> io::Result<()> {
         for byte in bytes {
             self.send(std::slice::from_ref(byte))?;
             thread::sleep(pause);
@@ -63,46 +63,46 @@ impl Client {
     }
 
     /// Resets the connection and returns the data received until then.
-    pub fn reset(self) -> Heard {
+    pub fn reset(self) -> Received {
         self.0.reset()
     }
 
     /// Returns the data received so far.
     #[must_use]
-    pub fn heard(&self) -> Heard {
-        self.0.ear.now()
+    pub fn received(&self) -> Received {
+        self.0.recorder.snapshot()
     }
 
     /// Waits up to `limit` for the received data to satisfy `condition`. Returns whether it did.
     #[must_use]
-    pub fn wait_for(&self, condition: impl Fn(&Heard) -> bool, limit: Duration) -> bool {
-        self.0.ear.wait_for(condition, limit)
+    pub fn wait_for(&self, condition: impl Fn(&Received) -> bool, limit: Duration) -> bool {
+        self.0.recorder.wait_for(condition, limit)
     }
 
     /// Waits up to `limit` for `bytes` to arrive at or after offset `from`. Returns the offset just
     /// past them.
     #[must_use]
     pub fn wait_bytes(&self, from: usize, bytes: &[u8], limit: Duration) -> Option<usize> {
-        let find = |heard: &Heard| {
-            let all = heard.bytes.get(from..)?;
+        let find = |received: &Received| {
+            let all = received.bytes.get(from..)?;
             all.windows(bytes.len()).position(|w| w == bytes).map(|at| from + at + bytes.len())
         };
-        self.0.ear.wait_for(|heard| find(heard).is_some() || heard.end != End::Open, limit);
-        find(&self.heard())
+        self.0.recorder.wait_for(|received| find(received).is_some() || received.end != End::Open, limit);
+        find(&self.received())
     }
 
     /// Waits up to `limit` for the peer to close or reset the connection. Returns the data
     /// received.
     #[must_use]
-    pub fn wait_end(&self, limit: Duration) -> Heard {
-        self.0.ear.wait_for(|heard| heard.end != End::Open, limit);
-        self.heard()
+    pub fn wait_end(&self, limit: Duration) -> Received {
+        self.0.recorder.wait_for(|received| received.end != End::Open, limit);
+        self.received()
     }
 
     /// Waits up to `limit` for the connection to end or be idle for `quiet`. Returns the data
     /// received.
     #[must_use]
-    pub fn wait_quiet(&self, quiet: Duration, limit: Duration) -> Heard {
-        self.0.ear.wait_quiet(quiet, limit)
+    pub fn wait_quiet(&self, quiet: Duration, limit: Duration) -> Received {
+        self.0.recorder.wait_quiet(quiet, limit)
     }
 }

@@ -11,10 +11,10 @@ use std::time::Duration;
 ///
 /// # Errors
 /// Fails on an I/O error or timeout.
-pub fn command(socket: &Path, line: &str, patience: Duration) -> io::Result<String> {
+pub fn command(socket: &Path, line: &str, timeout: Duration) -> io::Result<String> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(patience))?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     stream.write_all(format!("{line}\n").as_bytes())?;
     stream.shutdown(Shutdown::Write)?;
     let mut answer = String::new();

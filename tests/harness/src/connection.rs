@@ -1,6 +1,6 @@
 //! A TCP connection that records incoming data, used by both the test client and the test server.
 
-use crate::{Heard, heard::Ear};
+use crate::{Received, recorder::Recorder};
 use nix::sys::socket::{setsockopt, sockopt::Linger};
 use std::{
     io::{self, Write},
@@ -11,23 +11,23 @@ use std::{
 };
 
 /// Timeout for a single write.
-const WRITE_LIMIT: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection whose incoming bytes are recorded on a thread; closed when dropped.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) stream: Arc<TcpStream>,
-    pub(crate) ear: Ear,
-    listener: Option<JoinHandle<()>>,
+    pub(crate) recorder: Recorder,
+    reader_thread: Option<JoinHandle<()>>,
 }
 
 impl Connection {
     pub(crate) fn new(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        stream.set_write_timeout(Some(WRITE_LIMIT))?;
+        stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
         let stream = Arc::new(stream);
-        let (ear, listener) = Ear::listen(Arc::clone(&stream))?;
-        Ok(Self { stream, ear, listener: Some(listener) })
+        let (recorder, listener) = Recorder::spawn(Arc::clone(&stream))?;
+        Ok(Self { stream, recorder, reader_thread: Some(listener) })
     }
 
     pub(crate) fn send(&self, bytes: &[u8]) -> io::Result<()> {
@@ -39,17 +39,17 @@ impl Connection {
     }
 
     /// Resets the connection and returns the data received until then.
-    pub(crate) fn reset(mut self) -> Heard {
-        let heard = self.ear.now();
+    pub(crate) fn reset(mut self) -> Received {
+        let received = self.recorder.snapshot();
         let _ = setsockopt(&*self.stream, Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
         // The socket only closes once the recorder thread drops its reference. Shutting down the
         // read side wakes that thread without sending anything, whereas `Shutdown::Both` would send
         // a FIN first.
         let _ = self.stream.shutdown(Shutdown::Read);
-        if let Some(listener) = self.listener.take() {
+        if let Some(listener) = self.reader_thread.take() {
             let _ = listener.join();
         }
-        heard
+        received
     }
 }
 
@@ -57,7 +57,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         // Wake the recorder thread. If it has been joined, the connection is being reset and must
         // not send a FIN.
-        if self.listener.is_some() {
+        if self.reader_thread.is_some() {
             let _ = self.stream.shutdown(Shutdown::Both);
         }
     }

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_child_counts_with_its_parent() {
+    fn tree_usage_includes_child_processes() {
         let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let all = processes().unwrap();
         let child_pages = Usage::of(child.id()).unwrap().resident;

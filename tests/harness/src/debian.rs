@@ -59,7 +59,7 @@ impl Tool {
     /// Returns the program's path, or `None` if it is not installed.
     pub fn find(self) -> Option<PathBuf> {
         if self.package == oracle::SCRIPT {
-            return Some(oracle::folder().join("bin").join(self.program)).filter(|file| file.is_file());
+            return Some(oracle::directory().join("bin").join(self.program)).filter(|file| file.is_file());
         }
         let path = env::var_os("PATH").unwrap_or_default();
         env::split_paths(&path)
@@ -70,7 +70,7 @@ impl Tool {
 }
 
 /// Returns whether a missing tool fails the test instead of skipping it (`LB_DEMAND_TOOLS=1`).
-pub fn demanded() -> bool {
+pub fn tools_required() -> bool {
     env::var_os("LB_DEMAND_TOOLS").is_some_and(|value| value == "1")
 }
 

@@ -1,19 +1,19 @@
 //! Converts between bytes and readable, editable text.
 //!
 //! Printable ASCII is unchanged; other bytes become `\r`, `\n`, `\t`, `\\` or `\xNN`. `\(TEXT*N)`
-//! means the escaped `TEXT` repeated `N` times; [`encode`] uses it for runs of at least [`RUN`]
+//! means the escaped `TEXT` repeated `N` times; [`encode`] uses it for runs of at least [`MIN_RUN_LEN`]
 //! identical letters or digits.
 
 use std::fmt::Write;
 
 /// Minimum length of a run of one letter or digit that [`encode`] shortens to `\(c*N)`.
-pub const RUN: usize = 40;
+pub const MIN_RUN_LEN: usize = 40;
 
 /// Minimum number of identical lines that [`encode_lines`] collapses into one.
-pub const SAME_LINES: usize = 4;
+pub const MIN_REPEATED_LINES: usize = 4;
 
 /// Maximum decoded size of one `\(TEXT*N)` repetition.
-const LIMIT: usize = 16 << 20;
+const MAX_REPEAT_BYTES: usize = 16 << 20;
 
 /// Encodes bytes as one line of text.
 ///
@@ -24,7 +24,7 @@ pub fn encode(bytes: &[u8]) -> String {
     let mut rest = bytes;
     while let Some(&byte) = rest.first() {
         let run = rest.iter().take_while(|&&b| b == byte).count();
-        let take = if run >= RUN && byte.is_ascii_alphanumeric() {
+        let take = if run >= MIN_RUN_LEN && byte.is_ascii_alphanumeric() {
             let _ = write!(text, "\\({}*{run})", byte as char);
             run
         } else {
@@ -46,7 +46,7 @@ pub fn encode(bytes: &[u8]) -> String {
     text
 }
 
-/// Encodes bytes as lines of text, splitting after each line feed. At least [`SAME_LINES`]
+/// Encodes bytes as lines of text, splitting after each line feed. At least [`MIN_REPEATED_LINES`]
 /// identical consecutive lines collapse into one `\(LINE*N)`.
 #[must_use]
 pub fn encode_lines(bytes: &[u8]) -> Vec<String> {
@@ -55,7 +55,7 @@ pub fn encode_lines(bytes: &[u8]) -> Vec<String> {
     lines
         .chunk_by(|a, b| a == b)
         .flat_map(|same| match same {
-            [line, ..] if same.len() >= SAME_LINES && repeatable(line) => {
+            [line, ..] if same.len() >= MIN_REPEATED_LINES && repeatable(line) => {
                 vec![format!("\\({line}*{})", same.len())]
             }
             _ => same.to_vec(),
@@ -102,8 +102,8 @@ fn decode_one<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Result<&'a str, String>
             let end = text.find(')').ok_or_else(bad)?;
             let (unit, count) = text[1..end].rsplit_once('*').ok_or_else(bad)?;
             let (unit, count) = (decode(unit)?, count.parse::<usize>().map_err(|_| bad())?);
-            if unit.len().saturating_mul(count) > LIMIT {
-                return Err(format!("`\\({}` stands for more than {LIMIT} bytes", &text[1..=end]));
+            if unit.len().saturating_mul(count) > MAX_REPEAT_BYTES {
+                return Err(format!("`\\({}` stands for more than {MAX_REPEAT_BYTES} bytes", &text[1..=end]));
             }
             bytes.extend(unit.iter().copied().cycle().take(unit.len() * count));
             return Ok(&text[end + 1..]);
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_survives() {
+    fn every_byte_round_trips() {
         let all: Vec<u8> = (0..=255).chain([b' ']).collect();
         assert_eq!(decode(&encode(&all)).unwrap(), all);
         assert!(encode(&all).bytes().all(|b| (0x20..0x7f).contains(&b)));
@@ -127,13 +127,13 @@ mod tests {
 
     #[test]
     fn runs_are_shortened_and_read_back() {
-        let text = format!("a{}", "b".repeat(RUN));
-        assert_eq!(encode(text.as_bytes()), format!("a\\(b*{RUN})"));
+        let text = format!("a{}", "b".repeat(MIN_RUN_LEN));
+        assert_eq!(encode(text.as_bytes()), format!("a\\(b*{MIN_RUN_LEN})"));
         assert_eq!(decode("\\(X: y\\r\\n*2)!").unwrap(), b"X: y\r\nX: y\r\n!");
     }
 
     #[test]
-    fn lines_end_behind_line_feeds() {
+    fn lines_are_split_after_line_feeds() {
         assert_eq!(encode_lines(b"a\r\n\nb "), ["a\\r\\n", "\\n", "b\\x20"]);
         assert_eq!(encode_lines(&b"x: *\n".repeat(5)), ["\\(x: *\\n*5)"]);
         assert_eq!(decode("\\(x: *\\n*5)").unwrap(), b"x: *\n".repeat(5));

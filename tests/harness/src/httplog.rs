@@ -32,10 +32,10 @@ impl HttpLog {
     pub fn parse(line: &str) -> Option<Self> {
         // The accept date is the first bracketed field followed by the frontend, backend/server and
         // timers.
-        line.match_indices("] ").find_map(|(at, _)| Self::parse_behind_date(&line[at + 2..]))
+        line.match_indices("] ").find_map(|(at, _)| Self::parse_after_date(&line[at + 2..]))
     }
 
-    fn parse_behind_date(text: &str) -> Option<Self> {
+    fn parse_after_date(text: &str) -> Option<Self> {
         let mut words = text.splitn(10, ' ');
         let mut word = || words.next().map(str::to_owned);
         let (frontend, path, timers, status, bytes) = (word()?, word()?, word()?, word()?, word()?);
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fields_are_found() {
+    fn parses_all_fields() {
         let line = "<134>Nov 23 05:17:32 haproxy[23358]: 127.0.0.1:40202 [23/Nov/2026:05:17:32.123] web be/s1 \
                     0/0/1/2/3 200 65 - - ---- 1/1/0/0/0 0/0 {a|} \"GET /\"x\" HTTP/1.1\"";
         let log = HttpLog::parse(line).unwrap();

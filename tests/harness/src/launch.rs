@@ -19,13 +19,13 @@ use std::{
 use tempfile::TempDir;
 
 /// Time allowed for a process to start listening.
-const START_LIMIT: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time allowed for a process to exit after SIGTERM, before it gets SIGKILL.
-const STOP_LIMIT: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time allowed for reading the remaining output of a process that has exited.
-const LAST_WORDS_LIMIT: Duration = Duration::from_secs(2);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum bytes captured from each of stdout and stderr.
-const KEEP_OUTPUT: usize = 4 << 20;
+const MAX_OUTPUT_BYTES: usize = 4 << 20;
 
 /// Builder for a test process, usually a proxy that accepts HAProxy's command line.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl Launch {
         let mut waited = std::mem::take(&mut self.listening);
         let program = self.program.clone();
         let mut proxy = self.spawn()?;
-        let up = eventually(START_LIMIT, || {
+        let up = eventually(START_TIMEOUT, || {
             let open = kernel_listeners();
             waited.retain(|addr| !open.contains(addr));
             waited.is_empty() || !proxy.is_running()
@@ -115,17 +115,17 @@ impl Launch {
             Some(status) => format!("ended with {status}"),
             None => format!("does not listen on {waited:?}"),
         };
-        Err(io::Error::other(format!("{} {why}\n{}", program.display(), proxy.last_words())))
+        Err(io::Error::other(format!("{} {why}\n{}", program.display(), proxy.combined_output())))
     }
 
     /// Starts a program that is expected to exit by itself, and returns its exit status and output.
     ///
     /// # Errors
     /// Fails if the program cannot be started or is still running after ten seconds.
-    pub fn refused(self) -> io::Result<(ExitStatus, String)> {
+    pub fn run_to_exit(self) -> io::Result<(ExitStatus, String)> {
         let mut proxy = self.spawn()?;
-        let status = proxy.wait(START_LIMIT);
-        let text = proxy.last_words();
+        let status = proxy.wait(START_TIMEOUT);
+        let text = proxy.combined_output();
         status
             .map(|status| (status, text.clone()))
             .ok_or_else(|| io::Error::other(format!("it runs\n{text}")))
@@ -190,9 +190,10 @@ impl Proxy {
 
     /// Returns stdout followed by stderr. If the process has exited, first waits for both pipes to
     /// drain.
-    fn last_words(&self) -> String {
+    fn combined_output(&self) -> String {
         if self.ended.is_some() {
-            let _ = eventually(LAST_WORDS_LIMIT, || self.stdout.is_whole() && self.stderr.is_whole());
+            let _ =
+                eventually(OUTPUT_DRAIN_TIMEOUT, || self.stdout.is_complete() && self.stderr.is_complete());
         }
         self.stdout() + &self.stderr()
     }
@@ -230,9 +231,9 @@ impl Proxy {
     /// exit status.
     pub fn stop(&mut self) -> Option<ExitStatus> {
         let _ = self.signal(Signal::SIGTERM);
-        self.wait(STOP_LIMIT).or_else(|| {
+        self.wait(STOP_TIMEOUT).or_else(|| {
             let _ = self.signal(Signal::SIGKILL);
-            self.wait(STOP_LIMIT)
+            self.wait(STOP_TIMEOUT)
         })
     }
 }
@@ -245,7 +246,7 @@ impl Drop for Proxy {
 
 /// Waits until all threads of a process sleep. It has then processed everything that was sent to it over loopback.
 pub fn wait_until_idle(pid: u32) {
-    let _ = eventually(START_LIMIT, || {
+    let _ = eventually(START_TIMEOUT, || {
         let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
         !states.any(|stat| stat.contains(") R "))
@@ -258,7 +259,7 @@ struct Output(Arc<Mutex<Vec<u8>>>);
 
 impl Output {
     /// Returns whether the reader thread has reached EOF and dropped its reference.
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
@@ -274,7 +275,7 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> io::Result<Output> {
         let mut buffer = [0; 4096];
         while let Ok(n @ 1..) = pipe.read(&mut buffer) {
             let mut kept = keep.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let room = KEEP_OUTPUT.saturating_sub(kept.len());
+            let room = MAX_OUTPUT_BYTES.saturating_sub(kept.len());
             kept.extend_from_slice(&buffer[..n.min(room)]);
         }
     })?;
@@ -319,12 +320,12 @@ mod tests {
         assert!(kernel_listeners().contains(&addr));
         drop(socket);
         // A child forked by another test holds a copy of the socket until it calls exec.
-        assert!(eventually(START_LIMIT, || !kernel_listeners().contains(&addr)));
+        assert!(eventually(START_TIMEOUT, || !kernel_listeners().contains(&addr)));
     }
 
     #[test]
-    fn a_program_that_ends_at_once_is_an_error_with_its_output() {
-        let (status, text) = Launch::new("/bin/sh").arg("-c").refused().unwrap();
+    fn run_to_exit_returns_the_status_and_output() {
+        let (status, text) = Launch::new("/bin/sh").arg("-c").run_to_exit().unwrap();
         assert!(!status.success() && text.contains("sh: "), "{status} {text}");
     }
 }

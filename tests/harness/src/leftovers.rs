@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// Kills every process whose `TMPDIR` is `scratch`, and returns their number. The directory is
 /// private to one test, so this finds exactly that test's processes, including daemonised ones.
-pub fn end_all_of(scratch: &Path) -> usize {
+pub fn kill_by_tmpdir(scratch: &Path) -> usize {
     let mark = [b"TMPDIR=", scratch.as_os_str().as_bytes()].concat();
     let Ok(processes) = fs::read_dir("/proc") else { return 0 };
     let pids = processes.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
@@ -31,12 +31,12 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn only_the_tests_own_processes_end() {
+    fn kills_only_processes_with_the_given_tmpdir() {
         let (mine, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let start = |folder: &Path| Command::new("sleep").arg("60").env("TMPDIR", folder).spawn().unwrap();
         let (mut ends, mut stays) = (start(mine.path()), start(other.path()));
         // Until it calls exec, a child has its parent's environment.
-        let ended = crate::eventually(Duration::from_secs(5), || end_all_of(mine.path()) == 1);
+        let ended = crate::eventually(Duration::from_secs(5), || kill_by_tmpdir(mine.path()) == 1);
         let still_there = stays.try_wait().unwrap().is_none();
         stays.kill().unwrap();
         stays.wait().unwrap();

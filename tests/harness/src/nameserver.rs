@@ -11,23 +11,23 @@ use std::time::Duration;
 
 /// The server's reply to queries for one name and record type.
 #[derive(Clone, Debug)]
-pub enum Say {
+pub enum DnsReply {
     /// A or AAAA records with these addresses.
     Addresses(Vec<IpAddr>),
     /// SRV records, each as weight, port and target.
     Services(Vec<(u16, u16, String)>),
     /// SRV records, plus addresses of their targets in the additional section.
-    Located(Vec<(u16, u16, String)>, Vec<(String, IpAddr)>),
+    ServicesWithAddresses(Vec<(u16, u16, String)>, Vec<(String, IpAddr)>),
     /// A CNAME record with this target, followed by the target's addresses.
-    Alias(String, Vec<IpAddr>),
+    Cname(String, Vec<IpAddr>),
     /// NXDOMAIN.
-    Nx,
+    NxDomain,
     /// Response code REFUSED.
     Refused,
     /// Response code SERVFAIL.
-    Failed,
+    ServFail,
     /// No response.
-    Silence,
+    NoResponse,
     /// An empty response with the truncation (TC) flag set.
     Truncated,
     /// A malformed message with the correct query ID.
@@ -37,14 +37,14 @@ pub enum Say {
     /// A response whose question section does not match the query.
     OtherQuestion(Vec<IpAddr>),
     /// A response with the wrong ID, followed by the real reply.
-    ForgedId(Vec<IpAddr>, Box<Say>),
+    ForgedId(Vec<IpAddr>, Box<DnsReply>),
     /// A spoofed response with the correct ID and question but the wrong source port, followed by
     /// the real reply.
-    Stranger(Vec<IpAddr>, Box<Say>),
+    WrongSource(Vec<IpAddr>, Box<DnsReply>),
     /// Several replies, sent in order.
-    All(Vec<Say>),
+    Sequence(Vec<DnsReply>),
     /// A reply sent after a delay.
-    Late(Duration, Box<Say>),
+    Delayed(Duration, Box<DnsReply>),
 }
 
 /// Supported DNS record types.
@@ -52,14 +52,14 @@ const A: u16 = 1;
 const AAAA: u16 = 28;
 const SRV: u16 = 33;
 
-type Zone = HashMap<(String, u16), Say>;
+type Zone = HashMap<(String, u16), DnsReply>;
 
 /// A UDP DNS server that runs until dropped.
 #[derive(Debug)]
 pub struct NameServer {
     address: SocketAddr,
     zone: Arc<Mutex<Zone>>,
-    asked: Arc<Mutex<Vec<(String, u16)>>>,
+    queries: Arc<Mutex<Vec<(String, u16)>>>,
     stopped: Arc<AtomicBool>,
 }
 
@@ -74,31 +74,31 @@ impl NameServer {
         let this = Self {
             address: socket.local_addr()?,
             zone: Arc::default(),
-            asked: Arc::default(),
+            queries: Arc::default(),
             stopped: Arc::default(),
         };
-        let (zone, asked, stopped) =
-            (Arc::clone(&this.zone), Arc::clone(&this.asked), Arc::clone(&this.stopped));
+        let (zone, queries, stopped) =
+            (Arc::clone(&this.zone), Arc::clone(&this.queries), Arc::clone(&this.stopped));
         thread::Builder::new().name("nameserver".into()).spawn(move || {
             let mut buffer = [0; 2048];
             while let Ok((length, from)) = socket.recv_from(&mut buffer) {
                 if stopped.load(Ordering::SeqCst) {
                     return;
                 }
-                let Some(question) = Question::read(&buffer[..length]) else { continue };
+                let Some(question) = Query::read(&buffer[..length]) else { continue };
                 let key = (question.name.clone(), question.kind);
-                asked.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
-                let say = zone.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
+                queries.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
+                let reply = zone.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
                 // A name with records of only one address family gets an empty response for the
                 // other, not NXDOMAIN.
                 let known = |kind| {
                     let zone = zone.lock().unwrap_or_else(PoisonError::into_inner);
                     zone.contains_key(&(question.name.clone(), kind))
                 };
-                let say = say.unwrap_or_else(|| {
-                    if known(A) || known(AAAA) { Say::Addresses(Vec::new()) } else { Say::Nx }
+                let reply = reply.unwrap_or_else(|| {
+                    if known(A) || known(AAAA) { DnsReply::Addresses(Vec::new()) } else { DnsReply::NxDomain }
                 });
-                answer(&socket, from, &question, say);
+                answer(&socket, from, &question, reply);
             }
         })?;
         Ok(this)
@@ -111,29 +111,29 @@ impl NameServer {
     }
 
     /// Sets the reply to A queries for `name`.
-    pub fn a(&self, name: &str, say: Say) {
-        self.set(name, A, say);
+    pub fn a(&self, name: &str, reply: DnsReply) {
+        self.set(name, A, reply);
     }
 
     /// Sets the reply to AAAA queries for `name`.
-    pub fn aaaa(&self, name: &str, say: Say) {
-        self.set(name, AAAA, say);
+    pub fn aaaa(&self, name: &str, reply: DnsReply) {
+        self.set(name, AAAA, reply);
     }
 
     /// Sets the reply to SRV queries for `name`.
-    pub fn srv(&self, name: &str, say: Say) {
-        self.set(name, SRV, say);
+    pub fn srv(&self, name: &str, reply: DnsReply) {
+        self.set(name, SRV, reply);
     }
 
-    fn set(&self, name: &str, kind: u16, say: Say) {
-        self.zone.lock().unwrap_or_else(PoisonError::into_inner).insert((name.to_owned(), kind), say);
+    fn set(&self, name: &str, kind: u16, reply: DnsReply) {
+        self.zone.lock().unwrap_or_else(PoisonError::into_inner).insert((name.to_owned(), kind), reply);
     }
 
     /// Returns the number of queries received for `name`.
     #[must_use]
-    pub fn asked(&self, name: &str) -> usize {
-        let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.iter().filter(|(known, _)| known == name).count()
+    pub fn queries(&self, name: &str) -> usize {
+        let queries = self.queries.lock().unwrap_or_else(PoisonError::into_inner);
+        queries.iter().filter(|(known, _)| known == name).count()
     }
 }
 
@@ -149,14 +149,14 @@ impl Drop for NameServer {
 
 /// A received DNS query.
 #[derive(Clone)]
-struct Question {
+struct Query {
     id: [u8; 2],
     name: String,
     kind: u16,
     bytes: Vec<u8>,
 }
 
-impl Question {
+impl Query {
     fn read(message: &[u8]) -> Option<Self> {
         let (mut at, mut labels) = (12, Vec::new());
         loop {
@@ -178,7 +178,7 @@ impl Question {
     }
 }
 
-fn answer(socket: &UdpSocket, to: SocketAddr, question: &Question, say: Say) {
+fn answer(socket: &UdpSocket, to: SocketAddr, question: &Query, reply: DnsReply) {
     let send_all = |id: [u8; 2], flags: u16, question_bytes: &[u8], records: [Vec<Vec<u8>>; 2]| {
         let [answers, additional] = &records;
         let mut out = id.to_vec();
@@ -192,55 +192,57 @@ fn answer(socket: &UdpSocket, to: SocketAddr, question: &Question, say: Say) {
     let send =
         |id, flags, question_bytes: &[u8], records| send_all(id, flags, question_bytes, [records, vec![]]);
     let own = |flags, records| send(question.id, flags, &question.bytes, records);
-    match say {
-        Say::Addresses(ips) => own(0x8180, ips.iter().map(|ip| address(&[0xc0, 12], *ip)).collect()),
-        Say::Services(services) => own(0x8180, services.iter().map(service).collect()),
-        Say::Located(services, hosts) => {
+    match reply {
+        DnsReply::Addresses(ips) => own(0x8180, ips.iter().map(|ip| address(&[0xc0, 12], *ip)).collect()),
+        DnsReply::Services(services) => own(0x8180, services.iter().map(service).collect()),
+        DnsReply::ServicesWithAddresses(services, hosts) => {
             let answers = services.iter().map(service).collect();
             let additional = hosts.iter().map(|(host, ip)| address(&encoded(host), *ip)).collect();
             send_all(question.id, 0x8180, &question.bytes, [answers, additional]);
         }
-        Say::Alias(name, ips) => {
+        DnsReply::Cname(name, ips) => {
             let mut records = vec![record(&[0xc0, 12], 5, &encoded(&name))];
             records.extend(ips.iter().map(|ip| address(&encoded(&name), *ip)));
             own(0x8180, records);
         }
-        Say::Nx => own(0x8183, vec![]),
-        Say::Refused => own(0x8185, vec![]),
-        Say::Failed => own(0x8182, vec![]),
-        Say::Truncated => own(0x8380, vec![]),
-        Say::Silence => {}
-        Say::Garbage => {
+        DnsReply::NxDomain => own(0x8183, vec![]),
+        DnsReply::Refused => own(0x8185, vec![]),
+        DnsReply::ServFail => own(0x8182, vec![]),
+        DnsReply::Truncated => own(0x8380, vec![]),
+        DnsReply::NoResponse => {}
+        DnsReply::Garbage => {
             let _ = socket.send_to(&[&question.id[..], &[0x81, 0x80, 0xff, 0xff, 0xff]].concat(), to);
         }
-        Say::Bytes(mut bytes) => {
+        DnsReply::Bytes(mut bytes) => {
             bytes.iter_mut().zip(question.id).for_each(|(byte, id)| *byte = id);
             let _ = socket.send_to(&bytes, to);
         }
-        Say::OtherQuestion(ips) => {
+        DnsReply::OtherQuestion(ips) => {
             let mut bytes = encoded("other.test");
             bytes.extend(question.kind.to_be_bytes());
             bytes.extend([0, 1]);
             send(question.id, 0x8180, &bytes, ips.iter().map(|ip| address(&[0xc0, 12], *ip)).collect());
         }
-        Say::ForgedId(ips, truth) => {
+        DnsReply::ForgedId(ips, truth) => {
             let id = [question.id[0] ^ 0x55, question.id[1]];
             send(id, 0x8180, &question.bytes, ips.iter().map(|ip| address(&[0xc0, 12], *ip)).collect());
             answer(socket, to, question, *truth);
         }
-        Say::Stranger(ips, truth) => {
+        DnsReply::WrongSource(ips, truth) => {
             if let Ok(stranger) = socket.local_addr().and_then(|addr| UdpSocket::bind((addr.ip(), 0))) {
-                answer(&stranger, to, question, Say::Addresses(ips));
+                answer(&stranger, to, question, DnsReply::Addresses(ips));
             }
             answer(socket, to, question, *truth);
         }
-        Say::All(answers) => answers.into_iter().for_each(|say| answer(socket, to, question, say)),
-        Say::Late(wait, say) => {
+        DnsReply::Sequence(answers) => {
+            answers.into_iter().for_each(|reply| answer(socket, to, question, reply))
+        }
+        DnsReply::Delayed(wait, reply) => {
             if let Ok(socket) = socket.try_clone() {
                 let question = question.clone();
                 thread::spawn(move || {
                     thread::sleep(wait);
-                    answer(&socket, to, &question, *say);
+                    answer(&socket, to, &question, *reply);
                 });
             }
         }

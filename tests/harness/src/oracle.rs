@@ -9,7 +9,7 @@ pub const SCRIPT: &str = "tests/oracle";
 
 /// Returns the directory of the reference HAProxy: `LB_ORACLE` if set, otherwise `target/oracle`.
 #[must_use]
-pub fn folder() -> PathBuf {
+pub fn directory() -> PathBuf {
     let usual = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/oracle");
     env::var_os("LB_ORACLE").map_or_else(usual, PathBuf::from)
 }
@@ -19,6 +19,6 @@ pub fn folder() -> PathBuf {
 /// # Errors
 /// If the tests are missing, returns a message that names the script to fetch them.
 pub fn regression_tests() -> Result<PathBuf, String> {
-    let tests = folder().join("source/reg-tests");
+    let tests = directory().join("source/reg-tests");
     if tests.is_dir() { Ok(tests) } else { Err(format!("{} is missing ({SCRIPT})", tests.display())) }
 }

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_build_is_read_from_its_own_words() {
+    fn build_info_is_parsed_from_vv_output() {
         let build = build();
         assert_eq!(build.version, "2.6.12-1+deb12u4");
         assert_eq!(build.target, "linux-glibc");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_bound_from_both_sides() {
+    fn minimum_and_maximum_versions_apply() {
         assert_eq!(skipped("#REQUIRE_VERSION=2.6\n"), None);
         assert_eq!(skipped("#REQUIRE_VERSION=2.6.12\n#REQUIRE_VERSION_BELOW=2.10\n"), None);
         assert_eq!(skipped("#REQUIRE_VERSION=2.10\n"), Some("needs version 2.10".into()));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn types_and_targets_exclude() {
+    fn type_or_target_can_exclude_a_test() {
         assert_eq!(skipped("#REGTEST_TYPE=slow\n"), None);
         assert_eq!(skipped("#REGTEST_TYPE=broken\n"), Some("its type is broken".into()));
         assert_eq!(skipped("#EXCLUDE_TARGET=freebsd, no abns there\n"), None);

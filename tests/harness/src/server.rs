@@ -1,6 +1,6 @@
 //! A scripted server that records the data it receives.
 
-use crate::{End, Heard, connection::Connection, eventually, framing, heard::Ear, loopback};
+use crate::{End, Received, connection::Connection, eventually, framing, loopback, recorder::Recorder};
 use std::{
     io,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
@@ -13,10 +13,10 @@ use std::{
 };
 
 /// Timeout for a step that waits for data or EOF.
-const WAIT_LIMIT: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum connections accepted, which bounds a proxy that reconnects endlessly.
-const MOST_CONNECTIONS: usize = 4096;
+const MAX_CONNECTIONS: usize = 4096;
 
 /// One step of a server script.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,14 +96,14 @@ struct Shared {
     next: AtomicUsize,
     stopped: AtomicBool,
     /// Accepted connections, in order.
-    connections: Mutex<Vec<Seat>>,
+    connections: Mutex<Vec<Accepted>>,
 }
 
 /// The recorder of an accepted connection and a weak reference to its socket. A strong reference
 /// would keep the socket open and prevent a reset.
 #[derive(Debug)]
-struct Seat {
-    ear: Ear,
+struct Accepted {
+    recorder: Recorder,
     stream: Weak<TcpStream>,
 }
 
@@ -142,22 +142,22 @@ impl Server {
 
     /// Returns the data received on each connection, in accept order.
     #[must_use]
-    pub fn heard(&self) -> Vec<Heard> {
-        self.shared.seats().iter().map(|seat| seat.ear.now()).collect()
+    pub fn received(&self) -> Vec<Received> {
+        self.shared.accepted().iter().map(|accepted| accepted.recorder.snapshot()).collect()
     }
 
     /// Waits up to `limit` for the received data to satisfy `condition`. Returns whether it did.
     #[must_use]
-    pub fn wait_for(&self, condition: impl Fn(&[Heard]) -> bool, limit: Duration) -> bool {
-        eventually(limit, || condition(&self.heard()))
+    pub fn wait_for(&self, condition: impl Fn(&[Received]) -> bool, limit: Duration) -> bool {
+        eventually(limit, || condition(&self.received()))
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
         self.shared.stopped.store(true, Ordering::SeqCst);
-        for seat in self.shared.seats().iter() {
-            if let Some(stream) = seat.stream.upgrade() {
+        for accepted in self.shared.accepted().iter() {
+            if let Some(stream) = accepted.stream.upgrade() {
                 let _ = stream.shutdown(Shutdown::Both);
             }
         }
@@ -167,23 +167,26 @@ impl Drop for Server {
 }
 
 impl Shared {
-    fn seats(&self) -> MutexGuard<'_, Vec<Seat>> {
+    fn accepted(&self) -> MutexGuard<'_, Vec<Accepted>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn accept_loop(self: Arc<Self>, listener: &TcpListener) {
-        for _ in 0..MOST_CONNECTIONS {
+        for _ in 0..MAX_CONNECTIONS {
             let Ok((stream, _)) = listener.accept() else { return };
             if self.stopped.load(Ordering::SeqCst) {
                 return;
             }
-            let _ = Arc::clone(&self).take(stream);
+            let _ = Arc::clone(&self).spawn_handler(stream);
         }
     }
 
-    fn take(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
+    fn spawn_handler(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
         let connection = Connection::new(stream)?;
-        self.seats().push(Seat { ear: connection.ear.clone(), stream: Arc::downgrade(&connection.stream) });
+        self.accepted().push(Accepted {
+            recorder: connection.recorder.clone(),
+            stream: Arc::downgrade(&connection.stream),
+        });
         thread::Builder::new()
             .name("serve".into())
             .stack_size(256 << 10)
@@ -198,16 +201,16 @@ impl Shared {
             let Some(exchange) = self.next_exchange(&connection, at) else { return };
             let mut end = at;
             for step in &exchange.steps {
-                match play(step, &connection, at) {
-                    Played::On(len) => end = end.max(len),
-                    Played::Closed => return,
-                    Played::Reset => {
+                match run_step(step, &connection, at) {
+                    StepResult::Continue(len) => end = end.max(len),
+                    StepResult::Closed => return,
+                    StepResult::Reset => {
                         connection.reset();
                         return;
                     }
                 }
             }
-            if connection.ear.now().end != End::Open {
+            if connection.recorder.snapshot().end != End::Open {
                 return;
             }
             at = end;
@@ -216,49 +219,52 @@ impl Shared {
 
     /// Returns the exchange for the request at offset `at`: the script's next one, or its last.
     fn next_exchange(&self, connection: &Connection, at: usize) -> Option<&Exchange> {
-        let begun = || connection.ear.wait_for(|h| h.bytes.len() > at || h.end != End::Open, WAIT_LIMIT);
+        let begun =
+            || connection.recorder.wait_for(|h| h.bytes.len() > at || h.end != End::Open, STEP_TIMEOUT);
         let exchanges = &self.script.exchanges;
         let pick = |index: usize| exchanges.get(index).or(exchanges.last());
         let upcoming = self.next.load(Ordering::SeqCst);
         // The server only speaks first the first time an exchange is used. When the last exchange
         // repeats, it waits for a request.
         let unasked = exchanges.get(upcoming).is_some_and(|e| !e.waits());
-        if !unasked && (!begun() || connection.ear.now().bytes.len() <= at) {
+        if !unasked && (!begun() || connection.recorder.snapshot().bytes.len() <= at) {
             return None;
         }
         pick(self.next.fetch_add(1, Ordering::SeqCst))
     }
 }
 
-enum Played {
+enum StepResult {
     /// Continue with the next step. The request ends at this offset in the received data.
-    On(usize),
+    Continue(usize),
     Closed,
     Reset,
 }
 
 /// Runs one step for the request that starts at offset `at`.
-fn play(step: &Step, connection: &Connection, at: usize) -> Played {
+fn run_step(step: &Step, connection: &Connection, at: usize) -> StepResult {
     let wait = |len: fn(&[u8]) -> Option<usize>| {
-        let there = |h: &Heard| len(h.bytes.get(at..).unwrap_or_default());
-        connection.ear.wait_for(|h| there(h).is_some() || h.end != End::Open, WAIT_LIMIT);
-        there(&connection.ear.now()).map_or(Played::Closed, |len| Played::On(at + len))
+        let there = |h: &Received| len(h.bytes.get(at..).unwrap_or_default());
+        connection.recorder.wait_for(|h| there(h).is_some() || h.end != End::Open, STEP_TIMEOUT);
+        there(&connection.recorder.snapshot())
+            .map_or(StepResult::Closed, |len| StepResult::Continue(at + len))
     };
-    let closed = |result: io::Result<()>| if result.is_ok() { Played::On(0) } else { Played::Closed };
+    let closed =
+        |result: io::Result<()>| if result.is_ok() { StepResult::Continue(0) } else { StepResult::Closed };
     match step {
         Step::Head => wait(framing::head_len),
         Step::Request => wait(framing::request_len),
         Step::End => {
-            connection.ear.wait_for(|h| h.end != End::Open, WAIT_LIMIT);
-            Played::On(0)
+            connection.recorder.wait_for(|h| h.end != End::Open, STEP_TIMEOUT);
+            StepResult::Continue(0)
         }
         Step::Send(bytes) => closed(connection.send(bytes)),
         Step::Pause(time) => {
             thread::sleep(*time);
-            Played::On(0)
+            StepResult::Continue(0)
         }
         Step::HalfClose => closed(connection.half_close()),
-        Step::Close => Played::Closed,
-        Step::Reset => Played::Reset,
+        Step::Close => StepResult::Closed,
+        Step::Reset => StepResult::Reset,
     }
 }

@@ -15,7 +15,7 @@ pub const MARKER: &str = "SKIPPED: ";
 /// Under `LB_DEMAND_TOOLS=1`, where every program must be present.
 #[track_caller]
 pub fn missing_tool(reason: impl Display) {
-    assert!(!crate::debian::demanded(), "LB_DEMAND_TOOLS=1: {reason}");
+    assert!(!crate::debian::tools_required(), "LB_DEMAND_TOOLS=1: {reason}");
     because(reason);
 }
 

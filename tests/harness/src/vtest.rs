@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// vtest's exit status when a `feature` requirement is not met.
-const SKIPPED: i32 = 77;
+const SKIPPED_STATUS: i32 = 77;
 
 /// Result of one `.vtc` test.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,11 +34,11 @@ pub struct Vtest {
     /// Maps a test's name to extra proxy flags, which precede vtest's own.
     pub proxy_arguments: fn(&str) -> &'static str,
     /// Base directory for relative paths in the tests.
-    pub folder: PathBuf,
+    pub base_dir: PathBuf,
     /// Directory for test logs, named `NAME.log` with slashes replaced by dots.
     pub logs: PathBuf,
     /// Timeout per test.
-    pub limit: Duration,
+    pub timeout: Duration,
 }
 
 impl Vtest {
@@ -53,8 +53,8 @@ impl Vtest {
         let log_path = self.logs.join(format!("{}.log", name.replace('/', ".")));
         let log = File::create(&log_path)?;
         let mut child = Command::new(&self.program)
-            .args(["-b", "8m", "-t", &self.limit.as_secs().max(1).to_string(), name])
-            .current_dir(&self.folder)
+            .args(["-b", "8m", "-t", &self.timeout.as_secs().max(1).to_string(), name])
+            .current_dir(&self.base_dir)
             .env("TMPDIR", scratch.path())
             .env("HAPROXY_PROGRAM", &self.proxy)
             .env("HAPROXY_ARGS", (self.proxy_arguments)(name))
@@ -63,7 +63,7 @@ impl Vtest {
             .stderr(log)
             .spawn()?;
         // vtest enforces the timeout itself. This deadline only applies if vtest hangs.
-        let deadline = Instant::now() + self.limit * 2 + Duration::from_secs(20);
+        let deadline = Instant::now() + self.timeout * 2 + Duration::from_secs(20);
         let status = loop {
             match child.try_wait()? {
                 Some(status) => break Some(status),
@@ -76,7 +76,7 @@ impl Vtest {
             }
         };
         // vtest leaves the proxy running if it started too slowly or daemonised.
-        leftovers::end_all_of(scratch.path());
+        leftovers::kill_by_tmpdir(scratch.path());
         let text = String::from_utf8_lossy(&fs::read(&log_path)?).into_owned();
         Ok(outcome(status, &text))
     }
@@ -138,7 +138,7 @@ pub fn files_below(folder: &Path) -> io::Result<Vec<String>> {
 fn outcome(status: Option<ExitStatus>, log: &str) -> Outcome {
     match status.map(|status| status.code()) {
         Some(Some(0)) => Outcome::Passed,
-        Some(Some(SKIPPED)) => Outcome::Skipped("a feature line doesn't hold".into()),
+        Some(Some(SKIPPED_STATUS)) => Outcome::Skipped("a feature line doesn't hold".into()),
         Some(_) => Outcome::Failed(reason(log)),
         None => Outcome::Failed("vtest hung and was killed".into()),
     }
@@ -170,7 +170,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
 
     #[test]
-    fn exit_statuses_are_told_apart() {
+    fn exit_status_determines_the_outcome() {
         let exit = |code: i32| Some(ExitStatus::from_raw(code << 8));
         assert_eq!(outcome(exit(0), ""), Outcome::Passed);
         assert!(matches!(outcome(exit(77), ""), Outcome::Skipped(_)));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_proxys_complaint_comes_before_the_missed_expectation() {
+    fn proxy_alert_takes_precedence_over_a_failed_expectation() {
         let log = "***  h1    debug|[ALERT]    (12) : config : parsing [/x:3] : unknown keyword\n\
                    ---- c1    HTTP rx failed\n";
         assert_eq!(reason(log), "[ALERT] (12) : config : parsing [/x:3] : unknown keyword");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_named_relative_to_their_folder() {
+    fn file_names_are_relative_to_the_base_directory() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("b")).unwrap();
         for name in ["b/two.vtc", "one.vtc", "b/other.pem"] {

@@ -4,20 +4,20 @@
 use lb_harness::{Client, End, Exchange, Script, Server, Step, Syslog};
 use std::{net::UdpSocket, time::Duration};
 
-const LIMIT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[test]
 fn answers_each_request_and_records_both_sides() {
     let server = Server::start(Script::answer(b"HTTP/1.1 204 No Content\r\n\r\n")).unwrap();
     let client = Client::connect(server.addr()).unwrap();
-    client.drip(b"GET / HTTP/1.1\r\n\r\n", Duration::ZERO).unwrap();
-    let first = client.wait_bytes(0, b"\r\n\r\n", LIMIT).unwrap();
+    client.send_bytewise(b"GET / HTTP/1.1\r\n\r\n", Duration::ZERO).unwrap();
+    let first = client.wait_bytes(0, b"\r\n\r\n", TIMEOUT).unwrap();
     client.send(b"POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\nhi").unwrap();
-    assert_eq!(client.wait_bytes(first, b"\r\n\r\n", LIMIT), Some(2 * first));
-    assert_eq!(client.heard().end, End::Open);
-    let heard = server.heard();
-    assert_eq!(heard.len(), 1);
-    assert!(heard[0].bytes.ends_with(b"\r\n\r\nhi"));
+    assert_eq!(client.wait_bytes(first, b"\r\n\r\n", TIMEOUT), Some(2 * first));
+    assert_eq!(client.received().end, End::Open);
+    let received = server.received();
+    assert_eq!(received.len(), 1);
+    assert!(received[0].bytes.ends_with(b"\r\n\r\nhi"));
 }
 
 #[test]
@@ -28,8 +28,8 @@ fn exchanges_are_played_in_order_across_connections() {
     for expect in ["one", "two", "two"] {
         let client = Client::connect(server.addr()).unwrap();
         client.send(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-        let heard = client.wait_end(LIMIT);
-        assert_eq!((heard.bytes.as_slice(), heard.end), (expect.as_bytes(), End::Closed));
+        let received = client.wait_end(TIMEOUT);
+        assert_eq!((received.bytes.as_slice(), received.end), (expect.as_bytes(), End::Closed));
     }
 }
 
@@ -38,27 +38,31 @@ fn both_sides_can_reset() {
     let server = Server::start(Script::steps(vec![Step::Head, Step::Reset])).unwrap();
     let client = Client::connect(server.addr()).unwrap();
     client.send(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    assert_eq!(client.wait_end(LIMIT).end, End::Reset);
+    assert_eq!(client.wait_end(TIMEOUT).end, End::Reset);
 
     let server = Server::start(Script::silent()).unwrap();
     Client::connect(server.addr()).unwrap().reset();
-    assert!(server.wait_for(|all| all.iter().any(|h| h.end == End::Reset), LIMIT), "{:?}", server.heard());
+    assert!(
+        server.wait_for(|all| all.iter().any(|h| h.end == End::Reset), TIMEOUT),
+        "{:?}",
+        server.received()
+    );
 }
 
 #[test]
-fn a_server_can_speak_first_and_then_fall_silent() {
+fn server_can_send_before_any_request() {
     let script = Script::steps(vec![Step::Send(b"hello".to_vec()), Step::End]);
     let server = Server::start(script).unwrap();
     let client = Client::connect(server.addr()).unwrap();
-    assert!(client.wait_bytes(0, b"hello", LIMIT).is_some());
+    assert!(client.wait_bytes(0, b"hello", TIMEOUT).is_some());
     client.half_close().unwrap();
-    assert_eq!(client.wait_end(LIMIT).bytes, b"hello");
+    assert_eq!(client.wait_end(TIMEOUT).bytes, b"hello");
 }
 
 #[test]
-fn log_messages_are_kept() {
+fn syslog_stores_messages() {
     let syslog = Syslog::start().unwrap();
     let sender = UdpSocket::bind((syslog.addr().ip(), 0)).unwrap();
     sender.send_to(b"<134>one\n", syslog.addr()).unwrap();
-    assert!(syslog.wait_for(|lines| lines == ["<134>one"], LIMIT));
+    assert!(syslog.wait_for(|lines| lines == ["<134>one"], TIMEOUT));
 }

@@ -1,8 +1,8 @@
 //! Reloads under load, during which no request may fail.
 
-use super::{DEFAULTS, ask, cli, connect, reload, start_master};
-use crate::process::program::{Place, children, needs_lb};
-use lb_harness::{Answering, eventually, loopback};
+use super::{DEFAULTS, cli, connect, get, reload, start_master};
+use crate::process::program::{Sandbox, children, needs_lb};
+use lb_harness::{OkServer, eventually, loopback};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,9 +12,9 @@ const RELOADS: usize = 150;
 
 /// Reloads through the configurations in `texts` while clients send requests on both keep-alive and
 /// new connections.
-fn under_load(place: &Place, texts: &[String]) {
-    let front = place.front;
-    let running = start_master(place, &texts[0]);
+fn under_load(sandbox: &Sandbox, texts: &[String]) {
+    let front = sandbox.front;
+    let running = start_master(sandbox, &texts[0]);
     let (stop, asked) = (CancellationToken::new(), AtomicUsize::new(0));
     let client = |stays: bool| -> Vec<String> {
         let mut failures = Vec::new();
@@ -24,7 +24,7 @@ fn under_load(place: &Place, texts: &[String]) {
                 Some(stream) => Ok(stream),
                 None => connect(front),
             }
-            .and_then(|mut stream| ask(&mut stream, "/").map(|body| (stream, body)));
+            .and_then(|mut stream| get(&mut stream, "/").map(|body| (stream, body)));
             match result {
                 Ok((kept, body)) if body == "ok" => stream = stays.then_some(kept),
                 Ok((_, body)) => failures.push(body),
@@ -43,8 +43,8 @@ fn under_load(place: &Place, texts: &[String]) {
         let clients: Vec<_> =
             [true, true, false, false].into_iter().map(|stays| scope.spawn(move || client(stays))).collect();
         let refused = (1..=RELOADS).find_map(|number| {
-            place.write("lb.cfg", &texts[number % texts.len()]);
-            let answer = reload(place);
+            sandbox.write("lb.cfg", &texts[number % texts.len()]);
+            let answer = reload(sandbox);
             (!answer.starts_with("Success=1")).then_some(answer)
         });
         drop(end);
@@ -52,22 +52,22 @@ fn under_load(place: &Place, texts: &[String]) {
         failures.chain(refused).collect::<Vec<_>>()
     });
     if !failures.is_empty() {
-        let said = running.end_by(Signal::SIGTERM).stderr;
+        let said = running.stop_with(Signal::SIGTERM).stderr;
         panic!("{} of {}: {failures:?}\n{said}", failures.len(), asked.into_inner());
     }
     assert_eq!(children(running.pid()).len(), 1, "one worker, as before");
     let current =
         |line: &str| line.split_once("CurrConns: ").and_then(|(_, rest)| rest.trim().parse::<u32>().ok());
-    let connections = || cli(place, "show info").lines().find_map(current);
-    assert!(eventually(crate::process::program::LIMIT, || connections() == Some(0)), "{:?}", connections());
+    let connections = || cli(sandbox, "show info").lines().find_map(current);
+    assert!(eventually(crate::process::program::TIMEOUT, || connections() == Some(0)), "{:?}", connections());
 }
 
 /// Returns configurations that add, change and remove servers, backends, binds and section types.
-fn texts(place: &Place, mode: &str, check: &str, [one, two]: [SocketAddr; 2]) -> Vec<String> {
-    let (front, more) = (place.front, loopback::free_port().unwrap());
+fn configs(sandbox: &Sandbox, mode: &str, check: &str, [one, two]: [SocketAddr; 2]) -> Vec<String> {
+    let (front, more) = (sandbox.front, loopback::free_port().unwrap());
     let head = format!(
         "global\n stats socket {} level admin\n{}",
-        place.path("cli").display(),
+        sandbox.path("cli").display(),
         DEFAULTS.replace("mode http", &format!("mode {mode}"))
     );
     [
@@ -95,10 +95,10 @@ fn no_request_fails(mode: &str, check: &str) {
     if !needs_lb() {
         return;
     }
-    let servers = [Answering::start().unwrap(), Answering::start().unwrap()];
-    let place = Place::new();
-    let texts = texts(&place, mode, check, [servers[0].address(), servers[1].address()]);
-    under_load(&place, &texts);
+    let servers = [OkServer::start().unwrap(), OkServer::start().unwrap()];
+    let sandbox = Sandbox::new();
+    let texts = configs(&sandbox, mode, check, [servers[0].address(), servers[1].address()]);
+    under_load(&sandbox, &texts);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Reloads by SIGUSR2 and by `reload` on the master socket, under load and with invalid
 //! configurations.
 
+mod failures;
 mod load;
-mod refused;
 mod state;
 
-use crate::process::program::{LIMIT, Place, Running, needs_lb};
+use crate::process::program::{Running, Sandbox, TIMEOUT, needs_lb};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
 use std::fs;
@@ -17,7 +17,7 @@ pub(crate) const DEFAULTS: &str =
     "defaults\n mode http\n timeout client 10s\n timeout connect 5s\n timeout server 10s\n";
 
 /// Sends a request on a keep-alive connection and returns the response body.
-fn ask(stream: &mut TcpStream, path: &str) -> std::io::Result<String> {
+fn get(stream: &mut TcpStream, path: &str) -> std::io::Result<String> {
     stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes())?;
     let mut bytes = Vec::new();
     let mut buffer = [0; 4096];
@@ -39,160 +39,160 @@ fn ask(stream: &mut TcpStream, path: &str) -> std::io::Result<String> {
 }
 
 fn connect(to: SocketAddr) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&to, LIMIT)?;
-    stream.set_read_timeout(Some(LIMIT))?;
+    let stream = TcpStream::connect_timeout(&to, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     Ok(stream)
 }
 
 pub(crate) fn body(to: SocketAddr) -> Option<String> {
-    ask(&mut connect(to).ok()?, "/").ok()
+    get(&mut connect(to).ok()?, "/").ok()
 }
 
 /// Returns a configuration that responds with `text`.
-fn says(place: &Place, text: &str) -> String {
+fn config_returning(sandbox: &Sandbox, text: &str) -> String {
     format!(
         "{DEFAULTS}frontend f\n bind {}\n http-request return status 200 content-type text/plain string {text}\n",
-        place.front
+        sandbox.front
     )
 }
 
 /// Sends a command to a runtime API socket and returns the response.
 pub(crate) fn command(socket: &Path, command: &str) -> String {
-    lb_harness::command(socket, command, LIMIT).unwrap()
+    lb_harness::command(socket, command, TIMEOUT).unwrap()
 }
 
 /// Sends `reload` to the master socket and returns the response.
-fn reload(place: &Place) -> String {
-    command(&place.path("master.sock"), "reload")
+fn reload(sandbox: &Sandbox) -> String {
+    command(&sandbox.path("master.sock"), "reload")
 }
 
 /// Sends a command to the worker's runtime API and returns the response.
-pub(crate) fn cli(place: &Place, text: &str) -> String {
-    command(&place.path("cli"), text)
+pub(crate) fn cli(sandbox: &Sandbox, text: &str) -> String {
+    command(&sandbox.path("cli"), text)
 }
 
 /// Reloads with the configuration `text` and asserts success.
-pub(crate) fn change_to(place: &Place, text: &str) {
-    place.write("lb.cfg", text);
-    let answer = reload(place);
+pub(crate) fn reload_with(sandbox: &Sandbox, text: &str) {
+    sandbox.write("lb.cfg", text);
+    let answer = reload(sandbox);
     assert!(answer.starts_with("Success=1\n"), "{answer}\n{text}");
 }
 
-pub(crate) fn start_master(place: &Place, text: &str) -> Running {
-    let config = place.write("lb.cfg", text);
-    let master = place.path("master.sock");
-    place.start(["-W", "-S", master.to_str().unwrap(), "-f", config.to_str().unwrap()])
+pub(crate) fn start_master(sandbox: &Sandbox, text: &str) -> Running {
+    let config = sandbox.write("lb.cfg", text);
+    let master = sandbox.path("master.sock");
+    sandbox.start(["-W", "-S", master.to_str().unwrap(), "-f", config.to_str().unwrap()])
 }
 
 #[test]
-fn one_process_takes_a_good_file_and_refuses_a_wrong_one() {
+fn single_process_reloads_a_valid_config_and_rejects_an_invalid_one() {
     if !needs_lb() {
         return;
     }
-    let place = Place::new();
-    let config = place.write("lb.cfg", &says(&place, "one"));
-    let running = place.start(["-f", config.to_str().unwrap()]);
-    let mut kept = connect(place.front).unwrap();
-    assert_eq!(ask(&mut kept, "/").unwrap(), "one");
-    place.write("lb.cfg", &says(&place, "two"));
+    let sandbox = Sandbox::new();
+    let config = sandbox.write("lb.cfg", &config_returning(&sandbox, "one"));
+    let running = sandbox.start(["-f", config.to_str().unwrap()]);
+    let mut kept = connect(sandbox.front).unwrap();
+    assert_eq!(get(&mut kept, "/").unwrap(), "one");
+    sandbox.write("lb.cfg", &config_returning(&sandbox, "two"));
     running.signal(Signal::SIGUSR2);
-    assert!(eventually(LIMIT, || body(place.front).as_deref() == Some("two")));
+    assert!(eventually(TIMEOUT, || body(sandbox.front).as_deref() == Some("two")));
     // The existing connection stays open and uses the new configuration.
-    assert_eq!(ask(&mut kept, "/").unwrap(), "two");
-    place.write("lb.cfg", &format!("{} nonsense\n", says(&place, "three")));
+    assert_eq!(get(&mut kept, "/").unwrap(), "two");
+    sandbox.write("lb.cfg", &format!("{} nonsense\n", config_returning(&sandbox, "three")));
     running.signal(Signal::SIGUSR2);
-    running.says("Loading failure!", 1);
-    assert_eq!(body(place.front).as_deref(), Some("two"));
+    running.wait_for_stderr("Loading failure!", 1);
+    assert_eq!(body(sandbox.front).as_deref(), Some("two"));
     // A reload fails if an address cannot be bound.
     let taken = std::net::TcpListener::bind(loopback::free_port().unwrap()).unwrap();
     let taken = taken.local_addr().unwrap();
-    place.write("lb.cfg", &format!("{}frontend g\n bind {taken}\n", says(&place, "four")));
+    sandbox.write("lb.cfg", &format!("{}frontend g\n bind {taken}\n", config_returning(&sandbox, "four")));
     running.signal(Signal::SIGUSR2);
-    running.says("Loading failure!", 2);
-    assert_eq!(ask(&mut kept, "/").unwrap(), "two");
-    place.write("lb.cfg", &says(&place, "five"));
+    running.wait_for_stderr("Loading failure!", 2);
+    assert_eq!(get(&mut kept, "/").unwrap(), "two");
+    sandbox.write("lb.cfg", &config_returning(&sandbox, "five"));
     running.signal(Signal::SIGUSR2);
-    assert!(eventually(LIMIT, || body(place.front).as_deref() == Some("five")));
-    let stderr = running.end_by(Signal::SIGTERM).stderr;
+    assert!(eventually(TIMEOUT, || body(sandbox.front).as_deref() == Some("five")));
+    let stderr = running.stop_with(Signal::SIGTERM).stderr;
     assert_eq!(stderr.matches("Loading success.").count(), 2, "{stderr}");
     assert_eq!(stderr.matches("Loading failure!").count(), 2, "{stderr}");
     assert!(stderr.contains("unknown keyword 'nonsense'"), "{stderr}");
 }
 
 #[test]
-fn the_master_socket_tells_what_became_of_a_reload() {
+fn master_socket_reports_the_reload_result() {
     if !needs_lb() {
         return;
     }
-    let place = Place::new();
-    let running = start_master(&place, &says(&place, "one"));
+    let sandbox = Sandbox::new();
+    let running = start_master(&sandbox, &config_returning(&sandbox, "one"));
     let worker = running.worker();
-    place.write("lb.cfg", &says(&place, "two"));
-    let answer = reload(&place);
+    sandbox.write("lb.cfg", &config_returning(&sandbox, "two"));
+    let answer = reload(&sandbox);
     assert!(answer.starts_with("Success=1\n--\n") && answer.contains("Loading success."), "{answer}");
-    assert_eq!(body(place.front).as_deref(), Some("two"));
-    place.write("lb.cfg", "nonsense\n");
-    let answer = reload(&place);
+    assert_eq!(body(sandbox.front).as_deref(), Some("two"));
+    sandbox.write("lb.cfg", "nonsense\n");
+    let answer = reload(&sandbox);
     assert!(answer.starts_with("Success=0\n--\n") && answer.contains("nonsense"), "{answer}");
-    assert_eq!(body(place.front).as_deref(), Some("two"));
+    assert_eq!(body(sandbox.front).as_deref(), Some("two"));
     assert_eq!(running.worker(), worker);
-    place.write("lb.cfg", &format!("global\n nbthread 7\n{}", says(&place, "three")));
-    let answer = reload(&place);
+    sandbox.write("lb.cfg", &format!("global\n nbthread 7\n{}", config_returning(&sandbox, "three")));
+    let answer = reload(&sandbox);
     assert!(answer.starts_with("Success=1") && answer.contains("'nbthread' has changed"), "{answer}");
-    assert_eq!(body(place.front).as_deref(), Some("three"));
+    assert_eq!(body(sandbox.front).as_deref(), Some("three"));
 }
 
 #[test]
-fn addresses_come_and_go() {
+fn reload_adds_and_removes_listeners() {
     if !needs_lb() {
         return;
     }
-    let place = Place::new();
+    let sandbox = Sandbox::new();
     let more = loopback::free_port().unwrap();
-    let _running = start_master(&place, &says(&place, "one"));
+    let _running = start_master(&sandbox, &config_returning(&sandbox, "one"));
     let with = format!(
         "{}frontend g\n bind {more}\n http-request return status 200 content-type text/plain string more\n",
-        says(&place, "two")
+        config_returning(&sandbox, "two")
     );
-    place.write("lb.cfg", &with);
-    assert!(reload(&place).starts_with("Success=1"));
+    sandbox.write("lb.cfg", &with);
+    assert!(reload(&sandbox).starts_with("Success=1"));
     assert_eq!(body(more).as_deref(), Some("more"));
     let mut idle = connect(more).unwrap();
-    assert_eq!(ask(&mut idle, "/").unwrap(), "more");
-    place.write("lb.cfg", &says(&place, "three"));
-    assert!(reload(&place).starts_with("Success=1"));
-    assert!(eventually(LIMIT, || TcpStream::connect(more).is_err()), "it is still there");
+    assert_eq!(get(&mut idle, "/").unwrap(), "more");
+    sandbox.write("lb.cfg", &config_returning(&sandbox, "three"));
+    assert!(reload(&sandbox).starts_with("Success=1"));
+    assert!(eventually(TIMEOUT, || TcpStream::connect(more).is_err()), "it is still there");
     // The removed listener's idle connection is closed.
     assert_eq!(idle.read(&mut [0; 16]).unwrap(), 0);
     // The listener can be added again.
-    place.write("lb.cfg", &with);
-    assert!(reload(&place).starts_with("Success=1"));
+    sandbox.write("lb.cfg", &with);
+    assert!(reload(&sandbox).starts_with("Success=1"));
     assert_eq!(body(more).as_deref(), Some("more"));
 }
 
 #[test]
-fn a_worker_without_rights_gets_files_and_sockets_from_its_monitor() {
+fn unprivileged_worker_gets_files_and_sockets_from_the_monitor() {
     if !needs_lb() || !lb_harness::skip::unless_root() {
         return;
     }
-    let place = Place::new();
-    fs::create_dir(place.path("empty")).unwrap();
-    let map = place.write("map", "a one\n");
+    let sandbox = Sandbox::new();
+    fs::create_dir(sandbox.path("empty")).unwrap();
+    let map = sandbox.write("map", "a one\n");
     let text = |extra: &str| {
         format!(
             "global\n chroot {}\n user nobody\n{DEFAULTS}frontend f\n bind {}\n{extra} http-request return status 200 content-type text/plain lf-string %[str(a),map({})]\n",
-            place.path("empty").display(),
-            place.front,
+            sandbox.path("empty").display(),
+            sandbox.front,
             map.display(),
         )
     };
-    let _running = start_master(&place, &text(""));
-    assert_eq!(body(place.front).as_deref(), Some("one"));
-    place.write("map", "a two\n");
+    let _running = start_master(&sandbox, &text(""));
+    assert_eq!(body(sandbox.front).as_deref(), Some("one"));
+    sandbox.write("map", "a two\n");
     let more = loopback::free_port().unwrap();
-    place.write("lb.cfg", &text(&format!(" bind {more}\n")));
-    let answer = reload(&place);
+    sandbox.write("lb.cfg", &text(&format!(" bind {more}\n")));
+    let answer = reload(&sandbox);
     assert!(answer.starts_with("Success=1"), "{answer}");
-    assert_eq!(body(place.front).as_deref(), Some("two"));
+    assert_eq!(body(sandbox.front).as_deref(), Some("two"));
     assert_eq!(body(more).as_deref(), Some("two"));
 }

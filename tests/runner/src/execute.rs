@@ -110,7 +110,7 @@ fn try_run(test: &Test, scratch: &Path, limit: Duration) -> io::Result<Run> {
         child.kill()?;
     }
     let status = child.wait()?;
-    leftovers::end_all_of(directory.path());
+    leftovers::kill_by_tmpdir(directory.path());
 
     let mut output = Vec::new();
     log.rewind()?;

@@ -51,6 +51,11 @@ fn run() -> Result<bool> {
     }
     if !options.only_libraries && options.packages.is_empty() {
         tests.push(Test::documentation(workspace.doc_tests(&options)));
+        if let Some(prefix) = test::unused_prefix(&tests).filter(|_| options.suites.is_empty()) {
+            return Err(
+                format!("no test name starts with '{prefix}': update tests/runner/src/test.rs").into()
+            );
+        }
     }
     if let Some(suite) = options.suites.iter().find(|suite| tests.iter().all(|test| test.suite() != *suite)) {
         return Err(format!("there is no suite '{suite}'").into());

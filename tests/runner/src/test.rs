@@ -26,12 +26,18 @@ const ALONE: &[&str] = &[
     "reloads::no_request_fails",
     "vip::takeover::connections_outlive",
     "vip::takeover::no_new_connection",
-    "wire::haproxy_still_gives_the_record",
-    "wire::lb_does_what_the_record_says",
+    "wire::haproxy_matches_the_recording",
+    "wire::lb_matches_the_recording",
 ];
 
 /// Third-party tests whose expectations depend on timing, one per line.
 const RACY: &str = include_str!("../../regression/racy.txt");
+
+/// Returns a scheduling prefix that matches none of `tests`, as happens after a test is renamed.
+pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
+    let mut prefixes = START_FIRST.iter().chain(CPU_BOUND).chain(ALONE).copied();
+    prefixes.find(|prefix| !tests.iter().any(|test| test.name.starts_with(prefix)))
+}
 
 /// A test's CPU demand, which determines how it is scheduled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

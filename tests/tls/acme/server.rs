@@ -1,6 +1,6 @@
 //! A mock ACME server based on RFC 8555.
 
-use crate::tls::authority::Authority;
+use crate::tls::ca::TestCa;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use openssl::hash::{MessageDigest, hash};
@@ -21,7 +21,7 @@ pub(crate) struct Server {
     http: Vec<SocketAddr>,
     /// TXT records by name, used instead of a DNS server.
     pub(crate) records: Mutex<HashMap<String, String>>,
-    authority: Authority,
+    ca: TestCa,
     /// Key ID and MAC key required for external account binding. They are valid for one account
     /// only.
     binding: Option<(&'static str, &'static [u8])>,
@@ -33,9 +33,9 @@ pub(crate) struct State {
     /// The nonce that the next request must carry.
     nonce: u64,
     /// JWK thumbprint of the current account's key.
-    print: String,
+    thumbprint: String,
     names: Vec<String>,
-    proven: bool,
+    validated: bool,
     chain: Option<String>,
     /// JWK thumbprints of all accounts.
     pub(crate) accounts: HashSet<String>,
@@ -47,7 +47,11 @@ type Reply = (u16, String, Vec<(&'static str, String)>);
 
 /// Verifies an external account binding for `id` and `key`. Returns the bound account key, or
 /// `None` if the binding is invalid.
-fn bound(message: &Value, url: &str, (id, key): (&str, &[u8])) -> Result<Option<Value>, Box<dyn Error>> {
+fn verify_binding(
+    message: &Value,
+    url: &str,
+    (id, key): (&str, &[u8]),
+) -> Result<Option<Value>, Box<dyn Error>> {
     let text = |name: &str| message[name].as_str().ok_or("no text");
     let (head, payload) = (text("protected")?, text("payload")?);
     let said: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(head)?)?;
@@ -123,7 +127,7 @@ impl Server {
         assert_eq!(head["url"], at(path.trim_start_matches('/')).as_str());
         state.steps.push(path.to_owned());
         let order = |state: &State| {
-            let status = match (&state.chain, state.proven) {
+            let status = match (&state.chain, state.validated) {
                 (Some(_), _) => "valid",
                 (None, true) => "ready",
                 (None, false) => "pending",
@@ -133,7 +137,7 @@ impl Server {
             .to_string()
         };
         let challenge = |state: &State| {
-            let status = if state.proven { "valid" } else { "pending" };
+            let status = if state.validated { "valid" } else { "pending" };
             json!({ "identifier": { "type": "dns", "value": "site.test" }, "status": status, "challenges": [
                 { "type": "dns-01", "url": at("record"), "token": "token-2" },
                 { "type": "http-01", "url": at("challenge"), "token": "token-1" } ] })
@@ -146,8 +150,8 @@ impl Server {
                     r#"{{"crv":{},"kty":{},"x":{},"y":{}}}"#,
                     key["crv"], key["kty"], key["x"], key["y"]
                 );
-                state.print = URL_SAFE_NO_PAD.encode(hash(MessageDigest::sha256(), public.as_bytes())?);
-                let print = state.print.clone();
+                state.thumbprint = URL_SAFE_NO_PAD.encode(hash(MessageDigest::sha256(), public.as_bytes())?);
+                let print = state.thumbprint.clone();
                 let refused = |kind: &str| {
                     let problem = json!({ "type": format!("urn:ietf:params:acme:error:{kind}") });
                     Ok((403, problem.to_string(), Vec::new()))
@@ -160,7 +164,7 @@ impl Server {
                 let is_welcome = match self.binding {
                     Some(known) if !is_known => {
                         state.accounts.is_empty()
-                            && bound(binding, &at("account"), known)?.as_ref() == Some(key)
+                            && verify_binding(binding, &at("account"), known)?.as_ref() == Some(key)
                     }
                     _ => binding.is_null(),
                 };
@@ -179,23 +183,25 @@ impl Server {
             "/order/1" => (200, order(&state), Vec::new()),
             "/authorization" => (200, challenge(&state), Vec::new()),
             "/challenge" => {
-                let expected = format!("token-1.{}", state.print);
+                let expected = format!("token-1.{}", state.thumbprint);
                 let proves = |at: &SocketAddr| {
-                    let answer = lb_harness::ask(*at, "GET /.well-known/acme-challenge/token-1", &[], "");
+                    let answer =
+                        lb_harness::http_request(*at, "GET /.well-known/acme-challenge/token-1", &[], "");
                     answer.is_ok_and(|answer| answer.text().trim() == expected)
                 };
-                state.proven = self.http.iter().all(proves);
+                state.validated = self.http.iter().all(proves);
                 (200, challenge(&state), Vec::new())
             }
             "/record" => {
-                let record = hash(MessageDigest::sha256(), format!("token-2.{}", state.print).as_bytes())?;
+                let record =
+                    hash(MessageDigest::sha256(), format!("token-2.{}", state.thumbprint).as_bytes())?;
                 let records = self.records.lock().map_err(|_| "poisoned")?;
-                state.proven =
+                state.validated =
                     records.get("_acme-challenge.site.test") == Some(&URL_SAFE_NO_PAD.encode(record));
                 (200, challenge(&state), Vec::new())
             }
             "/finalize" => {
-                state.chain = Some(self.authority.grant(&decoded(&payload["csr"])?, &state.names)?);
+                state.chain = Some(self.ca.sign_csr(&decoded(&payload["csr"])?, &state.names)?);
                 (200, order(&state), Vec::new())
             }
             "/certificate" => (200, state.chain.clone().unwrap_or_default(), Vec::new()),
@@ -206,20 +212,20 @@ impl Server {
 
 /// Starts a server that validates HTTP-01 challenges on every address in `http`.
 pub(crate) fn serve(folder: &Path, http: Vec<SocketAddr>) -> Result<Arc<Server>, Box<dyn Error>> {
-    serve_members(folder, http, None)
+    serve_with_eab(folder, http, None)
 }
 
 /// Starts a server that requires external account binding if `binding` is set.
-pub(crate) fn serve_members(
+pub(crate) fn serve_with_eab(
     folder: &Path,
     http: Vec<SocketAddr>,
     binding: Option<(&'static str, &'static [u8])>,
 ) -> Result<Arc<Server>, Box<dyn Error>> {
     let at = lb_harness::loopback::free_port()?;
     let listener = TcpListener::bind(at)?;
-    let authority = Authority::new(folder, "ca")?;
+    let ca = TestCa::new(folder, "ca")?;
     let (records, state) = (Mutex::default(), Mutex::default());
-    let server = Arc::new(Server { at, http, records, authority, binding, state });
+    let server = Arc::new(Server { at, http, records, ca, binding, state });
     let serving = Arc::clone(&server);
     std::thread::spawn(move || serving.serve(listener));
     Ok(server)

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 const PORT: u16 = 7007;
-const EACH: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 fn at(ip: IpAddr) -> SocketAddr {
     SocketAddr::new(ip, PORT)
@@ -33,7 +33,7 @@ impl Echo {
             let stop = stop.clone();
             both().map(move |ip| {
                 let stop = stop.clone();
-                World::within(&world.host(host), move || answer(&stop, ip, host))
+                World::within(&world.host(host), move || serve(&stop, ip, host))
             })
         });
         let threads = threads.collect();
@@ -48,7 +48,7 @@ impl Drop for Echo {
     }
 }
 
-fn answer(stop: &CancellationToken, ip: IpAddr, host: usize) {
+fn serve(stop: &CancellationToken, ip: IpAddr, host: usize) {
     let socket = Socket::new(Domain::for_address(at(ip)), Type::DGRAM, None).unwrap();
     match ip {
         IpAddr::V4(_) => socket.set_freebind_v4(true).unwrap(),
@@ -71,7 +71,7 @@ pub(super) type Answers = Vec<(Instant, usize)>;
 
 /// Sends probes from the current thread's network namespace until cancelled. Returns the replies
 /// for IPv4 and IPv6.
-pub(super) fn ask(stop: &CancellationToken) -> [Answers; 2] {
+pub(super) fn probe(stop: &CancellationToken) -> [Answers; 2] {
     let sockets = both().map(|ip| {
         let socket = UdpSocket::bind((if ip.is_ipv4() { "0.0.0.0" } else { "::" }, 0)).unwrap();
         socket.set_nonblocking(true).unwrap();
@@ -97,7 +97,7 @@ pub(super) fn ask(stop: &CancellationToken) -> [Answers; 2] {
                 }
             }
         }
-        sleep(EACH);
+        sleep(PROBE_INTERVAL);
     }
     answers.iter_mut().for_each(|answers| answers.sort_unstable());
     answers

@@ -3,19 +3,19 @@
 use crate::vip::world::{CLIENT, CLIENT_MAC, CLIENT6, Mac, VIP, VIP6};
 use std::net::Ipv6Addr;
 
-const EVERYBODY: Mac = [0xff; 6];
+const BROADCAST: Mac = [0xff; 6];
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
 
 /// The protocol by which a host claims the VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum Protocol {
     Arp,
     Ndp,
     Icmp,
 }
 
-pub(crate) const KINDS: [Kind; 3] = [Kind::Arp, Kind::Ndp, Kind::Icmp];
+pub(crate) const PROTOCOLS: [Protocol; 3] = [Protocol::Arp, Protocol::Ndp, Protocol::Icmp];
 
 fn ip6(text: &str) -> [u8; 16] {
     text.parse::<Ipv6Addr>().unwrap().octets()
@@ -38,10 +38,10 @@ fn with_checksum(mut message: Vec<u8>, sum: [u8; 2]) -> Vec<u8> {
 }
 
 /// Builds an ARP request for the IPv4 VIP.
-pub(crate) fn who_has() -> Vec<u8> {
+pub(crate) fn arp_request() -> Vec<u8> {
     let kind = [0, 1, 8, 0, 6, 4, 0, 1];
     let parts: [&[u8]; 5] = [&kind, &CLIENT_MAC, &CLIENT, &[0; 6], &VIP];
-    ethernet(EVERYBODY, 0x0806, &parts.concat())
+    ethernet(BROADCAST, 0x0806, &parts.concat())
 }
 
 fn ipv6(to: Mac, destination: [u8; 16], message: Vec<u8>) -> Vec<u8> {
@@ -77,20 +77,20 @@ pub(crate) fn echoes(to: Mac) -> [Vec<u8>; 2] {
 }
 
 /// Returns the protocol and sender's MAC address if `frame` claims a VIP.
-pub(crate) fn claim(frame: &[u8]) -> Option<(Kind, Mac)> {
+pub(crate) fn claim(frame: &[u8]) -> Option<(Protocol, Mac)> {
     let (from, body): (Mac, _) = (frame.get(6..12)?.try_into().ok()?, frame.get(14..)?);
     if from == CLIENT_MAC {
         return None;
     }
     let kind = match frame.get(12..14)? {
-        [8, 6] => (body.get(14..18)? == VIP).then_some(Kind::Arp),
+        [8, 6] => (body.get(14..18)? == VIP).then_some(Protocol::Arp),
         [8, 0] => {
             let echo = body.get(9) == Some(&ICMP) && body.get(12..16)? == VIP && body.get(20) == Some(&0);
-            echo.then_some(Kind::Icmp)
+            echo.then_some(Protocol::Icmp)
         }
         [0x86, 0xdd] if body.get(6) == Some(&ICMPV6) => match body.get(40)? {
-            129 => (body.get(8..24)? == ip6(VIP6)).then_some(Kind::Icmp),
-            136 => (body.get(48..64)? == ip6(VIP6)).then_some(Kind::Ndp),
+            129 => (body.get(8..24)? == ip6(VIP6)).then_some(Protocol::Icmp),
+            136 => (body.get(48..64)? == ip6(VIP6)).then_some(Protocol::Ndp),
             _ => None,
         },
         _ => None,

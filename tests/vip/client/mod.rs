@@ -10,7 +10,7 @@ pub(crate) use echo::Echo;
 pub(crate) use neighbours::Claims;
 
 use crate::vip::world::{VIP, VIP6, World};
-use lb_harness::glance;
+use lb_harness::try_get;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle, sleep};
@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Timeout for an HTTP probe.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(300);
-const EACH: Duration = Duration::from_millis(10);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Start time and responding node of each successful request.
 type Answers = Vec<(Instant, String)>;
@@ -34,7 +34,7 @@ pub(crate) struct Client {
 }
 
 /// Results of all probes.
-pub(crate) struct Seen {
+pub(crate) struct Observations {
     /// HTTP responses, for IPv4 and IPv6.
     pub(crate) answers: [Answers; 2],
     echoes: [Vec<(Instant, usize)>; 2],
@@ -57,20 +57,20 @@ impl Client {
                 asking.push(thread::spawn(move || {
                     let begun = Instant::now();
                     let ip = if family == 0 { IpAddr::from(VIP) } else { VIP6.parse().unwrap() };
-                    if let Some(by) = ask(ip) {
+                    if let Some(by) = probe_http(ip) {
                         answers.lock().unwrap()[family].push((begun, by));
                     }
                 }));
                 family = if six { 1 - family } else { 0 };
-                next += EACH;
+                next += PROBE_INTERVAL;
                 sleep(next.saturating_duration_since(Instant::now()));
             }
             asking.into_iter().for_each(|one| one.join().unwrap());
         });
         let stop = end.clone();
-        let echo = world.on_client(move || echo::ask(&stop));
+        let echo = world.on_client(move || echo::probe(&stop));
         let (stop, hosts) = (end.clone(), world.hosts);
-        let neighbours = world.on_client(move || neighbours::ask(&stop, hosts));
+        let neighbours = world.on_client(move || neighbours::probe(&stop, hosts));
         Self { stop: end.drop_guard(), answers, http, echo, neighbours }
     }
 
@@ -81,25 +81,25 @@ impl Client {
         all.max_by_key(|(at, _)| *at).map(|(_, by)| by.clone())
     }
 
-    pub(crate) fn stop(self) -> Seen {
+    pub(crate) fn stop(self) -> Observations {
         drop(self.stop);
         self.http.join().unwrap();
         let mut answers = std::mem::take(&mut *self.answers.lock().unwrap());
         answers.iter_mut().for_each(|answers| answers.sort());
         let (echoes, claims) = (self.echo.join().unwrap(), self.neighbours.join().unwrap());
-        Seen { answers, echoes, claims, ended: Instant::now() }
+        Observations { answers, echoes, claims, ended: Instant::now() }
     }
 }
 
-impl Seen {
+impl Observations {
     /// Returns the longest gap between successful HTTP probes sent from `from` to `to`.
-    pub(crate) fn outage(&self, from: Instant, to: Instant) -> Duration {
+    pub(crate) fn http_outage(&self, from: Instant, to: Instant) -> Duration {
         let gaps = self.answers.iter().map(|answers| gap(answers.iter().map(|(at, _)| *at), from, to));
         gaps.max().unwrap_or_default()
     }
 
     /// Returns the longest gap between successful UDP probes sent from `from` to `to`.
-    pub(crate) fn silence(&self, from: Instant, to: Instant) -> Duration {
+    pub(crate) fn udp_outage(&self, from: Instant, to: Instant) -> Duration {
         let gaps = self.echoes.iter().map(|answers| gap(answers.iter().map(|(at, _)| *at), from, to));
         gaps.max().unwrap_or_default()
     }
@@ -119,6 +119,6 @@ fn gap(answers: impl Iterator<Item = Instant>, from: Instant, to: Instant) -> Du
 
 /// Sends one HTTP request from the current thread's network namespace and returns the responding
 /// node's name.
-pub(crate) fn ask(ip: IpAddr) -> Option<String> {
-    glance(SocketAddr::new(ip, 80), PATIENCE)
+pub(crate) fn probe_http(ip: IpAddr) -> Option<String> {
+    try_get(SocketAddr::new(ip, 80), PROBE_TIMEOUT)
 }

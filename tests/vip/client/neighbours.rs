@@ -1,7 +1,7 @@
 //! Detects split brain by probing all hosts for the VIP every 5 ms with ARP, NDP, ICMP and ICMPv6.
 
-use super::frames::{KINDS, Kind, claim, echoes, solicitation, who_has};
-use crate::vip::sys::{ALL, frames_on};
+use super::frames::{PROTOCOLS, Protocol, arp_request, claim, echoes, solicitation};
+use crate::vip::sys::{ETH_P_ALL, broadcast_address};
 use crate::vip::world::{Mac, mac};
 use nix::sys::socket::{
     AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockProtocol, SockType, bind, recvmsg, sendto,
@@ -13,16 +13,16 @@ use std::thread::sleep;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const EACH: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// A host that responds again within this time cannot have lost and regained the VIP in between.
-const AT_ONCE: Duration = Duration::from_millis(250);
+const OVERLAP_WINDOW: Duration = Duration::from_millis(250);
 
 /// A reply or announcement in which a host claims the VIP.
 struct Claim {
     /// Kernel receive timestamp (wall clock), which is unaffected by scheduling delays in the
     /// client.
     at: Duration,
-    kind: Kind,
+    kind: Protocol,
     mac: Mac,
 }
 
@@ -30,14 +30,14 @@ struct Claim {
 pub(crate) struct Claims(Vec<Claim>);
 
 /// Probes from the current thread's network namespace until cancelled.
-pub(super) fn ask(stop: &CancellationToken, hosts: usize) -> Claims {
+pub(super) fn probe(stop: &CancellationToken, hosts: usize) -> Claims {
     let index = nix::net::if_::if_nametoindex("eth0").unwrap();
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
     let socket = socket(AddressFamily::Packet, SockType::Raw, flags, None::<SockProtocol>).unwrap();
-    let all = frames_on(index, ALL);
+    let all = broadcast_address(index, ETH_P_ALL);
     bind(socket.as_raw_fd(), &all).unwrap();
     setsockopt(&socket, sockopt::ReceiveTimestampns, &true).unwrap();
-    let mut questions = vec![who_has(), solicitation()];
+    let mut questions = vec![arp_request(), solicitation()];
     questions.extend((1..=hosts).flat_map(|host| echoes(mac(u8::try_from(host).unwrap()))));
     let mut claims = Vec::new();
     let mut frame = [0; 128];
@@ -45,7 +45,7 @@ pub(super) fn ask(stop: &CancellationToken, hosts: usize) -> Claims {
         for question in &questions {
             let _ = sendto(socket.as_raw_fd(), question, &all, MsgFlags::empty());
         }
-        sleep(EACH);
+        sleep(PROBE_INTERVAL);
         while let Some((length, at)) = receive(socket.as_raw_fd(), &mut frame) {
             claims.extend(claim(&frame[..length]).map(|(kind, mac)| Claim { at, kind, mac }));
         }
@@ -68,13 +68,13 @@ fn receive(socket: i32, frame: &mut [u8]) -> Option<(usize, Duration)> {
 }
 
 impl Claims {
-    fn by(&self, kind: Kind) -> impl DoubleEndedIterator<Item = &Claim> {
+    fn by(&self, kind: Protocol) -> impl DoubleEndedIterator<Item = &Claim> {
         self.0.iter().filter(move |claim| claim.kind == kind)
     }
 
     /// Returns how long two hosts claimed the VIP at once by protocol `kind`, detected as one
     /// host's claim between two closely spaced claims of another.
-    fn dual_by(&self, kind: Kind) -> Duration {
+    fn overlap_by(&self, kind: Protocol) -> Duration {
         let claims: Vec<_> = self.by(kind).collect();
         let mut dual = Duration::ZERO;
         for (index, claim) in claims.iter().enumerate() {
@@ -82,7 +82,7 @@ impl Claims {
             let Some(last) = before.iter().rposition(|one| one.mac == claim.mac) else { continue };
             let other = before[last + 1..].first();
             dual += other
-                .filter(|_| claim.at - before[last].at <= AT_ONCE)
+                .filter(|_| claim.at - before[last].at <= OVERLAP_WINDOW)
                 .map_or(Duration::ZERO, |other| claim.at - other.at);
         }
         dual
@@ -90,15 +90,15 @@ impl Claims {
 
     /// Returns the longest time, over all protocols, during which two hosts claimed the VIP at
     /// once.
-    pub(crate) fn dual(&self) -> Duration {
-        KINDS.map(|kind| self.dual_by(kind)).into_iter().max().unwrap_or_default()
+    pub(crate) fn overlap(&self) -> Duration {
+        PROTOCOLS.map(|kind| self.overlap_by(kind)).into_iter().max().unwrap_or_default()
     }
 
     /// Returns how long the old holder still claimed the VIP after the new one started to. Assumes
     /// that the VIP moved once.
-    pub(crate) fn relapse(&self) -> Duration {
+    pub(crate) fn late_claims(&self) -> Duration {
         let mut late = Duration::ZERO;
-        for kind in KINDS {
+        for kind in PROTOCOLS {
             // Each host's MAC with its first and last claim, ordered by first claim.
             let mut turns: Vec<(Mac, Duration, Duration)> = Vec::new();
             for claim in self.by(kind) {
@@ -115,7 +115,7 @@ impl Claims {
 
     /// Returns the number of distinct hosts that claimed the VIP, per protocol.
     pub(crate) fn claimants(&self) -> [usize; 3] {
-        KINDS.map(|kind| {
+        PROTOCOLS.map(|kind| {
             let mut macs: Vec<Mac> = self.by(kind).map(|claim| claim.mac).collect();
             macs.sort_unstable();
             macs.dedup();
@@ -129,20 +129,20 @@ mod tests {
     use super::*;
 
     /// Returns the overlap for ARP claims given as (host, time in milliseconds).
-    fn dual(answers: &[(u8, u64)]) -> Duration {
+    fn overlap(answers: &[(u8, u64)]) -> Duration {
         let claim = |&(host, at): &(u8, u64)| Claim {
             at: Duration::from_millis(at),
-            kind: Kind::Arp,
+            kind: Protocol::Arp,
             mac: mac(host),
         };
-        Claims(answers.iter().map(claim).collect()).dual()
+        Claims(answers.iter().map(claim).collect()).overlap()
     }
 
     #[test]
-    fn two_at_once_are_told_from_one_after_the_other() {
-        assert_eq!(dual(&[(1, 0), (1, 5), (2, 30), (2, 35)]), Duration::ZERO);
-        assert_eq!(dual(&[(1, 0), (2, 5), (1, 10), (1, 15)]), Duration::from_millis(5));
-        assert_eq!(dual(&[(1, 0), (2, 5), (1, 10), (2, 15)]), Duration::from_millis(10));
-        assert_eq!(dual(&[(1, 0), (2, 100), (1, 400)]), Duration::ZERO, "it came back to the first");
+    fn overlap_is_distinguished_from_a_handover() {
+        assert_eq!(overlap(&[(1, 0), (1, 5), (2, 30), (2, 35)]), Duration::ZERO);
+        assert_eq!(overlap(&[(1, 0), (2, 5), (1, 10), (1, 15)]), Duration::from_millis(5));
+        assert_eq!(overlap(&[(1, 0), (2, 5), (1, 10), (2, 15)]), Duration::from_millis(10));
+        assert_eq!(overlap(&[(1, 0), (2, 100), (1, 400)]), Duration::ZERO, "it came back to the first");
     }
 }

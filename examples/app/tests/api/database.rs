@@ -11,23 +11,23 @@ use tempfile::TempDir;
 pub const PASSWORD: &str = "a password";
 
 /// A running `lb-example-db` process.
-pub struct Example {
+pub struct ExampleDb {
     pub program: Proxy,
     pub addr: SocketAddr,
-    folder: TempDir,
+    dir: TempDir,
 }
 
-impl Example {
+impl ExampleDb {
     /// Starts the database, or returns `None` if its binary is not built (`cargo test --workspace`
     /// builds it).
     pub fn start() -> Option<Self> {
-        let (folder, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
-        let program = Self::launch(addr, folder.path())?;
-        Some(Self { program, addr, folder })
+        let (dir, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
+        let program = Self::launch(addr, dir.path())?;
+        Some(Self { program, addr, dir })
     }
 
-    pub fn start_again(&mut self) {
-        self.program = Self::launch(self.addr, self.folder.path()).unwrap();
+    pub fn restart(&mut self) {
+        self.program = Self::launch(self.addr, self.dir.path()).unwrap();
     }
 
     pub fn url(&self) -> String {
@@ -50,19 +50,19 @@ impl Example {
 pub struct PostgreSql {
     server: Child,
     pub addr: SocketAddr,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl PostgreSql {
     /// Starts the server, or returns `None` if PostgreSQL is not installed.
     pub fn start() -> Option<Self> {
-        let Some(programs) = programs() else {
+        let Some(programs) = postgres_bin_dir() else {
             skip::missing_tool("not installed: postgres (apt-get install postgresql)");
             return None;
         };
         let (folder, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
-        let (data, word) = (folder.path().join("data"), folder.path().join("word"));
-        std::fs::write(&word, PASSWORD).unwrap();
+        let (data, password_file) = (folder.path().join("data"), folder.path().join("word"));
+        std::fs::write(&password_file, PASSWORD).unwrap();
         // PostgreSQL refuses to run as root, so use the `postgres` user that its package creates.
         let user = Uid::effective().is_root().then(|| User::from_name("postgres").unwrap().unwrap());
         let as_user = |program: &str| {
@@ -74,13 +74,13 @@ impl PostgreSql {
             command
         };
         if let Some(user) = &user {
-            for path in [folder.path(), &word] {
+            for path in [folder.path(), &password_file] {
                 chown(path, Some(user.uid), Some(user.gid)).unwrap();
             }
         }
         let made = as_user("initdb")
             .args(["--no-sync", "-A", "scram-sha-256", "-U", "app", "--pwfile"])
-            .arg(&word)
+            .arg(&password_file)
             .arg("-D")
             .arg(&data)
             .output()
@@ -94,7 +94,7 @@ impl PostgreSql {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        Some(Self { server, addr, _folder: folder })
+        Some(Self { server, addr, _dir: folder })
     }
 
     /// Returns the URL of the default `postgres` database.
@@ -114,7 +114,7 @@ impl Drop for PostgreSql {
 
 /// Returns the `bin` directory of the newest installed PostgreSQL, which Debian does not put in
 /// `PATH`.
-fn programs() -> Option<PathBuf> {
+fn postgres_bin_dir() -> Option<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
     let folders = versions.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
     folders.filter(|folder| folder.join("postgres").is_file() && folder.join("initdb").is_file()).max()

@@ -6,12 +6,12 @@ mod database;
 mod notebook;
 mod outage;
 
-use lb_harness::{Answer, Launch, Proxy, ask, eventually, loopback};
+use lb_harness::{HttpResponse, Launch, Proxy, eventually, http_request, loopback};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running `lb-example-app` process.
 struct App {
@@ -37,17 +37,17 @@ impl App {
 
     fn wait_until_ready(&self) {
         assert!(
-            eventually(LIMIT, || self.ask("GET /api/notes", "").status == 200),
+            eventually(TIMEOUT, || self.request("GET /api/notes", "").status == 200),
             "{}",
             self.program.stderr()
         );
     }
 
-    fn ask(&self, request: &str, body: &str) -> Answer {
-        ask(self.addr, request, &["Content-Type: application/json"], body).unwrap()
+    fn request(&self, request: &str, body: &str) -> HttpResponse {
+        http_request(self.addr, request, &["Content-Type: application/json"], body).unwrap()
     }
 }
 
-fn json(answer: &Answer) -> Value {
+fn json(answer: &HttpResponse) -> Value {
     serde_json::from_slice(&answer.body).unwrap_or_else(|_| panic!("no JSON: {}", answer.text()))
 }

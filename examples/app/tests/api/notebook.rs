@@ -1,13 +1,13 @@
 //! Runs the same API scenario against the example database and PostgreSQL.
 
-use crate::database::{Example, PostgreSql};
+use crate::database::{ExampleDb, PostgreSql};
 use crate::{App, json};
-use lb_harness::ask;
+use lb_harness::http_request;
 use serde_json::{Value, json as value};
 
 #[test]
 fn the_notebook_works_over_the_examples_database() {
-    if let Some(database) = Example::start() {
+    if let Some(database) = ExampleDb::start() {
         notebook(&database.url());
     }
 }
@@ -24,33 +24,33 @@ fn notebook(url: &str) {
     let apps = [App::start(url, &["--name", "one"]), App::start(url, &["--name", "two"])];
     apps.iter().for_each(App::wait_until_ready);
     let [one, two] = &apps;
-    assert_eq!(json(&one.ask("GET /ready", "")), value!({"database": "up", "draining": false}));
+    assert_eq!(json(&one.request("GET /ready", "")), value!({"database": "up", "draining": false}));
 
-    let made = one.ask("POST /api/notes", r#"{"title": "Zoë's 100%", "body": "a\nb"}"#);
-    assert_eq!((made.status, made.header("x-app")), (201, Some("one")));
-    let note = json(&made);
+    let created = one.request("POST /api/notes", r#"{"title": "Zoë's 100%", "body": "a\nb"}"#);
+    assert_eq!((created.status, created.header("x-app")), (201, Some("one")));
+    let note = json(&created);
     assert_eq!(
         (&note["title"], &note["body"], &note["version"]),
         (&value!("Zoë's 100%"), &value!("a\nb"), &value!(1))
     );
-    let place = made.header("location").unwrap().to_owned();
-    let read = two.ask(&format!("GET {place}"), "");
+    let location = created.header("location").unwrap().to_owned();
+    let read = two.request(&format!("GET {location}"), "");
     assert_eq!((read.status, read.header("x-app"), json(&read)), (200, Some("two"), note));
 
     let put = |version: i64, title: &str| {
         let body = value!({"title": title, "body": "", "version": version});
-        one.ask(&format!("PUT {place}"), &body.to_string())
+        one.request(&format!("PUT {location}"), &body.to_string())
     };
     let changed = put(1, "changed");
     assert_eq!((changed.status, &json(&changed)["version"]), (200, &value!(2)));
     let late = put(1, "late");
     assert_eq!((late.status, &json(&late)["error"]["code"]), (409, &value!("conflict")));
-    assert_eq!(json(&two.ask(&format!("GET {place}"), ""))["title"], "changed");
+    assert_eq!(json(&two.request(&format!("GET {location}"), ""))["title"], "changed");
 
     for number in 0..7 {
         let body =
             value!({"title": format!("note {number}"), "body": if number == 3 { "50%_off\\" } else { "" }});
-        assert_eq!(one.ask("POST /api/notes", &body.to_string()).status, 201);
+        assert_eq!(one.request("POST /api/notes", &body.to_string()).status, 201);
     }
     let titles = |page: &Value| -> Vec<String> {
         page["notes"]
@@ -62,7 +62,7 @@ fn notebook(url: &str) {
     };
     let (mut pages, mut next) = (Vec::new(), String::new());
     loop {
-        let page = json(&two.ask(&format!("GET /api/notes?limit=3{next}"), ""));
+        let page = json(&two.request(&format!("GET /api/notes?limit=3{next}"), ""));
         pages.push(titles(&page));
         let Some(after) = page["next"].as_str() else { break };
         next = format!("&after={after}");
@@ -71,13 +71,13 @@ fn notebook(url: &str) {
         [&["note 6", "note 5", "note 4"], &["note 3", "note 2", "note 1"], &["note 0", "changed"]];
     assert_eq!(pages, expected);
     for (search, found) in [("NOTE", 7), ("%25_o", 1), ("%25", 1), ("f%5C", 1), ("nowhere", 0), ("_", 1)] {
-        let page = json(&two.ask(&format!("GET /api/notes?q={search}&limit=100"), ""));
+        let page = json(&two.request(&format!("GET /api/notes?q={search}&limit=100"), ""));
         assert_eq!(titles(&page).len(), found, "{search}");
     }
 
-    assert_eq!(two.ask(&format!("DELETE {place}"), "").status, 204);
-    for request in [format!("DELETE {place}"), format!("GET {place}")] {
-        let answer = one.ask(&request, "");
+    assert_eq!(two.request(&format!("DELETE {location}"), "").status, 204);
+    for request in [format!("DELETE {location}"), format!("GET {location}")] {
+        let answer = one.request(&request, "");
         assert_eq!(
             (answer.status, &json(&answer)["error"]["code"]),
             (404, &value!("not_found")),
@@ -97,7 +97,7 @@ fn notebook(url: &str) {
         ("GET /api/notes?limit=many", ""),
         ("GET /api/notes?after=%27", ""),
     ] {
-        let answer = one.ask(request, body);
+        let answer = one.request(request, body);
         assert_eq!(
             (answer.status, &json(&answer)["error"]["code"]),
             (400, &value!("invalid")),
@@ -105,12 +105,12 @@ fn notebook(url: &str) {
         );
     }
     let large = value!({"title": "a", "body": "x".repeat(70_000)}).to_string();
-    assert_eq!(one.ask("POST /api/notes", &large).status, 413);
+    assert_eq!(one.request("POST /api/notes", &large).status, 413);
     for request in ["GET /api/notes/%27%3B", "GET /api/", "GET /nowhere"] {
-        assert_eq!(one.ask(request, "").status, 404, "{request}");
+        assert_eq!(one.request(request, "").status, 404, "{request}");
     }
 
-    let answer = ask(one.addr, "GET /api/notes", &["X-Request-ID: seven"], "").unwrap();
+    let answer = http_request(one.addr, "GET /api/notes", &["X-Request-ID: seven"], "").unwrap();
     assert_eq!(answer.header("x-request-id"), Some("seven"));
-    assert!(one.ask("GET /api/notes", "").header("x-request-id").unwrap().len() > 20);
+    assert!(one.request("GET /api/notes", "").header("x-request-id").unwrap().len() > 20);
 }

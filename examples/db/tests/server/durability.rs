@@ -12,7 +12,7 @@ const ROUNDS: usize = 5;
 const WRITERS: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_sigkill_in_mid_write() {
+async fn acknowledged_commits_survive_sigkill() {
     let mut database = Database::start(&[]);
     database
         .connect()
@@ -53,7 +53,7 @@ async fn what_was_acknowledged_survives_sigkill_in_mid_write() {
         for writer in writers {
             writer.await.unwrap();
         }
-        database.start_again();
+        database.restart();
         let rows = database.connect().await.query("SELECT a FROM n", &[]).await.unwrap();
         let found: HashSet<i64> = rows.iter().map(|row| row.get(0)).collect();
         let acknowledged = acknowledged.lock().unwrap();

@@ -34,7 +34,7 @@ async fn a_running_query_is_cancelled_by_its_key_only() {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_limit_are_told_so() {
+async fn connections_beyond_the_limit_are_refused() {
     let database = Database::start(&["--max-connections", "2"]);
     let (first, _second) = (database.connect().await, database.connect().await);
     let error = crate::connect(database.addr, "app", crate::PASSWORD).await.unwrap_err();
@@ -67,7 +67,7 @@ async fn large_messages_values_and_results_are_refused() {
 }
 
 #[tokio::test]
-async fn statements_that_are_kept_have_a_limit() {
+async fn prepared_statements_are_limited() {
     let database = Database::start(&[]);
     let client = database.connect().await;
     let mut kept = Vec::new();
@@ -84,7 +84,7 @@ async fn statements_that_are_kept_have_a_limit() {
 }
 
 #[tokio::test]
-async fn a_stop_lets_transactions_end_and_tells_the_others() {
+async fn shutdown_waits_for_transactions_and_closes_idle_clients() {
     let mut database = Database::start(&[]);
     let (mut busy, idle) = (database.connect().await, database.connect().await);
     busy.batch_execute("CREATE TABLE n (a BIGINT)").await.unwrap();
@@ -101,7 +101,7 @@ async fn a_stop_lets_transactions_end_and_tells_the_others() {
     let program = &mut database.program;
     assert!(eventually(Duration::from_secs(10), || !program.is_running()));
     assert!(program.wait(Duration::ZERO).unwrap().success());
-    database.start_again();
+    database.restart();
     let rows = database.connect().await.query("SELECT a FROM n", &[]).await.unwrap();
     assert_eq!(rows.len(), 2);
 }

@@ -2,10 +2,10 @@
 //! signals.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod copies;
+mod backup;
+mod clients;
 mod durability;
 mod limits;
-mod outside;
 mod queries;
 mod transactions;
 
@@ -18,25 +18,25 @@ use tokio_postgres::{Client, Config, NoTls};
 
 const PASSWORD: &str = "a password";
 /// Time allowed for the server process to exit.
-const LIMIT: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running server and the directory that holds its database file.
 struct Database {
     program: Proxy,
     addr: SocketAddr,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Database {
     fn start(options: &[&str]) -> Self {
-        let (folder, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
-        Self { program: launch(addr, folder.path(), options), addr, folder }
+        let (dir, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
+        Self { program: launch(addr, dir.path(), options), addr, dir }
     }
 
     /// Waits for the server to exit, then restarts it with the same address and file.
-    fn start_again(&mut self) {
-        self.program.wait(LIMIT).unwrap();
-        self.program = launch(self.addr, self.folder.path(), &[]);
+    fn restart(&mut self) {
+        self.program.wait(EXIT_TIMEOUT).unwrap();
+        self.program = launch(self.addr, self.dir.path(), &[]);
     }
 
     async fn connect(&self) -> Client {

@@ -7,7 +7,7 @@ use tokio_postgres::types::Type;
 const TABLE: &str = "CREATE TABLE t (id BIGINT PRIMARY KEY, name TEXT NOT NULL, score DOUBLE PRECISION, raw BYTEA, good BOOLEAN, small INTEGER)";
 
 #[tokio::test]
-async fn values_come_back_as_they_were_sent() {
+async fn values_round_trip() {
     let database = Database::start(&[]);
     let client = database.connect().await;
     client.batch_execute(TABLE).await.unwrap();
@@ -48,7 +48,7 @@ async fn values_come_back_as_they_were_sent() {
 }
 
 #[tokio::test]
-async fn a_text_of_several_statements_is_one_transaction() {
+async fn multi_statement_query_is_one_transaction() {
     let database = Database::start(&[]);
     let client = database.connect().await;
     let answers = client
@@ -65,7 +65,7 @@ async fn a_text_of_several_statements_is_one_transaction() {
 }
 
 #[tokio::test]
-async fn transactions_keep_or_forget_all() {
+async fn transactions_are_atomic() {
     let database = Database::start(&[]);
     let (mut one, other) = (database.connect().await, database.connect().await);
     one.batch_execute("CREATE TABLE n (a BIGINT PRIMARY KEY)").await.unwrap();
@@ -127,7 +127,7 @@ async fn errors_have_postgresqls_codes() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_or_user_is_told_the_same() {
+async fn wrong_password_and_unknown_user_get_the_same_error() {
     let database = Database::start(&[]);
     for (user, password) in [("app", "wrong"), ("nobody", crate::PASSWORD)] {
         let error = crate::connect(database.addr, user, password).await.unwrap_err();

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio_postgres::SimpleQueryMessage;
 
 #[tokio::test]
-async fn after_an_error_all_is_refused_until_the_transaction_ends() {
+async fn aborted_transaction_rejects_statements_until_it_ends() {
     let database = Database::start(&[]);
     let (one, other) = (database.connect().await, database.connect().await);
     one.batch_execute("CREATE TABLE n (a BIGINT PRIMARY KEY)").await.unwrap();
@@ -26,7 +26,7 @@ async fn after_an_error_all_is_refused_until_the_transaction_ends() {
 }
 
 #[tokio::test]
-async fn begin_and_commit_in_the_middle_of_a_text_divide_it() {
+async fn begin_and_commit_split_a_multi_statement_query() {
     let database = Database::start(&[]);
     let client = database.connect().await;
     let text = "CREATE TABLE n (a BIGINT); INSERT INTO n VALUES (1); BEGIN; INSERT INTO n VALUES (2); COMMIT; \
@@ -41,11 +41,11 @@ async fn begin_and_commit_in_the_middle_of_a_text_divide_it() {
 }
 
 #[tokio::test]
-async fn all_up_to_sync_is_one_transaction() {
+async fn messages_up_to_sync_are_one_transaction() {
     let database = Database::start(&[]);
     let client = database.connect().await;
     client.batch_execute("CREATE TABLE n (a BIGINT PRIMARY KEY)").await.unwrap();
-    let mut raw = Raw::connect(database.addr).await;
+    let mut raw = RawClient::connect(database.addr).await;
     // Message types: `1` `ParseComplete`, `2` `BindComplete`, `C` `CommandComplete`, `E`
     // `ErrorResponse`, `Z` `ReadyForQuery` followed by its status.
     assert_eq!(raw.run(&["INSERT INTO n VALUES (1)", "INSERT INTO n VALUES (2)"]).await, "12C12CZI");
@@ -64,9 +64,9 @@ async fn all_up_to_sync_is_one_transaction() {
 }
 
 /// A client that sends exact message sequences, which drivers do not allow.
-struct Raw(TcpStream);
+struct RawClient(TcpStream);
 
-impl Raw {
+impl RawClient {
     async fn connect(addr: SocketAddr) -> Self {
         use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, ScramSha256};
         use postgres_protocol::message::frontend;

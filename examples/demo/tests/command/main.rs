@@ -8,7 +8,7 @@ fn run(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn help_is_no_error_and_an_unknown_option_is() {
+fn help_succeeds_and_unknown_option_fails() {
     let help = run(&["--help"]);
     assert!(help.status.success() && String::from_utf8_lossy(&help.stdout).contains("--kill NAME"));
     let unknown = run(&["--unknown"]);
@@ -16,7 +16,7 @@ fn help_is_no_error_and_an_unknown_option_is() {
 }
 
 #[test]
-fn a_tier_of_a_demo_that_does_not_run_cannot_be_ended() {
+fn kill_fails_without_a_running_demo() {
     let answer = run(&["--data", "/proc/self", "--kill", "web1"]);
     assert_eq!(answer.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&answer.stderr).contains("no demo runs in /proc/self"));

@@ -4,7 +4,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Bool, Sint};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("add", "number or variable", Sint, Sint, "Adds a number or a variable."),
     converter("and", "number or variable", Sint, Sint, "Binary AND with a number or a variable."),
     converter("bool", "", Sint, Bool, "True unless zero."),

@@ -4,7 +4,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Bin, Bool, Sint, Str};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("aes_cbc_dec", "integer,string,string[,string]", Bin, Bin, "Decrypts with AES-CBC."),
     converter("aes_cbc_enc", "integer,string,string[,string]", Bin, Bin, "Encrypts with AES-CBC."),
     converter("aes_gcm_dec", "integer,string,string,string[,string]", Bin, Bin, "Decrypts with AES-GCM and checks the tag."),

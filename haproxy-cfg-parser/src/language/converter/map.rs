@@ -4,7 +4,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Addr, Sint, Str};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("map", "string[,string]", Str, Str, "Looks up a map file by equal text and gives the value as text."),
     converter("map_beg", "string[,string]", Str, Str, "Looks up a map file by longest prefix and gives the value as text."),
     converter("map_beg_int", "string[,integer]", Str, Sint, "Looks up a map file by longest prefix and gives the value as a number."),

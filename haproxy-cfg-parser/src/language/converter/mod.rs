@@ -41,14 +41,14 @@ const fn converter(
 /// Returns an iterator over all converters.
 pub fn all() -> impl Iterator<Item = &'static Converter> {
     let families = [
-        arithmetic::ROWS,
-        binary::ROWS,
-        text::ROWS,
-        time::ROWS,
-        proxy::ROWS,
-        protocol::ROWS,
-        map::ROWS,
-        table::ROWS,
+        arithmetic::CONVERTERS,
+        binary::CONVERTERS,
+        text::CONVERTERS,
+        time::CONVERTERS,
+        proxy::CONVERTERS,
+        protocol::CONVERTERS,
+        map::CONVERTERS,
+        table::CONVERTERS,
     ];
     families.into_iter().flatten()
 }

@@ -4,7 +4,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Addr, Any, Bin, Bool, Sint, Str};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("eth.data", "", Bin, Bin, "What follows an Ethernet header."),
     converter("eth.dst", "", Bin, Bin, "The destination of an Ethernet header."),
     converter("eth.hdr", "", Bin, Bin, "The Ethernet header."),

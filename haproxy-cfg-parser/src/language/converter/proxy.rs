@@ -5,7 +5,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Addr, Any, Bool, Sint, Str};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("capture-req", "integer", Str, Str, "Stores into a request capture slot."),
     converter("capture-res", "integer", Str, Str, "Stores into a response capture slot."),
     converter("debug", "[string,string]", Any, Any, "Sends the sample to a debugging sink and passes it on."),

@@ -4,7 +4,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Any, Bool, Sint};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("in_table", "table", Any, Bool, "True if the key is in the table."),
     converter("table_bytes_in_rate", "table", Any, Sint, "Bytes per period received from the key, looked up in a stick table."),
     converter("table_bytes_out_rate", "table", Any, Sint, "Bytes per period sent to the key, looked up in a stick table."),

@@ -4,7 +4,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Any, Bin, Bool, Sint, Str};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("add_item", "string,string[,string]", Str, Str, "Appends an item to a delimited list."),
     converter("concat", "[string,string,string]", Str, Str, "Appends a text, a variable and a text."),
     converter("cut_crlf", "", Str, Str, "Cuts at the first CR or LF."),

@@ -4,7 +4,7 @@ use super::{Converter, converter};
 use crate::language::Type::{Sint, Str};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Converter] = &[
+pub(super) const CONVERTERS: &[Converter] = &[
     converter("date", "", Str, Sint, "Text of an HTTP date as seconds since 1970."),
     converter("http_date", "[integer,string]", Sint, Str, "A time as an HTTP date."),
     converter("ltime", "string[,integer]", Sint, Str, "Seconds since 1970 as local time in a strftime format."),

@@ -5,7 +5,7 @@ use crate::language::Type::{Any, Bool, Sint};
 use crate::language::reach::{ALWAYS, CONNECTION};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Fetch] = &[
+pub(super) const FETCHES: &[Fetch] = &[
     fetch("sc0_bytes_in_rate", "[table]", Sint, ALWAYS, "Bytes per period received from the tracked key, in counter 0."),
     fetch("sc0_bytes_out_rate", "[table]", Sint, ALWAYS, "Bytes per period sent to the tracked key, in counter 0."),
     fetch("sc0_clr_gpc0", "[table]", Sint, ALWAYS, "Clears the first general purpose counter and gives its value before, in counter 0."),

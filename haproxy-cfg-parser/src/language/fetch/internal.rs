@@ -8,7 +8,7 @@ use crate::language::reach::{
 };
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Fetch] = &[
+pub(super) const FETCHES: &[Fetch] = &[
     fetch("accept_date", "[string]", Sint, CONNECTION, "When the connection was accepted, in seconds since 1970 or the unit asked for."),
     fetch("acl", "string[,string,string,string,string,string,string,string,string,string,string,string]", Bool, CONSTANT, "True if all the named ACLs hold; a leading ! negates one."),
     fetch("act_conn", "", Sint, CONSTANT, "Connections open in the whole process."),

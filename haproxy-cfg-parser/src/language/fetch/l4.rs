@@ -5,7 +5,7 @@ use crate::language::Type::{Addr, Bin, Bool, Sint, Str};
 use crate::language::reach::{ALWAYS, BACKEND, CONNECTION, CONNECTION_TLS, FRONTEND, SERVER, SERVER_SIDE};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Fetch] = &[
+pub(super) const FETCHES: &[Fetch] = &[
     fetch("bc_be_queue", "", Sint, SERVER_SIDE, "Requests ahead in the backend's queue when this one entered it."),
     fetch("bc_dst", "", Addr, SERVER_SIDE, "The address that the server side connects to."),
     fetch("bc_dst_port", "", Sint, SERVER_SIDE, "The port that the server side connects to."),

@@ -5,7 +5,7 @@ use crate::language::Type::{Bin, Bool, Sint, Str};
 use crate::language::reach::{CONNECTION_TLS, SERVER_SIDE};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Fetch] = &[
+pub(super) const FETCHES: &[Fetch] = &[
     fetch("ssl_bc", "", Bool, SERVER_SIDE, "True if the server's connection uses TLS."),
     fetch("ssl_bc_alg_keysize", "", Sint, SERVER_SIDE, "The key size of the cipher of the server's TLS connection."),
     fetch("ssl_bc_alpn", "", Str, SERVER_SIDE, "The protocol negotiated by ALPN of the server's TLS connection."),

@@ -5,7 +5,7 @@ use crate::language::Type::{Bin, Bool, Sint, Str};
 use crate::language::reach::{BUFFER, CONNECTION, FORWARDED, REQUEST, RESPONSE, TRANSACTION};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Fetch] = &[
+pub(super) const FETCHES: &[Fetch] = &[
     fetch("distcc_body", "string[,integer]", Bin, BUFFER, "The body of a distcc message by token."),
     fetch("distcc_param", "string[,integer]", Sint, BUFFER, "The number after a distcc token."),
     fetch("payload", "integer,integer", Bin, BUFFER, "Bytes of the buffer from an offset."),

@@ -5,7 +5,7 @@ use crate::language::Type::{Addr, Bin, Bool, Ipv4, Meth, Sint, Str};
 use crate::language::reach::{BUFFER, REQUEST, RESPONSE, SERVER, SERVER_SIDE, TRANSACTION};
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Fetch] = &[
+pub(super) const FETCHES: &[Fetch] = &[
     fetch("base", "", Str, REQUEST, "Host and path, without the query."),
     fetch("base32", "", Sint, REQUEST, "A 32-bit hash of host and path."),
     fetch("base32+src", "", Bin, REQUEST, "A hash of host and path followed by the client's address."),

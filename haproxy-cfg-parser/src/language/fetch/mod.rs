@@ -32,7 +32,9 @@ const fn fetch(name: &'static str, args: &'static str, output: Type, reach: u32,
 
 /// Returns an iterator over all sample fetches.
 pub fn all() -> impl Iterator<Item = &'static Fetch> {
-    [internal::ROWS, l4::ROWS, counters::ROWS, l5::ROWS, l6::ROWS, l7::ROWS].into_iter().flatten()
+    [internal::FETCHES, l4::FETCHES, counters::FETCHES, l5::FETCHES, l6::FETCHES, l7::FETCHES]
+        .into_iter()
+        .flatten()
 }
 
 /// Looks up a sample fetch by name.

@@ -1,10 +1,10 @@
 //! Actions that are only allowed in HTTP rule sets.
 
-use super::{AFTER, HTTP, REQUEST, RESPONSE, Row, action};
+use super::{AFTER, ActionSpec, HTTP, REQUEST, RESPONSE, action};
 use crate::rule::*;
 
 #[rustfmt::skip]
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ACTION_SPECS: &[ActionSpec] = &[
     action("add-acl", REQUEST | RESPONSE, "(FILE) FORMAT", map_key, "Adds a pattern to an ACL's file.", "add-acl(f) x"),
     action("add-header", HTTP, "NAME FORMAT", add_header, "Adds a header line.", "add-header X-A b"),
     action("add-headers-bin", HTTP, "EXPR [prefix TEXT]", bin_headers, "Adds headers from their binary form.", "add-headers-bin var(txn.h)"),
@@ -27,7 +27,7 @@ pub(super) const ROWS: &[Row] = &[
     action("replace-pathq", REQUEST, "REGEX FORMAT", replace_message, "Rewrites path and query.", "replace-pathq (.*) /x"),
     action("replace-uri", REQUEST, "REGEX FORMAT", replace_message, "Rewrites the URI.", "replace-uri (.*) /x"),
     action("replace-value", HTTP, "NAME REGEX FORMAT", replace_header, "Rewrites each value of a header.", "replace-value X-A (.*) x"),
-    action("return", REQUEST | RESPONSE, "[status N] [REPLY]", give_back, "Answers by itself.", "return status 200 content-type text/plain string ok"),
+    action("return", REQUEST | RESPONSE, "[status N] [REPLY]", return_reply, "Answers by itself.", "return status 200 content-type text/plain string ok"),
     action("set-header", HTTP, "NAME FORMAT", add_header, "Replaces a header.", "set-header X-A b"),
     action("set-headers-bin", HTTP, "EXPR [prefix TEXT]", bin_headers, "Replaces headers from their binary form.", "set-headers-bin var(txn.h)"),
     action("set-map", HTTP, "(FILE) KEY VALUE", map_key_value, "Sets an entry of a map.", "set-map(f) k v"),

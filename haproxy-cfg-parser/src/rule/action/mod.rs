@@ -63,7 +63,7 @@ impl Ruleset {
 const CONNECTION: u8 = Ruleset::TcpConnection.bit();
 const SESSION: u8 = Ruleset::TcpSession.bit();
 const CONTENT: u8 = Ruleset::TcpContent.bit();
-const ANSWER: u8 = Ruleset::TcpResponse.bit();
+const TCP_RESPONSE: u8 = Ruleset::TcpResponse.bit();
 const TCP: u8 = CONNECTION | SESSION | CONTENT;
 const REQUEST: u8 = Ruleset::HttpRequest.bit();
 const RESPONSE: u8 = Ruleset::HttpResponse.bit();
@@ -73,7 +73,7 @@ const HTTP: u8 = REQUEST | RESPONSE | AFTER;
 type Parse = fn(&mut Reader<'_, '_, '_>) -> Result<Vec<ActionArg>, String>;
 
 /// Table entry for an action, with the mask of the rule sets that allow it.
-struct Row {
+struct ActionSpec {
     name: &'static str,
     rulesets: u8,
     usage: &'static str,
@@ -89,8 +89,8 @@ const fn action(
     parse: Parse,
     doc: &'static str,
     example: &'static str,
-) -> Row {
-    Row { name, rulesets, usage, parse, doc, example }
+) -> ActionSpec {
+    ActionSpec { name, rulesets, usage, parse, doc, example }
 }
 
 /// Description of an action in one particular rule set.
@@ -113,7 +113,7 @@ pub struct Action {
 }
 
 static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
-    let rows = [shared::ROWS, http::ROWS, connection::ROWS].into_iter().flatten();
+    let rows = [shared::ACTION_SPECS, http::ACTION_SPECS, connection::ACTION_SPECS].into_iter().flatten();
     rows.flat_map(|row| {
         let rulesets = Ruleset::ALL.into_iter().filter(|ruleset| row.rulesets & ruleset.bit() != 0);
         rulesets.map(|ruleset| Action {

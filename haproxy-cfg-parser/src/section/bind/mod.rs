@@ -16,28 +16,28 @@ use std::sync::LazyLock;
 pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(1);
     if text.is_empty() {
-        cx.unbound.insert(draft.proxy.name.clone());
-        cx.wrong(
+        cx.invalid_bind_proxies.insert(draft.proxy.name.clone());
+        cx.error(
             args,
             0,
             "'bind' expects {<path>|[addr1]:port1[-end1]}{,[addr]:port[-end]}... as arguments.",
         );
         return;
     }
-    cx.unbound.insert(draft.proxy.name.clone());
+    cx.invalid_bind_proxies.insert(draft.proxy.name.clone());
     let Some(addresses) = addresses(cx, args, "'bind'", text) else { return };
-    cx.unbound.remove(&draft.proxy.name);
+    cx.invalid_bind_proxies.remove(&draft.proxy.name);
     let mut options = BindOptions::default();
     let label = format!("'bind {text}' in section '{}'", draft.kind());
     self::options(cx, args, 2, &label, &mut options);
-    if !is_reversed(cx, args, &label, &addresses, &options) {
+    if !check_reverse_http(cx, args, &label, &addresses, &options) {
         return;
     }
     if let Some(id) = options.id {
         let (other, place) = draft.bind_ids.entry(id).or_insert_with(|| (text.to_owned(), cx.place.clone()));
         if *place != cx.place {
             let message = format!("{label} : 'id' : custom id {id} already used at {place} ('bind {other}')");
-            cx.wrong(args, 1, message);
+            cx.error(args, 1, message);
         }
     }
     draft.proxy.binds.push(Bind { addresses, options, place: cx.place.clone() });
@@ -45,7 +45,7 @@ pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 /// Validates the reverse HTTP (`rhttp@`) settings of a `bind` line, if any. Returns false after
 /// reporting an error.
-fn is_reversed(
+fn check_reverse_http(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
     label: &str,
@@ -56,12 +56,12 @@ fn is_reversed(
         addresses.iter().find(|(address, _)| matches!(address, Address::Other(kind, _) if kind == "rhttp"));
     let Some((_, text)) = reversed else {
         if options.nbconn.is_some() {
-            cx.wrong(args, 1, format!("{label} : 'nbconn' : only valid for reverse HTTP listeners."));
+            cx.error(args, 1, format!("{label} : 'nbconn' : only valid for reverse HTTP listeners."));
         }
         return options.nbconn.is_none();
     };
     if !cx.experimental() {
-        cx.wrong(args, 1, format!("'bind' : Address '{text}' is experimental, must be allowed via a global 'expose-experimental-directives'"));
+        cx.error(args, 1, format!("'bind' : Address '{text}' is experimental, must be allowed via a global 'expose-experimental-directives'"));
         return false;
     }
     let refused = [
@@ -71,7 +71,7 @@ fn is_reversed(
     ];
     let refused = refused.into_iter().find(|(_, is_set)| *is_set);
     if let Some((name, _)) = refused {
-        cx.wrong(args, 1, format!("{label} : '{name}' option is not accepted for reverse HTTP"));
+        cx.error(args, 1, format!("{label} : '{name}' option is not accepted for reverse HTTP"));
     }
     refused.is_none()
 }
@@ -90,7 +90,7 @@ pub(crate) fn addresses(
     let parts = text.strip_suffix(',').filter(|parts| !parts.is_empty()).unwrap_or(text);
     for part in parts.split(',') {
         if value::is_datagram(part) {
-            cx.wrong(args, index, format!("{label} : dgram-type address not acceptable in '{part}'"));
+            cx.error(args, index, format!("{label} : dgram-type address not acceptable in '{part}'"));
             return None;
         }
         match value::address(part, &cx.env) {
@@ -99,20 +99,20 @@ pub(crate) fn addresses(
                     true => "invalid port '0'".to_owned(),
                     false => format!("missing port specification in '{part}'"),
                 };
-                cx.wrong(args, index, format!("{label} : {text}"));
+                cx.error(args, index, format!("{label} : {text}"));
                 return None;
             }
             Ok(Address::Inet { offset: Some(_), .. }) => {
-                cx.wrong(args, index, format!("{label} : port offset not permitted here in '{part}'"));
+                cx.error(args, index, format!("{label} : port offset not permitted here in '{part}'"));
                 return None;
             }
             Ok(Address::Inet { host: Host::Name(host), .. }) if !cx.resolves(&host) => {
-                cx.wrong(args, index, format!("{label} : invalid address: '{host}' in '{part}'"));
+                cx.error(args, index, format!("{label} : invalid address: '{host}' in '{part}'"));
                 return None;
             }
             Ok(address) => list.push((address, part.to_owned())),
             Err(error) => {
-                cx.wrong(args, index, format!("{label} : {error}"));
+                cx.error(args, index, format!("{label} : {error}"));
                 return None;
             }
         }
@@ -123,7 +123,7 @@ pub(crate) fn addresses(
 /// Parses `bind` options from word `at` to the end of the line.
 pub(crate) fn options(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, label: &str, options: &mut BindOptions) {
     static INDEX: LazyLock<HashMap<&str, &table::BindOption>> =
-        LazyLock::new(|| table::ROWS.iter().map(|row| (row.name, row)).collect());
+        LazyLock::new(|| table::OPTIONS.iter().map(|row| (row.name, row)).collect());
     // HAProxy words the errors of `stats socket` differently from those of `bind`.
     let bind = !label.starts_with("'stats");
     let mut index = at;
@@ -136,10 +136,10 @@ pub(crate) fn options(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, label: &str, 
             let hint =
                 best.map_or_else(|| ".".to_owned(), |best| format!("{start} you mean '{best}' maybe ?"));
             let colon = if bind { ":" } else { " :" };
-            cx.wrong(args, index, format!("{label}{colon} unknown keyword '{word}'{hint}"));
+            cx.error(args, index, format!("{label}{colon} unknown keyword '{word}'{hint}"));
             return;
         };
-        cx.uses(Class::Bind, row.name);
+        cx.record_use(Class::Bind, row.name);
         let done = match row.name {
             "process" => process::process(cx, args, index, label, options),
             _ => (row.parse)(cx, options, row.name, args.get(index + 1)),
@@ -149,7 +149,7 @@ pub(crate) fn options(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, label: &str, 
                 true => format!("{label} : {reason}"),
                 false => format!("{label} : '{reason}'"),
             };
-            cx.wrong(args, index, text);
+            cx.error(args, index, text);
             return;
         }
         index += 1 + row.args;

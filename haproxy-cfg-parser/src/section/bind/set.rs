@@ -2,24 +2,24 @@
 
 use crate::context::Cx;
 use crate::model::{BindOptions, Level};
-use crate::section::server::protocol::known;
+use crate::section::server::protocol::check_protocol;
 use crate::value;
 
 /// Parser of a `bind` option; receives the option's name and the word that follows it.
 pub(crate) type Parse = fn(&mut Cx<'_>, &mut BindOptions, &'static str, &str) -> Result<(), String>;
 
-type Done = Result<(), String>;
+type OptionResult = Result<(), String>;
 
 fn text(value: &str, name: &str, what: &str) -> Result<String, String> {
     if value.is_empty() { Err(format!("'{name}' : missing {what}")) } else { Ok(value.into()) }
 }
 
-pub(crate) fn name(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn name(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
     bind.name = Some(text(value, name, "name")?);
     Ok(())
 }
 
-pub(crate) fn id(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> Done {
+pub(crate) fn id(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> OptionResult {
     let id: u32 =
         value.parse().map_err(|_| format!("'id' : expects an integer argument, found '{value}'"))?;
     if id == 0 {
@@ -29,7 +29,12 @@ pub(crate) fn id(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value:
     Ok(())
 }
 
-pub(crate) fn maxconn(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn maxconn(
+    _: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     let number = value::lenient_integer(&text(value, name, "value")?);
     if number < 0 {
         return Err(format!("'maxconn' : invalid value {number}, must be >= 0"));
@@ -38,7 +43,12 @@ pub(crate) fn maxconn(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str
     Ok(())
 }
 
-pub(crate) fn nbconn(cx: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn nbconn(
+    cx: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     if !cx.experimental() {
         return Err(format!(
             "'{name}' is experimental, must be allowed via a global 'expose-experimental-directives'"
@@ -50,7 +60,12 @@ pub(crate) fn nbconn(cx: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str
     Ok(())
 }
 
-pub(crate) fn backlog(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn backlog(
+    _: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     let number = value::lenient_integer(&text(value, name, "value")?);
     bind.backlog =
         Some(u32::try_from(number).map_err(|_| format!("'backlog' : invalid value {number}, must be > 0"))?);
@@ -62,7 +77,7 @@ pub(crate) fn accept_netscaler(
     bind: &mut BindOptions,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     let number = value::lenient_integer(&text(value, name, "value")?);
     // The magic number is truncated to its low 32 bits.
     bind.accept_netscaler = match number as u32 {
@@ -73,12 +88,17 @@ pub(crate) fn accept_netscaler(
     Ok(())
 }
 
-pub(crate) fn interface(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn interface(
+    _: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     bind.interface = Some(text(value, name, "interface name")?);
     Ok(())
 }
 
-pub(crate) fn mode(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> Done {
+pub(crate) fn mode(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> OptionResult {
     let mode = u32::from_str_radix(value, 8).ok().filter(|mode| *mode <= 0o7777);
     let mode =
         mode.ok_or_else(|| format!("'mode' : missing or invalid mode '{value}' (octal integer expected)"))?;
@@ -86,27 +106,27 @@ pub(crate) fn mode(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, valu
     Ok(())
 }
 
-pub(crate) fn user(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn user(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
     bind.user = Some(text(value, name, "user name")?);
     Ok(())
 }
 
-pub(crate) fn group(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn group(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
     bind.group = Some(text(value, name, "group name")?);
     Ok(())
 }
 
-pub(crate) fn uid(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn uid(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
     bind.uid = Some(value::lenient_integer(&text(value, name, "value")?) as u32);
     Ok(())
 }
 
-pub(crate) fn gid(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn gid(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
     bind.gid = Some(value::lenient_integer(&text(value, name, "value")?) as u32);
     Ok(())
 }
 
-pub(crate) fn nice(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn nice(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
     let number = value::lenient_integer(&text(value, name, "value")?);
     if !(-1024..=1024).contains(&number) {
         return Err(format!("'nice' : invalid value {number}, allowed range is -1024..1024"));
@@ -115,7 +135,7 @@ pub(crate) fn nice(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, v
     Ok(())
 }
 
-pub(crate) fn mss(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn mss(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
     let number = value::lenient_integer(&text(value, name, "MSS value")?);
     if number == 0 || number.abs() > 65535 {
         return Err("'mss' : expects an MSS with and absolute value between 1 and 65535".into());
@@ -124,14 +144,19 @@ pub(crate) fn mss(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, va
     Ok(())
 }
 
-pub(crate) fn tcp_ut(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
+pub(crate) fn tcp_ut(
+    _: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     let time = value::time(&text(value, name, "TCP User Timeout value")?, "ms");
     let time = time.map_err(|_| "'tcp-ut' : expects a positive delay in milliseconds".to_owned())?;
     bind.tcp_user_timeout = Some(time.as_millis() as u64);
     Ok(())
 }
 
-pub(crate) fn level(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> Done {
+pub(crate) fn level(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> OptionResult {
     bind.level = Some(match value {
         "user" => Level::User,
         "operator" => Level::Operator,
@@ -141,7 +166,12 @@ pub(crate) fn level(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, val
     Ok(())
 }
 
-pub(crate) fn expose_fd(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> Done {
+pub(crate) fn expose_fd(
+    _: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    _: &'static str,
+    value: &str,
+) -> OptionResult {
     if value != "listeners" {
         return Err(format!("'expose-fd' only supports 'listeners' (got '{value}')"));
     }
@@ -149,12 +179,22 @@ pub(crate) fn expose_fd(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str,
     Ok(())
 }
 
-pub(crate) fn cluster_write(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, _: &str) -> Done {
+pub(crate) fn cluster_write(
+    _: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    _: &'static str,
+    _: &str,
+) -> OptionResult {
     bind.cluster_write = true;
     Ok(())
 }
 
-pub(crate) fn severity_output(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> Done {
+pub(crate) fn severity_output(
+    _: &mut Cx<'_>,
+    bind: &mut BindOptions,
+    _: &'static str,
+    value: &str,
+) -> OptionResult {
     let known = ["none", "number", "string"].into_iter().find(|known| *known == value);
     bind.severity_output = Some(known.ok_or_else(|| {
         format!("'severity-output' only supports 'none', 'number', and 'string' (got '{value}')")
@@ -162,7 +202,7 @@ pub(crate) fn severity_output(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'stati
     Ok(())
 }
 
-pub(crate) fn shards(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> Done {
+pub(crate) fn shards(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> OptionResult {
     if !matches!(value, "by-thread" | "by-group") {
         let number = value::lenient_integer(value);
         if !(1..=4096).contains(&number) {
@@ -173,7 +213,7 @@ pub(crate) fn shards(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, va
     Ok(())
 }
 
-pub(crate) fn thread(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> Done {
+pub(crate) fn thread(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, value: &str) -> OptionResult {
     let part = |part: &str| {
         matches!(part, "all" | "odd" | "even")
             || part.split('-').all(|end| end.is_empty() || end.parse::<u32>().is_ok())
@@ -185,15 +225,15 @@ pub(crate) fn thread(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, va
     Ok(())
 }
 
-pub(crate) fn proto(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> Done {
-    known(name, value)?;
+pub(crate) fn proto(_: &mut Cx<'_>, bind: &mut BindOptions, name: &'static str, value: &str) -> OptionResult {
+    check_protocol(name, value)?;
     bind.others.push((name, vec![value.into()]));
     Ok(())
 }
 
 macro_rules! flags {
     ($($name:ident),*) => {
-        $(pub(crate) fn $name(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, _: &str) -> Done {
+        $(pub(crate) fn $name(_: &mut Cx<'_>, bind: &mut BindOptions, _: &'static str, _: &str) -> OptionResult {
             bind.$name = true;
             Ok(())
         })*

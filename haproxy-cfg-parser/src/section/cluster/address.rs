@@ -11,34 +11,35 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(1);
     let (ip, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
     let Ok(ip) = ip.parse::<IpAddr>() else {
-        cx.wrong(
+        cx.error(
             args,
             1,
             format!("'virtual-ip' expects an IP address, maybe with a prefix (192.0.2.1/24), not '{text}'."),
         );
         return;
     };
-    let whole = if ip.is_ipv4() { 32 } else { 128 };
-    let Some(prefix) =
-        bits.map_or(Some(whole), |bits| bits.parse().ok()).filter(|bits| (1..=whole).contains(bits))
+    let max_prefix = if ip.is_ipv4() { 32 } else { 128 };
+    let Some(prefix) = bits
+        .map_or(Some(max_prefix), |bits| bits.parse().ok())
+        .filter(|bits| (1..=max_prefix).contains(bits))
     else {
-        cx.wrong(args, 1, format!("'virtual-ip {text}' : the prefix must be between 1 and {whole}."));
+        cx.error(args, 1, format!("'virtual-ip {text}' : the prefix must be between 1 and {max_prefix}."));
         return;
     };
     if ip.is_unspecified() || ip.is_multicast() {
-        cx.wrong(args, 1, format!("'virtual-ip {text}' : no node can hold this address."));
+        cx.error(args, 1, format!("'virtual-ip {text}' : no node can hold this address."));
         return;
     }
     let (holding, last) = match (args.get(2), args.get(3)) {
         ("bind-only", _) => (Holding::BindOnly, 2),
         // The kernel limits interface names to 15 bytes.
         ("interface", name) if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) => {
-            cx.wrong(args, 3, format!("'virtual-ip {text}' : '{name}' is no name of an interface."));
+            cx.error(args, 3, format!("'virtual-ip {text}' : '{name}' is no name of an interface."));
             return;
         }
         ("interface", name) => (Holding::Interface(name.to_owned()), 3),
         (other, _) => {
-            cx.wrong(
+            cx.error(
                 args,
                 2,
                 format!("'virtual-ip {text}' expects 'interface <name>' or 'bind-only' after the address, not '{other}'."),
@@ -46,10 +47,10 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             return;
         }
     };
-    let Some((with, preferred)) = company(cx, args, last + 1) else { return };
+    let Some((with, preferred)) = placement_clause(cx, args, last + 1) else { return };
     if let Some(other) = draft.cluster.addresses.iter().find(|other| other.ip == ip) {
         let there = other.place.clone();
-        cx.wrong(args, 1, format!("'virtual-ip {text}' stands at {there} already."));
+        cx.error(args, 1, format!("'virtual-ip {text}' stands at {there} already."));
         return;
     }
     let place = cx.place.clone();
@@ -58,13 +59,13 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 /// Parses the optional `with IP` or `prefer NODE...` clause at word `at`. Returns `None` after
 /// reporting an error.
-fn company(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<(Option<IpAddr>, Vec<String>)> {
+fn placement_clause(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<(Option<IpAddr>, Vec<String>)> {
     let text = args.get(1);
     match args.get(at) {
         "" => Some((None, Vec::new())),
         "with" => {
             let Ok(with) = args.get(at + 1).parse() else {
-                cx.wrong(
+                cx.error(
                     args,
                     at + 1,
                     format!("'virtual-ip {text}' : 'with' expects the address of another line."),
@@ -77,14 +78,14 @@ fn company(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<(Option<IpAddr
         "prefer" => {
             let text =
                 format!("'virtual-ip {text}' : 'prefer' expects the names of nodes, the best one first.");
-            cx.wrong(args, at, text);
+            cx.error(args, at, text);
             None
         }
         other => {
             let text = format!(
                 "'virtual-ip {text}' : unexpected '{other}', where only 'with' or 'prefer' may stand."
             );
-            cx.wrong(args, at, text);
+            cx.error(args, at, text);
             None
         }
     }

@@ -14,14 +14,15 @@ pub(crate) use address::virtual_ip;
 
 /// Default `election-timeout`. In measurements, these values replace a failed leader in about half
 /// a second.
-const ELECTION: (Duration, Duration) = (Duration::from_millis(75), Duration::from_millis(300));
+const DEFAULT_ELECTION_TIMEOUT: (Duration, Duration) =
+    (Duration::from_millis(75), Duration::from_millis(300));
 /// Default timeout of the `notify` command.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Default interval between runs of a `track-script`.
 const SCRIPT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of `track-script` lines; each script needs its own thread.
-const MOST_SCRIPTS: usize = 16;
+const MAX_SCRIPTS: usize = 16;
 
 /// A `cluster` section that is still being parsed.
 pub(crate) struct Draft {
@@ -35,17 +36,17 @@ pub(crate) struct Draft {
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
     let name = args.get(1);
     if name.is_empty() {
-        cx.wrong(args, 0, "missing name for cluster section.");
+        cx.error(args, 0, "missing name for cluster section.");
         return None;
     }
-    if let Some(c) = forbidden(name) {
-        cx.wrong(args, 1, format!("character '{c}' is not permitted in 'cluster' name '{name}'."));
+    if let Some(c) = invalid_cluster_name_char(name) {
+        cx.error(args, 1, format!("character '{c}' is not permitted in 'cluster' name '{name}'."));
         return None;
     }
     cx.too_many(args, 1);
     if let Some(other) = &cx.config.cluster {
         let there = other.place.clone();
-        cx.wrong(args, 0, format!("a process is a node of one cluster only, and {there} has one already."));
+        cx.error(args, 0, format!("a process is a node of one cluster only, and {there} has one already."));
         return None;
     }
     let cluster = Cluster {
@@ -57,7 +58,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
         data_dir: String::new(),
         bind: None,
         trust: None,
-        election: ELECTION,
+        election: DEFAULT_ELECTION_TIMEOUT,
         heartbeat: Duration::ZERO,
         guard: Guard::default(),
         preferred: Vec::new(),
@@ -73,13 +74,13 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
 /// Parses a line of the `cluster` section.
 pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);
-    match table::ROWS.iter().find(|row| row.name == word) {
+    match table::KEYWORDS.iter().find(|row| row.name == word) {
         Some(row) => {
-            cx.uses(Class::Keyword, row.name);
+            cx.record_use(Class::Keyword, row.name);
             (row.parse)(cx, draft, args);
         }
         None => {
-            let best = suggest::closest(word, table::ROWS.iter().map(|row| row.name));
+            let best = suggest::closest(word, table::KEYWORDS.iter().map(|row| row.name));
             super::other::unknown(cx, args, "cluster", best);
         }
     }
@@ -89,13 +90,13 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(super) fn close(cx: &mut Cx<'_>, mut draft: Draft) {
     let (shortest, longest) = draft.cluster.election;
     draft.cluster.heartbeat = draft.heartbeat.unwrap_or((longest / 6).min(shortest * 2 / 3));
-    for finding in check::check(&draft.cluster) {
-        cx.push(finding);
+    for diagnostic in check::check(&draft.cluster) {
+        cx.push(diagnostic);
     }
     cx.config.cluster = Some(draft.cluster);
 }
 
-fn forbidden(name: &str) -> Option<char> {
+fn invalid_cluster_name_char(name: &str) -> Option<char> {
     name.chars().find(|c| !c.is_ascii_alphanumeric() && !"._-".contains(*c))
 }
 
@@ -119,17 +120,17 @@ fn node_address(text: &str) -> Result<SocketAddr, String> {
 pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
     if text.is_empty() {
-        cx.wrong(args, 0, "'node' expects <name> and <ip>:<port> as arguments.");
+        cx.error(args, 0, "'node' expects <name> and <ip>:<port> as arguments.");
         return;
     }
-    if let Some(c) = forbidden(name) {
-        cx.wrong(args, 1, format!("character '{c}' is not permitted in node name '{name}'."));
+    if let Some(c) = invalid_cluster_name_char(name) {
+        cx.error(args, 1, format!("character '{c}' is not permitted in node name '{name}'."));
         return;
     }
     let address = match node_address(text) {
         Ok(address) => address,
         Err(reason) => {
-            cx.wrong(args, 2, format!("'node {name}' : {reason}"));
+            cx.error(args, 2, format!("'node {name}' : {reason}"));
             return;
         }
     };
@@ -137,7 +138,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         "" => false,
         "witness" => true,
         other => {
-            cx.wrong(
+            cx.error(
                 args,
                 3,
                 format!("'node {name}' : unknown keyword '{other}'; only 'witness' may stand here."),
@@ -152,17 +153,17 @@ pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if let Some(other) = known {
         let what = if other.name == name { "name" } else { "address" };
         let there = other.place.clone();
-        cx.wrong(args, 1, format!("'node {name}' has the {what} of the node at {there}."));
+        cx.error(args, 1, format!("'node {name}' has the {what} of the node at {there}."));
         return;
     }
     draft.cluster.nodes.push(Node { name: name.to_owned(), address, witness, place: cx.place.clone() });
 }
 
 /// Returns the keyword's single argument, or reports an error if there is not exactly one.
-fn only<'a>(cx: &mut Cx<'_>, args: &Args<'a>, what: &str) -> Option<&'a str> {
+fn single_argument<'a>(cx: &mut Cx<'_>, args: &Args<'a>, what: &str) -> Option<&'a str> {
     let text = args.get(1);
     if text.is_empty() {
-        cx.wrong(args, 0, format!("'{}' expects {what} as argument.", args.get(0)));
+        cx.error(args, 0, format!("'{}' expects {what} as argument.", args.get(0)));
         return None;
     }
     (!cx.too_many(args, 1)).then_some(text)
@@ -170,17 +171,17 @@ fn only<'a>(cx: &mut Cx<'_>, args: &Args<'a>, what: &str) -> Option<&'a str> {
 
 /// Parses `data-dir DIR`.
 pub(crate) fn data_dir(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if let Some(folder) = only(cx, args, "a folder") {
+    if let Some(folder) = single_argument(cx, args, "a folder") {
         draft.cluster.data_dir = folder.to_owned();
     }
 }
 
 /// Parses `bind IP:PORT`.
 pub(crate) fn bind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let Some(text) = only(cx, args, "<ip>:<port>") else { return };
+    let Some(text) = single_argument(cx, args, "<ip>:<port>") else { return };
     match text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0) {
         Some(address) => draft.cluster.bind = Some(address),
-        None => cx.wrong(args, 1, format!("'bind {text}' : expects one IP address with a port.")),
+        None => cx.error(args, 1, format!("'bind {text}' : expects one IP address with a port.")),
     }
 }
 
@@ -189,7 +190,7 @@ pub(crate) fn certificate(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (one, other) = if args.get(0) == "crt" { ("crt", "ca-file") } else { ("ca-file", "crt") };
     let (first, second) = (args.get(1), args.get(3));
     if first.is_empty() || args.get(2) != other || second.is_empty() {
-        cx.wrong(args, 0, format!("'{one}' expects a file, then '{other}' and its file, on the same line."));
+        cx.error(args, 0, format!("'{one}' expects a file, then '{other}' and its file, on the same line."));
         return;
     }
     if cx.too_many(args, 3) {
@@ -201,14 +202,14 @@ pub(crate) fn certificate(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 /// Parses `secret-file FILE`.
 pub(crate) fn secret(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if let Some(file) = only(cx, args, "a file") {
+    if let Some(file) = single_argument(cx, args, "a file") {
         trust(cx, draft, args, Trust::Secret(file.to_owned()));
     }
 }
 
 fn trust(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, trust: Trust) {
     if draft.cluster.trust.is_some() {
-        cx.wrong(
+        cx.error(
             args,
             0,
             "nodes know each other either by 'crt' and 'ca-file' or by one 'secret-file', said once.",
@@ -221,7 +222,7 @@ fn trust(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, trust: Trust) {
 /// Parses `election-timeout MIN MAX`.
 pub(crate) fn election(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(
+        cx.error(
             args,
             0,
             "'election-timeout' expects the shortest and the longest wait, two times, as arguments.",
@@ -239,44 +240,44 @@ pub(crate) fn election(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 /// Parses `heartbeat TIME`.
 pub(crate) fn heartbeat(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if only(cx, args, "a time").is_some() {
+    if single_argument(cx, args, "a time").is_some() {
         draft.heartbeat = cx.time(args, 1, "ms", "'heartbeat'").or(draft.heartbeat);
     }
 }
 
 /// Parses `guard kernel|weak`.
 pub(crate) fn guard(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    match only(cx, args, "'kernel' or 'weak'") {
+    match single_argument(cx, args, "'kernel' or 'weak'") {
         Some("kernel") => draft.cluster.guard = Guard::Kernel,
         Some("weak") => draft.cluster.guard = Guard::Weak,
-        Some(other) => cx.wrong(args, 1, format!("'guard' expects 'kernel' or 'weak', not '{other}'.")),
+        Some(other) => cx.error(args, 1, format!("'guard' expects 'kernel' or 'weak', not '{other}'.")),
         None => {}
     }
 }
 
 /// Parses `shared-health on|off`.
 pub(crate) fn shared_health(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    draft.cluster.shared_health = switch(cx, args).unwrap_or(draft.cluster.shared_health);
+    draft.cluster.shared_health = on_off(cx, args).unwrap_or(draft.cluster.shared_health);
 }
 
 /// Parses `shared-config on|off`.
 pub(crate) fn shared_config(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    draft.cluster.shared_config = switch(cx, args).unwrap_or(draft.cluster.shared_config);
+    draft.cluster.shared_config = on_off(cx, args).unwrap_or(draft.cluster.shared_config);
 }
 
 /// Parses `spread on|off`.
 pub(crate) fn spread(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    draft.cluster.spread = switch(cx, args).unwrap_or(draft.cluster.spread);
+    draft.cluster.spread = on_off(cx, args).unwrap_or(draft.cluster.spread);
 }
 
 /// Parses a single `on` or `off` argument. Returns `None` after reporting an error.
-fn switch(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<bool> {
-    match only(cx, args, "'on' or 'off'")? {
+fn on_off(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<bool> {
+    match single_argument(cx, args, "'on' or 'off'")? {
         "on" => Some(true),
         "off" => Some(false),
         other => {
             let text = format!("'{}' expects 'on' or 'off', not '{other}'.", args.get(0));
-            cx.wrong(args, 1, text);
+            cx.error(args, 1, text);
             None
         }
     }
@@ -285,7 +286,7 @@ fn switch(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<bool> {
 /// Parses `prefer NODE...`.
 pub(crate) fn prefer(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, "'prefer' expects the names of nodes, the best one first.");
+        cx.error(args, 0, "'prefer' expects the names of nodes, the best one first.");
         return;
     }
     draft.cluster.preferred = args.owned(1);
@@ -295,7 +296,7 @@ pub(crate) fn prefer(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let command = args.get(1).to_owned();
     if command.is_empty() || (args.has(2) && (args.get(2) != "timeout" || args.get(3).is_empty())) {
-        cx.wrong(args, 0, "'notify' expects a command, maybe with 'timeout' and a time after it.");
+        cx.error(args, 0, "'notify' expects a command, maybe with 'timeout' and a time after it.");
         return;
     }
     let timeout = match args.has(2) {
@@ -306,7 +307,7 @@ pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         return;
     }
     match timeout {
-        Some(timeout) if timeout.is_zero() => cx.wrong(args, 3, "'notify' : a command needs some time."),
+        Some(timeout) if timeout.is_zero() => cx.error(args, 3, "'notify' : a command needs some time."),
         Some(timeout) => draft.cluster.notify = Some(Notify { command, timeout }),
         None => {}
     }
@@ -315,7 +316,7 @@ pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 /// Parses `track-interface NAME...`.
 pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, "'track-interface' expects names of interfaces.");
+        cx.error(args, 0, "'track-interface' expects names of interfaces.");
         return;
     }
     draft.cluster.interfaces.extend(args.owned(1));
@@ -325,11 +326,11 @@ pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
 pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let words: Vec<_> = args.get(1).split_whitespace().map(str::to_owned).collect();
     if words.is_empty() {
-        cx.wrong(args, 0, "'track-script' expects a command, in quotes where it has arguments.");
+        cx.error(args, 0, "'track-script' expects a command, in quotes where it has arguments.");
         return;
     }
-    if draft.cluster.scripts.len() == MOST_SCRIPTS {
-        cx.wrong(args, 0, format!("'track-script' : there may be {MOST_SCRIPTS} of them."));
+    if draft.cluster.scripts.len() == MAX_SCRIPTS {
+        cx.error(args, 0, format!("'track-script' : there may be {MAX_SCRIPTS} of them."));
         return;
     }
     let (mut interval, mut timeout, mut rise, mut fall) = (SCRIPT_INTERVAL, None, 1, 1);
@@ -340,7 +341,7 @@ pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
             "interval" | "timeout" => {
                 let Some(time) = cx.time(args, at + 1, "ms", "'track-script'") else { return };
                 if time.is_zero() {
-                    cx.wrong(args, at + 1, format!("'track-script' : '{word}' must be more than 0."));
+                    cx.error(args, at + 1, format!("'track-script' : '{word}' must be more than 0."));
                     return;
                 }
                 if word == "interval" { interval = time } else { timeout = Some(time) }
@@ -348,7 +349,7 @@ pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
             "rise" | "fall" => match args.get(at + 1).parse() {
                 Ok(number @ 1..=1000) => *(if word == "rise" { &mut rise } else { &mut fall }) = number,
                 _ => {
-                    cx.wrong(
+                    cx.error(
                         args,
                         at + 1,
                         format!("'track-script' : '{word}' expects a number from 1 to 1000."),
@@ -360,7 +361,7 @@ pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
                 let text = format!(
                     "'track-script' : unexpected '{word}', where only 'interval', 'timeout', 'rise' and 'fall' may stand."
                 );
-                cx.wrong(args, at, text);
+                cx.error(args, at, text);
                 return;
             }
         }

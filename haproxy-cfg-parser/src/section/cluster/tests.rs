@@ -13,22 +13,22 @@ cluster edge
 ";
 
 fn read(text: &str) -> (Option<Cluster>, Vec<String>) {
-    let (config, findings) = parse(&[Source::new("c.cfg", text)], &SystemWorld::default());
-    let said = findings.into_iter().filter(|finding| finding.severity >= Severity::Warning);
-    (config.cluster, said.map(|finding| finding.message).collect())
+    let (config, diagnostics) = parse(&[Source::new("c.cfg", text)], &SystemWorld::default());
+    let messages = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity >= Severity::Warning);
+    (config.cluster, messages.map(|diagnostic| diagnostic.message).collect())
 }
 
 /// Returns the warnings and errors for [`NODES`] with `line` appended.
-fn said(line: &str) -> String {
-    let (_, said) = read(&format!("{NODES}    {line}\n"));
-    said.join("\n")
+fn messages_for(line: &str) -> String {
+    let (_, messages) = read(&format!("{NODES}    {line}\n"));
+    messages.join("\n")
 }
 
 #[test]
-fn few_lines_are_enough() {
-    let (cluster, said) = read(NODES);
+fn minimal_section_uses_defaults() {
+    let (cluster, messages) = read(NODES);
     let cluster = cluster.unwrap();
-    assert_eq!(said, Vec::<String>::new());
+    assert_eq!(messages, Vec::<String>::new());
     assert_eq!(cluster.name, "edge");
     assert_eq!(cluster.nodes.iter().map(|node| node.witness).collect::<Vec<_>>(), [false, false, true]);
     assert_eq!(cluster.addresses[0].prefix, 24);
@@ -40,7 +40,7 @@ fn few_lines_are_enough() {
 }
 
 #[test]
-fn every_line_is_kept() {
+fn every_keyword_is_parsed() {
     let more = "\
     bind 0.0.0.0:7001
     ca-file ca.pem crt node.pem
@@ -56,9 +56,9 @@ fn every_line_is_kept() {
     track-script 'ping -c1 10.0.0.9' interval 2s timeout 1s rise 2 fall 3
     virtual-ip 127.0.0.9 bind-only
 ";
-    let (cluster, said) = read(&format!("{NODES}{more}"));
+    let (cluster, messages) = read(&format!("{NODES}{more}"));
     let cluster = cluster.unwrap();
-    assert_eq!(said, Vec::<String>::new());
+    assert_eq!(messages, Vec::<String>::new());
     assert_eq!(cluster.bind, Some("0.0.0.0:7001".parse().unwrap()));
     assert_eq!(cluster.trust, Some(Trust::Certificate { crt: "node.pem".into(), ca_file: "ca.pem".into() }));
     assert_eq!(cluster.election, (Duration::from_millis(300), Duration::from_secs(1)));
@@ -83,10 +83,10 @@ fn every_line_is_kept() {
 }
 
 #[test]
-fn addresses_are_spread_where_the_section_says_so() {
+fn spread_assigns_vips_to_separate_groups() {
     let groups = |lines: &str| -> Vec<(Vec<String>, Vec<String>)> {
-        let (cluster, said) = read(&format!("{NODES}{lines}"));
-        assert_eq!(said, Vec::<String>::new());
+        let (cluster, messages) = read(&format!("{NODES}{lines}"));
+        assert_eq!(messages, Vec::<String>::new());
         let cluster = cluster.unwrap();
         let groups = cluster.groups();
         let ips = |group: &AddressGroup<'_>| group.addresses.iter().map(|one| one.ip.to_string()).collect();
@@ -101,16 +101,19 @@ fn addresses_are_spread_where_the_section_says_so() {
         (list("10.0.0.102"), list("lb1 lb2")),
     ];
     assert_eq!(groups(&format!("{more} spread on\n")), spread);
-    let said = " spread on\n virtual-ip 10.0.0.101 bind-only prefer lb1\n virtual-ip ::9 bind-only with 10.0.0.101\n";
+    let messages = " spread on\n virtual-ip 10.0.0.101 bind-only prefer lb1\n virtual-ip ::9 bind-only with 10.0.0.101\n";
     let together = [(list("10.0.0.100"), list("lb1 lb2")), (list("10.0.0.101 ::9"), list("lb1"))];
-    assert_eq!(groups(said), together);
+    assert_eq!(groups(messages), together);
     let many: String = (1..=16).map(|last| format!(" virtual-ip 10.0.1.{last} bind-only\n")).collect();
-    let (_, said) = read(&format!("{NODES}{many} spread on\n"));
-    assert!(said.concat().contains("spreads 17 addresses; 16 may have holders of their own"), "{said:?}");
+    let (_, messages) = read(&format!("{NODES}{many} spread on\n"));
+    assert!(
+        messages.concat().contains("spreads 17 addresses; 16 may have holders of their own"),
+        "{messages:?}"
+    );
 }
 
 #[test]
-fn wrong_lines() {
+fn invalid_lines_are_reported() {
     for (line, part) in [
         ("node lb4", "'node' expects <name> and <ip>:<port>"),
         ("node lb4 lb4.local:7000", "is no IP address with a port"),
@@ -170,14 +173,14 @@ fn wrong_lines() {
         ),
         ("cluster other", "a process is a node of one cluster only, and c.cfg:1 has one already"),
     ] {
-        let said = said(line);
-        assert!(said.contains(part), "{line}: {said}");
+        let messages = messages_for(line);
+        assert!(messages.contains(part), "{line}: {messages}");
     }
-    assert!(said("secret-file a\n    secret-file b").contains("said once"));
+    assert!(messages_for("secret-file a\n    secret-file b").contains("said once"));
 }
 
 #[test]
-fn wrong_sections() {
+fn invalid_sections_are_reported() {
     for (text, part) in [
         ("cluster\n", "missing name for cluster section"),
         ("cluster a/b\n", "character '/' is not permitted in 'cluster' name"),
@@ -186,7 +189,7 @@ fn wrong_sections() {
         ("cluster a\n", "has no 'virtual-ip'"),
         ("cluster a\n node x 10.0.0.1:1 witness\n", "has witnesses only"),
     ] {
-        let (_, said) = read(text);
-        assert!(said.iter().any(|said| said.contains(part)), "{text}: {said:?}");
+        let (_, messages) = read(text);
+        assert!(messages.iter().any(|messages| messages.contains(part)), "{text}: {messages:?}");
     }
 }

@@ -1,13 +1,13 @@
 //! Parsers for global keywords that take one of a fixed set of values.
 
-use super::plain::keep;
+use super::plain::store_tls_setting;
 use crate::context::{Args, Cx};
 use crate::value;
 
 /// Validates an argument that must be `none` or `required`.
 pub(crate) fn verify(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !matches!(args.get(1), "none" | "required") {
-        cx.wrong(args, 1, format!("'{}' expects 'none' or 'required' as argument.", args.get(0)));
+        cx.error(args, 1, format!("'{}' expects 'none' or 'required' as argument.", args.get(0)));
     }
 }
 
@@ -18,23 +18,23 @@ pub(crate) fn server_verify(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     }
     verify(cx, unit, args);
     cx.server_verify_off = args.get(1) == "none";
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 /// Validates the argument of `profiling.tasks`, such as `on`, `off` or `auto`.
 pub(crate) fn profiling(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (word, value) = (args.get(0), args.get(1));
     if !matches!(value, "on" | "off" | "auto" | "lock" | "no-lock" | "memory" | "no-memory") {
-        cx.wrong(args, 1, format!("'{word}' expects either 'on', 'auto', or 'off' but got '{value}'."));
+        cx.error(args, 1, format!("'{word}' expects either 'on', 'auto', or 'off' but got '{value}'."));
     }
 }
 
 /// Parses `h1-case-adjust FROM TO`, whose header names may differ only in case.
 pub(crate) fn case_adjust(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 0, format!("'{}' expects <from> and <to> as argument.", args.get(0)));
+        cx.error(args, 0, format!("'{}' expects <from> and <to> as argument.", args.get(0)));
     } else if !args.get(1).eq_ignore_ascii_case(args.get(2)) {
-        cx.wrong(args, 2, "<from> and <to> must not differ execpt the case");
+        cx.error(args, 2, "<from> and <to> must not differ execpt the case");
     } else {
         cx.config.global.header_cases.push(args.get(2).to_owned());
     }
@@ -44,7 +44,7 @@ pub(crate) fn case_adjust(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn case_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (word, file) = (args.get(0), args.get(1));
     if file.is_empty() {
-        cx.wrong(args, 0, format!("'{word}' expects a file name as parameter."));
+        cx.error(args, 0, format!("'{word}' expects a file name as parameter."));
     } else {
         cx.config.global.header_case_file = Some((file.to_owned(), cx.place.clone()));
     }
@@ -54,19 +54,19 @@ pub(crate) fn case_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn bind_options(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let known = ["prefer-client-ciphers", "strict-sni", "no-strict-sni"];
     options(cx, args, &known);
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 /// Parses `ssl-default-server-options OPTION...`.
 pub(crate) fn server_options(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     options(cx, args, &["renegotiate", "no-renegotiate", "sni-auto", "no-sni-auto"]);
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 fn options(cx: &mut Cx<'_>, args: &Args<'_>, known: &[&str]) {
     let name = args.get(0);
     if !args.has(1) {
-        cx.wrong(args, 0, format!("global statement '{name}' expects an option as an argument."));
+        cx.error(args, 0, format!("global statement '{name}' expects an option as an argument."));
         return;
     }
     let versions = ["sslv3", "tlsv10", "tlsv11", "tlsv12", "tlsv13"];
@@ -77,7 +77,7 @@ fn options(cx: &mut Cx<'_>, args: &Args<'_>, known: &[&str]) {
         index += match word {
             "ssl-min-ver" | "ssl-max-ver" => {
                 if let Err(reason) = value::check_tls_version(word, args.get(index + 1)) {
-                    cx.wrong(args, index, format!("{reason} on global statement '{name}'."));
+                    cx.error(args, index, format!("{reason} on global statement '{name}'."));
                     return;
                 }
                 2
@@ -85,7 +85,7 @@ fn options(cx: &mut Cx<'_>, args: &Args<'_>, known: &[&str]) {
             "no-tls-tickets" | "tls-tickets" => 1,
             _ if known.contains(&word) || version.is_some_and(|version| versions.contains(&version)) => 1,
             _ => {
-                cx.wrong(args, index, format!("unknown option '{word}' on global statement '{name}'."));
+                cx.error(args, index, format!("unknown option '{word}' on global statement '{name}'."));
                 return;
             }
         };

@@ -20,7 +20,7 @@ pub(crate) fn failures(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 fn change(cx: &mut Cx<'_>, args: &Args<'_>, set: &mut StatusSet) {
     let keyword = args.get(0);
     if !args.has(1) {
-        cx.wrong(args, 0, format!("Missing status codes range for '{keyword}'."));
+        cx.error(args, 0, format!("Missing status codes range for '{keyword}'."));
     }
     for (index, word) in args.rest(1).into_iter().enumerate() {
         let (sign, ranges) = match word.as_bytes().first() {
@@ -36,7 +36,7 @@ fn change(cx: &mut Cx<'_>, args: &Args<'_>, set: &mut StatusSet) {
                     target.change(low..=high, sign != Some(b'-'));
                 }
                 Ok(_) => {
-                    cx.wrong(args, index + 1, format!("Invalid status codes range '{word}' in '{keyword}'."));
+                    cx.error(args, index + 1, format!("Invalid status codes range '{word}' in '{keyword}'."));
                     return;
                 }
                 Err(offset) => {
@@ -44,7 +44,7 @@ fn change(cx: &mut Cx<'_>, args: &Args<'_>, set: &mut StatusSet) {
                     let text = format!(
                         "Invalid status codes range '{word}' in '{keyword}' at position {place}. Ranges must be in the form [+-]{{low[-{{high}}]}}[,...]."
                     );
-                    cx.wrong(args, index + 1, text);
+                    cx.error(args, index + 1, text);
                     return;
                 }
             }

@@ -1,18 +1,18 @@
 //! Parsers for the global keywords that set environment variables and process-wide variables.
 
 use crate::context::{Args, Cx};
-use crate::expr::{self, Site};
+use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
 use crate::model::{Action, ActionArg, Rule, Scope, VarName};
 
 fn pair<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<(&'a str, &'a str)> {
     let (word, name) = (args.get(0), args.get(1));
     if name.is_empty() {
-        cx.wrong(args, 0, format!("'{word}' expects environment variable name."));
+        cx.error(args, 0, format!("'{word}' expects environment variable name."));
         return None;
     }
     if !args.has(2) {
-        cx.wrong(args, 0, format!("'{word}' expects environment variable value for '{name}'."));
+        cx.error(args, 0, format!("'{word}' expects environment variable value for '{name}'."));
         return None;
     }
     if cx.too_many(args, 2) {
@@ -20,11 +20,11 @@ fn pair<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<(&'a str, &'a str)> {
     }
     // The kernel limits each environment variable of a new process to 128 KiB (`MAX_ARG_STRLEN`).
     if name.len() + args.get(2).len() + 2 > 128 << 10 {
-        cx.wrong(args, 2, format!("'{word}' : variable '{name}' is longer than 128 KiB."));
+        cx.error(args, 2, format!("'{word}' : variable '{name}' is longer than 128 KiB."));
         return None;
     }
     if name.contains('=') {
-        cx.wrong(args, 1, format!("'{word}' failed on variable '{name}' : Invalid argument."));
+        cx.error(args, 1, format!("'{word}' failed on variable '{name}' : Invalid argument."));
         return None;
     }
     Some((name, args.get(2)))
@@ -44,7 +44,7 @@ pub(crate) fn presetenv(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 pub(crate) fn unsetenv(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(1) {
-        cx.wrong(args, 0, "'unsetenv' expects at least one variable name.");
+        cx.error(args, 0, "'unsetenv' expects at least one variable name.");
     }
     for name in args.rest(1) {
         cx.env.unset(name);
@@ -58,7 +58,7 @@ pub(crate) fn resetenv(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 fn assign(cx: &mut Cx<'_>, args: &Args<'_>, name: &'static str) {
     let what = if name == "set-var" { "a sample expression" } else { "a format string" };
     if args.get(2).is_empty() {
-        cx.wrong(
+        cx.error(
             args,
             0,
             format!("'{name}' requires a process-wide variable name ('proc.<name>') and {what}."),
@@ -68,13 +68,13 @@ fn assign(cx: &mut Cx<'_>, args: &Args<'_>, name: &'static str) {
     let variable = match VarName::parse(args.get(1)) {
         Ok(variable) => variable,
         Err(reason) => {
-            cx.wrong(args, 1, reason);
+            cx.error(args, 1, reason);
             return;
         }
     };
     if variable.scope != Scope::Proc {
         let text = args.get(1);
-        cx.wrong(args, 1, format!("'{name}': cannot set variable '{text}', only scope 'proc' is permitted in the global section."));
+        cx.error(args, 1, format!("'{name}': cannot set variable '{text}', only scope 'proc' is permitted in the global section."));
         return;
     }
     let value = if name == "set-var" {
@@ -89,7 +89,7 @@ fn assign(cx: &mut Cx<'_>, args: &Args<'_>, name: &'static str) {
             Ok(ActionArg::Expr(typed.expr))
         })
     } else {
-        expr::log_format(cx, args.get(2), Site::new(Stage::Parser.bit())).map(ActionArg::Format)
+        expr::log_format(cx, args.get(2), ExprContext::new(Stage::Parser.bit())).map(ActionArg::Format)
     };
     match value {
         Ok(value) => {
@@ -97,7 +97,7 @@ fn assign(cx: &mut Cx<'_>, args: &Args<'_>, name: &'static str) {
             let place = cx.place.clone();
             cx.config.global.set_vars.push(Rule { action, condition: None, place });
         }
-        Err(reason) => cx.wrong(args, 2, reason),
+        Err(reason) => cx.error(args, 2, reason),
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn resolvers_id(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
 
 pub(crate) fn prefer(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !cx.too_many(args, 1) && !matches!(args.get(1), "ipv4" | "ipv6") {
-        cx.wrong(args, 1, format!("'{}' expects 'ipv4' or 'ipv6' as argument.", args.get(0)));
+        cx.error(args, 1, format!("'{}' expects 'ipv4' or 'ipv6' as argument.", args.get(0)));
     }
     cx.config.global.http_client.prefers_ipv6 = args.get(1) == "ipv6";
 }
@@ -45,7 +45,7 @@ pub(crate) fn connect_timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         Ok(time) if args.has(1) => {
             cx.config.global.http_client.connect_timeout = Some(time).filter(|time| !time.is_zero());
         }
-        _ => cx.wrong(args, 1, format!("'{}' expects a time as argument.", args.get(0))),
+        _ => cx.error(args, 1, format!("'{}' expects a time as argument.", args.get(0))),
     }
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn dns_families(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let is_known = |family: &String| matches!(family.as_str(), "ipv4" | "ipv6" | "auto");
     if !cx.too_many(args, 1) && !families.iter().all(is_known) {
         let text = "'dns-accept-family' expects a comma-delimited list of 'ipv4' and 'ipv6' or 'auto'.";
-        cx.wrong(args, 1, text);
+        cx.error(args, 1, text);
     }
     cx.config.global.dns_families = families;
 }

@@ -8,7 +8,7 @@ use crate::value;
 pub(crate) fn maxconn(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let text = args.get(1);
     if !text.is_empty() && !args.has(2) && text.parse::<i64>().is_err() {
-        cx.wrong(args, 1, format!("cannot parse 'maxconn' value '{text}', an integer is expected."));
+        cx.error(args, 1, format!("cannot parse 'maxconn' value '{text}', an integer is expected."));
         return;
     }
     number(cx, args, |global| &mut global.maxconn);
@@ -16,7 +16,7 @@ pub(crate) fn maxconn(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 fn number(cx: &mut Cx<'_>, args: &Args<'_>, slot: fn(&mut Global) -> &mut Option<u64>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, format!("'{}' expects an integer argument.", args.get(0)));
+        cx.error(args, 0, format!("'{}' expects an integer argument.", args.get(0)));
         return;
     }
     if !cx.too_many(args, 1) {

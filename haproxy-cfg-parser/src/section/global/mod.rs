@@ -21,12 +21,13 @@ use std::sync::LazyLock;
 
 /// Parses a line of the `global` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
-    static INDEX: LazyLock<HashMap<&str, &Keyword<()>>> =
-        LazyLock::new(|| global::ROWS.iter().chain(tuning::ROWS).map(|row| (row.name, row)).collect());
+    static INDEX: LazyLock<HashMap<&str, &Keyword<()>>> = LazyLock::new(|| {
+        global::KEYWORDS.iter().chain(tuning::KEYWORDS).map(|row| (row.name, row)).collect()
+    });
     let word = args.get(0);
     match word {
         "log" => {
-            cx.uses(Class::Keyword, "log");
+            cx.record_use(Class::Keyword, "log");
             let mut logs = std::mem::take(&mut cx.config.global.logs);
             super::log::line(cx, &mut logs, args, modifier, true);
             cx.config.global.logs = logs;
@@ -36,7 +37,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
             let name = ["stats", args.get(1)].join(" ");
             match INDEX.get(name.as_str()) {
                 Some(row) => {
-                    cx.uses(Class::Keyword, row.name);
+                    cx.record_use(Class::Keyword, row.name);
                     (row.parse)(cx, &mut (), args);
                 }
                 None if args.get(1) == "bind-process" => {
@@ -47,7 +48,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
                         "'stats' only supports 'socket', 'maxconn', 'bind-process' and 'timeout' (got '{}')",
                         args.get(1)
                     );
-                    cx.wrong(args, 1, text);
+                    cx.error(args, 1, text);
                 }
             }
             return;
@@ -69,15 +70,15 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
         }
         return;
     }
-    cx.uses(Class::Keyword, row.name);
-    if again(cx, args) {
+    cx.record_use(Class::Keyword, row.name);
+    if is_repeated(cx, args) {
         return;
     }
     (row.parse)(cx, &mut (), args);
 }
 
 /// Keywords that may appear only once, with the severity of a repetition.
-const ONCE: [(&str, Severity); 19] = [
+const SINGLE_USE_KEYWORDS: [(&str, Severity); 19] = [
     ("ca-base", Severity::Alert),
     ("crt-base", Severity::Alert),
     ("key-base", Severity::Alert),
@@ -101,15 +102,17 @@ const ONCE: [(&str, Severity); 19] = [
 ];
 
 /// Reports a repeated single-use keyword and returns true if the line must be ignored.
-fn again(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
+fn is_repeated(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let word = args.get(0);
-    let Some((name, severity)) = ONCE.iter().find(|(name, _)| *name == word) else { return false };
-    if !args.has(1) || cx.named_before("keyword of global", name).is_none() {
+    let Some((name, severity)) = SINGLE_USE_KEYWORDS.iter().find(|(name, _)| *name == word) else {
+        return false;
+    };
+    if !args.has(1) || cx.previous_declaration("keyword of global", name).is_none() {
         return false;
     }
     let verb = if *name == "chroot" { "is already" } else { "already" };
     let end = if *severity == Severity::Alert { "" } else { " Continuing." };
-    let text = format!("{} : '{word}' {verb} specified.{end}", cx.here());
+    let text = format!("{} : '{word}' {verb} specified.{end}", cx.location_prefix());
     cx.report(*severity, args.span(0), text);
     true
 }

@@ -11,7 +11,7 @@ pub(crate) fn flag(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Validates a keyword that takes exactly one argument.
 pub(crate) fn word(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, format!("'{}' expects an argument.", args.get(0)));
+        cx.error(args, 0, format!("'{}' expects an argument.", args.get(0)));
         return;
     }
     cx.too_many(args, 1);
@@ -20,7 +20,7 @@ pub(crate) fn word(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Validates `anonkey KEY`, where 0 means no key.
 pub(crate) fn anonkey(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(1) {
-        let text = format!("{}: a key is expected after 'anonkey'.", cx.here());
+        let text = format!("{}: a key is expected after 'anonkey'.", cx.location_prefix());
         cx.alert_word(args, 0, text);
     }
 }
@@ -28,19 +28,19 @@ pub(crate) fn anonkey(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Validates and stores a TLS keyword with one argument.
 pub(crate) fn tls_word(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     word(cx, unit, args);
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 /// Validates and stores a TLS keyword without arguments.
 pub(crate) fn tls_flag(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     flag(cx, unit, args);
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 /// Validates and stores a TLS keyword with an integer argument.
 pub(crate) fn tls_integer(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     integer(cx, unit, args);
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 /// Validates and stores an integer `tune.h2.*` setting.
@@ -54,7 +54,7 @@ pub(crate) fn http2_integer(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
 /// Validates and stores a TLS keyword that takes `on` or `off`.
 pub(crate) fn tls_on_off(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     on_off(cx, unit, args);
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 /// Parses a TLS keyword that takes a time, and stores the time in seconds.
@@ -64,17 +64,17 @@ pub(crate) fn tls_seconds(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         Ok(time) if !text.is_empty() => {
             cx.config.global.tls.push((name.to_owned(), vec![time.as_secs().to_string()]));
         }
-        _ => cx.wrong(args, 0, format!("'{name}' expects ssl sessions <lifetime> in seconds as argument.")),
+        _ => cx.error(args, 0, format!("'{name}' expects ssl sessions <lifetime> in seconds as argument.")),
     }
 }
 
 /// Stores a TLS keyword with any number of arguments.
 pub(crate) fn tls_words(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }
 
 /// Stores the line unparsed in the global TLS settings.
-pub(super) fn keep(cx: &mut Cx<'_>, args: &Args<'_>) {
+pub(super) fn store_tls_setting(cx: &mut Cx<'_>, args: &Args<'_>) {
     cx.config.global.tls.push((args.get(0).to_owned(), args.owned(1)));
 }
 
@@ -93,21 +93,21 @@ pub(crate) fn lua(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
     cx.lua = true;
     if file.is_empty() {
-        cx.wrong(args, 0, format!("'{word}' expects a file name as parameter."));
+        cx.error(args, 0, format!("'{word}' expects a file name as parameter."));
     } else if let Err(error) = cx.read(file) {
         // Strip the `(os error N)` suffix that Rust appends.
         let error = error.to_string();
         let reason = error.split(" (os error").next().unwrap_or_default();
-        cx.wrong(args, 1, format!("error in Lua file '{file}': cannot open {file}: {reason}"));
+        cx.error(args, 1, format!("error in Lua file '{file}': cannot open {file}: {reason}"));
     }
 }
 
 /// Validates `lua-prepend-path PATH [path|cpath]`.
 pub(crate) fn lua_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, "'lua-prepend-path' expects to receive a <path> as argument");
+        cx.error(args, 0, "'lua-prepend-path' expects to receive a <path> as argument");
     } else if !matches!(args.get(2), "" | "path" | "cpath") {
-        cx.wrong(args, 2, "'lua-prepend-path' expects <type> to either be 'path' or 'cpath'");
+        cx.error(args, 2, "'lua-prepend-path' expects <type> to either be 'path' or 'cpath'");
     }
 }
 
@@ -116,9 +116,9 @@ pub(crate) fn integer(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let word = args.get(0);
     let text = args.get(1);
     if text.is_empty() {
-        cx.wrong(args, 0, format!("'{word}' expects an integer argument."));
+        cx.error(args, 0, format!("'{word}' expects an integer argument."));
     } else if !cx.too_many(args, 1) && !text.starts_with(|c: char| c.is_ascii_digit() || c == '-') {
-        cx.wrong(args, 1, format!("'{word}' expects a numeric value (got '{text}')."));
+        cx.error(args, 1, format!("'{word}' expects a numeric value (got '{text}')."));
     }
 }
 
@@ -129,6 +129,6 @@ pub(crate) fn on_off(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         return;
     }
     if !matches!(args.get(1), "on" | "off") {
-        cx.wrong(args, 1, format!("'{word}' expects either 'on' or 'off' but got '{}'.", args.get(1)));
+        cx.error(args, 1, format!("'{word}' expects either 'on' or 'off' but got '{}'.", args.get(1)));
     }
 }

@@ -16,7 +16,7 @@ pub(crate) fn master_worker(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         "" => false,
         "no-exit-on-failure" => true,
         _ => {
-            cx.wrong(args, 1, "'master-worker' only supports 'no-exit-on-failure' option.");
+            cx.error(args, 1, "'master-worker' only supports 'no-exit-on-failure' option.");
             return;
         }
     };
@@ -25,7 +25,7 @@ pub(crate) fn master_worker(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 pub(crate) fn user(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, "cannot find user id for '' (0:Success)");
+        cx.error(args, 0, "cannot find user id for '' (0:Success)");
     } else if !cx.too_many(args, 1) {
         cx.config.global.user = Some(args.get(1).into());
     }
@@ -33,7 +33,7 @@ pub(crate) fn user(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 pub(crate) fn group(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, "cannot find group id for '' (0:Success)");
+        cx.error(args, 0, "cannot find group id for '' (0:Success)");
     } else if !cx.too_many(args, 1) {
         cx.config.global.group = Some(args.get(1).into());
     }
@@ -42,7 +42,7 @@ pub(crate) fn group(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 fn id(cx: &mut Cx<'_>, args: &Args<'_>, other: &str) -> Option<u32> {
     let (word, text) = (args.get(0), args.get(1));
     if text.is_empty() {
-        cx.wrong(args, 0, format!("'{word}' expects an integer argument."));
+        cx.error(args, 0, format!("'{word}' expects an integer argument."));
         return None;
     }
     if cx.too_many(args, 1) {
@@ -69,7 +69,7 @@ pub(crate) fn gid(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 fn text(cx: &mut Cx<'_>, args: &Args<'_>, what: &str) -> Option<String> {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, format!("'{}' expects a {what} as an argument.", args.get(0)));
+        cx.error(args, 0, format!("'{}' expects a {what} as an argument.", args.get(0)));
         return None;
     }
     (!cx.too_many(args, 1)).then(|| args.get(1).to_owned())
@@ -101,7 +101,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         return;
     }
     if name.is_empty() || !name.chars().all(good) {
-        let here = cx.here();
+        let here = cx.location_prefix();
         cx.alert_word(args, 0, format!("{here}: 'node' requires valid node name - non-empty string with digits(0-9), letters(A-Z, a-z), dot(.), hyphen(-) or underscode(_)."));
         return;
     }
@@ -110,7 +110,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 pub(crate) fn description(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
-        let here = cx.here();
+        let here = cx.location_prefix();
         cx.alert_word(args, 0, format!("{here}: 'description' expects a string argument."));
         return;
     }
@@ -119,7 +119,7 @@ pub(crate) fn description(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 fn number(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<u64> {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, format!("'{}' expects an integer argument.", args.get(0)));
+        cx.error(args, 0, format!("'{}' expects an integer argument.", args.get(0)));
         return None;
     }
     (!cx.too_many(args, 1)).then(|| value::lenient_integer(args.get(1)).max(0) as u64)
@@ -139,25 +139,25 @@ pub(crate) fn fd_hard_limit(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 /// Maximum number of threads in a thread group. Without `thread-groups`, HAProxy caps `nbthread` at
 /// this value.
-const GROUP: u32 = 64;
+const MAX_THREADS_PER_GROUP: u32 = 64;
 
 /// Parses a count from 1 to `max` for a keyword that must precede all non-global sections.
-fn early(cx: &mut Cx<'_>, args: &Args<'_>, what: &str, most: u32) -> Option<u32> {
+fn first_section_count(cx: &mut Cx<'_>, args: &Args<'_>, what: &str, max: u32) -> Option<u32> {
     let (word, text) = (args.get(0), args.get(1));
     if cx.after_global {
-        cx.wrong(args, 0, format!("'{word}' not allowed if a non-global section was previously defined. This parameter must be declared in the first global section"));
+        cx.error(args, 0, format!("'{word}' not allowed if a non-global section was previously defined. This parameter must be declared in the first global section"));
         return None;
     }
     match text.parse::<i64>() {
         Ok(count) => {
-            let good = u32::try_from(count).ok().filter(|count| (1..=most).contains(count));
+            let good = u32::try_from(count).ok().filter(|count| (1..=max).contains(count));
             if good.is_none() {
-                cx.wrong(args, 1, format!("'{word}' {what} must be between 1 and {most} (was {count})"));
+                cx.error(args, 1, format!("'{word}' {what} must be between 1 and {max} (was {count})"));
             }
             good
         }
         Err(_) => {
-            cx.wrong(args, 1, format!("'{word}' passed a missing or unparsable integer value in '{text}'"));
+            cx.error(args, 1, format!("'{word}' passed a missing or unparsable integer value in '{text}'"));
             None
         }
     }
@@ -165,16 +165,16 @@ fn early(cx: &mut Cx<'_>, args: &Args<'_>, what: &str, most: u32) -> Option<u32>
 
 pub(crate) fn nbthread(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !cx.too_many(args, 1)
-        && let Some(count) = early(cx, args, "value", 1024)
+        && let Some(count) = first_section_count(cx, args, "value", 1024)
     {
-        cx.config.global.nbthread = Some(count.min(GROUP));
+        cx.config.global.nbthread = Some(count.min(MAX_THREADS_PER_GROUP));
     }
 }
 
 /// Validates `thread-groups COUNT` and `thread-group NUMBER THREADS`.
 pub(crate) fn thread_groups(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let what = if args.get(0) == "thread-group" { "thread-group number" } else { "value" };
-    early(cx, args, what, 32);
+    first_section_count(cx, args, what, 32);
 }
 
 /// Translates the removed `nbproc N` to `nbthread N`.
@@ -182,7 +182,7 @@ pub(crate) fn nbproc(cx: &mut Cx<'_>, args: &Args<'_>) {
     let text = "nbproc is not supported any more since HAProxy 2.5. Threads will automatically be used on multi-processor machines if available.";
     match args.get(1).parse::<u32>() {
         Ok(1) if !args.has(2) => {
-            cx.obsolete();
+            cx.comment_out_line();
             cx.warn(args, 0, format!("{text} Please remove the line."));
         }
         Ok(count @ 2..=64) if !args.has(2) => {
@@ -191,7 +191,7 @@ pub(crate) fn nbproc(cx: &mut Cx<'_>, args: &Args<'_>) {
             cx.processes = count;
         }
         _ => {
-            cx.wrong(args, 0, text);
+            cx.error(args, 0, text);
             cx.help("write `nbthread N` instead".into());
         }
     }
@@ -199,7 +199,7 @@ pub(crate) fn nbproc(cx: &mut Cx<'_>, args: &Args<'_>) {
 
 /// Warns about the removed `debug` keyword, which is replaced by the `-d` option.
 pub(crate) fn debug(cx: &mut Cx<'_>, args: &Args<'_>) {
-    cx.obsolete();
+    cx.comment_out_line();
     cx.warn(
         args,
         0,
@@ -210,13 +210,13 @@ pub(crate) fn debug(cx: &mut Cx<'_>, args: &Args<'_>) {
 fn delay(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Duration> {
     let word = args.get(0);
     match value::time(args.get(1), "ms") {
-        _ if args.get(1).is_empty() => cx.wrong(args, 0, format!("'{word}' expects <time> as argument.")),
+        _ if args.get(1).is_empty() => cx.error(args, 0, format!("'{word}' expects <time> as argument.")),
         Ok(time) => return Some(time),
         Err(TimeError::Unexpected(c)) => {
-            cx.wrong(args, 1, format!("unexpected character '{c}' in argument to <{word}>."));
+            cx.error(args, 1, format!("unexpected character '{c}' in argument to <{word}>."));
         }
         Err(TimeError::Overflow) => {
-            cx.wrong(args, 1, format!("timer overflow in argument '{}' to <{word}> (maximum value is 2147483647 ms or ~24.8 days).", args.get(1)));
+            cx.error(args, 1, format!("timer overflow in argument '{}' to <{word}> (maximum value is 2147483647 ms or ~24.8 days).", args.get(1)));
         }
     }
     None
@@ -261,7 +261,7 @@ pub(crate) fn zero_warning(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 pub(crate) fn max_spread_checks(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
-        let here = cx.here();
+        let here = cx.location_prefix();
         cx.alert_word(args, 0, format!("{here}: 'max-spread-checks' expects an integer argument (0..50)."));
     } else if let Some(time) = cx.time(args, 1, "ms", "'max-spread-checks'") {
         cx.config.global.max_spread_checks = Some(time);
@@ -276,7 +276,7 @@ pub(crate) fn external_check(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         other => {
             let text =
                 format!("'external-check' only supports 'preserve-env' as an argument, found '{other}'.");
-            cx.wrong(args, 1, text);
+            cx.error(args, 1, text);
         }
     }
 }
@@ -286,7 +286,7 @@ pub(crate) fn insecure_fork(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 }
 
 pub(crate) fn spread_checks(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
-    let here = cx.here();
+    let here = cx.location_prefix();
     if args.get(1).is_empty() {
         cx.alert_word(args, 0, format!("{here}: 'spread-checks' expects an integer argument (0..50)."));
         return;
@@ -303,7 +303,7 @@ pub(crate) fn spread_checks(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn unix_bind(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     for index in (1..args.len()).step_by(2) {
         if !matches!(args.get(index), "prefix" | "mode" | "uid" | "gid" | "user" | "group") {
-            cx.wrong(
+            cx.error(
                 args,
                 index,
                 "'unix-bind' only supports the 'prefix', 'mode', 'uid', 'gid', 'user' and 'group' options.",
@@ -317,7 +317,7 @@ pub(crate) fn unix_bind(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
             _ => !value.is_empty(),
         };
         if !is_valid {
-            return cx.wrong(args, index, format!("'unix-bind' : missing or invalid value for '{name}'."));
+            return cx.error(args, index, format!("'unix-bind' : missing or invalid value for '{name}'."));
         }
         cx.config.global.unix_bind.push((args.get(index).to_owned(), args.get(index + 1).to_owned()));
     }
@@ -327,7 +327,7 @@ pub(crate) fn unix_bind(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn default_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     match args.get(1) {
         "origin" if !args.has(2) => {
-            cx.wrong(args, 1, "'default-path origin' expects a directory as an argument.")
+            cx.error(args, 1, "'default-path origin' expects a directory as an argument.")
         }
         mode @ ("current" | "config" | "parent" | "origin") => {
             cx.default_path = Some((mode.to_owned(), args.get(2).to_owned()));
@@ -335,7 +335,7 @@ pub(crate) fn default_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         }
         mode => {
             let what = if mode.is_empty() { "missing" } else { "unsupported" };
-            cx.wrong(args, 1, format!("{what} default-path mode '{mode}' for 'default-path', supported modes include 'current', 'config', 'parent', and 'origin'."));
+            cx.error(args, 1, format!("{what} default-path mode '{mode}' for 'default-path', supported modes include 'current', 'config', 'parent', and 'origin'."));
         }
     }
 }
@@ -343,7 +343,7 @@ pub(crate) fn default_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// Parses `cpu-map [auto:][GROUP/]THREADS CPUS...`.
 pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 0, "cpu-map expects a thread group number  ('all', 'odd', 'even', a number from 1 to 64 or a range),  followed by a list of CPU ranges with numbers from 0 to 63.");
+        cx.error(args, 0, "cpu-map expects a thread group number  ('all', 'odd', 'even', a number from 1 to 64 or a range),  followed by a list of CPU ranges with numbers from 0 to 63.");
         return;
     }
     let text = args.get(1);
@@ -353,14 +353,14 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     };
     // `1/1-4` selects threads 1 to 4 of group 1. Without a slash, the range selects groups.
     let parts = range.split_once('/');
-    let (wrong, count) = match (parts, span(parts.map_or(range, |parts| parts.0))) {
-        (Some((_, threads)), Ok(_)) => (threads, span(threads)),
+    let (wrong, count) = match (parts, thread_range(parts.map_or(range, |parts| parts.0))) {
+        (Some((_, threads)), Ok(_)) => (threads, thread_range(threads)),
         (parts, group) => (parts.map_or(range, |parts| parts.0), group),
     };
     let (first, last) = match count {
         Ok(found) => found,
         Err(hint) => {
-            cx.wrong(args, 1, format!("cpu-map : '{wrong}' is not a valid number/range.{hint}"));
+            cx.error(args, 1, format!("cpu-map : '{wrong}' is not a valid number/range.{hint}"));
             return;
         }
     };
@@ -368,14 +368,14 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     for (index, word) in args.rest(2).into_iter().enumerate() {
         for part in word.split(',') {
             let (low, high) = part.split_once('-').unwrap_or((part, part));
-            let high = if high.is_empty() { Ok(MOST_CPUS - 1) } else { high.parse::<u32>() };
+            let high = if high.is_empty() { Ok(MAX_CPUS - 1) } else { high.parse::<u32>() };
             let (Ok(low), Ok(high)) = (low.parse::<u32>(), high) else {
-                cx.wrong(args, index + 2, format!("cpu-map : '{word}' is not a CPU range."));
+                cx.error(args, index + 2, format!("cpu-map : '{word}' is not a CPU range."));
                 return;
             };
-            if low.max(high) >= MOST_CPUS {
-                let text = format!("cpu-map : supports CPU numbers from 0 to {}.", MOST_CPUS - 1);
-                cx.wrong(args, index + 2, text);
+            if low.max(high) >= MAX_CPUS {
+                let text = format!("cpu-map : supports CPU numbers from 0 to {}.", MAX_CPUS - 1);
+                cx.error(args, index + 2, text);
                 return;
             }
             cpus.extend(low.min(high)..=low.max(high));
@@ -384,35 +384,35 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if auto && cpus.len() != (last - first) as usize + 1 {
         let text =
             "cpu-map : PROC/THREAD range and CPU sets must have the same size to be automatically bound";
-        cx.wrong(args, 1, text);
+        cx.error(args, 1, text);
         return;
     }
     // A range of groups, without a thread part, selects all threads.
-    let (first, last) = if parts.is_some() { (first, last) } else { (1, MOST_THREADS) };
+    let (first, last) = if parts.is_some() { (first, last) } else { (1, MAX_THREADS) };
     let place = cx.place.clone();
     cx.config.global.cpu_map.push(CpuMap { auto, first, last, cpus, place });
 }
 
 /// Highest thread or group number that `cpu-map` accepts.
-const MOST_THREADS: u32 = 64;
+const MAX_THREADS: u32 = 64;
 /// Number of CPUs that a CPU set can hold.
-const MOST_CPUS: u32 = 1024;
+const MAX_CPUS: u32 = 1024;
 
 /// Parses a thread or group range: `N`, `N-M` (in either order), `N-`, `all`, `odd` or `even`. The
 /// error is a hint to append to the message, empty unless a number is out of range.
-fn span(text: &str) -> Result<(u32, u32), String> {
+fn thread_range(text: &str) -> Result<(u32, u32), String> {
     if matches!(text, "all" | "odd" | "even") {
-        return Ok((1, MOST_THREADS));
+        return Ok((1, MAX_THREADS));
     }
     let number = |text: &str| text.parse::<u32>().map_err(|_| String::new());
     let (low, high) = match text.split_once('-') {
-        Some((low, "")) => (number(low)?, MOST_THREADS),
+        Some((low, "")) => (number(low)?, MAX_THREADS),
         Some((low, high)) => (number(low)?, number(high)?),
         None => (number(text)?, number(text)?),
     };
     let (low, high) = (low.min(high), low.max(high));
-    if low == 0 || high > MOST_THREADS {
-        return Err(format!(" It supports numbers from 1 to {MOST_THREADS}."));
+    if low == 0 || high > MAX_THREADS {
+        return Err(format!(" It supports numbers from 1 to {MAX_THREADS}."));
     }
     Ok((low, high))
 }

@@ -1,6 +1,6 @@
 //! Parsers for the `tune.*` settings that affect lb's behaviour.
 
-use super::plain::keep;
+use super::plain::store_tls_setting;
 use crate::context::{Args, Cx};
 use crate::model::Tune;
 use crate::value;
@@ -10,7 +10,7 @@ fn number(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<i64> {
         let word = args.get(0);
         // HAProxy omits the final full stop for these two keywords.
         let end = if matches!(word, "tune.bufsize" | "tune.maxaccept") { "" } else { "." };
-        cx.wrong(args, 0, format!("'{word}' expects an integer argument{end}"));
+        cx.error(args, 0, format!("'{word}' expects an integer argument{end}"));
         return None;
     }
     (!cx.too_many(args, 1)).then(|| value::lenient_integer(args.get(1)))
@@ -23,7 +23,7 @@ fn positive(cx: &mut Cx<'_>, args: &Args<'_>, slot: fn(&mut Tune) -> &mut Option
     }
     match value::size(args.get(1)) {
         Ok(bytes @ 1..=0x7fff_ffff) => *slot(&mut cx.config.global.tune) = Some(bytes as usize),
-        _ => cx.wrong(args, 1, format!("'{}' expects a positive integer argument.", args.get(0))),
+        _ => cx.error(args, 1, format!("'{}' expects a positive integer argument.", args.get(0))),
     }
 }
 
@@ -45,9 +45,9 @@ pub(crate) fn stick_counters(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         Ok(count @ 0..) => cx.stick_counters = count,
         Ok(count) => {
             let text = format!("{word}: the number of stick-counters may not be negative (was {count})");
-            cx.wrong(args, 1, text);
+            cx.error(args, 1, text);
         }
-        Err(_) => cx.wrong(args, 1, format!("{word}: '{text}' is an invalid number")),
+        Err(_) => cx.error(args, 1, format!("{word}: '{text}' is an invalid number")),
     }
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn http_maxhdr(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
     match args.get(1).parse() {
         Ok(count @ 1..=32767) => cx.config.global.tune.http_maxhdr = Some(count),
-        _ => cx.wrong(args, 1, "'tune.http.maxhdr' expects a numeric value between 1 and 32767"),
+        _ => cx.error(args, 1, "'tune.http.maxhdr' expects a numeric value between 1 and 32767"),
     }
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn maxaccept(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn default_shards(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     match args.get(1) {
         text @ ("by-process" | "by-thread" | "by-group") => cx.config.global.tune.default_shards = Some(text.into()),
-        other => cx.wrong(args, 1, format!("'tune.listener.default-shards' expects either 'by-process', 'by-group', or 'by-thread' but got '{other}'.")),
+        other => cx.error(args, 1, format!("'tune.listener.default-shards' expects either 'by-process', 'by-group', or 'by-thread' but got '{other}'.")),
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn idletimer(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 
 pub(crate) fn dh_param(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if number(cx, args).is_some_and(|bits| bits < 1024) {
-        cx.wrong(args, 1, "'tune.ssl.default-dh-param' expects a value >= 1024.");
+        cx.error(args, 1, "'tune.ssl.default-dh-param' expects a value >= 1024.");
     }
-    keep(cx, args);
+    store_tls_setting(cx, args);
 }

@@ -4,7 +4,7 @@ use super::{BOTH, Keyword};
 use crate::section::cluster::{self, Draft};
 
 #[rustfmt::skip]
-pub(crate) const ROWS: &[Keyword<Draft>] = &[
+pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     Keyword::new("bind", BOTH, cluster::bind, "Where this node listens for the others, if not on its node address.", "bind 0.0.0.0:7000"),
     Keyword::new("ca-file", BOTH, cluster::certificate, "Authorities of the nodes' certificates, before or after 'crt'.", "ca-file ca.pem crt node.pem"),
     Keyword::new("crt", BOTH, cluster::certificate, "This node's certificate and key; its name is the node's.", "crt node.pem ca-file ca.pem"),

@@ -14,7 +14,7 @@ const fn row(
 }
 
 #[rustfmt::skip]
-pub(crate) const ROWS: &[Keyword<()>] = &[
+pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("51degrees-cache-size", plain::word, "Cache of the 51Degrees detector.", "51degrees-cache-size 1"),
     row("51degrees-data-file", plain::word, "Data of the 51Degrees detector.", "51degrees-data-file f"),
     row("51degrees-property-name-list", plain::words, "Properties of the 51Degrees detector.", "51degrees-property-name-list a b"),

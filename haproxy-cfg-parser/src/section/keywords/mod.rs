@@ -77,14 +77,14 @@ impl<T> Keyword<T> {
 /// Returns descriptions of all sections, section keywords, and `bind` and `server` options.
 pub(crate) fn rows() -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
-    add(&mut rows, "global", global::ROWS);
-    add(&mut rows, "global", tune::ROWS);
-    add(&mut rows, "proxy", proxy::ROWS);
-    add(&mut rows, "proxy", timeout::ROWS);
-    add(&mut rows, "cluster", cluster::ROWS);
-    add(&mut rows, "resolvers", resolvers::ROWS);
-    add(&mut rows, "userlist", userlist::ROWS);
-    rows.extend(option::ROWS.iter().map(|row| Row::keyword("proxy", row.name, row.doc, row.example)));
+    add(&mut rows, "global", global::KEYWORDS);
+    add(&mut rows, "global", tune::KEYWORDS);
+    add(&mut rows, "proxy", proxy::KEYWORDS);
+    add(&mut rows, "proxy", timeout::KEYWORDS);
+    add(&mut rows, "cluster", cluster::KEYWORDS);
+    add(&mut rows, "resolvers", resolvers::KEYWORDS);
+    add(&mut rows, "userlist", userlist::KEYWORDS);
+    rows.extend(option::OPTIONS.iter().map(|row| Row::keyword("proxy", row.name, row.doc, row.example)));
     for section in ["global", "proxy"] {
         rows.push(Row::keyword(section, "log", "Where to log.", "log 127.0.0.1:514 local0"));
     }
@@ -93,10 +93,12 @@ pub(crate) fn rows() -> Vec<Row> {
     rows.push(Row::keyword("mailers", "timeout", "Time for sending a mail.", "timeout mail 10s"));
     let words = |name: &str, example: &str| format!("{name} {example}").trim_end().to_owned();
     rows.extend(
-        bind::ROWS.iter().map(|row| Row::new(Class::Bind, row.name, row.doc, words(row.name, row.example))),
+        bind::OPTIONS
+            .iter()
+            .map(|row| Row::new(Class::Bind, row.name, row.doc, words(row.name, row.example))),
     );
     rows.extend(
-        server::ROWS
+        server::OPTIONS
             .iter()
             .map(|row| Row::new(Class::Server, row.name, row.doc, words(row.name, row.example))),
     );

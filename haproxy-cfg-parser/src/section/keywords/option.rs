@@ -11,7 +11,7 @@ pub(crate) struct ProxyOption {
     /// Canonical name, e.g. `option httplog`.
     pub(crate) name: &'static str,
     pub(crate) sides: Sides,
-    pub(crate) kind: Kind,
+    pub(crate) kind: OptionKind,
     /// One-line description.
     pub(crate) doc: &'static str,
     /// A valid example line.
@@ -19,7 +19,7 @@ pub(crate) struct ProxyOption {
 }
 
 /// Syntax and parser of a proxy option.
-pub(crate) enum Kind {
+pub(crate) enum OptionKind {
     /// A boolean option with its setter; `no` disables it.
     Switch(fn(&mut Options, bool)),
     /// A boolean option without a field of its own, stored in `Options::others`.
@@ -30,12 +30,12 @@ pub(crate) enum Kind {
     Negatable(fn(&mut Cx<'_>, &mut Draft, &Args<'_>, bool)),
 }
 
-use Kind::{Negatable, Switch, Untyped, Words};
+use OptionKind::{Negatable, Switch, Untyped, Words};
 
 const fn option(
     name: &'static str,
     sides: Sides,
-    kind: Kind,
+    kind: OptionKind,
     doc: &'static str,
     example: &'static str,
 ) -> ProxyOption {
@@ -44,7 +44,7 @@ const fn option(
 
 /// All proxy options.
 #[rustfmt::skip]
-pub(crate) const ROWS: &[ProxyOption] = &[
+pub(crate) const OPTIONS: &[ProxyOption] = &[
     option("option abortonclose", BOTH, Switch(|o, on| o.abortonclose = Some(on)), "Gives up a waiting request whose client has gone.", "option abortonclose"),
     option("option accept-invalid-http-request", FE, Switch(|o, on| o.accept_invalid_request = on), "Lets some malformed requests through.", "option accept-invalid-http-request"),
     option("option accept-invalid-http-response", BE, Switch(|o, on| o.accept_invalid_response = on), "Lets some malformed responses through.", "option accept-invalid-http-response"),

@@ -4,7 +4,7 @@ use super::{BOTH, Keyword};
 use crate::section::resolvers;
 
 #[rustfmt::skip]
-pub(crate) const ROWS: &[Keyword<()>] = &[
+pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     Keyword::new("accepted_payload_size", BOTH, resolvers::payload, "Largest UDP answer.", "accepted_payload_size 8192"),
     Keyword::new("hold", BOTH, resolvers::hold, "How long a kind of answer stays valid.", "hold valid 10s"),
     Keyword::new("nameserver", BOTH, resolvers::nameserver, "A name server.", "nameserver ns1 127.0.0.1:53"),

@@ -5,7 +5,7 @@ use crate::section::draft::Draft;
 use crate::section::proxy::timeout as set;
 
 #[rustfmt::skip]
-pub(crate) const ROWS: &[Keyword<Draft>] = &[
+pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     Keyword::new("timeout check", BE, set::check, "Time for a health check after its connection.", "timeout check 2s"),
     Keyword::new("timeout client", FE, set::client, "Longest silence of the client.", "timeout client 30s"),
     Keyword::new("timeout client-fin", FE, set::client_fin, "Longest silence of a client that was half closed.", "timeout client-fin 5s"),

@@ -14,7 +14,7 @@ const fn row(
 }
 
 #[rustfmt::skip]
-pub(crate) const ROWS: &[Keyword<()>] = &[
+pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("tune.applet.zero-copy-forwarding", plain::on_off, "Applets forward without copies.", "tune.applet.zero-copy-forwarding on"),
     row("tune.buffers.limit", plain::integer, "Most buffers.", "tune.buffers.limit 100"),
     row("tune.buffers.reserve", plain::integer, "Buffers kept in reserve.", "tune.buffers.reserve 2"),

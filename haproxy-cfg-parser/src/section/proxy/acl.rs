@@ -8,7 +8,7 @@ use crate::value;
 
 pub(crate) fn acl(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if draft.is_defaults && draft.proxy.name.is_empty() && name_is_good(cx, args) {
-        cx.wrong(args, 0, "'acl' not allowed in anonymous 'defaults' section.");
+        cx.error(args, 0, "'acl' not allowed in anonymous 'defaults' section.");
     } else if let Some(acl) = read(cx, &mut draft.acls, args) {
         draft.proxy.acls.push(acl);
     }
@@ -16,8 +16,8 @@ pub(crate) fn acl(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 fn name_is_good(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
-    if let Some(c) = value::not_in_name(name) {
-        cx.wrong(args, 1, format!("character '{c}' is not permitted in acl name '{name}'."));
+    if let Some(c) = value::invalid_name_char(name) {
+        cx.error(args, 1, format!("character '{c}' is not permitted in acl name '{name}'."));
         return false;
     }
     true
@@ -30,7 +30,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, acls: &mut Acls, args: &Args<'_>) -> Option<
         return None;
     }
     if name == "||" || name.eq_ignore_ascii_case("or") {
-        cx.wrong(args, 1, format!("acl name '{name}' will never match. 'or' is used to express a logical disjunction within a condition."));
+        cx.error(args, 1, format!("acl name '{name}' will never match. 'or' is used to express a logical disjunction within a condition."));
         return None;
     }
     let test = expr::acl_test(cx, name, &args.rest(2))
@@ -43,7 +43,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, acls: &mut Acls, args: &Args<'_>) -> Option<
         Err(reason) => {
             // Register the name anyway, to avoid follow-up errors in conditions that use it.
             acls.add(name, "", u32::MAX);
-            cx.wrong(args, 1, format!("error detected while parsing ACL '{name}' : {reason}."));
+            cx.error(args, 1, format!("error detected while parsing ACL '{name}' : {reason}."));
             None
         }
     }

@@ -5,7 +5,7 @@ use crate::expr;
 use crate::model::{Balance, HashType};
 use crate::section::draft::Draft;
 
-const ONLY: &str = "balance only supports 'roundrobin', 'static-rr', 'leastconn', 'source', 'uri', 'url_param', 'hash', 'hdr(name)', 'rdp-cookie(name)', 'log-hash' and 'sticky' options.";
+const UNSUPPORTED_ALGORITHM: &str = "balance only supports 'roundrobin', 'static-rr', 'leastconn', 'source', 'uri', 'url_param', 'hash', 'hdr(name)', 'rdp-cookie(name)', 'log-hash' and 'sticky' options.";
 
 pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(1);
@@ -34,7 +34,7 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         if word.is_empty() {
             draft.proxy.balance = Some(balance);
         } else {
-            cx.wrong(args, 1, ONLY);
+            cx.error(args, 1, UNSUPPORTED_ALGORITHM);
         }
         return;
     };
@@ -50,7 +50,7 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             Some(_) => Err("balance url_param only accepts check_post modifier.".to_owned()),
         },
         "hdr" => match paren {
-            None => Err(ONLY.to_owned()),
+            None => Err(UNSUPPORTED_ALGORITHM.to_owned()),
             Some("") => Err("balance hdr requires an http header field name.".to_owned()),
             Some(_) if rest.first().is_some_and(|word| *word != "use_domain_only") => {
                 Err("balance hdr(name) only accepts 'use_domain_only' modifier.".to_owned())
@@ -77,7 +77,7 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             balance.args.extend(rest.into_iter().map(str::to_owned));
             draft.proxy.balance = Some(balance);
         }
-        Err(text) => cx.wrong(args, 1, text),
+        Err(text) => cx.error(args, 1, text),
     }
 }
 
@@ -107,11 +107,11 @@ pub(crate) fn hash_type(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         "consistent" => hash.consistent = true,
         "map-based" => {}
         "avalanche" => {
-            cx.wrong(args, 1, "experimental feature 'hash-type avalanche' is not supported anymore, please use 'hash-type map-based sdbm avalanche' instead.");
+            cx.error(args, 1, "experimental feature 'hash-type avalanche' is not supported anymore, please use 'hash-type map-based sdbm avalanche' instead.");
             return;
         }
         _ => {
-            cx.wrong(args, 1, "'hash-type' only supports 'consistent' and 'map-based'.");
+            cx.error(args, 1, "'hash-type' only supports 'consistent' and 'map-based'.");
             return;
         }
     }
@@ -119,13 +119,13 @@ pub(crate) fn hash_type(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         let known = ["sdbm", "djb2", "wt6", "crc32", "none"];
         hash.function = known.into_iter().find(|known| *known == args.get(2));
         if hash.function.is_none() {
-            cx.wrong(args, 2, "'hash-type' only supports 'sdbm', 'djb2', 'crc32', or 'wt6' hash functions.");
+            cx.error(args, 2, "'hash-type' only supports 'sdbm', 'djb2', 'crc32', or 'wt6' hash functions.");
             return;
         }
     }
     if args.has(3) {
         if args.get(3) != "avalanche" {
-            cx.wrong(args, 3, "'hash-type' only supports 'avalanche' as a modifier for hash functions.");
+            cx.error(args, 3, "'hash-type' only supports 'avalanche' as a modifier for hash functions.");
             return;
         }
         hash.avalanche = true;

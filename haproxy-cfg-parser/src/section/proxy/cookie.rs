@@ -8,7 +8,7 @@ use crate::value::{self, TimeError};
 pub(crate) fn cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let name = args.get(1);
     if name.is_empty() {
-        cx.wrong(args, 0, "'cookie' expects <cookie_name> as argument.");
+        cx.error(args, 0, "'cookie' expects <cookie_name> as argument.");
         return;
     }
     let mut cookie = Cookie {
@@ -27,7 +27,7 @@ pub(crate) fn cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         attrs: Vec::new(),
         place: cx.place.clone(),
     };
-    let here = cx.here();
+    let here = cx.location_prefix();
     let mut modes = 0;
     let mut index = 2;
     while args.has(index) {
@@ -95,19 +95,19 @@ pub(crate) fn cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
                 index += 1;
             }
             _ => {
-                cx.wrong(args, index, "'cookie' supports 'rewrite', 'insert', 'prefix', 'indirect', 'nocache', 'postonly', 'domain', 'maxidle', 'dynamic', 'maxlife' and 'attr' options.");
+                cx.error(args, index, "'cookie' supports 'rewrite', 'insert', 'prefix', 'indirect', 'nocache', 'postonly', 'domain', 'maxidle', 'dynamic', 'maxlife' and 'attr' options.");
                 return;
             }
         }
         index += 1;
     }
     if modes > 1 {
-        cx.wrong(args, 0, "cookie 'rewrite', 'insert' and 'prefix' modes are incompatible.");
+        cx.error(args, 0, "cookie 'rewrite', 'insert' and 'prefix' modes are incompatible.");
         return;
     }
     let passive = matches!(cookie.mode, Some(CookieMode::Rewrite | CookieMode::Prefix));
     if cookie.preserve && passive {
-        cx.wrong(args, 0, "cookie 'preserve' requires at least 'insert' or 'indirect'.");
+        cx.error(args, 0, "cookie 'preserve' requires at least 'insert' or 'indirect'.");
         return;
     }
     draft.proxy.cookie = Some(cookie);

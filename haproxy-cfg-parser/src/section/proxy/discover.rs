@@ -5,18 +5,19 @@ use crate::model::{Directory, Discover, Docker, Kubernetes};
 use crate::section::draft::Draft;
 
 /// Default limit on the number of discovered servers.
-const MAX: usize = 100;
+const DEFAULT_MAX_SERVERS: usize = 100;
 /// Highest value accepted for `max`.
-const HIGHEST: usize = 10_000;
+const MAX_SERVERS_LIMIT: usize = 10_000;
 
 /// Parses `discover SOURCE ...`, followed by source-specific options, `max N` and
 /// `server OPTION...`.
 pub(crate) fn discover(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (directory, mut index) = match directory(args) {
         Ok(read) => read,
-        Err((word, why)) => return cx.wrong(args, word, why),
+        Err((word, why)) => return cx.error(args, word, why),
     };
-    let mut line = Discover { place: cx.place.clone(), directory, max: MAX, words: Vec::new() };
+    let mut line =
+        Discover { place: cx.place.clone(), directory, max: DEFAULT_MAX_SERVERS, words: Vec::new() };
     while args.has(index) {
         let (word, value) = (args.get(index), args.get(index + 1));
         if word == "server" {
@@ -25,21 +26,21 @@ pub(crate) fn discover(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         }
         let done = match word {
             "max" => match value.parse() {
-                Ok(max @ 1..=HIGHEST) => {
+                Ok(max @ 1..=MAX_SERVERS_LIMIT) => {
                     line.max = max;
                     Ok(())
                 }
-                _ => Err(format!("'max' expects a number from 1 to {HIGHEST}.")),
+                _ => Err(format!("'max' expects a number from 1 to {MAX_SERVERS_LIMIT}.")),
             },
             _ => parameter(&mut line.directory, word, value),
         };
         if let Err(why) = done {
-            return cx.wrong(args, index, why);
+            return cx.error(args, index, why);
         }
         index += 2;
     }
     if let Directory::Docker(Docker { port: 0, .. }) = line.directory {
-        return cx.wrong(args, 1, "'discover docker' expects 'port', on which the containers listen.");
+        return cx.error(args, 1, "'discover docker' expects 'port', on which the containers listen.");
     }
     draft.proxy.discover.push(line);
 }
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_say_who_knows_the_servers() {
+    fn file_and_consul_sources_are_parsed() {
         let (lines, found) = read("discover file /run/servers max 7 server check inter 1s");
         assert_eq!((&*found, lines.len()), ("", 1));
         assert_eq!((&lines[0].directory, lines[0].max), (&Directory::File("/run/servers".into()), 7));
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_lines_are_refused() {
+    fn invalid_lines_are_rejected() {
         for (line, why) in [
             ("discover", "expects 'file', 'consul'"),
             ("discover docker /s", "expects the path of a socket and a label"),

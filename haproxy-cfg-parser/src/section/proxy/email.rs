@@ -8,7 +8,7 @@ use crate::value;
 pub(crate) fn email_alert(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (word, value) = (args.get(1), args.get(2));
     if value.is_empty() {
-        cx.wrong(args, 1, format!("missing argument after '{word}'."));
+        cx.error(args, 1, format!("missing argument after '{word}'."));
         return;
     }
     if cx.too_many(&args.skip(1), 1) {
@@ -23,7 +23,7 @@ pub(crate) fn email_alert(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         "mailers" => alert.mailers = Some((value.into(), cx.place.clone())),
         _ => match value::log_level(value) {
             Some(level) => alert.level = Some(level),
-            None => cx.wrong(args, 2, format!("unknown log level '{value}' after '{word}'")),
+            None => cx.error(args, 2, format!("unknown log level '{value}' after '{word}'")),
         },
     }
 }

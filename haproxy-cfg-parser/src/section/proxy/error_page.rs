@@ -1,7 +1,7 @@
 //! Parses `errorfile`, `errorfiles`, `errorloc` and `http-error` lines.
 
 use crate::context::{Args, Cx};
-use crate::expr::Site;
+use crate::expr::ExprContext;
 use crate::model::{ActionArg, ErrorFile, ErrorPage};
 use crate::rule::{self, Reader};
 use crate::section::draft::Draft;
@@ -16,7 +16,7 @@ fn status(cx: &mut Cx<'_>, args: &Args<'_>, index: usize) -> Option<u16> {
     let status = text.parse().ok().filter(|status| STATUSES.contains(status));
     if status.is_none() {
         let text = format!("{} : status code '{text}' not handled.", args.get(0));
-        cx.wrong(args, index, text);
+        cx.error(args, index, text);
     }
     status
 }
@@ -31,18 +31,18 @@ pub(crate) fn errorfile(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn file(cx: &mut Cx<'_>, args: &Args<'_>, title: &str) -> Option<ErrorFile> {
     let path = args.get(2);
     if path.is_empty() {
-        cx.wrong(args, 0, format!("{title}expects <status_code> and <file> as arguments."));
+        cx.error(args, 0, format!("{title}expects <status_code> and <file> as arguments."));
         return None;
     }
     if args.has(3) {
-        cx.wrong(args, 3, format!("{title}expects exactly two arguments."));
+        cx.error(args, 3, format!("{title}expects exactly two arguments."));
         return None;
     }
     let status = status(cx, args, 1)?;
     match cx.read(path) {
         Ok(content) => Some(ErrorFile { status, path: path.into(), content, place: cx.place.clone() }),
         Err(_) => {
-            cx.wrong(args, 2, format!("errorfile : error opening file '{path}'."));
+            cx.error(args, 2, format!("errorfile : error opening file '{path}'."));
             None
         }
     }
@@ -52,7 +52,7 @@ pub(crate) fn file(cx: &mut Cx<'_>, args: &Args<'_>, title: &str) -> Option<Erro
 pub(crate) fn errorfiles(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let name = args.get(1).to_owned();
     if name.is_empty() {
-        cx.wrong(args, 0, "errorfiles : expects <name> as argument.");
+        cx.error(args, 0, "errorfiles : expects <name> as argument.");
         return;
     }
     let count = args.rest(2).len();
@@ -65,7 +65,7 @@ pub(crate) fn errorfiles(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn errorloc(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (name, url) = (args.get(0), args.get(2));
     if url.is_empty() {
-        cx.wrong(args, 0, format!("{name} : expects <status_code> and <url> as arguments."));
+        cx.error(args, 0, format!("{name} : expects <status_code> and <url> as arguments."));
         return;
     }
     let Some(status) = status(cx, args, 1) else { return };
@@ -76,16 +76,16 @@ pub(crate) fn errorloc(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 /// Parses `http-error status CODE [REPLY]`.
 pub(crate) fn http_error(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1) != "status" {
-        cx.wrong(args, 0, "http-error : expects at least a <status> as arguments.");
+        cx.error(args, 0, "http-error : expects at least a <status> as arguments.");
         return;
     }
-    let mut reader = Reader::new(cx, *args, 1, Site::new(u32::MAX), None, "http-error");
-    let parsed = rule::give_back(&mut reader);
+    let mut reader = Reader::new(cx, *args, 1, ExprContext::new(u32::MAX), None, "http-error");
+    let parsed = rule::return_reply(&mut reader);
     let next = reader.position();
     let reply = match parsed {
-        Err(reason) => return cx.wrong(args, 0, format!("http-error : {reason}")),
+        Err(reason) => return cx.error(args, 0, format!("http-error : {reason}")),
         Ok(_) if args.has(next) => {
-            return cx.wrong(args, next, format!("http-error : unknown keyword '{}'.", args.get(next)));
+            return cx.error(args, next, format!("http-error : unknown keyword '{}'.", args.get(next)));
         }
         Ok(reply) => reply,
     };
@@ -93,7 +93,7 @@ pub(crate) fn http_error(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some(ActionArg::Int(code)) = keyed("status") else { return };
     let known = u16::try_from(*code).ok().filter(|status| STATUSES.contains(status));
     let Some(status) = known else {
-        let text = format!("{} : http-error: status code '{code}' not handled.", cx.here());
+        let text = format!("{} : http-error: status code '{code}' not handled.", cx.location_prefix());
         return cx.alert_word(args, 2, text);
     };
     let place = cx.place.clone();

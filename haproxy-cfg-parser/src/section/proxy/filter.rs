@@ -1,31 +1,31 @@
 //! Parses `filter NAME ...` lines (manual 9).
 
-use super::kept::kept;
+use super::verbatim::store_verbatim;
 use crate::context::{Args, Cx};
 use crate::section::draft::Draft;
 
 /// Options of a filter, as (name, whether it takes a value).
-type Words = &'static [(&'static str, bool)];
+type FilterOptions = &'static [(&'static str, bool)];
 
 /// Validates the filter's options from word `at` against `known`, then stores the line unparsed.
-fn words(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, at: usize, known: Words) {
+fn parse_options(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, at: usize, known: FilterOptions) {
     let name = args.get(1);
     let mut index = at;
     while args.has(index) {
         let word = args.get(index);
         match known.iter().find(|(known, _)| *known == word) {
             None if name == "spoe" => {
-                return cx.wrong(args, index, format!("'filter' : 'unknown keyword '{word}''"));
+                return cx.error(args, index, format!("'filter' : 'unknown keyword '{word}''"));
             }
-            None => return cx.wrong(args, index, format!("'filter {name}' : unknown keyword '{word}'.")),
+            None => return cx.error(args, index, format!("'filter {name}' : unknown keyword '{word}'.")),
             Some((_, true)) if args.get(index + 1).is_empty() => {
                 let text = format!("'filter' : ''{name}' : '{word}' option without value'");
-                return cx.wrong(args, index, text);
+                return cx.error(args, index, text);
             }
             Some((_, value)) => index += 1 + usize::from(*value),
         }
     }
-    kept(cx, draft, args);
+    store_verbatim(cx, draft, args);
 }
 
 /// Parses a filter's `NAME VALUE` options and returns the word index and value of each option in
@@ -40,11 +40,11 @@ pub(super) fn pairs<'a, const N: usize>(
         let (word, value) = (args.get(index), args.get(index + 1));
         let Some(slot) = known.iter().position(|known| *known == word).and_then(|at| found.get_mut(at))
         else {
-            cx.wrong(args, index, format!("'filter {name}' : unknown keyword '{word}'."));
+            cx.error(args, index, format!("'filter {name}' : unknown keyword '{word}'."));
             return None;
         };
         if value.is_empty() {
-            cx.wrong(args, index, format!("'filter {name}' : '{word}' option without value"));
+            cx.error(args, index, format!("'filter {name}' : '{word}' option without value"));
             return None;
         }
         *slot = Some((index + 1, value));
@@ -55,16 +55,16 @@ pub(super) fn pairs<'a, const N: usize>(
 
 /// Parses a filter that takes no arguments.
 pub(crate) fn bare(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    words(cx, draft, args, 2, &[]);
+    parse_options(cx, draft, args, 2, &[]);
 }
 
 /// Parses a filter whose only argument is a section name, as in `filter cache NAME`.
 fn named(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
         let text = format!("'filter' : '{} : expects a <name> argument'", args.get(1));
-        return cx.wrong(args, 1, text);
+        return cx.error(args, 1, text);
     }
-    words(cx, draft, args, 3, &[]);
+    parse_options(cx, draft, args, 3, &[]);
 }
 
 pub(crate) fn cache(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
@@ -76,16 +76,16 @@ pub(crate) fn fcgi_app(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 }
 
 pub(crate) fn spoe(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let known: Words = &[("config", true), ("engine", true)];
+    let known: FilterOptions = &[("config", true), ("engine", true)];
     let all_known = args.rest(2).iter().step_by(2).all(|word| known.iter().any(|row| row.0 == *word));
     if all_known && !args.rest(2).iter().step_by(2).any(|word| *word == "config") {
-        return cx.wrong(args, 1, "'filter' : ''spoe' : missing config file'");
+        return cx.error(args, 1, "'filter' : ''spoe' : missing config file'");
     }
-    words(cx, draft, args, 2, known);
+    parse_options(cx, draft, args, 2, known);
 }
 
 pub(crate) fn trace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let known: Words = &[
+    let known: FilterOptions = &[
         ("hexdump", false),
         ("max-fwd", true),
         ("name", true),
@@ -93,5 +93,5 @@ pub(crate) fn trace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         ("random-forwarding", false),
         ("random-parsing", false),
     ];
-    words(cx, draft, args, 2, known);
+    parse_options(cx, draft, args, 2, known);
 }

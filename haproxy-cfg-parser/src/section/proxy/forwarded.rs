@@ -1,6 +1,6 @@
 //! Parses `option forwarded`.
 
-use crate::context::{Args, Cx, Turn};
+use crate::context::{Args, Cx, ReportPhase};
 use crate::expr;
 use crate::model::{Forwarded, ForwardedValue};
 use crate::section::draft::Draft;
@@ -31,7 +31,7 @@ pub(crate) fn forwarded(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off
                 continue;
             }
             _ => {
-                cx.wrong(args, index, "'option forwarded' only supports optional values: 'proto', 'host', 'host-expr', 'by', 'by-expr', 'by_port', 'by_port-expr', 'for', 'for-expr', 'for_port' and 'for_port-expr'.");
+                cx.error(args, index, "'option forwarded' only supports optional values: 'proto', 'host', 'host-expr', 'by', 'by-expr', 'by_port', 'by_port-expr', 'for', 'for-expr', 'for_port' and 'for_port-expr'.");
                 return;
             }
         };
@@ -41,7 +41,7 @@ pub(crate) fn forwarded(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off
             continue;
         }
         if !args.has(index + 1) {
-            let text = format!("{}: '{word}' expects <expr> as argument.", cx.here());
+            let text = format!("{}: '{word}' expects <expr> as argument.", cx.location_prefix());
             cx.alert_word(args, index, text);
             return;
         }
@@ -76,9 +76,9 @@ fn expression(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, index: usize) -> 
                 error.into_text()
             );
             let place = Some(cx.place.clone());
-            let finding =
+            let diagnostic =
                 Diagnostic { severity: Severity::Alert, place, span: args.span(index), message, help: None };
-            cx.late.push((cx.config.proxies.len(), Turn::Forwarded, finding));
+            cx.deferred.push((cx.config.proxies.len(), ReportPhase::Forwarded, diagnostic));
             None
         }
     }

@@ -20,14 +20,14 @@ pub(crate) fn mode(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
                 "health" => "'mode health' doesn't exist anymore. Please use 'http-request return status 200' instead.".to_owned(),
                 _ => format!("unknown proxy mode '{other}'."),
             };
-            cx.wrong(args, 1, text);
+            cx.error(args, 1, text);
             return;
         }
     };
 }
 
 pub(crate) fn id(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let here = cx.here();
+    let here = cx.location_prefix();
     if args.get(1).is_empty() {
         cx.alert_word(args, 0, format!("{here}: 'id' expects an integer argument."));
         return;
@@ -35,7 +35,7 @@ pub(crate) fn id(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match u32::try_from(value::lenient_integer(args.get(1))) {
         Ok(id) if id > 0 => {
             if !cx.named.insert(("proxy id", id.to_string())) {
-                same_id(cx, draft, args, id);
+                report_duplicate_id(cx, draft, args, id);
             }
             draft.proxy.id = Some(id);
         }
@@ -45,7 +45,7 @@ pub(crate) fn id(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 }
 
 /// Reports an error if an earlier proxy has the same `id`.
-fn same_id(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, id: u32) {
+fn report_duplicate_id(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, id: u32) {
     let kind = |kind| match kind {
         ProxyKind::Frontend => "frontend",
         ProxyKind::Backend => "backend",
@@ -54,13 +54,13 @@ fn same_id(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, id: u32) {
     let Some(other) = cx.config.proxies.iter().find(|other| other.id == Some(id)) else { return };
     let (this, name) = (kind(draft.proxy.kind), &draft.proxy.name);
     let other = format!("{} {} (declared at {})", kind(other.kind), other.name, other.place);
-    let text = format!("{}: {this} {name} reuses same custom id as {other}.", cx.here());
+    let text = format!("{}: {this} {name} reuses same custom id as {other}.", cx.location_prefix());
     cx.alert_word(args, 1, text);
 }
 
 pub(crate) fn description(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        let here = cx.here();
+        let here = cx.location_prefix();
         cx.alert_word(args, 0, format!("{here}: 'description' expects a string argument."));
         return;
     }

@@ -9,7 +9,7 @@ use crate::value;
 fn number(cx: &mut Cx<'_>, args: &Args<'_>, expects: &str) -> Option<i64> {
     if args.get(1).is_empty() {
         let text = format!("'{}' expects {expects}.", args.get(0));
-        cx.wrong(args, 0, text);
+        cx.error(args, 0, text);
         return None;
     }
     if cx.too_many(args, 1) {
@@ -45,14 +45,14 @@ pub(crate) fn retries(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn rate_limit(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(2);
     if text.is_empty() {
-        cx.wrong(args, 1, "'rate-limit sessions' expects expects an integer value (in sessions/second)");
+        cx.error(args, 1, "'rate-limit sessions' expects expects an integer value (in sessions/second)");
         return;
     }
     match text.parse() {
         Ok(number) => draft.proxy.rate_limit_sessions = Some(number),
         Err(_) => {
             let c = text.chars().find(|c| !c.is_ascii_digit()).unwrap_or('?');
-            cx.wrong(
+            cx.error(
                 args,
                 2,
                 format!("'rate-limit sessions' : unexpected character '{c}' in integer value '{text}'"),
@@ -87,7 +87,7 @@ const RETRY_ON: &[&str] = &[
 
 pub(crate) fn retry_on(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if !args.has(1) {
-        cx.wrong(args, 0, "'retry-on' needs at least one keyword to specify when to retry");
+        cx.error(args, 0, "'retry-on' needs at least one keyword to specify when to retry");
         return;
     }
     let mut conditions = Vec::new();
@@ -95,7 +95,7 @@ pub(crate) fn retry_on(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         match RETRY_ON.iter().find(|known| **known == word) {
             Some(known) => conditions.push(*known),
             None => {
-                cx.wrong(args, index + 1, format!("'retry-on': unknown keyword '{word}'"));
+                cx.error(args, index + 1, format!("'retry-on': unknown keyword '{word}'"));
                 return;
             }
         }
@@ -110,7 +110,7 @@ pub(crate) fn http_reuse(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         "aggressive" => HttpReuse::Aggressive,
         "always" => HttpReuse::Always,
         _ => {
-            cx.wrong(args, 1, "'http-reuse' only supports 'never', 'safe', 'aggressive', 'always'.");
+            cx.error(args, 1, "'http-reuse' only supports 'never', 'safe', 'aggressive', 'always'.");
             return;
         }
     });

@@ -1,7 +1,7 @@
 //! Parses a proxy's log formats, unique ID settings and captures.
 
 use crate::context::{Args, Cx, FORMATS};
-use crate::expr::{self, Site};
+use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
 use crate::model::{Capture, CaptureSlot, LogFormat, Place};
 use crate::section::draft::Draft;
@@ -18,11 +18,11 @@ fn format(
 ) {
     let name = args.get(0);
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, format!("{name} expects an argument."));
+        cx.error(args, 0, format!("{name} expects an argument."));
         return;
     }
     if args.has(2) {
-        cx.wrong(args, 2, format!("{name} expects only one argument, don't forget to escape spaces!"));
+        cx.error(args, 2, format!("{name} expects only one argument, don't forget to escape spaces!"));
         return;
     }
     if name != "unique-id-format" && !draft.is_defaults && !draft.proxy.kind.is_frontend() {
@@ -32,13 +32,13 @@ fn format(
     }
     // Only the last line with this keyword takes effect, so drop any deferred error from an earlier
     // one.
-    let turn = FORMATS.iter().find(|(format, _)| *format == name).map(|(_, turn)| *turn);
+    let phase = FORMATS.iter().find(|(format, _)| *format == name).map(|(_, phase)| *phase);
     let number = cx.config.proxies.len();
-    let own = cx.late.iter().rposition(|(of, ..)| *of != number).map_or(0, |last| last + 1);
-    let earlier = cx.late.iter().skip(own).position(|(_, when, _)| Some(*when) == turn);
-    earlier.map(|at| cx.late.remove(own + at));
+    let own = cx.deferred.iter().rposition(|(of, ..)| *of != number).map_or(0, |last| last + 1);
+    let earlier = cx.deferred.iter().skip(own).position(|(_, when, _)| Some(*when) == phase);
+    earlier.map(|at| cx.deferred.remove(own + at));
     let is_backend = name == "unique-id-format" && (draft.is_defaults || draft.proxy.kind.is_backend());
-    let site = Site {
+    let site = ExprContext {
         stages: stage.bit() | if is_backend { Stage::BackendRequest.bit() } else { 0 },
         merge_blanks: true,
     };
@@ -48,23 +48,23 @@ fn format(
             let what = if name == "unique-id-format" { "unique-id" } else { name };
             let place = cx.place.clone();
             let message = format!("Parsing [{place}]: failed to parse {what} : {reason}.");
-            let finding = Diagnostic {
+            let diagnostic = Diagnostic {
                 severity: Severity::Alert,
                 place: Some(place),
                 span: args.span(1),
                 message,
                 help: None,
             };
-            match turn.filter(|_| !draft.is_defaults) {
-                Some(turn) => cx.late.push((cx.config.proxies.len(), turn, finding)),
-                None => cx.push(finding),
+            match phase.filter(|_| !draft.is_defaults) {
+                Some(phase) => cx.deferred.push((cx.config.proxies.len(), phase, diagnostic)),
+                None => cx.push(diagnostic),
             }
         }
     }
 }
 
 pub(crate) fn log_format(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    super::option::overrides(cx, draft, args, "log-format");
+    super::option::warn_log_format_override(cx, draft, args, "log-format");
     let options = &mut draft.proxy.options;
     options.httplog = None;
     options.tcplog = false;
@@ -86,7 +86,7 @@ pub(crate) fn unique_id_format(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
 
 pub(crate) fn unique_id_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, "unique-id-header expects an argument.");
+        cx.error(args, 0, "unique-id-header expects an argument.");
         return;
     }
     draft.proxy.unique_id_header = Some(args.get(1).into());
@@ -94,7 +94,7 @@ pub(crate) fn unique_id_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
 
 pub(crate) fn log_tag(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(args, 0, "'log-tag' expects a tag for use in syslog.");
+        cx.error(args, 0, "'log-tag' expects a tag for use in syslog.");
         return;
     }
     draft.proxy.log_tag = Some(args.get(1).into());
@@ -103,7 +103,7 @@ pub(crate) fn log_tag(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 fn header(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<CaptureSlot> {
     let kind = args.get(1);
     if args.get(2) != "header" || args.get(3).is_empty() || args.get(4) != "len" || args.get(5).is_empty() {
-        cx.wrong(args, 1, format!("'capture {kind}' expects 'header' <header_name> 'len' <len>."));
+        cx.error(args, 1, format!("'capture {kind}' expects 'header' <header_name> 'len' <len>."));
         return None;
     }
     cx.too_many(&args.skip(1), 4);
@@ -121,7 +121,7 @@ pub(crate) fn capture_response(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
 
 pub(crate) fn capture_cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() || args.get(3) != "len" || args.get(4).is_empty() {
-        cx.wrong(args, 1, "'capture' expects 'cookie' <cookie_name> 'len' <len>.");
+        cx.error(args, 1, "'capture' expects 'cookie' <cookie_name> 'len' <len>.");
         return;
     }
     let len = value::lenient_integer(args.get(4)).clamp(0, 65535) as u32;
@@ -134,7 +134,7 @@ pub(crate) fn declare_capture(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
         "request" => true,
         "response" => false,
         _ => {
-            cx.wrong(args, 2, "'declare capture' requires a direction ('request' or 'response')");
+            cx.error(args, 2, "'declare capture' requires a direction ('request' or 'response')");
             return;
         }
     };
@@ -144,6 +144,6 @@ pub(crate) fn declare_capture(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
             let slots = if request { &mut proxy.request_slots } else { &mut proxy.response_slots };
             slots.push(CaptureSlot { name: None, len });
         }
-        (word, _) => cx.wrong(args, 3, format!("'declare capture': cannot parse the length '{word}'.")),
+        (word, _) => cx.error(args, 3, format!("'declare capture': cannot parse the length '{word}'.")),
     }
 }

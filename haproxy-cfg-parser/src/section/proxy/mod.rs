@@ -10,20 +10,20 @@ pub(crate) mod error_page;
 pub(crate) mod filter;
 pub(crate) mod forwarded;
 pub(crate) mod identity;
-pub(crate) mod kept;
+pub(crate) mod keepalive;
 pub(crate) mod limit;
 pub(crate) mod logging;
 pub(crate) mod option;
 pub(crate) mod order;
 pub(crate) mod otel;
 pub(crate) mod outdated;
-pub(crate) mod probes;
 pub(crate) mod routing;
 pub(crate) mod rules;
 pub(crate) mod source;
 pub(crate) mod stats;
 pub(crate) mod table;
 pub(crate) mod timeout;
+pub(crate) mod verbatim;
 
 use super::draft::Draft;
 use super::modifier::Modifier;
@@ -35,14 +35,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
 static INDEX: LazyLock<HashMap<&str, &Keyword<Draft>>> =
-    LazyLock::new(|| proxy::ROWS.iter().chain(timeouts::ROWS).map(|row| (row.name, row)).collect());
+    LazyLock::new(|| proxy::KEYWORDS.iter().chain(timeouts::KEYWORDS).map(|row| (row.name, row)).collect());
 
 /// Candidates for spelling suggestions in addition to the keywords in the tables.
-const OTHERS: [&str; 9] =
+const EXTRA_SUGGESTIONS: [&str; 9] =
     ["option", "log", "listen", "frontend", "backend", "defaults", "contimeout", "clitimeout", "srvtimeout"];
 
 /// First words of two-word keywords, such as `timeout` in `timeout client`.
-static FAMILIES: LazyLock<HashSet<&str>> =
+static KEYWORD_PREFIXES: LazyLock<HashSet<&str>> =
     LazyLock::new(|| INDEX.keys().filter_map(|name| Some(name.split_once(' ')?.0)).collect());
 
 /// Returns the section's frontend and backend capabilities; `defaults` has both.
@@ -58,18 +58,20 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
     match word {
         "option" => return option::line(cx, draft, args, modifier),
         "log" => {
-            cx.uses(Class::Keyword, "log");
+            cx.record_use(Class::Keyword, "log");
             return super::log::line(cx, &mut draft.proxy.logs, args, modifier, false);
         }
         _ => {}
     }
     let row = find(args);
     let Some(row) = row else {
-        if outdated::line(cx, draft, args) || family(cx, draft, args) {
+        if outdated::line(cx, draft, args) || report_unknown_second_word(cx, draft, args) {
             return;
         }
         static NAMES: LazyLock<Words> = LazyLock::new(|| {
-            Words::sorted(INDEX.keys().map(|name| name.split(' ').next().unwrap_or(name)).chain(OTHERS))
+            Words::sorted(
+                INDEX.keys().map(|name| name.split(' ').next().unwrap_or(name)).chain(EXTRA_SUGGESTIONS),
+            )
         });
         super::other::unknown(cx, args, draft.kind(), NAMES.closest(word));
         return;
@@ -80,7 +82,7 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
             let place = cx.place.to_string();
             cx.alert_word(args, 0, format!("[{place}] : {text}"));
         } else {
-            cx.wrong(args, 0, text);
+            cx.error(args, 0, text);
         }
         return;
     }
@@ -94,46 +96,46 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
                 format!("[{place}] : parsing [{place}] : '{word}' not allowed because {title} has no {side} capability."),
             );
         } else if word == "declare" {
-            cx.wrong(args, 0, "'declare' only available in frontend or listen section");
+            cx.error(args, 0, "'declare' only available in frontend or listen section");
         } else if word == "retry-on" {
-            cx.wrong(args, 0, "'retry-on' only available in backend or listen section");
+            cx.error(args, 0, "'retry-on' only available in backend or listen section");
         } else if word == "tcp-response" {
             let name = row.name;
-            cx.wrong(
+            cx.error(
                 args,
                 0,
                 format!("{name} is only allowed in 'backend' sections or 'defaults' section with a name"),
             );
         } else if row.name == "tcp-request connection" || row.name == "tcp-request session" {
             let (name, title) = (row.name, format!("{} {}", draft.kind(), draft.proxy.name));
-            cx.wrong(args, 0, format!("{name} is not allowed because {title} is not a frontend"));
+            cx.error(args, 0, format!("{name} is not allowed because {title} is not a frontend"));
         } else if word == "timeout" || word == "rate-limit" {
             let (title, side) = (draft.title(), missing_side(row.sides));
             let name = if word == "timeout" { format!("'{}'", row.name) } else { row.name.to_owned() };
             cx.warn(args, 0, format!("{name} will be ignored because {title} has no {side} capability"));
         } else {
             misplaced(cx, draft, args, 0, word, row.sides, row.hint);
-            idle(cx, draft, args, row);
+            validate_ignored_line(cx, draft, args, row);
         }
         return;
     }
-    cx.uses(Class::Keyword, row.name);
-    cx.setting = references::setting(row.name, args);
+    cx.record_use(Class::Keyword, row.name);
+    cx.expression_context = references::expression_context(row.name, args);
     (row.parse)(cx, draft, args);
-    cx.setting = "";
+    cx.expression_context = "";
 }
 
 /// Parses an ignored line only to report errors in its arguments, then discards the result.
-fn idle(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, row: &Keyword<Draft>) {
-    let (uses, references, late) = (cx.config.uses.len(), cx.references.len(), cx.late.len());
-    let mut aside = draft.aside(cx);
-    (row.parse)(cx, &mut aside, args);
-    draft.acls = aside.acls;
+fn validate_ignored_line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, row: &Keyword<Draft>) {
+    let (uses, references, deferred) = (cx.config.uses.len(), cx.references.len(), cx.deferred.len());
+    let mut scratch = draft.scratch_copy(cx);
+    (row.parse)(cx, &mut scratch, args);
+    draft.acls = scratch.acls;
     // HAProxy stores ignored rules too, so they still count for the warnings about rule order.
-    draft.order = aside.order;
+    draft.order = scratch.order;
     cx.config.uses.truncate(uses);
     cx.references.truncate(references);
-    cx.late.truncate(late);
+    cx.deferred.truncate(deferred);
 }
 
 fn missing_side(sides: Sides) -> &'static str {
@@ -157,7 +159,7 @@ fn misplaced(
 
 /// Reports a two-word keyword whose second word is unknown. Returns false if the first word does
 /// not start a two-word keyword.
-fn family(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
+fn report_unknown_second_word(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     let word = args.get(0);
     let second = args.get(1);
     let title = draft.title();
@@ -190,7 +192,9 @@ fn family(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
         "email-alert" => format!("email-alert: unknown argument '{second}'."),
         "compression" => "'compression' expects 'algo', 'type' or 'offload'".into(),
         "stick" => "'stick' expects 'on', 'match', or 'store'.".into(),
-        "filter" if second.is_empty() => format!("{} : missing argument for 'filter' in {title}.", cx.here()),
+        "filter" if second.is_empty() => {
+            format!("{} : missing argument for 'filter' in {title}.", cx.location_prefix())
+        }
         "filter" => format!("'filter' : unknown keyword '{second}'."),
         "http-check" => format!(
             "'http-check' only supports 'disable-on-404', 'send-state', 'comment', 'connect', 'send', 'expect', 'set-var-fmt(*)', 'set-var(*)', 'unset-var(*)'. but got '{second}'"
@@ -199,7 +203,7 @@ fn family(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
             "'tcp-check' only supports 'comment', 'connect', 'send', 'send-binary', 'expect', 'set-var-fmt(*)', 'set-var(*)', 'unset-var(*)'. but got '{second}'"
         ),
         "stats" => {
-            let here = cx.here();
+            let here = cx.location_prefix();
             let expects = "expects 'admin', 'uri', 'realm', 'auth', 'scope', 'enable', 'hide-version', 'show-node', 'show-desc' or 'show-legends'.";
             let text = if second.is_empty() {
                 format!("{here}: missing keyword in 'stats', {expects}")
@@ -211,7 +215,7 @@ fn family(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
         }
         _ => return false,
     };
-    cx.wrong(args, 1, text);
+    cx.error(args, 1, text);
     true
 }
 
@@ -219,7 +223,7 @@ fn family(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
 /// in parentheses, as in `http-check set-var(x)`.
 fn find(args: &Args<'_>) -> Option<&'static Keyword<Draft>> {
     let word = args.get(0);
-    if FAMILIES.contains(word) {
+    if KEYWORD_PREFIXES.contains(word) {
         let second = args.get(1).split('(').next().unwrap_or_default();
         let name = [word, second].join(" ");
         if let Some(row) = INDEX.get(name.as_str()) {

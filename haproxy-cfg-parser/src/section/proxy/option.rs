@@ -5,7 +5,7 @@ use crate::Severity;
 use crate::context::{Args, Cx};
 use crate::model::{Class, ForwardFor, KeepAlive, UnusualNames};
 use crate::section::draft::Draft;
-use crate::section::keywords::option::{Kind, ProxyOption, ROWS};
+use crate::section::keywords::option::{OPTIONS, OptionKind, ProxyOption};
 use crate::section::modifier::Modifier;
 use crate::suggest::Words;
 use crate::value;
@@ -15,10 +15,10 @@ use std::sync::LazyLock;
 /// Parses an `option` line.
 pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier: Modifier) {
     static INDEX: LazyLock<HashMap<&str, &ProxyOption>> = LazyLock::new(|| {
-        ROWS.iter().filter_map(|row| Some((row.name.strip_prefix("option ")?, row))).collect()
+        OPTIONS.iter().filter_map(|row| Some((row.name.strip_prefix("option ")?, row))).collect()
     });
     let name = args.get(1);
-    let here = cx.here();
+    let here = cx.location_prefix();
     if name.is_empty() {
         cx.alert_word(args, 0, format!("{here}: 'option' expects an option name."));
         return;
@@ -36,10 +36,10 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
         let best = NAMES.closest(name);
         match best {
             Some(best) => {
-                cx.wrong(args, 1, format!("unknown option '{name}'; did you mean '{best}' maybe ?"));
+                cx.error(args, 1, format!("unknown option '{name}'; did you mean '{best}' maybe ?"));
                 cx.help(format!("did you mean `option {best}`?"));
             }
-            None => cx.wrong(args, 1, format!("unknown option '{name}'.")),
+            None => cx.error(args, 1, format!("unknown option '{name}'.")),
         }
         return;
     };
@@ -54,25 +54,25 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
         return;
     }
     match row.kind {
-        Kind::Switch(set) => {
-            extra(cx, args);
+        OptionKind::Switch(set) => {
+            reject_arguments(cx, args);
             set(&mut draft.proxy.options, on);
         }
-        Kind::Untyped => {
-            extra(cx, args);
+        OptionKind::Untyped => {
+            reject_arguments(cx, args);
             draft.proxy.options.others.retain(|other| other.0 != row.name);
             if on {
                 draft.proxy.options.others.push((row.name, Vec::new()));
             }
         }
-        Kind::Negatable(set) => set(cx, draft, args, !on),
-        Kind::Words(_) if !on => {
+        OptionKind::Negatable(set) => set(cx, draft, args, !on),
+        OptionKind::Words(_) if !on => {
             cx.alert_word(args, 1, format!("{here}: negation/default is not supported for option '{name}'."));
         }
-        Kind::Words(set) => set(cx, draft, args),
+        OptionKind::Words(set) => set(cx, draft, args),
     }
     if on {
-        cx.uses(Class::Keyword, row.name);
+        cx.record_use(Class::Keyword, row.name);
     }
     if let Some(what) = name.strip_prefix("accept-invalid-") {
         let text = format!(
@@ -83,10 +83,10 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
 }
 
 /// Reports an error if an option that takes no arguments has one.
-fn extra(cx: &mut Cx<'_>, args: &Args<'_>) {
+fn reject_arguments(cx: &mut Cx<'_>, args: &Args<'_>) {
     if args.has(2) {
         let text = format!("'option {}' cannot handle unexpected argument '{}'.", args.get(1), args.get(2));
-        cx.wrong(args, 2, text);
+        cx.error(args, 2, text);
     }
 }
 
@@ -102,14 +102,14 @@ pub(crate) fn restrict_req_hdr_names(cx: &mut Cx<'_>, draft: &mut Draft, args: &
                 other => format!("invalid parameter '{other}'"),
             };
             let text = format!("{start}. option '{name}' expects 'preserve', 'reject' or 'delete' option.");
-            cx.wrong(args, 1, text);
+            cx.error(args, 1, text);
             return;
         }
     };
 }
 
 fn mode(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, mode: KeepAlive, off: bool) {
-    extra(cx, args);
+    reject_arguments(cx, args);
     let slot = &mut draft.proxy.options.keep_alive;
     match off {
         false => *slot = mode,
@@ -141,7 +141,7 @@ pub(crate) fn redispatch(_: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off
 pub(crate) fn httplog(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let clf = args.get(2) == "clf";
     if args.has(2) && !clf {
-        cx.wrong(args, 2, "keyword 'httplog' only supports option 'clf'.");
+        cx.error(args, 2, "keyword 'httplog' only supports option 'clf'.");
         return;
     }
     log_option(cx, draft, args, if clf { "option httplog clf" } else { "option httplog" });
@@ -152,7 +152,7 @@ pub(crate) fn tcplog(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let clf = args.get(2) == "clf";
     if args.has(2) && !clf {
         let text = format!("'option tcplog' cannot handle unexpected argument '{}'.", args.get(2));
-        cx.wrong(args, 2, text);
+        cx.error(args, 2, text);
     }
     log_option(cx, draft, args, if clf { "option tcplog clf" } else { "option tcplog" });
     draft.proxy.options.tcplog = true;
@@ -166,7 +166,7 @@ pub(crate) fn httpslog(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 /// Warns if the directive `new` overrides a log format that was set earlier in a `defaults`
 /// section.
-pub(super) fn overrides(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, new: &str) {
+pub(super) fn warn_log_format_override(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, new: &str) {
     let options = &draft.proxy.options;
     let old = match options.httplog {
         Some(true) => "option httplog clf",
@@ -178,14 +178,15 @@ pub(super) fn overrides(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, new: &s
         None => return,
     };
     if draft.is_defaults {
-        let text = format!("{}: '{new}' overrides previous '{old}' in 'defaults' section.", cx.here());
+        let text =
+            format!("{}: '{new}' overrides previous '{old}' in 'defaults' section.", cx.location_prefix());
         cx.report(Severity::Warning, args.span(0), text);
     }
 }
 
 /// Clears the previous log format settings, because the last log option or `log-format` line wins.
 fn log_option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, name: &str) {
-    overrides(cx, draft, args, name);
+    warn_log_format_override(cx, draft, args, name);
     draft.log_option = Some(cx.place.clone());
     let options = &mut draft.proxy.options;
     options.httplog = None;
@@ -195,7 +196,7 @@ fn log_option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, name: &str) {
 }
 
 pub(crate) fn tcpka(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    extra(cx, args);
+    reject_arguments(cx, args);
     draft.proxy.options.tcpka = (true, true);
 }
 
@@ -207,7 +208,7 @@ pub(crate) fn tcp_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn httpchk(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.has(6) {
         let text = format!("'option httpchk' cannot handle unexpected argument '{}'.", args.get(6));
-        cx.wrong(args, 6, text);
+        cx.error(args, 6, text);
     }
     outdated::httpchk_version(cx, args);
     check::httpchk(cx, draft, args);
@@ -238,7 +239,7 @@ fn forward(cx: &mut Cx<'_>, args: &Args<'_>, header: &str, if_none: bool) -> Opt
         match args.get(index) {
             "except" => {
                 let Some(network) = value::network(args.get(index + 1)) else {
-                    cx.wrong(
+                    cx.error(
                         args,
                         index + 1,
                         format!("'option {name} except' expects <address>[/mask] as argument."),
@@ -251,7 +252,7 @@ fn forward(cx: &mut Cx<'_>, args: &Args<'_>, header: &str, if_none: bool) -> Opt
             "header" => {
                 let header = args.get(index + 1);
                 if header.is_empty() {
-                    cx.wrong(
+                    cx.error(
                         args,
                         index,
                         format!("'option {name} header' expects <header_name> as argument."),
@@ -268,7 +269,7 @@ fn forward(cx: &mut Cx<'_>, args: &Args<'_>, header: &str, if_none: bool) -> Opt
             _ => {
                 let words =
                     if if_none { "'except', 'header' and 'if-none'" } else { "'except' and 'header'" };
-                cx.wrong(args, index, format!("'option {name}' only supports optional values: {words}."));
+                cx.error(args, index, format!("'option {name}' only supports optional values: {words}."));
                 return None;
             }
         }

@@ -5,7 +5,7 @@ use crate::section::draft::Draft;
 
 /// Kinds of rules, in evaluation order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum RuleKind {
     TcpConnection,
     TcpSession,
     TcpContent,
@@ -16,15 +16,15 @@ pub(crate) enum Kind {
     UseServer,
 }
 
-const ALL: [(Kind, &str); 8] = [
-    (Kind::TcpConnection, "tcp-request connection"),
-    (Kind::TcpSession, "tcp-request session"),
-    (Kind::TcpContent, "tcp-request content"),
-    (Kind::Monitor, "monitor fail"),
-    (Kind::HttpRequest, "http-request"),
-    (Kind::Redirect, "redirect"),
-    (Kind::UseBackend, "use_backend"),
-    (Kind::UseServer, "use-server"),
+const ALL: [(RuleKind, &str); 8] = [
+    (RuleKind::TcpConnection, "tcp-request connection"),
+    (RuleKind::TcpSession, "tcp-request session"),
+    (RuleKind::TcpContent, "tcp-request content"),
+    (RuleKind::Monitor, "monitor fail"),
+    (RuleKind::HttpRequest, "http-request"),
+    (RuleKind::Redirect, "redirect"),
+    (RuleKind::UseBackend, "use_backend"),
+    (RuleKind::UseServer, "use-server"),
 ];
 
 /// Bit set of the rule kinds seen so far in a section.
@@ -32,9 +32,9 @@ const ALL: [(Kind, &str); 8] = [
 pub(crate) struct Order(u8);
 
 /// Records a rule and warns if it follows a rule that is evaluated later.
-pub(crate) fn note(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, kind: Kind) {
+pub(crate) fn record(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, kind: RuleKind) {
     let seen = draft.order.0;
-    let bit = |kind: Kind| 1_u8 << kind as u8;
+    let bit = |kind: RuleKind| 1_u8 << kind as u8;
     let later = ALL.iter().find(|(other, _)| *other > kind && seen & bit(*other) != 0);
     let name = ALL.iter().find(|(other, _)| *other == kind).map_or("", |row| row.1);
     if let Some((_, later)) = later {

@@ -1,12 +1,12 @@
 //! Parses `http-request`, `http-response`, `http-after-response`, `tcp-request`, `tcp-response` and
 //! `redirect` lines.
 
-use super::order::{self, Kind};
+use super::order::{self, RuleKind};
 use crate::Severity;
 use crate::context::{Args, Cx};
 use crate::model::{Action, ActionArg, CaptureSlot, Class, Proxy, Rule};
 use crate::rule::action::Ruleset;
-use crate::rule::{self, Position, Reader};
+use crate::rule::{self, Reader, RuleContext};
 use crate::section::draft::Draft;
 use crate::value;
 
@@ -19,32 +19,32 @@ fn add(
 ) {
     if draft.is_defaults && draft.proxy.name.is_empty() {
         let word = ruleset.keyword();
-        cx.wrong(args, 0, format!("'{word}' not allowed in anonymous 'defaults' section."));
+        cx.error(args, 0, format!("'{word}' not allowed in anonymous 'defaults' section."));
         return;
     }
-    unreachable(cx, draft, args, ruleset, list);
+    warn_if_unreachable(cx, draft, args, ruleset, list);
     let at = ruleset.keyword().split(' ').count();
     let title = draft.title();
-    let position = Position { ruleset, kind: draft.proxy.kind, section: &title, acls: &draft.acls };
-    let findings = cx.findings();
+    let position = RuleContext { ruleset, kind: draft.proxy.kind, section: &title, acls: &draft.acls };
+    let before_rule = cx.diagnostic_count();
     let Some(mut rule) = rule::rule(cx, args, at, position) else { return };
-    give_slot(&mut rule, &mut draft.proxy);
+    allocate_capture_slot(&mut rule, &mut draft.proxy);
     list(&mut draft.proxy).push(rule);
     let kind = match ruleset {
-        Ruleset::HttpRequest => Kind::HttpRequest,
-        Ruleset::TcpConnection => Kind::TcpConnection,
-        Ruleset::TcpSession => Kind::TcpSession,
-        Ruleset::TcpContent => Kind::TcpContent,
+        Ruleset::HttpRequest => RuleKind::HttpRequest,
+        Ruleset::TcpConnection => RuleKind::TcpConnection,
+        Ruleset::TcpSession => RuleKind::TcpSession,
+        Ruleset::TcpContent => RuleKind::TcpContent,
         _ => return,
     };
-    let about_condition = cx.findings();
-    order::note(cx, draft, args, kind);
-    cx.bring_forward(about_condition, findings);
+    let about_condition = cx.diagnostic_count();
+    order::record(cx, draft, args, kind);
+    cx.move_diagnostics(about_condition, before_rule);
 }
 
 /// Warns if the section's previous HTTP rule is final and unconditional, which makes this rule
 /// unreachable.
-fn unreachable(
+fn warn_if_unreachable(
     cx: &mut Cx<'_>,
     draft: &mut Draft,
     args: &Args<'_>,
@@ -61,7 +61,7 @@ fn unreachable(
     if own && http && ends && last.condition.is_none() {
         let text = format!(
             "{}: previous '{}' action is final and has no condition attached, further entries are NOOP.",
-            cx.here(),
+            cx.location_prefix(),
             ruleset.keyword()
         );
         cx.report(Severity::Warning, args.span(0), text);
@@ -70,7 +70,7 @@ fn unreachable(
 
 /// Allocates a slot for a `capture ... len N` rule and appends the slot number to the rule's
 /// arguments.
-fn give_slot(rule: &mut Rule, proxy: &mut Proxy) {
+fn allocate_capture_slot(rule: &mut Rule, proxy: &mut Proxy) {
     let len = rule.action.args.iter().find_map(|arg| match arg {
         ActionArg::Keyed("len", Some(value)) => Some(&**value),
         _ => None,
@@ -124,9 +124,9 @@ pub(crate) fn inspect_delay(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
             }
         }
         Err(value::TimeError::Unexpected(c)) => {
-            cx.wrong(args, 2, format!("{expects} (unexpected character '{c}')"))
+            cx.error(args, 2, format!("{expects} (unexpected character '{c}')"))
         }
-        _ => cx.wrong(args, 2, expects),
+        _ => cx.error(args, 2, expects),
     }
 }
 
@@ -134,7 +134,7 @@ pub(crate) fn inspect_delay(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
 pub(crate) fn redirect(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let title = draft.title();
     let stages = rule::stages(Ruleset::HttpRequest, draft.proxy.kind);
-    let site = crate::expr::Site::new(stages.iter().fold(0, |mask, stage| mask | stage.bit()));
+    let site = crate::expr::ExprContext::new(stages.iter().fold(0, |mask, stage| mask | stage.bit()));
     let mut reader = Reader::new(cx, *args, 1, site, None, "redirect");
     let parsed = rule::redirect_line(&mut reader);
     let next = reader.position();
@@ -151,12 +151,12 @@ pub(crate) fn redirect(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     });
     match parsed {
         Ok(rule) => {
-            cx.uses(Class::Action, "http-request redirect");
+            cx.record_use(Class::Action, "http-request redirect");
             draft.proxy.redirects.push(rule);
-            order::note(cx, draft, args, Kind::Redirect);
+            order::record(cx, draft, args, RuleKind::Redirect);
         }
         Err(reason) => {
-            cx.wrong(args, 0, format!("error detected in {title} while parsing redirect rule : {reason}."));
+            cx.error(args, 0, format!("error detected in {title} while parsing redirect rule : {reason}."));
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::value;
 
 pub(crate) fn source(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.wrong(
+        cx.error(
             args,
             0,
             "'source' expects <addr>[:<port>], and optionally 'usesrc' <addr>, and 'interface' <name>.",
@@ -16,12 +16,12 @@ pub(crate) fn source(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
     let address = match value::address(args.get(1), &cx.env) {
         Ok(Address::Inet { host: crate::model::Host::Name(name), .. }) => {
-            cx.wrong(args, 1, format!("'source {name}' : invalid address: '{name}' in '{name}'"));
+            cx.error(args, 1, format!("'source {name}' : invalid address: '{name}' in '{name}'"));
             return;
         }
         Ok(address) => address,
         Err(error) => {
-            cx.wrong(args, 1, format!("'source {}' : {error}", args.get(1)));
+            cx.error(args, 1, format!("'source {}' : {error}", args.get(1)));
             return;
         }
     };
@@ -32,7 +32,7 @@ pub(crate) fn source(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         match args.get(index) {
             "usesrc" => {
                 if value.is_empty() {
-                    cx.wrong(
+                    cx.error(
                         args,
                         index,
                         "'usesrc' expects <addr>[:<port>], 'client', or 'clientip' as argument.",
@@ -43,13 +43,13 @@ pub(crate) fn source(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             }
             "interface" => {
                 if value.is_empty() {
-                    cx.wrong(args, index, "'interface' : missing interface name.");
+                    cx.error(args, index, "'interface' : missing interface name.");
                     return;
                 }
                 source.interface = Some(value.into());
             }
             _ => {
-                cx.wrong(args, index, "'source' only supports optional keywords 'interface' and 'usesrc'.");
+                cx.error(args, index, "'source' only supports optional keywords 'interface' and 'usesrc'.");
                 return;
             }
         }
@@ -62,12 +62,12 @@ pub(crate) fn dispatch(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(1);
     match value::address(text, &cx.env) {
         Ok(Address::Inet { ports: (0, _), .. }) => {
-            cx.wrong(args, 1, format!("'dispatch' : missing port specification in '{text}'"));
+            cx.error(args, 1, format!("'dispatch' : missing port specification in '{text}'"));
         }
         Ok(address) => draft.proxy.dispatch = Some(address),
         Err(_) if text.is_empty() => {
-            cx.wrong(args, 0, "'dispatch' : '' resolves to an empty address (environment variable missing?)");
+            cx.error(args, 0, "'dispatch' : '' resolves to an empty address (environment variable missing?)");
         }
-        Err(error) => cx.wrong(args, 1, format!("'dispatch' : {error}")),
+        Err(error) => cx.error(args, 1, format!("'dispatch' : {error}")),
     }
 }

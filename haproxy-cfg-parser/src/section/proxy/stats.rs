@@ -5,7 +5,7 @@ use crate::expr;
 use crate::language::reach::Stage;
 use crate::model::StatsPage;
 use crate::rule::action::Ruleset;
-use crate::rule::{self, Position};
+use crate::rule::{self, RuleContext};
 use crate::section::draft::Draft;
 use crate::value::{self, TimeError};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) fn enable(_: &mut Cx<'_>, draft: &mut Draft, _: &Args<'_>) {
 
 pub(crate) fn uri(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 1, "'uri' needs an URI prefix.");
+        cx.error(args, 1, "'uri' needs an URI prefix.");
         return;
     }
     page(draft).uri = Some(args.get(2).into());
@@ -28,7 +28,7 @@ pub(crate) fn uri(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 pub(crate) fn realm(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 1, "'realm' needs an realm name.");
+        cx.error(args, 1, "'realm' needs an realm name.");
         return;
     }
     page(draft).realm = Some(args.get(2).into());
@@ -36,7 +36,7 @@ pub(crate) fn realm(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 pub(crate) fn auth(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 1, "'auth' needs a user:password account.");
+        cx.error(args, 1, "'auth' needs a user:password account.");
         return;
     }
     let (user, password) = args.get(2).split_once(':').unwrap_or((args.get(2), ""));
@@ -45,14 +45,14 @@ pub(crate) fn auth(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 pub(crate) fn scope(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 1, "'scope' needs a proxy name.");
+        cx.error(args, 1, "'scope' needs a proxy name.");
         return;
     }
     page(draft).scope.push(args.get(2).into());
 }
 
 pub(crate) fn refresh(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let here = cx.here();
+    let here = cx.location_prefix();
     let text = args.get(2);
     if text.is_empty() {
         cx.alert_word(args, 1, format!("{here}: 'stats refresh' needs a time."));
@@ -103,20 +103,20 @@ pub(crate) fn show_desc(_: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 pub(crate) fn admin(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if !matches!(args.get(2), "if" | "unless") {
-        cx.wrong(args, 1, "'stats admin' requires either 'if' or 'unless' followed by a condition.");
+        cx.error(args, 1, "'stats admin' requires either 'if' or 'unless' followed by a condition.");
         return;
     }
     match expr::condition(cx, &draft.acls, &args.rest(2), &[Stage::FrontendRequest]) {
         Ok(condition) => page(draft).admin.push(condition),
         Err(reason) => {
-            cx.wrong(args, 2, format!("error detected while parsing a 'stats admin' rule : {reason}."));
+            cx.error(args, 2, format!("error detected while parsing a 'stats admin' rule : {reason}."));
         }
     }
 }
 
 pub(crate) fn http_request(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let title = draft.title();
-    let position = Position {
+    let position = RuleContext {
         ruleset: Ruleset::HttpRequest,
         kind: draft.proxy.kind,
         section: &title,

@@ -1,6 +1,6 @@
 //! Parses `stick-table` and `stick` lines (manual 4.2).
 
-use super::kept::kept;
+use super::verbatim::store_verbatim;
 use crate::context::{Args, Cx};
 use crate::expr;
 use crate::language::reach::Stage;
@@ -10,18 +10,18 @@ use crate::value::{self, TimeError};
 use std::time::Duration;
 
 /// Index of the invalid word and the error message.
-type Wrong = (usize, String);
+type WordError = (usize, String);
 
 /// Parses `stick on|match|store-request|store-response EXPR [table NAME] [CONDITION]`.
 pub(crate) fn stick(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.wrong(args, 1, "'stick' expects a fetch method.");
+        cx.error(args, 1, "'stick' expects a fetch method.");
         return;
     }
     let key = match expr::sample(cx, args.get(2)) {
         Ok(typed) => typed.expr,
         Err(error) => {
-            cx.wrong(args, 2, format!("'stick': {}", error.into_text()));
+            cx.error(args, 2, format!("'stick': {}", error.into_text()));
             return;
         }
     };
@@ -42,19 +42,19 @@ pub(crate) fn stick(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
                     "'stick {}': error detected while parsing sticking condition : {reason}.",
                     args.get(1)
                 );
-                cx.wrong(args, at, text);
+                cx.error(args, at, text);
                 return;
             }
         },
         "" => None,
         word => {
-            cx.wrong(args, at, format!("'stick': unknown keyword '{word}'."));
+            cx.error(args, at, format!("'stick': unknown keyword '{word}'."));
             return;
         }
     };
     let table = named.then(|| args.get(4).to_owned());
     draft.proxy.stick.push(StickRule { kind, key, table, condition, place: cx.place.clone() });
-    kept(cx, draft, args);
+    store_verbatim(cx, draft, args);
 }
 
 /// Parses `stick-table type T size N [expire T] [nopurge] [peers P] [store ...] ...`.
@@ -67,20 +67,25 @@ pub(crate) fn stick_table(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
                 let title = draft.title();
                 let text =
                     format!("stick-table name '{name}' conflicts with table declared in {title} at {there}.");
-                cx.wrong(args, 0, text);
+                cx.error(args, 0, text);
                 return;
             }
             cx.named_at.insert(key.clone(), cx.place.clone());
             cx.named.insert(key);
             draft.proxy.stick_table = Some(table);
-            kept(cx, draft, args);
+            store_verbatim(cx, draft, args);
         }
-        Err((index, text)) => cx.wrong(args, index, text),
+        Err((index, text)) => cx.error(args, index, text),
     }
 }
 
 /// Parses a stick table definition from word `at` to the end of the line.
-pub(crate) fn table(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, name: &str) -> Result<StickTable, Wrong> {
+pub(crate) fn table(
+    cx: &mut Cx<'_>,
+    args: &Args<'_>,
+    at: usize,
+    name: &str,
+) -> Result<StickTable, WordError> {
     let keyword = args.get(0);
     let wrong = |index: usize, text: String| (index, format!("{keyword}: {text}"));
     let mut table = StickTable {
@@ -220,7 +225,7 @@ fn length(args: &Args<'_>, at: usize, table: &mut StickTable) -> Result<usize, u
 
 /// Stick table data types that take no arguments. `RATES` take a period, and `ARRAYS` take an
 /// element count (`gpc_rate` takes both).
-const SINGLE: &[&str] = &[
+const SCALARS: &[&str] = &[
     "server_id",
     "server_key",
     "gpt0",
@@ -251,7 +256,7 @@ const RATES: &[&str] = &[
 const ARRAYS: &[&str] = &["gpt", "gpc", "gpc_rate"];
 
 /// Maximum number of elements in an array data type.
-const LONGEST: u32 = 100;
+const MAX_ARRAY_LEN: u32 = 100;
 
 /// Parses the comma-separated data types of `store` at word `at`, with their periods and element
 /// counts in parentheses.
@@ -298,7 +303,7 @@ fn item(name: &str, argument: Option<&str>) -> Result<Stored, String> {
         value::time(text, "ms").map_err(|_| format!("error when processing store option '{name}'."))
     };
     let missing = || format!("missing argument to store option '{name}'.");
-    if let Some(name) = known(SINGLE) {
+    if let Some(name) = known(SCALARS) {
         return match argument {
             None => Ok(Stored { name, count: 1, period: Duration::ZERO }),
             Some(_) => Err(format!("unexpected argument to store option '{name}'.")),
@@ -313,9 +318,10 @@ fn item(name: &str, argument: Option<&str>) -> Result<Stored, String> {
         Some((count, time)) => (count, Some(time)),
         None => (argument, None),
     };
-    let count = count.trim().parse().ok().filter(|count| (1..=LONGEST).contains(count)).ok_or_else(|| {
-        format!("array size is out of allowed range (1-{LONGEST}) for store option '{name}'.")
-    })?;
+    let count =
+        count.trim().parse().ok().filter(|count| (1..=MAX_ARRAY_LEN).contains(count)).ok_or_else(|| {
+            format!("array size is out of allowed range (1-{MAX_ARRAY_LEN}) for store option '{name}'.")
+        })?;
     match (name, time) {
         ("gpc_rate", Some(time)) => Ok(Stored { name, count, period: period(time.trim())? }),
         ("gpc_rate", None) => Err(missing()),

@@ -38,7 +38,7 @@ fn set(
     let name = format!("timeout {}", args.get(1));
     let text = args.get(2);
     if text.is_empty() {
-        cx.wrong(args, 1, format!("'{name}' expects an integer value (in milliseconds)"));
+        cx.error(args, 1, format!("'{name}' expects an integer value (in milliseconds)"));
         return;
     }
     let overflow = || {
@@ -47,7 +47,7 @@ fn set(
         )
     };
     match value::time_and_rest(text, "ms") {
-        Ok((time, _)) if time.as_millis() > 2_147_483_647 => cx.wrong(args, 2, overflow()),
+        Ok((time, _)) if time.as_millis() > 2_147_483_647 => cx.error(args, 2, overflow()),
         Ok((time, rest)) => {
             cx.trailing(args, 2, rest);
             // Round up to whole milliseconds.
@@ -55,7 +55,7 @@ fn set(
             *field(&mut draft.proxy.timeouts) = Some(Duration::from_millis(millis));
             if args.has(3) {
                 let extra = args.get(3);
-                cx.wrong(
+                cx.error(
                     args,
                     3,
                     format!("'{name}' : unexpected extra argument '{extra}' after value '{text}'."),
@@ -63,14 +63,14 @@ fn set(
             }
         }
         Err(TimeError::Unexpected(c)) => {
-            cx.wrong(args, 2, format!("unexpected character '{c}' in '{name}'"));
+            cx.error(args, 2, format!("unexpected character '{c}' in '{name}'"));
         }
-        Err(TimeError::Overflow) => cx.wrong(args, 2, overflow()),
+        Err(TimeError::Overflow) => cx.error(args, 2, overflow()),
     }
 }
 
 /// Returns HAProxy's warning for a section with missing timeouts.
-pub(crate) fn missing(kind: &str, name: &str) -> String {
+pub(crate) fn missing_timeouts_warning(kind: &str, name: &str) -> String {
     format!(
         "missing timeouts for {kind} '{name}'.\n   | While not properly invalid, you will certainly encounter various problems\n   | with such a configuration. To fix this, please ensure that all following\n   | timeouts are set to a non-zero value: 'client', 'connect', 'server'."
     )

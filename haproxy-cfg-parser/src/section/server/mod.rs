@@ -3,7 +3,7 @@
 pub(crate) mod protocol;
 pub(crate) mod set;
 
-use crate::context::{Args, Cx, Turn};
+use crate::context::{Args, Cx, ReportPhase};
 use crate::model::{Address, Class, Host, Mode, Place, ServerLine, Source};
 use crate::section::draft::Draft;
 use crate::section::keywords::server as table;
@@ -31,16 +31,16 @@ pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         let title = draft.title();
         let message = format!(
             "{} : {title}, another server named '{name}' was already defined at line {first}, please use distinct names.",
-            cx.here()
+            cx.location_prefix()
         );
-        let finding = Diagnostic {
+        let diagnostic = Diagnostic {
             severity: Severity::Alert,
             place: Some(cx.place.clone()),
             span: args.span(1),
             message,
             help: None,
         };
-        cx.late.push((cx.config.proxies.len(), Turn::Servers, finding));
+        cx.deferred.push((cx.config.proxies.len(), ReportPhase::Servers, diagnostic));
     }
     let Some(server) = server(cx, &Owner::of(draft), args, name, args.get(2), 3) else { return };
     if let Some(id) = server.id {
@@ -77,9 +77,11 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.alert_word(args, 2, format!("[{place}] : Wrong server-template number or range arg '{text}'."));
         return;
     };
-    cx.templated = cx.templated.saturating_add(high - low + 1);
-    if high - low >= MAX_TEMPLATE_SIZE || cx.templated > MAX_TEMPLATED {
-        let limits = format!("{MAX_TEMPLATE_SIZE} servers per template and {MAX_TEMPLATED} in all templates");
+    cx.template_server_count = cx.template_server_count.saturating_add(high - low + 1);
+    if high - low >= MAX_TEMPLATE_SIZE || cx.template_server_count > MAX_TOTAL_TEMPLATE_SERVERS {
+        let limits = format!(
+            "{MAX_TEMPLATE_SIZE} servers per template and {MAX_TOTAL_TEMPLATE_SERVERS} in all templates"
+        );
         cx.alert_word(
             args,
             2,
@@ -96,10 +98,10 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Maximum number of servers per `server-template` line; `MAX_TEMPLATED` limits the total of all
+/// Maximum number of servers per `server-template` line; `MAX_TOTAL_TEMPLATE_SERVERS` limits the total of all
 /// lines.
 const MAX_TEMPLATE_SIZE: u32 = 100_000;
-const MAX_TEMPLATED: u32 = 1_000_000;
+const MAX_TOTAL_TEMPLATE_SERVERS: u32 = 1_000_000;
 
 /// Parses `default-server OPTIONS`.
 pub(crate) fn default_server(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
@@ -111,7 +113,7 @@ pub(crate) fn default_server(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>
 
 fn name_is_good(cx: &mut Cx<'_>, args: &Args<'_>, index: usize, kind: &str) -> bool {
     let name = args.get(index);
-    let Some(c) = value::not_in_name(name) else { return true };
+    let Some(c) = value::invalid_name_char(name) else { return true };
     let place = cx.place.to_string();
     let what = if kind == "server" { "server name" } else { "server-template name" };
     cx.alert_word(args, index, format!("[{place}] : character '{c}' is not permitted in {what} '{name}'."));
@@ -120,7 +122,7 @@ fn name_is_good(cx: &mut Cx<'_>, args: &Args<'_>, index: usize, kind: &str) -> b
 
 /// Parses a `server` line outside a proxy, such as in a `ring` section. Its host name must resolve
 /// immediately.
-pub(crate) fn at_once(
+pub(crate) fn non_proxy_server(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
     owner: &str,
@@ -218,9 +220,9 @@ fn server(
              'ssl-server-verify none' in the global section to disable server-side verifications by default."
         );
         let place = Some(cx.place.clone());
-        let finding =
+        let diagnostic =
             Diagnostic { severity: Severity::Alert, place, span: args.span(0), message, help: None };
-        cx.late.push((cx.config.proxies.len(), Turn::Certificates, finding));
+        cx.deferred.push((cx.config.proxies.len(), ReportPhase::Certificates, diagnostic));
     }
     Some(server)
 }
@@ -236,12 +238,12 @@ pub(crate) fn options(
     default: bool,
 ) -> bool {
     static INDEX: LazyLock<HashMap<&str, &table::ServerOption>> =
-        LazyLock::new(|| table::ROWS.iter().map(|row| (row.name, row)).collect());
+        LazyLock::new(|| table::OPTIONS.iter().map(|row| (row.name, row)).collect());
     let mut index = at;
     while args.has(index) {
         let word = args.get(index);
         if word == "source" {
-            cx.uses(Class::Server, table::SOURCE.0);
+            cx.record_use(Class::Server, table::SOURCE.0);
             match source(cx, args, index) {
                 Ok((source, next)) => {
                     server.source = Some(source);
@@ -271,7 +273,7 @@ pub(crate) fn options(
             }
             return false;
         };
-        cx.uses(Class::Server, row.name);
+        cx.record_use(Class::Server, row.name);
         let value = args.get(index + 1);
         let parsed = match row.name {
             // A missing format yields an empty TLV value.

@@ -1,6 +1,6 @@
 //! Parsers for the `server` options `proto`, `ssl-min-ver`, `ssl-max-ver` and `namespace`.
 
-use super::set::kept;
+use super::set::store_verbatim;
 use crate::context::Cx;
 use crate::model::ServerLine;
 
@@ -13,12 +13,12 @@ pub(crate) fn proto(
     name: &'static str,
     value: &str,
 ) -> Result<(), String> {
-    known(name, value)?;
-    kept(cx, server, name, value)
+    check_protocol(name, value)?;
+    store_verbatim(cx, server, name, value)
 }
 
 /// Returns an error unless `value` is a known multiplexer protocol.
-pub(crate) fn known(name: &str, value: &str) -> Result<(), String> {
+pub(crate) fn check_protocol(name: &str, value: &str) -> Result<(), String> {
     match value {
         "" => Err(format!("'{name}' : missing value")),
         _ if !PROTOCOLS.contains(&value) => Err(format!("'{name}' :  unknown MUX protocol '{value}'")),
@@ -33,7 +33,7 @@ pub(crate) fn tls_version(
     value: &str,
 ) -> Result<(), String> {
     crate::value::check_tls_version(name, value)?;
-    kept(cx, server, name, value)
+    store_verbatim(cx, server, name, value)
 }
 
 pub(crate) fn namespace(
@@ -45,5 +45,5 @@ pub(crate) fn namespace(
     if value.is_empty() {
         return Err(format!("'{name}' : expects <name> as argument"));
     }
-    kept(cx, server, name, value)
+    store_verbatim(cx, server, name, value)
 }

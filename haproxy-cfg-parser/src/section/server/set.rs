@@ -1,7 +1,7 @@
 //! Parsers for the options of `server` lines.
 
 use crate::context::Cx;
-use crate::expr::{self, Site};
+use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
 use crate::model::{Address, HashKey, Host, InitState, Observe, OnError, ServerLine};
 use crate::value::{self, TimeError};
@@ -10,11 +10,16 @@ use std::time::Duration;
 /// Parser of a `server` option; receives the option's name and the word that follows it.
 pub(crate) type Parse = fn(&mut Cx<'_>, &mut ServerLine, &'static str, &str) -> Result<(), String>;
 
-type Done = Result<(), String>;
+type OptionResult = Result<(), String>;
 
 /// Stores an option unparsed in `ServerLine::others`, replacing any earlier occurrence.
-pub(crate) fn kept(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
-    let row = crate::section::keywords::server::ROWS.iter().find(|row| row.name == name);
+pub(crate) fn store_verbatim(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
+    let row = crate::section::keywords::server::OPTIONS.iter().find(|row| row.name == name);
     let words = if row.is_some_and(|row| row.args > 0) {
         if value.is_empty() {
             return Err(format!("'{name}' expects <value> as argument."));
@@ -60,7 +65,7 @@ fn number(value: &str) -> u32 {
     value::lenient_integer(value).clamp(0, i64::from(u32::MAX)) as u32
 }
 
-pub(crate) fn weight(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value: &str) -> Done {
+pub(crate) fn weight(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value: &str) -> OptionResult {
     let weight = value::lenient_integer(value);
     if !(0..=256).contains(&weight) {
         return Err(format!("weight of server {} is not within 0 and 256 ({weight}).", server.name));
@@ -69,7 +74,7 @@ pub(crate) fn weight(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, v
     Ok(())
 }
 
-pub(crate) fn id(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value: &str) -> Done {
+pub(crate) fn id(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value: &str) -> OptionResult {
     let id = number(&text(value, "id", "an integer")?);
     if id == 0 {
         return Err("'id' : custom id has to be > 0".into());
@@ -78,33 +83,58 @@ pub(crate) fn id(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value
     Ok(())
 }
 
-pub(crate) fn cookie(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn cookie(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.cookie = Some(text(value, name, "<value>")?);
     Ok(())
 }
 
-pub(crate) fn redir(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn redir(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.redir = Some(text(value, name, "<prefix>")?);
     Ok(())
 }
 
-pub(crate) fn addr(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
-    server.check.addr = Some(place(cx, value, name)?);
+pub(crate) fn addr(
+    cx: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
+    server.check.addr = Some(check_address(cx, value, name)?);
     Ok(())
 }
 
 /// Parses the address of a health check or agent check.
-fn place(cx: &Cx<'_>, value: &str, name: &str) -> Result<Address, String> {
+fn check_address(cx: &Cx<'_>, value: &str, name: &str) -> Result<Address, String> {
     let value = text(value, name, "<addr>")?;
     crate::section::proxy::check::address(cx, &value).map_err(|error| format!("'{name}' : {error}"))
 }
 
-pub(crate) fn agent_addr(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
-    server.check.agent.addr = Some(place(cx, value, name)?);
+pub(crate) fn agent_addr(
+    cx: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
+    server.check.agent.addr = Some(check_address(cx, value, name)?);
     Ok(())
 }
 
-pub(crate) fn agent_port(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn agent_port(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     let port = number(&text(value, name, "a port number")?);
     server.check.agent.port = u16::try_from(port).ok().filter(|port| *port > 0);
     match server.check.agent.port {
@@ -113,33 +143,58 @@ pub(crate) fn agent_port(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static
     }
 }
 
-pub(crate) fn agent_inter(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn agent_inter(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.agent.inter = delay(server, value, name)?;
     Ok(())
 }
 
-pub(crate) fn agent_send(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn agent_send(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.agent.send = Some(text(value, name, "a string")?);
     Ok(())
 }
 
-pub(crate) fn error_limit(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn error_limit(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.error_limit = count(value, name)?;
     Ok(())
 }
 
-pub(crate) fn track(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn track(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.track = Some(text(value, name, "[<proxy>/]<server>")?);
     Ok(())
 }
 
-pub(crate) fn port(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn port(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
     server.check.port =
         u16::try_from(number(&text(value, name, "a port number")?)).ok().filter(|port| *port > 0);
     Ok(())
 }
 
-pub(crate) fn init_addr(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn init_addr(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     let known =
         |part: &str| matches!(part, "libc" | "last" | "none") || part.parse::<std::net::IpAddr>().is_ok();
     if let Some(part) = value.split(',').find(|part| !known(part)) {
@@ -151,7 +206,12 @@ pub(crate) fn init_addr(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static 
     Ok(())
 }
 
-pub(crate) fn init_state(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn init_state(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.initial = match value {
         "fully-up" => InitState::FullyUp,
         "up" => InitState::Up,
@@ -166,7 +226,12 @@ pub(crate) fn init_state(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static
     Ok(())
 }
 
-pub(crate) fn resolvers(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value: &str) -> Done {
+pub(crate) fn resolvers(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    _: &'static str,
+    value: &str,
+) -> OptionResult {
     server.resolve.resolvers = Some(value.into());
     Ok(())
 }
@@ -176,7 +241,7 @@ pub(crate) fn resolve_prefer(
     server: &mut ServerLine,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     server.resolve.prefer_ipv4 = match value {
         "ipv4" => true,
         "ipv6" => false,
@@ -185,7 +250,12 @@ pub(crate) fn resolve_prefer(
     Ok(())
 }
 
-pub(crate) fn resolve_net(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn resolve_net(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     for part in text(value, name, "a list of networks")?.split(',') {
         let network = value::network(part).ok_or_else(|| format!("'{name}' invalid network '{part}'."))?;
         server.resolve.networks.push(network);
@@ -193,7 +263,12 @@ pub(crate) fn resolve_net(_: &mut Cx<'_>, server: &mut ServerLine, name: &'stati
     Ok(())
 }
 
-pub(crate) fn resolve_opts(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn resolve_opts(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     for part in value.split(',') {
         match part {
             "allow-dup-ip" => server.resolve.allow_duplicates = true,
@@ -209,12 +284,22 @@ pub(crate) fn resolve_opts(_: &mut Cx<'_>, server: &mut ServerLine, name: &'stat
     Ok(())
 }
 
-pub(crate) fn tcp_ut(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn tcp_ut(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.tcp_user_timeout = delay(server, value, name)?.map(|time| time.as_millis() as u64);
     Ok(())
 }
 
-pub(crate) fn socks4(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn socks4(
+    cx: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     if value.is_empty() {
         return Err(format!("'{name}' expects <addr>:<port> as argument."));
     }
@@ -235,7 +320,12 @@ pub(crate) fn socks4(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static st
     Ok(())
 }
 
-pub(crate) fn hash_key(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn hash_key(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.hash_key = match value {
         // `id32` keeps all 32 bits of the hashed ID, which lb also does for `id`.
         "id" | "id32" => HashKey::Id,
@@ -250,7 +340,7 @@ pub(crate) fn hash_key(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static s
 pub(crate) const TLV: &str = "set-proxy-v2-tlv-fmt";
 
 /// Parses `set-proxy-v2-tlv-fmt(ID) FORMAT`.
-pub(crate) fn tlv(cx: &mut Cx<'_>, server: &mut ServerLine, word: &str, value: &str) -> Done {
+pub(crate) fn tlv(cx: &mut Cx<'_>, server: &mut ServerLine, word: &str, value: &str) -> OptionResult {
     let id = word.strip_prefix(TLV).and_then(|rest| rest.strip_prefix('(')?.strip_suffix(')'));
     let id = id.ok_or_else(|| format!("'{word}' : expects {TLV}(<TLV ID>)"))?;
     let number = match id.strip_prefix("0x").or_else(|| id.strip_prefix("0X")) {
@@ -259,7 +349,7 @@ pub(crate) fn tlv(cx: &mut Cx<'_>, server: &mut ServerLine, word: &str, value: &
     };
     let number = number.map_err(|_| format!("'{word}' : could not convert TLV ID"))?;
     let kind = u8::try_from(number).map_err(|_| format!("'{word}' : the maximum allowed TLV ID is 255"))?;
-    let format = expr::log_format(cx, value, Site::new(Stage::BackendRequest.bit()))
+    let format = expr::log_format(cx, value, ExprContext::new(Stage::BackendRequest.bit()))
         .map_err(|error| format!("'{word}' : failed to parse '{value}' : {error}"))?;
     // The last value for a TLV type wins.
     server.tlvs.retain(|(known, _)| *known != kind);
@@ -267,7 +357,12 @@ pub(crate) fn tlv(cx: &mut Cx<'_>, server: &mut ServerLine, word: &str, value: &
     Ok(())
 }
 
-pub(crate) fn slowstart(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn slowstart(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     // A number without a unit is in milliseconds, not seconds.
     server.slowstart = Some(time(server, value, name)?).filter(|time| !time.is_zero());
     Ok(())
@@ -278,22 +373,37 @@ pub(crate) fn pool_purge_delay(
     server: &mut ServerLine,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     server.pool_purge_delay = Some(time(server, value, name)?);
     Ok(())
 }
 
-pub(crate) fn inter(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn inter(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.inter = delay(server, value, name)?;
     Ok(())
 }
 
-pub(crate) fn fastinter(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn fastinter(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.fastinter = delay(server, value, name)?;
     Ok(())
 }
 
-pub(crate) fn downinter(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn downinter(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.downinter = delay(server, value, name)?;
     Ok(())
 }
@@ -305,19 +415,19 @@ fn count(value: &str, name: &str) -> Result<Option<u32>, String> {
     }
 }
 
-pub(crate) fn rise(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn rise(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
     server.check.rise = count(value, name)?;
     Ok(())
 }
 
-pub(crate) fn fall(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn fall(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
     server.check.fall = count(value, name)?;
     Ok(())
 }
 
 macro_rules! numbers {
     ($($name:ident),*) => {
-        $(pub(crate) fn $name(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+        $(pub(crate) fn $name(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
             server.$name = Some(number(&text(value, name, "<value>")?));
             Ok(())
         })*
@@ -326,12 +436,17 @@ macro_rules! numbers {
 
 numbers!(maxconn, minconn, maxqueue, pool_low_conn);
 
-pub(crate) fn shard(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value: &str) -> Done {
+pub(crate) fn shard(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, value: &str) -> OptionResult {
     server.shard = value::lenient_integer(value) as i32;
     Ok(())
 }
 
-pub(crate) fn max_reuse(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn max_reuse(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.max_reuse = Some(value::lenient_integer(&text(value, name, "<value>")?));
     Ok(())
 }
@@ -341,7 +456,7 @@ pub(crate) fn pool_max_conn(
     server: &mut ServerLine,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     let number = value::lenient_integer(&text(value, name, "<value>")?);
     if number < -1 {
         return Err(format!("'{name}' must be >= -1"));
@@ -350,7 +465,12 @@ pub(crate) fn pool_max_conn(
     Ok(())
 }
 
-pub(crate) fn observe(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn observe(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.observe = match value {
         "none" => None,
         "layer4" => Some(Observe::Layer4),
@@ -360,7 +480,12 @@ pub(crate) fn observe(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static st
     Ok(())
 }
 
-pub(crate) fn on_error(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn on_error(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     server.check.on_error = Some(match value {
         "fastinter" => OnError::FastInter,
         "fail-check" => OnError::FailCheck,
@@ -380,7 +505,7 @@ pub(crate) fn on_marked_down(
     server: &mut ServerLine,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     if value != "shutdown-sessions" {
         return Err(format!("'{name}' expects 'shutdown-sessions' but got '{value}'"));
     }
@@ -388,7 +513,12 @@ pub(crate) fn on_marked_down(
     Ok(())
 }
 
-pub(crate) fn on_marked_up(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn on_marked_up(
+    _: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     if value != "shutdown-backup-sessions" {
         return Err(format!("'{name}' expects 'shutdown-backup-sessions' but got '{value}'"));
     }
@@ -396,16 +526,21 @@ pub(crate) fn on_marked_up(_: &mut Cx<'_>, server: &mut ServerLine, name: &'stat
     Ok(())
 }
 
-pub(crate) fn verify(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn verify(
+    cx: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     if !matches!(value, "none" | "required") {
         return Err(format!(
             "'{name}' : unknown verify method '{value}', only 'none' and 'required' are supported"
         ));
     }
-    kept(cx, server, name, value)
+    store_verbatim(cx, server, name, value)
 }
 
-pub(crate) fn sni(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn sni(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> OptionResult {
     if value.is_empty() {
         return Err("'sni' : missing sni expression".into());
     }
@@ -413,10 +548,15 @@ pub(crate) fn sni(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, 
         format!("error detected while parsing sni or pool-conn-name expressions : {}", error.into_text())
     })?;
     server.sni = Some(typed.expr);
-    kept(cx, server, name, value)
+    store_verbatim(cx, server, name, value)
 }
 
-pub(crate) fn pool_name(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
+pub(crate) fn pool_name(
+    cx: &mut Cx<'_>,
+    server: &mut ServerLine,
+    name: &'static str,
+    value: &str,
+) -> OptionResult {
     if value.is_empty() {
         return Err(format!("'{name}' : missing name expression"));
     }
@@ -432,7 +572,7 @@ pub(crate) fn proxy_v2_options(
     server: &mut ServerLine,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     let known = ["ssl", "cert-cn", "ssl-cipher", "cert-sig", "cert-key", "authority", "crc32c", "unique-id"];
     match value.split(',').find(|word| !known.contains(word)) {
         Some(word) => Err(format!("'{word}' : proxy v2 option not implemented.")),
@@ -440,7 +580,7 @@ pub(crate) fn proxy_v2_options(
             // As in HAProxy, `proxy-v2-options` without a `send-proxy*` option enables PROXY
             // protocol version 1.
             server.send_proxy.get_or_insert(1);
-            kept(cx, server, name, value)
+            store_verbatim(cx, server, name, value)
         }
     }
 }
@@ -450,9 +590,9 @@ pub(crate) fn send_proxy_v2_ssl(
     server: &mut ServerLine,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     server.send_proxy = Some(2);
-    kept(cx, server, name, value)
+    store_verbatim(cx, server, name, value)
 }
 
 pub(crate) fn no_send_proxy_v2_ssl(
@@ -460,17 +600,17 @@ pub(crate) fn no_send_proxy_v2_ssl(
     server: &mut ServerLine,
     name: &'static str,
     value: &str,
-) -> Done {
+) -> OptionResult {
     server.send_proxy = None;
-    kept(cx, server, name, value)
+    store_verbatim(cx, server, name, value)
 }
 
-pub(crate) fn ssl(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _: &str) -> Done {
+pub(crate) fn ssl(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _: &str) -> OptionResult {
     (server.ssl, server.no_ssl) = (true, false);
     Ok(())
 }
 
-pub(crate) fn no_ssl(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _: &str) -> Done {
+pub(crate) fn no_ssl(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _: &str) -> OptionResult {
     server.may_use_ssl |= server.ssl;
     (server.ssl, server.no_ssl) = (false, true);
     Ok(())
@@ -478,7 +618,7 @@ pub(crate) fn no_ssl(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _
 
 macro_rules! switches {
     ($($name:ident: $($field:ident).+ = $value:expr;)*) => {
-        $(pub(crate) fn $name(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _: &str) -> Done {
+        $(pub(crate) fn $name(_: &mut Cx<'_>, server: &mut ServerLine, _: &'static str, _: &str) -> OptionResult {
             server.$($field).+ = $value;
             Ok(())
         })*

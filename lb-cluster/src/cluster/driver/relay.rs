@@ -2,25 +2,25 @@
 //! established connections.
 
 use super::Driver;
-use crate::raft::Word;
+use crate::raft::HandoverMessage;
 use crate::runtime::{now, since};
-use crate::vip::kernel::{Connection, MOST, Place};
+use crate::vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_core::process::Severity;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 /// Time without a keepalive after which relaying to a previous holder stops.
-const SILENT: Duration = Duration::from_secs(3);
+const RELAY_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a requested handover to take place and the previous holder to list its connections.
-const COMING: Duration = Duration::from_secs(5);
+const RELAY_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State of packet relaying to one previous VIP holder.
 #[derive(Debug)]
 pub(super) struct Relay {
-    places: Vec<Place>,
-    heard: Instant,
+    places: Vec<VipLocation>,
+    last_message: Instant,
     /// Whether the previous holder has finished listing its connections.
-    named: bool,
+    list_complete: bool,
     /// Relayed connections. A set, because a node that held the VIPs twice lists some of them
     /// again.
     connections: HashSet<Connection>,
@@ -29,8 +29,8 @@ pub(super) struct Relay {
 impl Driver {
     /// Returns whether a previous holder has yet to list its connections. Until it has, the VIPs
     /// must not move again, or packets could loop.
-    pub(super) fn is_settling(&self) -> bool {
-        self.relays.values().any(|relay| !relay.named)
+    pub(super) fn awaits_connection_list(&self) -> bool {
+        self.relays.values().any(|relay| !relay.list_complete)
     }
 
     /// Returns all connections whose packets are relayed.
@@ -39,43 +39,48 @@ impl Driver {
     }
 
     /// Processes messages from previous VIP holders and expires inactive relays.
-    pub(super) fn relay(&mut self) {
-        for (from, word) in self.node.relaying().take() {
-            self.heed(from, word);
+    pub(super) fn update_relays(&mut self) {
+        for (from, message) in self.node.relay_inbox().take() {
+            self.handle_handover_message(from, message);
         }
-        let is_silent = |relay: &Relay| since(relay.heard) >= if relay.named { SILENT } else { COMING };
+        let is_silent = |relay: &Relay| {
+            since(relay.last_message)
+                >= if relay.list_complete { RELAY_IDLE_TIMEOUT } else { RELAY_SETUP_TIMEOUT }
+        };
         let silent = self.relays.iter().find(|(_, relay)| is_silent(relay));
         if let Some(name) = silent.map(|(name, _)| name.clone()) {
-            self.relay_no_more(&name);
+            self.stop_relay(&name);
         }
-        let ready = !self.is_settling() && self.holder.held_until().is_none() && self.hands.spares();
-        self.node.relaying().set_ready(ready);
+        let ready =
+            !self.awaits_connection_list() && self.holder.held_until().is_none() && self.backend.spares();
+        self.node.relay_inbox().set_ready(ready);
     }
 
-    fn heed(&mut self, from: String, word: Word) {
-        match word {
-            Word::Leaves(places) => {
+    fn handle_handover_message(&mut self, from: String, message: HandoverMessage) {
+        match message {
+            HandoverMessage::Leaves(places) => {
                 // Keep the connections from this node's earlier lease term; they may still be open.
                 let connections =
                     self.relays.remove(&from).map(|relay| relay.connections).unwrap_or_default();
-                self.hands.relay(&places);
-                self.relays.insert(from, Relay { places, heard: now(), named: false, connections });
+                self.backend.relay(&places);
+                self.relays
+                    .insert(from, Relay { places, last_message: now(), list_complete: false, connections });
             }
-            Word::Over => self.relay_no_more(&from),
-            Word::Runs(connections) => {
+            HandoverMessage::Over => self.stop_relay(&from),
+            HandoverMessage::Runs(connections) => {
                 let Some(relay) = self.relays.get_mut(&from) else { return };
-                relay.heard = now();
-                if relay.connections.len() + connections.len() <= MOST {
-                    self.hands.name(&connections);
+                relay.last_message = now();
+                if relay.connections.len() + connections.len() <= MAX_RELAYED_CONNECTIONS {
+                    self.backend.name(&connections);
                     relay.connections.extend(connections);
                 }
             }
-            Word::Stays => {
+            HandoverMessage::Stays => {
                 let Some(relay) = self.relays.get_mut(&from) else { return };
-                relay.heard = now();
-                if !std::mem::replace(&mut relay.named, true) {
+                relay.last_message = now();
+                if !std::mem::replace(&mut relay.list_complete, true) {
                     let count = relay.connections.len();
-                    self.hands.settle();
+                    self.backend.settle();
                     if count > 0 {
                         let text = format!(
                             "packets of {count} connections are sent on to {from}, where they run on."
@@ -87,10 +92,10 @@ impl Driver {
         }
     }
 
-    fn relay_no_more(&mut self, name: &str) {
-        self.node.relaying().end(name);
+    fn stop_relay(&mut self, name: &str) {
+        self.node.relay_inbox().end(name);
         if let Some(relay) = self.relays.remove(name) {
-            self.hands.relay_no_more(&relay.places);
+            self.backend.relay_no_more(&relay.places);
         }
     }
 }

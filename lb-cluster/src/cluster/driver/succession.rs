@@ -3,48 +3,51 @@
 use super::Driver;
 use crate::raft::{Role, Seat, Status};
 use crate::runtime::{now, since};
-use crate::state::{Decision, NodeId, Tenure};
+use crate::state::{Decision, LeaseTerm, NodeId};
 use crate::vip::{Peer, Preference};
 use lb_core::process::Severity;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Allowance for the skew between the times at which the voters' leader leases expire.
-const MARGIN: Duration = Duration::from_millis(10);
+const LEASE_SKEW_MARGIN: Duration = Duration::from_millis(10);
 /// Delay between the campaigns of successive nodes. Exceeds the heartbeat interval, because the
 /// last heartbeat may have reached only some of them.
-const TURN: Duration = Duration::from_millis(75);
+const CAMPAIGN_STAGGER: Duration = Duration::from_millis(75);
 /// Minimum interval between two campaigns by the same node.
-const AGAIN: Duration = Duration::from_millis(25);
+const CAMPAIGN_RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Number of maximum election timeouts without a leader after which only Raft's randomised timers
 /// start elections.
-const TURNS: u32 = 3;
+const CAMPAIGN_WINDOW_TIMEOUTS: u32 = 3;
 
 impl Driver {
     /// Starts an election as soon as the lost leader's lease has expired on all voters. Nodes
     /// campaign one after another to avoid split votes. Returns true while a campaign may become
     /// due.
-    pub(super) fn succeed(&mut self, status: &Status) -> bool {
+    pub(super) fn campaign_if_due(&mut self, status: &Status) -> bool {
         let silence = self.node.leader_heard().map(since);
-        let Some(silence) =
-            silence.filter(|silence| (self.election / 2..self.election * TURNS).contains(silence))
-        else {
+        let Some(silence) = silence.filter(|silence| {
+            (self.election / 2..self.election * CAMPAIGN_WINDOW_TIMEOUTS).contains(silence)
+        }) else {
             return false;
         };
         if status.role != Role::Follower {
             return false;
         }
-        let turn = turn(status, &self.preference).map(|turn| self.election + MARGIN + TURN * turn);
-        if turn.is_some_and(|turn| silence >= turn) && self.campaigned.is_none_or(|at| since(at) >= AGAIN) {
-            self.campaigned = Some(now());
+        let turn = campaign_rank(status, &self.preference)
+            .map(|turn| self.election + LEASE_SKEW_MARGIN + CAMPAIGN_STAGGER * turn);
+        if turn.is_some_and(|turn| silence >= turn)
+            && self.last_campaign.is_none_or(|at| since(at) >= CAMPAIGN_RETRY_INTERVAL)
+        {
+            self.last_campaign = Some(now());
             let node = Arc::clone(&self.node);
-            self.words.spawn(async move { node.campaign().await });
+            self.tasks.spawn(async move { node.campaign().await });
         }
         true
     }
 
     /// Starts a handover if a more preferred node has been healthy for long enough.
-    pub(super) fn prefer(&mut self, status: &Status) {
+    pub(super) fn yield_to_preferred(&mut self, status: &Status) {
         let now = since(self.origin);
         self.preference.remember(now, self.node.yields());
         let own = status.seats.iter().find(|seat| seat.node == status.node);
@@ -59,11 +62,11 @@ impl Driver {
         });
         let better = self.preference.better(now, &own.member.name, peers);
         if let Some(better) = better.filter(|_| self.leaving != Some(status.term)) {
-            (self.leaving, self.chosen) = (Some(status.term), Some(better));
+            (self.leaving, self.chosen_successor) = (Some(status.term), Some(better));
             let text =
                 format!("a node that is preferred has been fit for a while: it gets {}.", self.addresses);
             self.events.tell(Severity::Notice, text);
-            self.tell(Decision::Yielded(Tenure { node: status.node, term: status.term }));
+            self.propose_in_background(Decision::Yielded(LeaseTerm { node: status.node, term: status.term }));
         }
     }
 
@@ -79,10 +82,10 @@ impl Driver {
 
     pub(super) fn hand_over(&mut self, status: &Status) {
         let to = self.successor(status);
-        self.chosen = None;
+        self.chosen_successor = None;
         let Some(to) = to else { return };
         let node = Arc::clone(&self.node);
-        self.words.spawn(async move {
+        self.tasks.spawn(async move {
             if let Err(error) = node.transfer(to).await {
                 tracing::debug!("cluster: {error}");
             }
@@ -90,7 +93,7 @@ impl Driver {
     }
 
     /// Returns the other non-witness voters that acknowledged this leader recently.
-    pub(super) fn able<'a>(&self, status: &'a Status) -> impl Iterator<Item = &'a Seat> {
+    pub(super) fn eligible_peers<'a>(&self, status: &'a Status) -> impl Iterator<Item = &'a Seat> {
         successors(status, self.election).map(|(seat, _)| seat)
     }
 
@@ -99,7 +102,7 @@ impl Driver {
     pub(super) fn successor(&self, status: &Status) -> Option<NodeId> {
         let best = successors(status, self.election).max_by_key(|(seat, at)| {
             let rank = self.preference.rank(&seat.member.name);
-            let chosen = self.chosen == Some(seat.node);
+            let chosen = self.chosen_successor == Some(seat.node);
             (chosen, self.node.is_fit(seat.node), std::cmp::Reverse(rank), *at)
         });
         best.map(|(seat, _)| seat.node)
@@ -108,7 +111,7 @@ impl Driver {
 
 /// Returns this node's position in the campaign order, or `None` if it is not a voter. Preferred
 /// nodes come first; witnesses come last because they cannot hold VIPs.
-fn turn(status: &Status, preference: &Preference) -> Option<u32> {
+fn campaign_rank(status: &Status, preference: &Preference) -> Option<u32> {
     let mut voters: Vec<_> =
         status.seats.iter().filter(|seat| seat.voter && Some(seat.node) != status.leader).collect();
     voters.sort_by_key(|seat| (seat.member.witness, preference.rank(&seat.member.name), seat.node));

@@ -1,30 +1,30 @@
 //! Garbage collection of verdicts on servers that no node has any more.
 
-use super::{Core, SWEPT};
+use super::{Core, SWEEP_BATCH_SIZE};
 use crate::state::{Finding, Ruling, TargetId, Verdict};
 use std::time::Duration;
 
 /// Time after which a verdict on a server that no node has is deleted.
-const ORPHANED: Duration = Duration::from_secs(60);
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Core {
     /// On the leader, scans one batch of verdicts and returns at most `room` proposals that delete
     /// orphaned ones.
-    pub(super) fn forgotten(&mut self, room: usize, wall: u64, now: Duration) -> Vec<Finding> {
-        if !self.leads || !self.quorum {
+    pub(super) fn expire_orphans(&mut self, room: usize, wall: u64, now: Duration) -> Vec<Finding> {
+        if !self.is_leader || !self.quorum {
             self.orphans.clear();
             return Vec::new();
         }
         let mut findings = Vec::new();
-        let mut looked = 0;
-        for (id, verdict) in self.known.from(self.searched).take(SWEPT) {
-            (looked, self.searched) = (looked + 1, TargetId(id.0.wrapping_add(1)));
+        let mut scanned = 0;
+        for (id, verdict) in self.verdicts.from(self.orphan_cursor).take(SWEEP_BATCH_SIZE) {
+            (scanned, self.orphan_cursor) = (scanned + 1, TargetId(id.0.wrapping_add(1)));
             if self.targets.contains_key(&id) || self.peers.values().any(|peer| peer.targets.contains(&id)) {
                 self.orphans.remove(&id);
                 continue;
             }
             let since = *self.orphans.entry(id).or_insert(now);
-            if since + ORPHANED <= now && findings.len() < room {
+            if since + ORPHAN_TIMEOUT <= now && findings.len() < room {
                 let verdict = Verdict {
                     ruling: Ruling::Up,
                     by: self.me,
@@ -35,8 +35,8 @@ impl Core {
                 findings.push(Finding { target: id, verdict });
             }
         }
-        if looked < SWEPT {
-            self.searched = TargetId::default();
+        if scanned < SWEEP_BATCH_SIZE {
+            self.orphan_cursor = TargetId::default();
         }
         findings
     }

@@ -1,7 +1,7 @@
 //! Per-peer state of shared health: liveness, server lists and queued messages.
 
 use super::{Core, MAX_TARGETS, digest};
-use crate::health::target::{Out, Target};
+use crate::health::target::{Outputs, Target};
 use crate::health::view::{Frame, Note};
 use crate::state::{NodeId, Ruling, TargetId};
 use lb_core::check::Wake;
@@ -9,9 +9,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Time without contact after which a peer is no longer eligible as a prober.
-const PRESENCE: Duration = Duration::from_millis(1000);
+const PEER_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Maximum time for which Raft contact can substitute for health messages from a peer.
-const SILENCE: Duration = Duration::from_millis(3000);
+const MAX_RAFT_ONLY_CONTACT: Duration = Duration::from_millis(3000);
 /// Maximum number of messages queued per peer. The oldest are dropped first.
 const MAX_NOTES: usize = 65_536;
 /// Maximum number of messages per frame.
@@ -20,7 +20,7 @@ const NOTES_PER_FRAME: usize = 4096;
 /// Shared health state kept for one peer.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    heard: Option<Duration>,
+    last_received: Option<Duration>,
     /// Time of the last Raft contact with the peer.
     alive: Duration,
     /// This node's trust flag and server digest as last sent to the peer.
@@ -38,15 +38,23 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn is_present(&self, now: Duration) -> bool {
-        self.heard.is_some_and(|heard| now < heard.max(self.alive.min(heard + SILENCE)) + PRESENCE)
+        self.last_received.is_some_and(|heard| {
+            now < heard.max(self.alive.min(heard + MAX_RAFT_ONLY_CONTACT)) + PEER_TIMEOUT
+        })
     }
 }
 
 impl Core {
     /// Updates this node's ID, its non-witness peers, and the quorum and leader flags from the Raft
     /// status.
-    pub fn enter(&mut self, me: NodeId, others: impl IntoIterator<Item = NodeId>, quorum: bool, leads: bool) {
-        (self.me, self.quorum, self.leads) = (me, quorum, leads);
+    pub fn update_membership(
+        &mut self,
+        me: NodeId,
+        others: impl IntoIterator<Item = NodeId>,
+        quorum: bool,
+        leads: bool,
+    ) {
+        (self.me, self.quorum, self.is_leader) = (me, quorum, leads);
         let others: BTreeSet<_> = others.into_iter().collect();
         let removed: Vec<_> = self.peers.keys().filter(|node| !others.contains(node)).copied().collect();
         for node in removed {
@@ -59,13 +67,13 @@ impl Core {
     }
 
     /// Discards the results of peers that have timed out.
-    pub(super) fn lose_peers(&mut self, now: Duration) {
+    pub(super) fn expire_peers(&mut self, now: Duration) {
         let gone: Vec<_> = self
             .peers
             .iter_mut()
-            .filter(|(_, peer)| peer.heard.is_some() && !peer.is_present(now))
+            .filter(|(_, peer)| peer.last_received.is_some() && !peer.is_present(now))
             .map(|(node, peer)| {
-                peer.heard = None;
+                peer.last_received = None;
                 *node
             })
             .collect();
@@ -82,7 +90,7 @@ impl Core {
         }
     }
 
-    pub(super) fn deliver(&mut self, out: Out) {
+    pub(super) fn deliver(&mut self, out: Outputs) {
         self.wakes.extend(out.wakes);
         for (to, note) in out.notes {
             for (node, peer) in &mut self.peers {
@@ -91,14 +99,14 @@ impl Core {
                         peer.outbox.pop_front();
                     }
                     peer.outbox.push_back(note.clone());
-                    self.stirred = true;
+                    self.has_work = true;
                 }
             }
         }
     }
 
     /// Records Raft contact with `node`, which shows that it is alive.
-    pub fn vouch(&mut self, node: NodeId, now: Duration) {
+    pub fn record_raft_contact(&mut self, node: NodeId, now: Duration) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.alive = now;
         }
@@ -106,26 +114,26 @@ impl Core {
 
     /// Returns the idle time after which to send `node` a keepalive. It is longer while Raft has
     /// contact with the node.
-    pub fn patience(&self, node: NodeId, now: Duration) -> Duration {
-        let is_vouched_for = self.peers.get(&node).is_some_and(|peer| now < peer.alive + PRESENCE / 2);
-        if is_vouched_for { PRESENCE } else { PRESENCE * 9 / 20 }
+    pub fn keepalive_interval(&self, node: NodeId, now: Duration) -> Duration {
+        let is_vouched_for = self.peers.get(&node).is_some_and(|peer| now < peer.alive + PEER_TIMEOUT / 2);
+        if is_vouched_for { PEER_TIMEOUT } else { PEER_TIMEOUT * 9 / 20 }
     }
 
     /// Returns the time of the last frame from `node`.
-    pub fn heard(&self, node: NodeId) -> Option<Duration> {
-        self.peers.get(&node)?.heard
+    pub fn last_received(&self, node: NodeId) -> Option<Duration> {
+        self.peers.get(&node)?.last_received
     }
 
     /// Returns whether updates are pending for a peer.
-    pub fn has_news(&self, to: NodeId) -> bool {
-        let own = Some((self.trust.holds(), self.digest));
+    pub fn has_updates(&self, to: NodeId) -> bool {
+        let own = Some((self.trust.is_trusted(), self.digest));
         self.peers.get(&to).is_some_and(|peer| !peer.outbox.is_empty() || peer.told != own)
     }
 
     /// Builds the next request for a peer. It carries either the server list or queued messages,
     /// since both could exceed the frame size.
     pub fn frame(&mut self, to: NodeId) -> Frame {
-        let mut frame = self.greeting(to);
+        let mut frame = self.status_frame(to);
         if let Some(peer) = self.peers.get_mut(&to).filter(|_| frame.targets.is_none()) {
             let count = peer.outbox.len().min(NOTES_PER_FRAME);
             frame.notes = peer.outbox.drain(..count).collect();
@@ -134,7 +142,7 @@ impl Core {
     }
 
     /// Requeues the content of a frame that could not be delivered.
-    pub fn returned(&mut self, to: NodeId, frame: Frame) {
+    pub fn requeue(&mut self, to: NodeId, frame: Frame) {
         if let Some(peer) = self.peers.get_mut(&to) {
             let room = MAX_NOTES.saturating_sub(peer.outbox.len());
             frame.notes.into_iter().rev().take(room).for_each(|note| peer.outbox.push_front(note));
@@ -145,9 +153,9 @@ impl Core {
 
     /// Builds a frame without queued messages. It is suitable as a response, which may be lost
     /// unnoticed.
-    pub fn greeting(&mut self, to: NodeId) -> Frame {
+    pub fn status_frame(&mut self, to: NodeId) -> Frame {
         let mut frame =
-            Frame { from: self.me, fit: self.trust.holds(), digest: self.digest, ..Frame::default() };
+            Frame { from: self.me, fit: self.trust.is_trusted(), digest: self.digest, ..Frame::default() };
         if let Some(peer) = self.peers.get_mut(&to) {
             frame.asks = peer.known != peer.digest;
             peer.told = Some((frame.fit, frame.digest));
@@ -159,33 +167,33 @@ impl Core {
     }
 
     /// Processes a request or response from a peer.
-    pub fn hear(&mut self, frame: Frame, now: Duration) {
+    pub fn receive(&mut self, frame: Frame, now: Duration) {
         let from = frame.from;
         if let Some(peer) = self.peers.get_mut(&from) {
-            (peer.heard, peer.fit, peer.digest) = (Some(now), frame.fit, frame.digest);
+            (peer.last_received, peer.fit, peer.digest) = (Some(now), frame.fit, frame.digest);
             if let Some(targets) = frame.targets.filter(|targets| targets.len() <= MAX_TARGETS) {
                 peer.targets = targets.into_iter().collect();
                 peer.known = peer.targets.iter().fold(0, |all, id| all ^ digest(*id));
-                self.targets.values_mut().for_each(Target::repeat);
+                self.targets.values_mut().for_each(Target::force_resend);
             }
             peer.asks |= frame.asks;
-            self.stirred |= !frame.notes.is_empty();
+            self.has_work |= !frame.notes.is_empty();
             for note in frame.notes {
-                self.note(from, note, now);
+                self.handle_note(from, note, now);
             }
         }
     }
 
-    pub(super) fn note(&mut self, from: NodeId, note: Note, now: Duration) {
+    pub(super) fn handle_note(&mut self, from: NodeId, note: Note, now: Duration) {
         let id = note.target();
         let Some(target) = self.targets.get_mut(&id) else { return };
-        let mut out = Out::default();
+        let mut out = Outputs::default();
         match note {
-            Note::Doubt { round, .. } => target.doubt(round, now, &mut out),
-            Note::View { round, view, .. } => target.hear(from, round, view, now),
+            Note::Doubt { round, .. } => target.on_confirm_request(round, now, &mut out),
+            Note::View { round, view, .. } => target.on_peer_result(from, round, view, now),
         }
-        if !target.is_calm() {
-            self.touch(id);
+        if !target.is_settled() {
+            self.mark_updated(id);
         }
         self.deliver(out);
     }

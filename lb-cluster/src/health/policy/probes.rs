@@ -1,9 +1,9 @@
 //! `ProbePolicy` implementation, which the engine's check tasks call around each health check.
 
-use super::{Health, Inside};
+use super::{Health, LockedState};
 use crate::health::view::{Standing, View};
 use crate::state::{Found, TargetId};
-use lb_core::check::{Asked, Outcome, ProbePolicy, Report, Status};
+use lb_core::check::{CheckContext, Outcome, ProbePolicy, Report, Status};
 use lb_core::server::{Operational, Server};
 use std::sync::{Arc, Weak};
 use xxhash_rust::xxh3::xxh3_128;
@@ -14,7 +14,7 @@ const MAX_INFO: usize = 64;
 impl Health {
     /// Registers the check for sharing and returns its cluster-wide ID, or `None` if the server
     /// limit is reached and it stays local.
-    fn attend(&self, inside: &mut Inside, asked: Asked<'_>) -> Option<TargetId> {
+    fn register(&self, inside: &mut LockedState, asked: CheckContext<'_>) -> Option<TargetId> {
         let server = asked.server;
         let id = target_id(asked);
         let known = inside.ids.insert(server.uid, id);
@@ -23,8 +23,8 @@ impl Health {
         }
         if known != Some(id) || !inside.servers.contains_key(&id) {
             let name = format!("{}/{}", server.backend, server.name);
-            if !inside.core.attend(id, &name, asked.probe.pace.inter, standing(server)) {
-                if !std::mem::replace(&mut inside.crowded, true) {
+            if !inside.core.register(id, &name, asked.probe.pace.inter, standing(server)) {
+                if !std::mem::replace(&mut inside.warned_target_limit, true) {
                     self.warn(format!(
                         "there are too many servers to share: {name} and others are checked by each node."
                     ));
@@ -38,9 +38,14 @@ impl Health {
     }
 
     /// Returns the state change, if any, that brings the server in line with shared health.
-    fn settle(&self, inside: &mut Inside, id: TargetId, asked: Asked<'_>) -> Option<(Operational, Report)> {
+    fn resolve_state(
+        &self,
+        inside: &mut LockedState,
+        id: TargetId,
+        asked: CheckContext<'_>,
+    ) -> Option<(Operational, Report)> {
         let server = asked.server;
-        let (to, found) = inside.core.settle(id, standing(server), server.answered(), self.now())?;
+        let (to, found) = inside.core.resolve_state(id, standing(server), server.answered(), self.now())?;
         let to = match to {
             Standing::Up => Operational::Running,
             Standing::Stopping => Operational::Stopping,
@@ -50,13 +55,13 @@ impl Health {
     }
 }
 
-impl Inside {
+impl LockedState {
     /// Unregisters `id` after its server was removed or its check definition changed.
     fn forget(&mut self, id: TargetId, uid: usize) {
         let is_its = |server: &Weak<Server>| server.upgrade().is_none_or(|server| server.uid == uid);
         if self.servers.get(&id).is_some_and(is_its) {
             self.servers.remove(&id);
-            self.core.rests(id);
+            self.core.unregister(id);
         }
     }
 }
@@ -66,18 +71,18 @@ impl ProbePolicy for Health {
         self.0.enabled
     }
 
-    fn wants(&self, asked: Asked<'_>) -> bool {
+    fn wants(&self, asked: CheckContext<'_>) -> bool {
         if !self.0.enabled || asked.probe.agent {
             return true;
         }
         let mut inside = self.lock();
-        let Some(id) = self.attend(&mut inside, asked) else { return true };
+        let Some(id) = self.register(&mut inside, asked) else { return true };
         let last = asked.probe.last();
-        inside.core.stands(id, standing(asked.server), last.health.is_up());
-        let settled = self.settle(&mut inside, id, asked);
-        let wants = inside.core.wants(id, standing(asked.server), self.now());
+        inside.core.sync_state(id, standing(asked.server), last.health.is_up());
+        let settled = self.resolve_state(&mut inside, id, asked);
+        let wants = inside.core.should_check(id, standing(asked.server), self.now());
         let unseen = !wants && !last.report.status.is_result();
-        let hearsay = inside.core.hearsay(id).filter(|_| unseen).map(report);
+        let hearsay = inside.core.peer_result(id).filter(|_| unseen).map(report);
         drop(inside);
         if let Some(report) = hearsay {
             asked.server.note(asked.probe, &report);
@@ -93,9 +98,9 @@ impl ProbePolicy for Health {
         wants
     }
 
-    fn found(&self, asked: Asked<'_>, report: &Report) {
-        let Asked { server, probe, .. } = asked;
-        let id = if self.0.enabled && !probe.agent { self.attend(&mut self.lock(), asked) } else { None };
+    fn found(&self, asked: CheckContext<'_>, report: &Report) {
+        let CheckContext { server, probe, .. } = asked;
+        let id = if self.0.enabled && !probe.agent { self.register(&mut self.lock(), asked) } else { None };
         let Some(id) = id else { return server.checked(probe, report) };
         server.note(probe, report);
         let outcome = report.status.outcome();
@@ -112,27 +117,27 @@ impl ProbePolicy for Health {
             found: found(report),
         };
         let mut inside = self.lock();
-        inside.core.found(id, view, standing(server), self.now());
-        let settled = self.settle(&mut inside, id, asked);
-        self.pass_on(&mut inside);
+        inside.core.on_check_result(id, view, standing(server), self.now());
+        let settled = self.resolve_state(&mut inside, id, asked);
+        self.flush_outputs(&mut inside);
         drop(inside);
         if let Some((to, report)) = settled {
             server.adopt(probe, to, &report);
         }
     }
 
-    fn look(&self, asked: Asked<'_>) {
+    fn look(&self, asked: CheckContext<'_>) {
         if !self.0.enabled || asked.probe.agent {
             return;
         }
         let mut inside = self.lock();
-        let Some(id) = self.attend(&mut inside, asked) else { return };
+        let Some(id) = self.register(&mut inside, asked) else { return };
         if asked.server.unreached().is_some_and(|age| age < asked.probe.pace.inter) {
             let now = self.now();
-            inside.core.unreached(id, now);
+            inside.core.on_connect_failure(id, now);
         }
-        let settled = self.settle(&mut inside, id, asked);
-        self.pass_on(&mut inside);
+        let settled = self.resolve_state(&mut inside, id, asked);
+        self.flush_outputs(&mut inside);
         drop(inside);
         if let Some((to, report)) = settled {
             asked.server.adopt(asked.probe, to, &report);
@@ -159,8 +164,8 @@ impl ProbePolicy for Health {
 
 /// Hashes the server's name, check address and check definition into an ID that is equal on all
 /// nodes.
-fn target_id(asked: Asked<'_>) -> TargetId {
-    let Asked { server, watch, .. } = asked;
+fn target_id(asked: CheckContext<'_>) -> TargetId {
+    let CheckContext { server, watch, .. } = asked;
     let text = format!("{}\0{}\0{}\0{:x}", server.backend, server.name, watch.place(), watch.definition());
     TargetId(xxh3_128(text.as_bytes()))
 }

@@ -1,7 +1,7 @@
 //! Deterministic model of nodes, servers and the network on a virtual clock. Nodes run checks like
 //! the engine, commits and frames are delayed, and all randomness comes from one seed.
 
-use crate::health::core::{Core, Incident};
+use crate::health::core::{Core, HealthEvent};
 use crate::health::{Frame, Standing, View};
 use crate::state::{Decision, Finding, Found, NodeId, Ruling, State, TargetId};
 use fastrand::Rng;
@@ -65,8 +65,8 @@ pub(super) struct Node {
     tasks: Vec<Task>,
     revision: Option<u64>,
     proposed: Option<Duration>,
-    greeted: Vec<Duration>,
-    pub(super) said: Vec<(Duration, Incident)>,
+    last_sent: Vec<Duration>,
+    pub(super) events: Vec<(Duration, HealthEvent)>,
 }
 
 pub(super) struct World {
@@ -82,10 +82,10 @@ pub(super) struct World {
     pub(super) entries: usize,
     pub(super) traffic: bool,
     /// Maximum number of verdicts per log entry.
-    pub(super) room: usize,
+    pub(super) max_findings: usize,
     /// Largest frame in bytes, and (below) the most servers evaluated in one tick.
-    pub(super) longest: usize,
-    pub(super) most: usize,
+    pub(super) max_frame_size: usize,
+    pub(super) max_tick_work: usize,
     commits: Vec<(Duration, usize, Vec<Finding>)>,
     /// Frames in flight: arrival time, destination, frame, and whether it is a request.
     frames: Vec<(Duration, usize, Frame, bool)>,
@@ -115,9 +115,9 @@ impl World {
             state: State::default(),
             entries: 0,
             traffic: true,
-            room: 3,
-            longest: 0,
-            most: 0,
+            max_findings: 3,
+            max_frame_size: 0,
+            max_tick_work: 0,
             commits: Vec::new(),
             frames: Vec::new(),
             rng,
@@ -152,8 +152,8 @@ impl World {
             ids,
             revision: None,
             proposed: None,
-            greeted: vec![Duration::ZERO; nodes],
-            said: Vec::new(),
+            last_sent: vec![Duration::ZERO; nodes],
+            events: Vec::new(),
         }
     }
 
@@ -206,9 +206,9 @@ impl World {
                 continue;
             }
             let from = frame.from;
-            self.nodes[to].core.hear(frame, now);
+            self.nodes[to].core.receive(frame, now);
             if asks {
-                let answer = self.nodes[to].core.greeting(from);
+                let answer = self.nodes[to].core.status_frame(from);
                 let back = (0..self.nodes.len()).find(|node| node_id(*node) == from).unwrap();
                 self.send(back, answer, false);
             }
@@ -227,7 +227,7 @@ impl World {
         }
         let at = self.now + Duration::from_millis(self.rng.u64(1..8));
         let length = postcard::experimental::serialized_size(&frame).unwrap();
-        self.longest = self.longest.max(length);
+        self.max_frame_size = self.max_frame_size.max(length);
         self.frames.push((at, to, frame, asks));
     }
 
@@ -235,15 +235,15 @@ impl World {
         let now = self.now;
         let others: Vec<_> = (0..self.nodes.len()).filter(|other| *other != node).collect();
         let own = &mut self.nodes[node];
-        own.core.enter(node_id(node), others.iter().map(|other| node_id(*other)), quorum, leads);
+        own.core.update_membership(node_id(node), others.iter().map(|other| node_id(*other)), quorum, leads);
         let verdicts = self.state.health();
         if own.revision != Some(verdicts.revision()) && self.rng.u8(..4) == 0 {
             own.revision = Some(verdicts.revision());
-            own.core.adopt(verdicts, now);
+            own.core.apply_verdicts(verdicts, now);
         }
-        let room = if own.proposed.is_none() && quorum { self.room } else { 0 };
+        let room = if own.proposed.is_none() && quorum { self.max_findings } else { 0 };
         let findings = own.core.tick(room, 0, now);
-        self.most = self.most.max(own.core.work);
+        self.max_tick_work = self.max_tick_work.max(own.core.work);
         if !findings.is_empty() {
             own.proposed = Some(now);
             let at = now + COMMIT.mul_f64(self.rng.f64());
@@ -252,8 +252,8 @@ impl World {
         for other in others {
             let own = &mut self.nodes[node];
             let to = node_id(other);
-            if own.core.has_news(to) || now >= own.greeted[other] + Duration::from_millis(250) {
-                own.greeted[other] = now;
+            if own.core.has_updates(to) || now >= own.last_sent[other] + Duration::from_millis(250) {
+                own.last_sent[other] = now;
                 let frame = own.core.frame(to);
                 self.send(other, frame, true);
             }
@@ -280,7 +280,7 @@ impl World {
             }
         }
         let now = self.now;
-        own.said.extend(std::mem::take(&mut own.core.incidents).into_iter().map(|said| (now, said)));
+        own.events.extend(std::mem::take(&mut own.core.events).into_iter().map(|said| (now, said)));
     }
 
     /// Simulates one client request from `node` to `server`.
@@ -297,7 +297,7 @@ impl World {
             .replace(now)
             .is_none_or(|at| at + Duration::from_millis(1) < now)
         {
-            own.core.unreached(own.ids[server], now);
+            own.core.on_connect_failure(own.ids[server], now);
         }
     }
 
@@ -329,7 +329,7 @@ impl World {
             };
             let standing = if task.health.is_up() { Standing::Up } else { Standing::Down };
             let found = Found { status: status as u8, ..Found::default() };
-            own.core.found(own.ids[server], View { good, standing, found }, own.state[server], now);
+            own.core.on_check_result(own.ids[server], View { good, standing, found }, own.state[server], now);
             self.settle(node, server);
             let own = &mut self.nodes[node];
             let task = &mut own.tasks[server];
@@ -354,12 +354,12 @@ impl World {
             return;
         }
         let id = own.ids[server];
-        own.core.attend(id, &format!("b/s{server}"), INTER, own.state[server]);
+        own.core.register(id, &format!("b/s{server}"), INTER, own.state[server]);
         let (state, counts_up) = (own.state[server], own.tasks[server].health.is_up());
-        own.core.stands(id, state, counts_up);
+        own.core.sync_state(id, state, counts_up);
         self.settle(node, server);
         let own = &mut self.nodes[node];
-        if !own.core.wants(id, own.state[server], now) {
+        if !own.core.should_check(id, own.state[server], now) {
             let task = &mut own.tasks[server];
             if task.due <= now {
                 task.due = (task.due + INTER).max(now);
@@ -382,7 +382,7 @@ impl World {
         let task = &mut own.tasks[server];
         let answered = task.answered.filter(|at| task.unreached.is_none_or(|failed| *at > failed));
         let answered = answered.map(|at| now - at);
-        let settled = own.core.settle(own.ids[server], own.state[server], answered, now);
+        let settled = own.core.resolve_state(own.ids[server], own.state[server], answered, now);
         if let Some((to, _)) = settled {
             if task.health.is_up() != to.is_up() {
                 task.health.set(if to.is_up() { u32::MAX } else { 0 });

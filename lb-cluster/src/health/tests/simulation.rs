@@ -2,7 +2,7 @@
 
 use super::model::{COMMIT, DOWN, FALL, FAST, INTER, Node, RISE, Reach, TIMEOUT, World};
 use crate::health::Standing;
-use crate::health::core::Incident;
+use crate::health::core::HealthEvent;
 use crate::state::Ruling;
 use crate::transport::MAX_BODY;
 use std::time::Duration;
@@ -97,7 +97,7 @@ fn a_dead_server_is_found_in_time_and_comes_back() {
 }
 
 #[test]
-fn a_prober_that_is_cut_off_takes_nothing_down_for_others() {
+fn partitioned_prober_does_not_affect_other_nodes() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 9);
         world.run(SECOND * 5, |_| ());
@@ -107,7 +107,7 @@ fn a_prober_that_is_cut_off_takes_nothing_down_for_others() {
         world.set_reach(cut, how);
         world.run(SECOND * 20, |world| assert_none_lost(world, seed));
         let distrusts = |world: &World, trusts: bool| {
-            world.nodes[cut].said.iter().any(|(_, said)| *said == Incident::Trusts(trusts))
+            world.nodes[cut].events.iter().any(|(_, said)| *said == HealthEvent::Trusts(trusts))
         };
         if duties > 2 {
             assert!(distrusts(&world, false), "seed {seed}");
@@ -117,13 +117,13 @@ fn a_prober_that_is_cut_off_takes_nothing_down_for_others() {
         world.set_reach(cut, Reach::Good);
         world.run(SECOND * 12, |_| ());
         world.run(SECOND * 5, |world| assert_none_lost(world, seed));
-        assert!(world.nodes.iter().all(|node| node.core.is_fit()), "seed {seed}");
+        assert!(world.nodes.iter().all(|node| node.core.trusts_own_checks()), "seed {seed}");
         assert!((0..9).all(|server| world.ruling(server) == Ruling::Up), "seed {seed}");
     });
 }
 
 #[test]
-fn a_gray_node_harms_itself_at_most() {
+fn node_with_packet_loss_affects_only_itself() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 9);
         world.run(SECOND * 5, |_| ());
@@ -162,7 +162,7 @@ fn a_prober_that_is_killed_in_mid_failure_is_replaced() {
 }
 
 #[test]
-fn nodes_with_other_files_share_nothing() {
+fn differing_check_definitions_are_not_shared() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 4);
         // The last node's configuration defines a different check for the last server.
@@ -179,7 +179,7 @@ fn nodes_with_other_files_share_nothing() {
 }
 
 #[test]
-fn what_one_node_found_alone_is_looked_at_by_those_who_get_the_server_later() {
+fn lone_verdict_is_rechecked_by_nodes_that_add_the_server() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 4);
         // A new configuration reaches one node first, and only that node cannot reach the new
@@ -199,7 +199,7 @@ fn what_one_node_found_alone_is_looked_at_by_those_who_get_the_server_later() {
 }
 
 #[test]
-fn a_server_that_flaps_is_held_down_and_let_go() {
+fn flapping_server_is_held_down_then_released() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 3);
         world.run(SECOND * 5, |_| ());
@@ -227,7 +227,7 @@ fn a_server_that_flaps_is_held_down_and_let_go() {
 }
 
 #[test]
-fn without_a_majority_each_goes_by_its_own() {
+fn without_quorum_each_node_uses_its_own_checks() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 4);
         world.run(SECOND * 5, |_| ());
@@ -252,10 +252,10 @@ fn without_a_majority_each_goes_by_its_own() {
 }
 
 #[test]
-fn thousands_of_servers_take_short_frames_and_little_work_at_a_time() {
+fn frame_size_and_tick_work_are_bounded_at_scale() {
     let count = 5000;
     let mut world = World::new(7, 3, count);
-    (world.traffic, world.room) = (false, 150);
+    (world.traffic, world.max_findings) = (false, 150);
     // Use all 128 bits, so that the IDs encode to a realistic size.
     let ids = world.nodes.iter_mut().flat_map(|node| &mut node.ids);
     ids.for_each(|id| id.0 = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
@@ -286,15 +286,15 @@ fn thousands_of_servers_take_short_frames_and_little_work_at_a_time() {
     assert_eq!([0, 1, 2].map(|node| down(&world, node)), [0; 3]);
     println!(
         "{} entries, frames up to {} bytes, looks at up to {}",
-        world.entries, world.longest, world.most
+        world.entries, world.max_frame_size, world.max_tick_work
     );
-    assert!(world.longest <= MAX_BODY / 2, "a frame of {} bytes", world.longest);
-    assert!(world.most <= 1024 + 256, "one look at {} servers", world.most);
+    assert!(world.max_frame_size <= MAX_BODY / 2, "a frame of {} bytes", world.max_frame_size);
+    assert!(world.max_tick_work <= 1024 + 256, "one look at {} servers", world.max_tick_work);
     assert!(world.entries <= count / 5, "{} entries", world.entries);
 }
 
 #[test]
-fn chance_does_its_worst() {
+fn random_faults_never_take_down_a_reachable_server() {
     for seed in 1000..1000 + SEEDS * 3 {
         let nodes = if seed % 2 == 0 { 3 } else { 5 };
         let mut world = World::new(seed, nodes, 8);
@@ -354,6 +354,6 @@ fn chance_does_its_worst() {
         world.run(SECOND * 20, |_| ());
         let all_up = |node: &Node| node.state.iter().all(|state| *state == Standing::Up);
         assert!(world.nodes.iter().all(all_up), "seed {seed}: what is over leaves nothing behind");
-        assert!(world.nodes.iter().all(|node| node.core.is_calm()), "seed {seed}");
+        assert!(world.nodes.iter().all(|node| node.core.is_settled()), "seed {seed}");
     }
 }

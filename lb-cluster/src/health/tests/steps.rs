@@ -1,6 +1,6 @@
 //! Unit tests that drive the shared health state machine step by step.
 
-use crate::health::core::{Core, Incident};
+use crate::health::core::{Core, HealthEvent};
 use crate::health::{Frame, Note, Standing, View};
 use crate::state::{
     Decision, Finding, Found, MAX_VERDICTS, NodeId, Outcome, Ruling, State, TargetId, Verdict,
@@ -26,8 +26,8 @@ fn nodes(count: u64) -> Vec<Core> {
     let mut nodes: Vec<_> = ids().map(Core::new).collect();
     for core in &mut nodes {
         let me = core.me();
-        core.enter(me, ids().filter(|id| *id != me), true, me == NodeId(1));
-        core.attend(ID, "b/s", INTER, Standing::Up);
+        core.update_membership(me, ids().filter(|id| *id != me), true, me == NodeId(1));
+        core.register(ID, "b/s", INTER, Standing::Up);
     }
     exchange(&mut nodes, at(0));
     exchange(&mut nodes, at(0));
@@ -42,44 +42,44 @@ fn exchange(nodes: &mut [Core], now: Duration) {
                 let peer = nodes[to].me();
                 let frame = nodes[from].frame(peer);
                 let me = frame.from;
-                nodes[to].hear(frame, now);
-                let answer = nodes[to].greeting(me);
-                nodes[from].hear(answer, now);
+                nodes[to].receive(frame, now);
+                let answer = nodes[to].status_frame(me);
+                nodes[from].receive(answer, now);
             }
         }
     }
 }
 
 fn prober(nodes: &[Core], now: Duration) -> usize {
-    let probers: Vec<_> = nodes.iter().map(|core| core.circle(ID, now).prober).collect();
+    let probers: Vec<_> = nodes.iter().map(|core| core.probe_group(ID, now).prober).collect();
     assert!(probers.iter().all(|prober| *prober == probers[0]), "{probers:?}");
     nodes.iter().position(|core| core.me() == probers[0]).unwrap()
 }
 
 #[test]
-fn one_node_checks_and_another_when_it_is_silent() {
+fn another_node_probes_when_the_prober_is_lost() {
     let mut nodes = nodes(3);
     let first = prober(&nodes, at(500));
-    let wants: Vec<_> = nodes.iter_mut().map(|core| core.wants(ID, Standing::Up, at(500))).collect();
+    let wants: Vec<_> = nodes.iter_mut().map(|core| core.should_check(ID, Standing::Up, at(500))).collect();
     assert_eq!(wants.iter().filter(|wants| **wants).count(), 1);
     assert!(wants[first]);
     nodes.remove(first);
     exchange(&mut nodes, at(900));
     let second = prober(&nodes, at(1500));
-    assert!(nodes[second].wants(ID, Standing::Up, at(1500)));
+    assert!(nodes[second].should_check(ID, Standing::Up, at(1500)));
 }
 
 #[test]
-fn what_two_others_see_as_well_is_down() {
+fn failure_confirmed_by_two_peers_is_ruled_down() {
     let mut nodes = nodes(3);
     let first = prober(&nodes, at(0));
-    nodes[first].found(ID, view(false), Standing::Up, at(10));
+    nodes[first].on_check_result(ID, view(false), Standing::Up, at(10));
     assert!(nodes[first].tick(9, 0, at(10)).is_empty(), "nobody has confirmed it");
     exchange(&mut nodes, at(12));
     for other in (0..3).filter(|other| *other != first) {
         assert!(nodes[other].wakes.iter().any(|(id, _)| *id == ID), "it looks at once");
-        assert!(nodes[other].wants(ID, Standing::Up, at(12)));
-        nodes[other].found(ID, view(false), Standing::Up, at(14));
+        assert!(nodes[other].should_check(ID, Standing::Up, at(12)));
+        nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
     exchange(&mut nodes, at(16));
     let findings = nodes[first].tick(9, 0, at(16));
@@ -88,39 +88,39 @@ fn what_two_others_see_as_well_is_down() {
     let mut state = State::default();
     state.apply(0, &Decision::Health(findings));
     for core in &mut nodes {
-        assert_eq!(core.settle(ID, Standing::Up, None, at(17)), None);
-        core.adopt(state.health(), at(17));
+        assert_eq!(core.resolve_state(ID, Standing::Up, None, at(17)), None);
+        core.apply_verdicts(state.health(), at(17));
         // A client connection failed just before the verdict took effect.
-        core.unreached(ID, at(17));
-        let (to, _) = core.settle(ID, Standing::Up, None, at(17)).unwrap();
+        core.on_connect_failure(ID, at(17));
+        let (to, _) = core.resolve_state(ID, Standing::Up, None, at(17)).unwrap();
         assert_eq!(to, Standing::Down);
     }
-    let wants = nodes.iter_mut().map(|core| core.wants(ID, Standing::Down, at(18)));
+    let wants = nodes.iter_mut().map(|core| core.should_check(ID, Standing::Down, at(18)));
     assert_eq!(wants.filter(|wants| *wants).count(), 1, "the others have nothing to find out");
 }
 
 #[test]
-fn traffic_that_was_refused_before_a_server_was_held_has_nobody_look() {
+fn connect_failure_on_held_server_triggers_no_checks() {
     let mut nodes = nodes(3);
     let mut state = State::default();
     state.apply(0, &Decision::Health(vec![Finding { target: ID, verdict: verdict(Ruling::Held) }]));
     for core in &mut nodes {
-        core.adopt(state.health(), at(17));
-        core.unreached(ID, at(17));
+        core.apply_verdicts(state.health(), at(17));
+        core.on_connect_failure(ID, at(17));
     }
-    let wants = nodes.iter_mut().map(|core| core.wants(ID, Standing::Down, at(18)));
+    let wants = nodes.iter_mut().map(|core| core.should_check(ID, Standing::Down, at(18)));
     assert_eq!(wants.filter(|wants| *wants).count(), 1);
 }
 
 #[test]
-fn one_that_sees_it_alone_goes_by_its_own_view() {
+fn unconfirmed_failure_is_disputed() {
     let mut nodes = nodes(3);
     let first = prober(&nodes, at(0));
-    nodes[first].found(ID, view(false), Standing::Up, at(10));
+    nodes[first].on_check_result(ID, view(false), Standing::Up, at(10));
     exchange(&mut nodes, at(12));
     for other in (0..3).filter(|other| *other != first) {
-        nodes[other].wants(ID, Standing::Up, at(12));
-        nodes[other].found(ID, view(true), Standing::Up, at(14));
+        nodes[other].should_check(ID, Standing::Up, at(12));
+        nodes[other].on_check_result(ID, view(true), Standing::Up, at(14));
     }
     exchange(&mut nodes, at(16));
     let findings = nodes[first].tick(9, 0, at(16));
@@ -128,24 +128,24 @@ fn one_that_sees_it_alone_goes_by_its_own_view() {
     let mut state = State::default();
     state.apply(0, &Decision::Health(findings));
     for (index, core) in nodes.iter_mut().enumerate() {
-        core.adopt(state.health(), at(17));
-        let settled = core.settle(ID, Standing::Up, None, at(17)).map(|(to, _)| to);
+        core.apply_verdicts(state.health(), at(17));
+        let settled = core.resolve_state(ID, Standing::Up, None, at(17)).map(|(to, _)| to);
         assert_eq!(settled, (index == first).then_some(Standing::Down));
-        assert!(core.wants(ID, Standing::Up, at(17)), "each looks for itself");
+        assert!(core.should_check(ID, Standing::Up, at(17)), "each looks for itself");
     }
 }
 
 #[test]
-fn who_was_just_answered_looks_first() {
+fn recent_traffic_defers_down_verdict_until_local_check() {
     let mut nodes = nodes(4);
     let first = prober(&nodes, at(0));
-    let idle = nodes[first].circle(ID, at(0)).all[3];
+    let idle = nodes[first].probe_group(ID, at(0)).all[3];
     let idle = nodes.iter().position(|core| core.me() == idle).unwrap();
-    nodes[first].found(ID, view(false), Standing::Up, at(10));
+    nodes[first].on_check_result(ID, view(false), Standing::Up, at(10));
     exchange(&mut nodes, at(12));
     for other in (0..4).filter(|other| *other != first && *other != idle) {
-        nodes[other].wants(ID, Standing::Up, at(12));
-        nodes[other].found(ID, view(false), Standing::Up, at(14));
+        nodes[other].should_check(ID, Standing::Up, at(12));
+        nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
     assert!(nodes[idle].wakes.is_empty(), "two are enough");
     exchange(&mut nodes, at(16));
@@ -153,25 +153,28 @@ fn who_was_just_answered_looks_first() {
     let mut state = State::default();
     state.apply(0, &Decision::Health(findings));
     let core = &mut nodes[idle];
-    core.adopt(state.health(), at(17));
+    core.apply_verdicts(state.health(), at(17));
     core.wakes.clear();
-    assert_eq!(core.settle(ID, Standing::Up, Some(at(100)), at(17)), None);
-    assert!(core.wakes.iter().any(|(id, _)| *id == ID) && core.wants(ID, Standing::Up, at(18)));
+    assert_eq!(core.resolve_state(ID, Standing::Up, Some(at(100)), at(17)), None);
+    assert!(core.wakes.iter().any(|(id, _)| *id == ID) && core.should_check(ID, Standing::Up, at(18)));
     // The local check fails too.
-    core.found(ID, View { standing: Standing::Up, ..view(false) }, Standing::Up, at(20));
+    core.on_check_result(ID, View { standing: Standing::Up, ..view(false) }, Standing::Up, at(20));
     let later = at(17) + INTER;
-    assert_eq!(core.settle(ID, Standing::Up, Some(at(0)), later).map(|(to, _)| to), Some(Standing::Down));
+    assert_eq!(
+        core.resolve_state(ID, Standing::Up, Some(at(0)), later).map(|(to, _)| to),
+        Some(Standing::Down)
+    );
 }
 
 #[test]
-fn what_nobody_names_is_forgotten() {
+fn orphaned_verdict_is_deleted() {
     let mut nodes = nodes(3);
     let first = prober(&nodes, at(0));
-    nodes[first].found(ID, view(false), Standing::Up, at(10));
+    nodes[first].on_check_result(ID, view(false), Standing::Up, at(10));
     let mut state = State::default();
     exchange(&mut nodes, at(12));
     for other in (0..3).filter(|other| *other != first) {
-        nodes[other].found(ID, view(false), Standing::Up, at(14));
+        nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
     // The peers' checks did not start in the confirmation round, so they do not count.
     exchange(&mut nodes, at(16));
@@ -180,8 +183,8 @@ fn what_nobody_names_is_forgotten() {
     state.apply(0, &Decision::Health(findings));
     assert_eq!(state.health().iter().count(), 1);
     for core in &mut nodes {
-        core.adopt(state.health(), at(10_000));
-        core.rests(ID);
+        core.apply_verdicts(state.health(), at(10_000));
+        core.unregister(ID);
     }
     exchange(&mut nodes, at(10_000));
     exchange(&mut nodes, at(10_000));
@@ -196,105 +199,109 @@ fn what_nobody_names_is_forgotten() {
 fn frames_that_did_not_arrive_are_sent_again() {
     let mut nodes = nodes(3);
     let first = prober(&nodes, at(0));
-    nodes[first].found(ID, view(false), Standing::Up, at(10));
+    nodes[first].on_check_result(ID, view(false), Standing::Up, at(10));
     let to = nodes[(first + 1) % 3].me();
     let frame = nodes[first].frame(to);
     assert!(frame.notes.iter().any(|note| matches!(note, Note::View { .. })));
-    assert!(!nodes[first].has_news(to));
-    nodes[first].returned(to, frame.clone());
+    assert!(!nodes[first].has_updates(to));
+    nodes[first].requeue(to, frame.clone());
     assert_eq!(nodes[first].frame(to).notes, frame.notes);
     // Frames from non-members are ignored.
     let stranger = Frame { from: NodeId(99), ..frame };
-    nodes[first].hear(stranger, at(20));
-    assert!(nodes[first].circle(ID, at(20)).all.iter().all(|node| node.0 != 99));
+    nodes[first].receive(stranger, at(20));
+    assert!(nodes[first].probe_group(ID, at(20)).all.iter().all(|node| node.0 != 99));
 }
 
 #[test]
-fn where_there_is_no_room_for_a_verdict_each_goes_by_its_own_view() {
+fn full_verdict_table_falls_back_to_local_checks() {
     let mut nodes = nodes(3);
     let finding = |id| Finding { target: TargetId(id), verdict: verdict(Ruling::Down) };
     let findings = (2..).map(finding).take(MAX_VERDICTS).collect();
     let mut state = State::default();
     assert_eq!(state.apply(0, &Decision::Health(findings)), Outcome::Done);
     for core in &mut nodes {
-        core.adopt(state.health(), at(5));
-        assert!(core.wants(ID, Standing::Up, at(10)), "nobody can tell it");
-        core.found(ID, view(false), Standing::Up, at(10));
+        core.apply_verdicts(state.health(), at(5));
+        assert!(core.should_check(ID, Standing::Up, at(10)), "nobody can tell it");
+        core.on_check_result(ID, view(false), Standing::Up, at(10));
     }
     exchange(&mut nodes, at(12));
     for core in &mut nodes {
         assert!(core.tick(9, 0, at(14)).is_empty(), "it would be refused");
-        assert_eq!(core.settle(ID, Standing::Up, None, at(14)).map(|(to, _)| to), Some(Standing::Down));
+        assert_eq!(
+            core.resolve_state(ID, Standing::Up, None, at(14)).map(|(to, _)| to),
+            Some(Standing::Down)
+        );
     }
     // Another server recovers, which frees a slot in the verdict table.
     let up = Finding { target: TargetId(2), verdict: verdict(Ruling::Up) };
     state.apply(0, &Decision::Health(vec![up]));
     let mut wants = 0;
     for core in &mut nodes {
-        core.adopt(state.health(), at(20));
-        core.found(ID, view(true), Standing::Up, at(30));
-        wants += usize::from(core.wants(ID, Standing::Up, at(30)));
+        core.apply_verdicts(state.health(), at(20));
+        core.on_check_result(ID, view(true), Standing::Up, at(30));
+        wants += usize::from(core.should_check(ID, Standing::Up, at(30)));
     }
     assert_eq!(wants, 1);
 }
 
 #[test]
-fn losses_before_the_first_look_are_compared_with_what_is_checked() {
+fn failures_before_first_tick_use_actual_probe_count() {
     let mut core = alone_with_a_silent_peer(20);
-    let mine: Vec<_> = (0..20).map(TargetId).filter(|id| core.circle(*id, at(0)).probes()).take(2).collect();
+    let mine: Vec<_> =
+        (0..20).map(TargetId).filter(|id| core.probe_group(*id, at(0)).is_prober()).take(2).collect();
     assert_eq!(mine.len(), 2);
     for id in mine {
-        core.found(id, view(false), Standing::Up, at(10));
+        core.on_check_result(id, view(false), Standing::Up, at(10));
     }
-    assert!(!core.incidents.contains(&Incident::Trusts(false)) && core.is_fit());
+    assert!(!core.events.contains(&HealthEvent::Trusts(false)) && core.trusts_own_checks());
 }
 
 /// Returns a node with `servers` servers that has received an identical server list from its only
 /// peer.
 fn alone_with_a_silent_peer(servers: u128) -> Core {
     let mut core = Core::new(NodeId(1));
-    core.enter(NodeId(1), [NodeId(2)], true, true);
+    core.update_membership(NodeId(1), [NodeId(2)], true, true);
     for id in 0..servers {
-        core.attend(TargetId(id), "b/s", INTER, Standing::Up);
+        core.register(TargetId(id), "b/s", INTER, Standing::Up);
     }
     let targets = Some((0..servers).map(TargetId).collect());
-    core.hear(Frame { from: NodeId(2), fit: true, targets, ..Frame::default() }, at(0));
+    core.receive(Frame { from: NodeId(2), fit: true, targets, ..Frame::default() }, at(0));
     core
 }
 
 #[test]
-fn what_was_found_of_a_server_is_known_after_a_restart() {
+fn verdict_details_survive_a_restart() {
     let mut state = State::default();
     let found = Found { status: 7, ..Found::default() };
     let verdict = Verdict { found: found.clone(), ..verdict(Ruling::Down) };
     state.apply(0, &Decision::Health(vec![Finding { target: ID, verdict }]));
     let mut core = Core::new(NodeId(1));
-    core.enter(NodeId(1), [NodeId(2)], true, true);
-    core.adopt(state.health(), at(0));
-    core.attend(ID, "b/s", INTER, Standing::Up);
-    assert_eq!(core.settle(ID, Standing::Up, None, at(1)), Some((Standing::Down, found)));
+    core.update_membership(NodeId(1), [NodeId(2)], true, true);
+    core.apply_verdicts(state.health(), at(0));
+    core.register(ID, "b/s", INTER, Standing::Up);
+    assert_eq!(core.resolve_state(ID, Standing::Up, None, at(1)), Some((Standing::Down, found)));
 }
 
 #[test]
-fn what_a_removed_node_has_seen_is_forgotten() {
+fn results_of_a_removed_node_are_discarded() {
     let mut core = alone_with_a_silent_peer(2);
     let note = Note::View { target: ID, round: 0, view: view(false) };
-    core.hear(Frame { from: NodeId(2), fit: true, notes: vec![note], ..Frame::default() }, at(1));
+    core.receive(Frame { from: NodeId(2), fit: true, notes: vec![note], ..Frame::default() }, at(1));
     let seen = |core: &Core| core.targets().map(|(_, target)| target.views(NodeId(1)).count()).sum::<usize>();
     assert_eq!(seen(&core), 1);
     core.wakes.clear();
-    core.enter(NodeId(1), [NodeId(3)], true, true);
+    core.update_membership(NodeId(1), [NodeId(3)], true, true);
     assert_eq!(seen(&core), 0);
     assert!(core.wakes.contains(&(ID, Wake::Now)), "what it was about to find, others look for");
 }
 
 #[test]
-fn servers_and_news_do_not_travel_in_one_piece() {
+fn server_list_and_updates_use_separate_frames() {
     let mut core = alone_with_a_silent_peer(2);
-    core.hear(Frame { from: NodeId(2), fit: true, asks: true, ..Frame::default() }, at(1));
-    core.found(ID, view(false), Standing::Up, at(2));
+    core.receive(Frame { from: NodeId(2), fit: true, asks: true, ..Frame::default() }, at(1));
+    core.on_check_result(ID, view(false), Standing::Up, at(2));
     let first = core.frame(NodeId(2));
-    assert!(first.targets.is_some() && first.notes.is_empty() && core.has_news(NodeId(2)));
+    assert!(first.targets.is_some() && first.notes.is_empty() && core.has_updates(NodeId(2)));
     let second = core.frame(NodeId(2));
     assert!(second.targets.is_none() && !second.notes.is_empty());
 }
@@ -304,29 +311,32 @@ fn verdict(ruling: Ruling) -> Verdict {
 }
 
 #[test]
-fn what_a_node_has_and_whether_it_trusts_itself_is_news() {
+fn server_list_change_is_a_pending_update() {
     let mut core = alone_with_a_silent_peer(2);
-    assert!(core.has_news(NodeId(2)));
+    assert!(core.has_updates(NodeId(2)));
     core.frame(NodeId(2));
-    assert!(!core.has_news(NodeId(2)));
-    core.stirred = false;
-    core.rests(TargetId(1));
-    assert!(core.stirred && core.has_news(NodeId(2)));
+    assert!(!core.has_updates(NodeId(2)));
+    core.has_work = false;
+    core.unregister(TargetId(1));
+    assert!(core.has_work && core.has_updates(NodeId(2)));
     let frame = core.frame(NodeId(2));
-    assert!(!core.has_news(NodeId(2)));
-    core.returned(NodeId(2), frame);
-    assert!(core.has_news(NodeId(2)), "the node was not reached");
+    assert!(!core.has_updates(NodeId(2)));
+    core.requeue(NodeId(2), frame);
+    assert!(core.has_updates(NodeId(2)), "the node was not reached");
 }
 
 #[test]
-fn a_silent_node_is_there_while_raft_hears_it_and_not_for_ever() {
+fn raft_contact_extends_peer_liveness_up_to_a_limit() {
     let mut core = alone_with_a_silent_peer(2);
-    let is_there = |core: &Core, millis| core.circle(ID, at(millis)).all.len() == 2;
+    let is_there = |core: &Core, millis| core.probe_group(ID, at(millis)).all.len() == 2;
     assert!(is_there(&core, 999) && !is_there(&core, 1000));
-    assert!(core.patience(NodeId(2), at(999)) < at(1000) && core.patience(NodeId(2), at(1000)) < at(1000));
-    core.vouch(NodeId(2), at(900));
+    assert!(
+        core.keepalive_interval(NodeId(2), at(999)) < at(1000)
+            && core.keepalive_interval(NodeId(2), at(1000)) < at(1000)
+    );
+    core.record_raft_contact(NodeId(2), at(900));
     assert!(is_there(&core, 1899) && !is_there(&core, 1900));
-    assert_eq!(core.patience(NodeId(2), at(1000)), at(1000));
-    core.vouch(NodeId(2), at(9000));
+    assert_eq!(core.keepalive_interval(NodeId(2), at(1000)), at(1000));
+    core.record_raft_contact(NodeId(2), at(9000));
     assert!(is_there(&core, 3999) && !is_there(&core, 4000));
 }

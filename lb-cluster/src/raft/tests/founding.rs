@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
-use crate::raft::founding::{Verdict, first, judge};
-use crate::raft::network::Census;
+use crate::raft::bootstrap::{BootstrapCheck, check_preconditions, first};
+use crate::raft::network::NodeInfo;
 use crate::state::{Member, NodeId};
 use std::collections::BTreeMap;
 
@@ -8,29 +8,29 @@ fn member(name: &str) -> Member {
     Member { name: name.into(), ..Member::default() }
 }
 
-fn answer(name: &str, node: u64, empty: bool, listed: &[&str]) -> (Member, Census) {
+fn answer(name: &str, node: u64, empty: bool, listed: &[&str]) -> (Member, NodeInfo) {
     let listed = listed.iter().map(|name| member(name)).collect();
-    (member(name), Census { node: NodeId(node), empty, listed })
+    (member(name), NodeInfo { node: NodeId(node), empty, listed })
 }
 
 #[test]
-fn a_cluster_is_created_of_empty_nodes_that_agree() {
+fn bootstrap_succeeds_with_empty_matching_nodes() {
     let both = [answer("a", 7, true, &["a", "b"]), answer("b", 3, true, &["b", "a"])];
     let founders = BTreeMap::from([(NodeId(7), member("a")), (NodeId(3), member("b"))]);
-    assert_eq!(judge(&both), Verdict::Found(founders));
+    assert_eq!(check_preconditions(&both), BootstrapCheck::Ready(founders));
 }
 
 #[test]
-fn one_that_is_not_empty_or_lists_others_or_is_a_copy_prevents_it() {
+fn used_mismatched_or_copied_node_blocks_bootstrap() {
     let first = answer("a", 7, true, &["a", "b"]);
-    let judged = |second| judge(&[first.clone(), second]);
-    assert_eq!(judged(answer("b", 3, false, &["a", "b"])), Verdict::Exists("b".into()));
-    assert_eq!(judged(answer("b", 3, true, &["a", "b", "c"])), Verdict::Differs("b".into()));
-    assert_eq!(judged(answer("b", 7, true, &["a", "b"])), Verdict::Copied("a".into(), "b".into()));
+    let judged = |second| check_preconditions(&[first.clone(), second]);
+    assert_eq!(judged(answer("b", 3, false, &["a", "b"])), BootstrapCheck::Exists("b".into()));
+    assert_eq!(judged(answer("b", 3, true, &["a", "b", "c"])), BootstrapCheck::Differs("b".into()));
+    assert_eq!(judged(answer("b", 7, true, &["a", "b"])), BootstrapCheck::Copied("a".into(), "b".into()));
 }
 
 #[test]
-fn the_founder_that_is_preferred_leads_first() {
+fn preferred_node_initialises_the_cluster() {
     let founders =
         BTreeMap::from([(NodeId(3), member("b")), (NodeId(7), member("a")), (NodeId(9), member("c"))]);
     let first = |preferred: &[&str]| {

@@ -2,14 +2,14 @@ use crate::raft::{Error, Node, Prepared, Role, Settings, Status};
 use crate::state::{Decision, Member, NodeId, Outcome, Proposal, RequestId};
 use crate::transport::keygen::Authority;
 use crate::transport::{Credentials, Identity};
-use lb_core::admin::{By, Change};
+use lb_core::admin::{Change, Requester};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout generous enough for a heavily loaded machine.
-const SOON: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_millis(100);
 const ELECTION: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1000));
 
@@ -104,7 +104,7 @@ impl Cluster {
             }
         };
         let states = || self.running().map(|(_, node)| node.status()).collect::<Vec<_>>();
-        tokio::time::timeout(SOON, reached).await.unwrap_or_else(|_| panic!("{:#?}", states()))
+        tokio::time::timeout(TEST_TIMEOUT, reached).await.unwrap_or_else(|_| panic!("{:#?}", states()))
     }
 
     /// Commits `decision` through node `index`, retrying across leader changes on a loaded machine.
@@ -118,7 +118,7 @@ impl Cluster {
                 }
             }
         };
-        tokio::time::timeout(SOON, decided).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, decided).await.unwrap();
     }
 
     /// Waits until all running nodes agree on a leader that has committed an entry in its term, and
@@ -142,7 +142,7 @@ fn weight(weight: u32) -> Decision {
     let change = Change::Weight { backend: "b".into(), server: "s".into(), weight };
     // Use a distinct request ID per weight, so that proposals are not deduplicated.
     let id = RequestId { node: NodeId(1), life: u64::from(weight), number: 1 };
-    Decision::Change(Box::new(Proposal { id, floor: 0, change, base: 0, by: By::default(), at: 0 }))
+    Decision::Change(Box::new(Proposal { id, floor: 0, change, base: 0, by: Requester::default(), at: 0 }))
 }
 
 fn has(node: &Node, wanted: &Decision) -> bool {
@@ -153,7 +153,7 @@ fn has(node: &Node, wanted: &Decision) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_elect_lose_and_elect_again() {
+async fn three_nodes_reelect_after_losing_the_leader() {
     let mut cluster = Cluster::new(3);
     cluster.start(0).await;
     cluster.start(1).await;
@@ -203,7 +203,7 @@ async fn three_nodes_elect_lose_and_elect_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_emptied_node_is_a_new_one_that_takes_the_old_ones_seat() {
+async fn wiped_node_replaces_its_former_identity() {
     let mut cluster = Cluster::new(3);
     cluster.start_all().await;
     let leader = cluster.leader().await;
@@ -242,7 +242,7 @@ async fn an_emptied_node_is_a_new_one_that_takes_the_old_ones_seat() {
 /// Only the newly added node can be elected, and it needs the vote of a node that was down when it
 /// joined.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_came_in_is_let_in_by_a_voter_that_was_away() {
+async fn voter_that_missed_a_join_admits_the_new_node() {
     let mut cluster = Cluster::new(4);
     cluster.founders = 3;
     cluster.start_all().await;
@@ -281,7 +281,7 @@ async fn who_came_in_is_let_in_by_a_voter_that_was_away() {
 }
 
 #[tokio::test]
-async fn settings_that_make_no_sense_are_refused() {
+async fn invalid_settings_are_rejected() {
     let cluster = Cluster::new(1);
     let settings = |election, me: Member| Settings {
         cluster: "edge".into(),

@@ -3,7 +3,7 @@ use crate::raft::Types;
 use crate::raft::encoding::{decode, encode};
 use crate::raft::log::Log;
 use crate::raft::machine::Machine;
-use crate::state::{Decision, NodeId, State, Tenure};
+use crate::state::{Decision, LeaseTerm, NodeId, State};
 use crate::store::{Directory, Store, Writer};
 use openraft::alias::{CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, VoteOf};
 use openraft::entry::RaftEntry;
@@ -41,14 +41,14 @@ impl StoreBuilder<Types, Log, Machine, (TempDir, Directory)> for Builder {
 }
 
 #[test]
-fn the_store_does_what_openraft_demands() {
+fn store_passes_the_openraft_test_suite() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(Suite::test_all(Builder)).unwrap();
 }
 
 /// The vote, commit index, log bounds and snapshot survive a restart.
 #[tokio::test]
-async fn a_restart_finds_all_that_was_promised() {
+async fn persisted_state_survives_a_restart() {
     let home = tempfile::tempdir().unwrap();
     let id = |index| LogIdOf::<Types>::new(CommittedLeaderIdOf::<Types>::new(3, NodeId(7)), index);
     let vote = VoteOf::<Types>::new_committed(3, NodeId(7));
@@ -73,7 +73,7 @@ async fn a_restart_finds_all_that_was_promised() {
 }
 
 #[tokio::test]
-async fn an_older_snapshot_replaces_no_newer_one() {
+async fn older_snapshot_does_not_replace_a_newer_one() {
     let home = tempfile::tempdir().unwrap();
     let id = |index| LogIdOf::<Types>::new(CommittedLeaderIdOf::<Types>::new(3, NodeId(7)), index);
     let meta = |index| SnapshotMetaOf::<Types> { last_log_id: Some(id(index)), ..Default::default() };
@@ -90,8 +90,8 @@ async fn an_older_snapshot_replaces_no_newer_one() {
 }
 
 #[test]
-fn bytes_that_are_more_or_less_than_a_value_are_refused() {
-    let decision = Decision::Acquired(Tenure { node: NodeId(9), term: 4 });
+fn truncated_or_trailing_bytes_are_rejected() {
+    let decision = Decision::Acquired(LeaseTerm { node: NodeId(9), term: 4 });
     let bytes = encode(&decision).unwrap();
     assert_eq!(decode::<Decision>(&bytes).unwrap(), decision);
     assert!(decode::<Decision>(&bytes[1..]).is_err());

@@ -1,19 +1,19 @@
 //! Faults of disks, links, nftables guards and clocks.
 
 use super::start_later;
-use crate::sim::disk::Pace;
+use crate::sim::disk::FlushLatency;
 use crate::sim::kernel::{self, Guard};
 use crate::sim::machine;
 use crate::sim::world::MS;
 use crate::sim::{Sim, with};
 
-pub(super) fn flush(index: usize) {
+pub(super) fn flush_guard(index: usize) {
     let flushed = with(|sim| {
         let now = sim.executor.now();
         let this = &sim.world.machines[index];
         // Skip the fault if the agent is paused or absent, because it could not react (see
         // `docs/cluster.md`).
-        if this.post.is_busy(now) || this.post.monitor.is_none() {
+        if this.agent.is_busy(now) || this.agent.monitor.is_none() {
             return false;
         }
         let holds = sim.holds(index);
@@ -23,27 +23,27 @@ pub(super) fn flush(index: usize) {
         }
         let kernel = &mut sim.world.machines[index].kernel;
         kernel.guard = Guard::Missing;
-        kernel.told.guard_lost = sim.world.telling.without != Some(3);
+        kernel.events.guard_lost = sim.world.options.disabled_rule != Some(3);
         if holds {
             sim.world.coverage.count("guard flushed while holding");
-            sim.executor.at(now + 20 * MS, move || look_for_bare(index));
+            sim.executor.at(now + 20 * MS, move || check_unguarded_vip(index));
         }
-        sim.note(|| format!("guard of {index} flushed"));
-        sim.look();
+        sim.trace(|| format!("guard of {index} flushed"));
+        sim.check_single_holder();
         true
     });
     if flushed {
-        kernel::call(index);
+        kernel::wake_agent(index);
     }
 }
 
 /// Checks safety rule 3: a VIP whose guard is missing is removed within 20 ms.
-fn look_for_bare(index: usize) {
+fn check_unguarded_vip(index: usize) {
     with(|sim| {
         let now = sim.executor.now();
         let this = &sim.world.machines[index];
-        if this.kernel.is_bare() && this.kernel.address > now {
-            sim.broke(format!("rule 3: {index} has had the address without a guard for 20 ms"));
+        if this.kernel.is_unguarded() && this.kernel.address > now {
+            sim.record_violation(format!("rule 3: {index} has had the address without a guard for 20 ms"));
         }
     });
 }
@@ -51,20 +51,21 @@ fn look_for_bare(index: usize) {
 pub(super) fn slow_disk(index: usize) {
     with(|sim| {
         let (pace, what) = match sim.world.random.u32(..3) {
-            0 => (Pace::Slow(100 * MS), "disk stalls for 100 ms"),
-            1 => (Pace::Slow(1000 * MS), "disk stalls for 1 s"),
-            _ => (Pace::Stuck, "disk stalls for ever"),
+            0 => (FlushLatency::Slow(100 * MS), "disk stalls for 100 ms"),
+            1 => (FlushLatency::Slow(1000 * MS), "disk stalls for 1 s"),
+            _ => (FlushLatency::Stuck, "disk stalls for ever"),
         };
-        sim.hit(index, what, None);
-        sim.world.machines[index].disk.pace = pace;
+        sim.record_fault(index, what, None);
+        sim.world.machines[index].disk.latency = pace;
         let at = sim.executor.now() + sim.world.ms(100.0, 2500.0);
-        sim.executor.at(at, move || with(|sim| sim.world.machines[index].disk.pace = Pace::Well));
+        sim.executor
+            .at(at, move || with(|sim| sim.world.machines[index].disk.latency = FlushLatency::Normal));
     });
 }
 
 pub(super) fn full_disk(index: usize) {
     with(|sim| {
-        sim.hit(index, "disk full", None);
+        sim.record_fault(index, "disk full", None);
         sim.world.machines[index].disk.full = true;
         let at = sim.executor.now() + sim.world.ms(100.0, 700.0);
         sim.executor.at(at, move || {
@@ -91,33 +92,33 @@ pub(super) fn unplug(index: usize) {
         if sim.holds(index) {
             sim.world.coverage.count("link down while holding");
         }
-        sim.note(|| format!("link down: {index}"));
-        sim.plug(index, false);
+        sim.trace(|| format!("link down: {index}"));
+        sim.set_carrier(index, false);
         let at = sim.executor.now() + sim.world.ms(30.0, 900.0);
-        sim.executor.at(at, move || with(|sim| sim.plug(index, true)));
+        sim.executor.at(at, move || with(|sim| sim.set_carrier(index, true)));
     });
 }
 
-pub(super) fn set_wall(index: usize) {
+pub(super) fn set_wall_clock(index: usize) {
     with(|sim| {
         let time = sim.world.random.u64(..4_000_000_000);
-        sim.hit(index, "clock on a wall set", None);
-        if !sim.world.telling.untouched_walls {
+        sim.record_fault(index, "clock on a wall set", None);
+        if !sim.world.options.fixed_wall_clocks {
             sim.world.machines[index].wall = time;
         }
     });
 }
 
 impl Sim {
-    pub(super) fn plug(&mut self, index: usize, carrier: bool) {
+    pub(super) fn set_carrier(&mut self, index: usize, carrier: bool) {
         let kernel = &mut self.world.machines[index].kernel;
         if kernel.carrier != carrier {
             kernel.carrier = carrier;
-            kernel.told.link = true;
-            kernel.told.link_up |= carrier;
+            kernel.events.link = true;
+            kernel.events.link_up |= carrier;
             let now = self.executor.now();
-            self.executor.at(now, move || kernel::call(index));
-            self.look();
+            self.executor.at(now, move || kernel::wake_agent(index));
+            self.check_single_holder();
         }
     }
 }

@@ -2,56 +2,56 @@
 
 mod hardware;
 mod network;
-mod people;
+mod operator;
 mod process;
 
-use super::disk::Pace;
+use super::disk::FlushLatency;
 use super::{Sim, kernel, machine, with};
 use hardware::restart_failed;
-use people::mend_terms;
+use operator::restore_timeouts;
 
 type Fault = fn(usize);
 
 /// All faults, with their relative weights.
-const KINDS: &[(u32, Fault)] = &[
+const FAULTS: &[(u32, Fault)] = &[
     (8, process::kill),
     (5, process::kill_all),
     (4, process::reset),
     (10, process::pause),
-    (4, process::pause_keeper),
-    (8, hardware::flush),
+    (4, process::pause_agent),
+    (8, hardware::flush_guard),
     (10, network::cut_one_way),
-    (12, network::cut_two),
+    (12, network::cut_both_ways),
     (14, network::isolate),
     (6, network::split),
-    (6, network::weather),
+    (6, network::degrade),
     (8, hardware::slow_disk),
     (3, hardware::full_disk),
     (6, hardware::unplug),
-    (8, people::step_down),
-    (5, people::step_down_late),
+    (8, operator::step_down),
+    (5, operator::step_down_late),
     (4, process::stop),
-    (5, process::kill_keeper),
-    (5, people::empty),
-    (4, people::add),
-    (3, people::remove),
-    (5, people::other_terms),
-    (3, hardware::set_wall),
+    (5, process::kill_agent),
+    (5, operator::wipe_disk),
+    (4, operator::add),
+    (3, operator::remove),
+    (5, operator::mismatch_timeouts),
+    (3, hardware::set_wall_clock),
     (3, process::restart_others),
 ];
 
 /// Picks the faults enabled for this run. A random subset lets one run hit a fault often that
 /// another run never sees.
-pub(super) fn kinds() -> Vec<(u32, Fault)> {
+pub(super) fn pick_faults() -> Vec<(u32, Fault)> {
     with(|sim| {
         let all = sim.world.one_in(3);
-        KINDS.iter().copied().filter(|_| all || sim.world.random.bool()).collect()
+        FAULTS.iter().copied().filter(|_| all || sim.world.random.bool()).collect()
     })
 }
 
 /// Injects one random fault and schedules the next, until fault injection ends.
-pub(super) fn go_on(kinds: Vec<(u32, Fault)>) {
-    if with(|sim| sim.world.calm) {
+pub(super) fn inject_next(kinds: Vec<(u32, Fault)>) {
+    if with(|sim| sim.world.faults_ended) {
         return;
     }
     let total = kinds.iter().map(|(weight, _)| weight).sum::<u32>();
@@ -69,14 +69,14 @@ pub(super) fn go_on(kinds: Vec<(u32, Fault)>) {
     with(|sim| {
         let pause = if sim.world.one_in(5) { sim.world.ms(200.0, 700.0) } else { sim.world.ms(5.0, 250.0) };
         let at = sim.executor.now() + pause;
-        sim.executor.at(at, move || go_on(kinds));
+        sim.executor.at(at, move || inject_next(kinds));
     });
 }
 
 impl Sim {
     fn target(&mut self) -> usize {
         let now = self.executor.now();
-        let holder = self.world.answering(now).first().copied();
+        let holder = self.world.serving_machines(now).first().copied();
         match holder {
             Some(holder) if self.world.random.u32(..10) < 6 => holder,
             _ => self.world.random.usize(..self.world.machines.len()),
@@ -84,15 +84,15 @@ impl Sim {
     }
 
     fn holds(&self, index: usize) -> bool {
-        self.world.machines[index].kernel.answers(self.executor.now())
+        self.world.machines[index].kernel.serves_vip(self.executor.now())
     }
 
-    fn hit(&mut self, index: usize, what: &'static str, while_holding: Option<&'static str>) {
-        self.world.coverage.count(what);
+    fn record_fault(&mut self, index: usize, fault: &'static str, while_holding: Option<&'static str>) {
+        self.world.coverage.count(fault);
         if let Some(counted) = while_holding.filter(|_| self.holds(index)) {
             self.world.coverage.count(counted);
         }
-        self.note(|| format!("{what}: {index}"));
+        self.trace(|| format!("{fault}: {index}"));
     }
 }
 
@@ -110,38 +110,38 @@ fn start_later(index: usize, least: f64, most: f64) {
 
 /// Returns whether the machine is exempt from process faults: it is outside the cluster, or its
 /// guard is missing and a fault would keep it missing, which the protocol cannot prevent.
-fn is_spared(index: usize) -> bool {
-    with(|sim| sim.world.machines[index].kernel.is_bare() || sim.world.machines[index].outside)
+fn is_exempt(index: usize) -> bool {
+    with(|sim| sim.world.machines[index].kernel.is_unguarded() || sim.world.machines[index].outside)
 }
 
 /// Ends fault injection, repairs all faults and restarts stopped members.
-pub(super) fn end() {
+pub(super) fn heal_all() {
     let count = with(|sim| {
-        sim.world.calm = true;
-        sim.note(|| "calm".to_owned());
+        sim.world.faults_ended = true;
+        sim.trace(|| "calm".to_owned());
         sim.world.network.cut.clear();
-        (sim.world.network.loses, sim.world.network.delays) = (0, 0);
+        (sim.world.network.loss_one_in, sim.world.network.delay_one_in) = (0, 0);
         sim.world.machines.len()
     });
     for index in 0..count {
         with(|sim| {
             let this = &mut sim.world.machines[index];
-            (this.disk.pace, this.disk.full) = (Pace::Well, false);
-            this.post.paused_until = 0;
-            let life = this.life;
-            sim.plug(index, true);
+            (this.disk.latency, this.disk.full) = (FlushLatency::Normal, false);
+            this.agent.paused_until = 0;
+            let life = this.process;
+            sim.set_carrier(index, true);
             if let Some(life) = life {
                 sim.executor.resume(life);
             }
         });
-        mend_terms(index);
+        restore_timeouts(index);
         restart_failed(index);
         if with(|sim| sim.world.machines[index].stopping) {
             machine::kill(index);
         }
-        if with(|sim| sim.world.machines[index].life.is_none() && !sim.world.machines[index].outside) {
+        if with(|sim| sim.world.machines[index].process.is_none() && !sim.world.machines[index].outside) {
             machine::start(index);
         }
-        kernel::call(index);
+        kernel::wake_agent(index);
     }
 }

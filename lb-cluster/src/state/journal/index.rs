@@ -14,7 +14,7 @@ pub(super) enum Subject {
     /// All entries of one version of a pattern list.
     Whole(String, u32),
     /// The `prepare` and `commit` operations of a pattern list.
-    Steps(String),
+    Versioning(String),
     Frontend(String),
     Backend(String),
     Variable(String),
@@ -40,7 +40,7 @@ fn subjects(change: &Change, version: u32) -> Vec<Subject> {
                 | PatternEdit::Delete { key: one }
                 | PatternEdit::DeleteNth { key: one, .. } => key(one),
                 PatternEdit::Clear { .. } => Subject::Whole(list.clone(), version),
-                PatternEdit::Prepare { .. } | PatternEdit::Commit { .. } => Subject::Steps(list.clone()),
+                PatternEdit::Prepare { .. } | PatternEdit::Commit { .. } => Subject::Versioning(list.clone()),
             }
         }
         Change::FrontendMaxconn { frontend, .. } | Change::Frontend { frontend, .. } => {
@@ -56,9 +56,9 @@ impl Index {
     /// Indexes the entry at log index `at`.
     pub(super) fn insert(&mut self, at: u64, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
-            let places = self.0.entry(subject).or_default();
-            if let Err(index) = places.binary_search(&at) {
-                places.insert(index, at);
+            let indexes = self.0.entry(subject).or_default();
+            if let Err(index) = indexes.binary_search(&at) {
+                indexes.insert(index, at);
             }
         }
     }
@@ -66,11 +66,11 @@ impl Index {
     /// Removes the entry at log index `at` from the index.
     pub(super) fn remove(&mut self, at: u64, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
-            let Some(places) = self.0.get_mut(&subject) else { continue };
-            if let Ok(index) = places.binary_search(&at) {
-                places.remove(index);
+            let Some(indexes) = self.0.get_mut(&subject) else { continue };
+            if let Ok(index) = indexes.binary_search(&at) {
+                indexes.remove(index);
             }
-            if places.is_empty() {
+            if indexes.is_empty() {
                 self.0.remove(&subject);
             }
         }
@@ -92,16 +92,16 @@ impl Index {
         let key = |version| Subject::Key(list.to_owned(), version, String::new());
         let whole = |version| Subject::Whole(list.to_owned(), version);
         let found = self.0.range(key(first)..key(end)).chain(self.0.range(whole(first)..whole(end)));
-        in_order(found.flat_map(|(_, places)| places).copied().collect())
+        in_order(found.flat_map(|(_, indexes)| indexes).copied().collect())
     }
 
     /// Returns the log indexes of the entries that `change` could supersede, oldest first. A list
     /// edit targets `version`.
-    pub(super) fn concerned(&self, change: &Change, version: u32) -> Vec<u64> {
+    pub(super) fn related(&self, change: &Change, version: u32) -> Vec<u64> {
         let Change::Patterns { list, edit } = change else {
             return subjects(change, version).first().map_or_else(Vec::new, |one| self.of(one).to_vec());
         };
-        let steps = || self.of(&Subject::Steps(list.clone()));
+        let steps = || self.of(&Subject::Versioning(list.clone()));
         match edit {
             PatternEdit::Set { key, .. } | PatternEdit::Delete { key } => self.of_key(list, version, key),
             PatternEdit::Clear { .. } => self.of_versions(list, version, version.saturating_add(1)),
@@ -121,10 +121,10 @@ impl Index {
     }
 }
 
-fn in_order(mut places: Vec<u64>) -> Vec<u64> {
-    places.sort_unstable();
-    places.dedup();
-    places
+fn in_order(mut indexes: Vec<u64>) -> Vec<u64> {
+    indexes.sort_unstable();
+    indexes.dedup();
+    indexes
 }
 
 #[cfg(test)]
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_change_touches_concerns_it() {
+    fn lookup_returns_only_related_entries() {
         let mut index = Index::default();
         let entry = |change: &Change, version| Entry {
             id: RequestId::default(),
@@ -159,15 +159,15 @@ mod tests {
         index.insert(1002, &entry(&patterns(PatternEdit::Prepare { version: 1 }), 1));
         index.insert(1003, &entry(&add(Some(1), &["7", "7"]), 1));
         let delete = |key: &str| patterns(PatternEdit::Delete { key: key.into() });
-        assert_eq!(index.concerned(&delete("7"), 0), [7, 1001]);
-        assert_eq!(index.concerned(&delete("7"), 1), [1003]);
-        assert_eq!(index.concerned(&patterns(PatternEdit::Prepare { version: 2 }), 2), [1002]);
-        assert!(index.concerned(&add(None, &["7"]), 0).is_empty());
-        assert_eq!(index.concerned(&clear(None), 0).len(), 1001);
-        assert_eq!(index.concerned(&clear(Some(1)), 1), [1003]);
-        assert_eq!(index.concerned(&patterns(PatternEdit::Commit { version: 1 }), 1).len(), 1002);
+        assert_eq!(index.related(&delete("7"), 0), [7, 1001]);
+        assert_eq!(index.related(&delete("7"), 1), [1003]);
+        assert_eq!(index.related(&patterns(PatternEdit::Prepare { version: 2 }), 2), [1002]);
+        assert!(index.related(&add(None, &["7"]), 0).is_empty());
+        assert_eq!(index.related(&clear(None), 0).len(), 1001);
+        assert_eq!(index.related(&clear(Some(1)), 1), [1003]);
+        assert_eq!(index.related(&patterns(PatternEdit::Commit { version: 1 }), 1).len(), 1002);
         index.remove(7, &entry(&add(None, &["7", "all"]), 0));
-        assert_eq!(index.concerned(&delete("7"), 0), [1001]);
-        assert_eq!(index.concerned(&delete("all"), 0).len(), 1000);
+        assert_eq!(index.related(&delete("7"), 0), [1001]);
+        assert_eq!(index.related(&delete("all"), 0).len(), 1000);
     }
 }

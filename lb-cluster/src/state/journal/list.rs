@@ -1,12 +1,12 @@
 //! Compaction rules for edits of pattern lists (maps and ACLs).
 
-use super::{Fate, Journal, Verdict};
-use lb_core::admin::{Change, PatternEdit, TAKEN};
+use super::{Admission, Compaction, Journal};
+use lb_core::admin::{Change, PatternEdit, VERSION_CONFLICT};
 use serde::{Deserialize, Serialize};
 
 /// Version numbers of a pattern list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Numbers {
+pub(super) struct ListVersions {
     /// Version used for lookups.
     pub(super) current: u32,
     /// Most recently prepared version.
@@ -40,17 +40,17 @@ impl Journal {
     }
 
     /// Updates the list's version numbers after a `prepare` or `commit`.
-    pub(super) fn number(&mut self, change: &Change) {
+    pub(super) fn update_versions(&mut self, change: &Change) {
         let Change::Patterns { list, edit } = change else { return };
         let numbers = match edit {
-            PatternEdit::Prepare { version } => Numbers { next: *version, ..self.of_list(list) },
-            PatternEdit::Commit { version } => Numbers { current: *version, ..self.of_list(list) },
+            PatternEdit::Prepare { version } => ListVersions { next: *version, ..self.of_list(list) },
+            PatternEdit::Commit { version } => ListVersions { current: *version, ..self.of_list(list) },
             _ => return,
         };
         self.lists.insert(list.clone(), numbers);
     }
 
-    fn of_list(&self, list: &str) -> Numbers {
+    fn of_list(&self, list: &str) -> ListVersions {
         self.lists.get(list).copied().unwrap_or_default()
     }
 
@@ -78,42 +78,44 @@ impl Journal {
         added.flatten().any(|(one, of)| one == key && of == value)
     }
 
-    pub(super) fn judge_edit(&self, list: &str, edit: &PatternEdit) -> Verdict {
-        let Numbers { current, next } = self.of_list(list);
+    pub(super) fn admit_edit(&self, list: &str, edit: &PatternEdit) -> Admission {
+        let ListVersions { current, next } = self.of_list(list);
         match edit {
-            PatternEdit::Prepare { version } if *version <= next => Verdict::Refuse(TAKEN.to_owned()),
-            PatternEdit::Commit { version } if *version == current && current != 0 => Verdict::Pass,
+            PatternEdit::Prepare { version } if *version <= next => {
+                Admission::Refuse(VERSION_CONFLICT.to_owned())
+            }
+            PatternEdit::Commit { version } if *version == current && current != 0 => Admission::Skip,
             PatternEdit::Commit { version } if *version <= current || *version > next => {
-                Verdict::Refuse("Version number out of range.".to_owned())
+                Admission::Refuse("Version number out of range.".to_owned())
             }
             PatternEdit::Add { version: Some(version), .. } if *version > next => {
-                Verdict::Refuse("Version number in the future, please use 'prepare' before.".to_owned())
+                Admission::Refuse("Version number in the future, please use 'prepare' before.".to_owned())
             }
             // Edits of obsolete versions, and clearing a version not yet prepared, have no effect.
-            PatternEdit::Add { version: Some(version), .. } if *version < current => Verdict::Pass,
+            PatternEdit::Add { version: Some(version), .. } if *version < current => Admission::Skip,
             PatternEdit::Clear { version: Some(version) } if *version < current || *version > next => {
-                Verdict::Pass
+                Admission::Skip
             }
             PatternEdit::Add { version, entries } => {
                 let version = version.unwrap_or(current);
                 let is_there = |pair| self.was_added(list, version, pair);
-                if entries.iter().all(is_there) { Verdict::Pass } else { Verdict::Keep }
+                if entries.iter().all(is_there) { Admission::Skip } else { Admission::Keep }
             }
-            _ => Verdict::Keep,
+            _ => Admission::Keep,
         }
     }
 
     /// Returns the effect of edit `new` on the older edit `old`. Each is paired with its target
     /// version.
-    pub(super) fn edit_fate(
+    pub(super) fn edit_compaction(
         &self,
         at: u64,
         (new, version): (&PatternEdit, u32),
         (old, of): (&PatternEdit, u32),
         list: &str,
-    ) -> Fate {
+    ) -> Compaction {
         use PatternEdit as E;
-        let void = match (new, old) {
+        let superseded = match (new, old) {
             // An older `prepare` can be dropped because edits and commits of a version also prepare
             // it.
             (E::Prepare { .. }, E::Prepare { .. }) | (E::Commit { .. }, E::Commit { .. }) => true,
@@ -125,7 +127,7 @@ impl Journal {
                 let rest: Vec<_> = entries.iter().filter(|(one, _)| one != key).cloned().collect();
                 if rest.len() < entries.len() && !rest.is_empty() {
                     let edit = E::Add { version: *version, entries: rest };
-                    return Fate::Becomes(Change::Patterns { list: list.to_owned(), edit });
+                    return Compaction::Shrink(Change::Patterns { list: list.to_owned(), edit });
                 }
                 rest.is_empty()
             }
@@ -138,6 +140,6 @@ impl Journal {
             }
             _ => false,
         };
-        if void { Fate::Void } else { Fate::Stays }
+        if superseded { Compaction::Remove } else { Compaction::Keep }
     }
 }

@@ -12,7 +12,7 @@ mod server;
 use super::{Outcome, Proposal, RequestId};
 use index::Index;
 use lb_core::admin::{Change, PatternEdit};
-use list::Numbers;
+use list::ListVersions;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,12 +21,12 @@ use std::collections::{BTreeMap, VecDeque};
 const MAX_SIZE: usize = 8 << 20;
 /// Maximum number of tombstones for deleted dynamic servers, kept for lagging nodes and repeated
 /// commands.
-const GONE: usize = 1024;
+const MAX_TOMBSTONES: usize = 1024;
 /// Bytes accounted per entry in addition to its change.
-const OVERHEAD: usize = 48;
+const ENTRY_OVERHEAD: usize = 48;
 
 /// Returns the error message for a full journal.
-fn full() -> String {
+fn journal_full_message() -> String {
     format!(
         "The cluster keeps {} MiB of changes and has no room for this one; put them into the configuration, or clear maps \
          and ACLs that are changed at run time.",
@@ -57,7 +57,7 @@ pub struct Journal {
     /// Retained changes by log index.
     entries: BTreeMap<u64, Entry>,
     /// Version numbers of each pattern list.
-    lists: BTreeMap<String, Numbers>,
+    lists: BTreeMap<String, ListVersions>,
     /// Tombstones of deleted dynamic servers: log index of the deletion, backend and server.
     gone: VecDeque<(u64, String, String)>,
     /// Log index of the newest discarded tombstone.
@@ -72,7 +72,7 @@ pub struct Journal {
 #[derive(Deserialize)]
 struct Stored {
     entries: BTreeMap<u64, Entry>,
-    lists: BTreeMap<String, Numbers>,
+    lists: BTreeMap<String, ListVersions>,
     gone: VecDeque<(u64, String, String)>,
     horizon: u64,
 }
@@ -88,19 +88,19 @@ impl From<Stored> for Journal {
 
 /// Effect of a new change on an older journal entry.
 #[derive(Debug, PartialEq, Eq)]
-enum Fate {
-    Stays,
-    Void,
+enum Compaction {
+    Keep,
+    Remove,
     /// The entry is partly superseded and shrinks to this change.
-    Becomes(Change),
+    Shrink(Change),
 }
 
 /// Decision on whether a new change enters the journal.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum Admission {
     Keep,
     /// The change succeeds without an entry, because it is redundant or has no lasting effect.
-    Pass,
+    Skip,
     Refuse(String),
 }
 
@@ -109,31 +109,33 @@ impl Journal {
     pub fn record(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         let change = &proposal.change;
         let version = self.version(change);
-        let known = self.index.concerned(change, version);
-        match self.judge(change, &known) {
-            Verdict::Keep => {}
-            Verdict::Pass => return Outcome::Done,
-            Verdict::Refuse(why) => return Outcome::Refused(why),
+        let related = self.index.related(change, version);
+        match self.admit(change, &related) {
+            Admission::Keep => {}
+            Admission::Skip => return Outcome::Done,
+            Admission::Refuse(why) => return Outcome::Refused(why),
         }
-        let leaves = proposal.base == 0 && self.leaves(change, &known);
-        let before = (proposal.base == 0).then(|| self.listed_as(change, &known)).flatten();
+        let leaves = proposal.base == 0 && self.deletes_dynamic_server(change, &related);
+        let before = (proposal.base == 0).then(|| self.original_base(change, &related)).flatten();
         let base = before.unwrap_or(proposal.base);
         let mut entry = Entry { id: proposal.id, base, change: change.clone(), version, ends: false };
-        let fates: Vec<_> = known.iter().map(|at| (*at, self.fate(*at, &entry, &known))).collect();
-        entry.ends = server::halts(change) && fates.iter().any(|(at, fate)| self.is_ended(*at, fate));
-        let freed: usize = fates.iter().map(|(at, fate)| self.freed(*at, fate)).sum();
+        let fates: Vec<_> =
+            related.iter().map(|at| (*at, self.compaction_for(*at, &entry, &related))).collect();
+        entry.ends = server::enters_maintenance(change)
+            && fates.iter().any(|(at, fate)| self.removes_health_override(*at, fate));
+        let freed: usize = fates.iter().map(|(at, fate)| self.bytes_freed(*at, fate)).sum();
         let size = self.size.saturating_sub(freed) + size(change);
         if size > MAX_SIZE {
-            return Outcome::Refused(full());
+            return Outcome::Refused(journal_full_message());
         }
         self.size = size;
         for (at, fate) in fates {
-            self.meet(at, fate);
+            self.compact_entry(at, fate);
         }
-        self.number(change);
+        self.update_versions(change);
         if leaves {
             self.size = self.size.saturating_sub(self::size(change));
-            self.remember(index, change);
+            self.add_tombstone(index, change);
         } else {
             self.index.insert(index, &entry);
             self.entries.insert(index, entry);
@@ -142,45 +144,45 @@ impl Journal {
     }
 
     /// Removes or shrinks the entry at index `at` according to `fate`.
-    fn meet(&mut self, at: u64, fate: Fate) {
-        if fate == Fate::Stays {
+    fn compact_entry(&mut self, at: u64, fate: Compaction) {
+        if fate == Compaction::Keep {
             return;
         }
         let Some(mut entry) = self.entries.remove(&at) else { return };
         self.index.remove(at, &entry);
-        if let Fate::Becomes(rest) = fate {
+        if let Compaction::Shrink(rest) = fate {
             entry.change = rest;
             self.index.insert(at, &entry);
             self.entries.insert(at, entry);
         }
     }
 
-    fn freed(&self, at: u64, fate: &Fate) -> usize {
+    fn bytes_freed(&self, at: u64, fate: &Compaction) -> usize {
         let Some(entry) = self.entries.get(&at) else { return 0 };
         match fate {
-            Fate::Stays => 0,
-            Fate::Void => size(&entry.change),
-            Fate::Becomes(rest) => size(&entry.change).saturating_sub(size(rest)),
+            Compaction::Keep => 0,
+            Compaction::Remove => size(&entry.change),
+            Compaction::Shrink(rest) => size(&entry.change).saturating_sub(size(rest)),
         }
     }
 
-    fn judge(&self, change: &Change, known: &[u64]) -> Verdict {
+    fn admit(&self, change: &Change, related: &[u64]) -> Admission {
         match change {
             // Counters are not state that a lagging node needs to catch up on.
-            Change::ClearCounters { .. } => Verdict::Pass,
-            Change::AddServer { words, .. } => self.judge_new(words, known),
-            Change::Patterns { list, edit } => self.judge_edit(list, edit),
-            Change::Health { .. } if self.is_halted(known) => Verdict::Pass,
-            _ => Verdict::Keep,
+            Change::ClearCounters { .. } => Admission::Skip,
+            Change::AddServer { words, .. } => self.admit_add_server(words, related),
+            Change::Patterns { list, edit } => self.admit_edit(list, edit),
+            Change::Health { .. } if self.is_in_maintenance(related) => Admission::Skip,
+            _ => Admission::Keep,
         }
     }
 
-    fn fate(&self, at: u64, new: &Entry, known: &[u64]) -> Fate {
-        let Some(old) = self.entries.get(&at) else { return Fate::Stays };
+    fn compaction_for(&self, at: u64, new: &Entry, related: &[u64]) -> Compaction {
+        let Some(old) = self.entries.get(&at) else { return Compaction::Keep };
         let ends = old.ends;
-        let void = match (&new.change, &old.change) {
+        let superseded = match (&new.change, &old.change) {
             (Change::Patterns { list, edit }, Change::Patterns { edit: before, .. }) => {
-                return self.edit_fate(at, (edit, new.version), (before, old.version), list);
+                return self.edit_compaction(at, (edit, new.version), (before, old.version), list);
             }
             (Change::FrontendMaxconn { .. }, Change::FrontendMaxconn { .. })
             | (Change::Frontend { .. }, Change::Frontend { .. })
@@ -191,12 +193,12 @@ impl Journal {
                 sessions == before
             }
             (new @ Change::State { .. }, old @ Change::State { .. }) => {
-                let is_owed = ends && !server::halts(new);
-                server::supersedes(new, old) && !self.lets_health(at, known) && !is_owed
+                let must_keep = ends && !server::enters_maintenance(new);
+                server::supersedes(new, old) && !self.precedes_health_override(at, related) && !must_keep
             }
             (new, old) => server::supersedes(new, old),
         };
-        if void { Fate::Void } else { Fate::Stays }
+        if superseded { Compaction::Remove } else { Compaction::Keep }
     }
 
     /// Returns the changes after log index `place` with their indexes, oldest first. Deletions may
@@ -270,5 +272,5 @@ pub fn is_gone(entry: &Entry) -> bool {
 
 /// Returns the bytes accounted for `change`, or `MAX_SIZE` if it cannot be serialised.
 fn size(change: &Change) -> usize {
-    postcard::experimental::serialized_size(change).map_or(MAX_SIZE, |size| size + OVERHEAD)
+    postcard::experimental::serialized_size(change).map_or(MAX_SIZE, |size| size + ENTRY_OVERHEAD)
 }

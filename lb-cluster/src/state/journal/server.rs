@@ -1,6 +1,6 @@
 //! Compaction rules for changes to servers.
 
-use super::{Entry, Fate, GONE, Journal, Verdict};
+use super::{Admission, Compaction, Entry, Journal, MAX_TOMBSTONES};
 use lb_core::admin::{Change, ServerState};
 
 /// Returns whether `new` makes the older change `old` to the same server redundant.
@@ -13,9 +13,11 @@ pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
         | (C::Fqdn { .. }, C::Fqdn { .. })
         | (C::Agent { .. }, C::Agent { .. })
         | (C::ServerMaxconn { .. }, C::ServerMaxconn { .. }) => true,
-        (C::State { state, .. }, C::State { state: before, .. }) => says(*before) & !says(*state) == 0,
+        (C::State { state, .. }, C::State { state: before, .. }) => {
+            affected_flags(*before) & !affected_flags(*state) == 0
+        }
         // Entering maintenance clears a health override.
-        (C::State { .. }, C::Health { .. }) => halts(new),
+        (C::State { .. }, C::Health { .. }) => enters_maintenance(new),
         (C::Checks { agent, .. }, C::Checks { agent: before, .. }) => agent == before,
         // Setting only the port keeps an earlier address, and vice versa.
         (C::Address { ip, port, .. }, C::Address { ip: old_ip, port: old_port, .. }) => {
@@ -33,7 +35,7 @@ pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
 
 /// Returns the admin flags that `state` sets or clears: forced maintenance, configured maintenance
 /// and drain. A state change is superseded by one that covers all its flags.
-fn says(state: ServerState) -> u8 {
+fn affected_flags(state: ServerState) -> u8 {
     match state {
         ServerState::Ready | ServerState::Drain => 0b111,
         ServerState::Maint => 0b101,
@@ -43,7 +45,7 @@ fn says(state: ServerState) -> u8 {
 }
 
 /// Returns whether `change` puts a server into maintenance.
-pub(super) fn halts(change: &Change) -> bool {
+pub(super) fn enters_maintenance(change: &Change) -> bool {
     matches!(change, Change::State { state: ServerState::Maint | ServerState::Disabled, .. })
 }
 
@@ -56,26 +58,26 @@ impl Journal {
         })
     }
 
-    pub(super) fn judge_new(&self, words: &[String], known: &[u64]) -> Verdict {
+    pub(super) fn admit_add_server(&self, words: &[String], known: &[u64]) -> Admission {
         match self.added(known) {
-            Some(before) if before == words => Verdict::Pass,
-            Some(_) => Verdict::Refuse("Already exists a server with the same name in backend.".to_owned()),
-            None => Verdict::Keep,
+            Some(before) if before == words => Admission::Skip,
+            Some(_) => Admission::Refuse("Already exists a server with the same name in backend.".to_owned()),
+            None => Admission::Keep,
         }
     }
 
     /// Returns whether the last state change put the server into maintenance, where health
     /// overrides have no effect.
-    pub(super) fn is_halted(&self, known: &[u64]) -> bool {
+    pub(super) fn is_in_maintenance(&self, known: &[u64]) -> bool {
         let mut changes = known.iter().rev().filter_map(|at| self.entries.get(at));
         changes
             .find(|entry| matches!(entry.change, Change::State { .. }))
-            .is_some_and(|last| halts(&last.change))
+            .is_some_and(|last| enters_maintenance(&last.change))
     }
 
     /// Returns whether a health override depends on the state change at `at`, without which the
     /// server could be in maintenance.
-    pub(super) fn lets_health(&self, at: u64, known: &[u64]) -> bool {
+    pub(super) fn precedes_health_override(&self, at: u64, known: &[u64]) -> bool {
         let later = known.iter().filter(|later| **later > at);
         let mut kinds = later.filter_map(|later| match self.entries.get(later)?.change {
             Change::State { .. } => Some(false),
@@ -87,14 +89,14 @@ impl Journal {
 
     /// Returns whether `fate` removes a health override, or a maintenance entry that had cleared
     /// one.
-    pub(super) fn is_ended(&self, at: u64, fate: &Fate) -> bool {
+    pub(super) fn removes_health_override(&self, at: u64, fate: &Compaction) -> bool {
         let ended = |entry: &Entry| entry.ends || matches!(entry.change, Change::Health { .. });
-        *fate == Fate::Void && self.entries.get(&at).is_some_and(ended)
+        *fate == Compaction::Remove && self.entries.get(&at).is_some_and(ended)
     }
 
     /// Returns whether `change` deletes a purely dynamic server, which leaves a tombstone instead
     /// of an entry.
-    pub(super) fn leaves(&self, change: &Change, known: &[u64]) -> bool {
+    pub(super) fn deletes_dynamic_server(&self, change: &Change, known: &[u64]) -> bool {
         matches!(change, Change::DeleteServer { .. })
             && self.added(known).is_some()
             && self.deleted(known).is_none()
@@ -102,7 +104,7 @@ impl Journal {
 
     /// Returns the configuration fingerprint of the first deletion if `change` deletes a server
     /// that was deleted and re-added before.
-    pub(super) fn listed_as(&self, change: &Change, known: &[u64]) -> Option<u64> {
+    pub(super) fn original_base(&self, change: &Change, known: &[u64]) -> Option<u64> {
         matches!(change, Change::DeleteServer { .. }).then(|| self.deleted(known)).flatten()
     }
 
@@ -114,10 +116,10 @@ impl Journal {
     }
 
     /// Adds a tombstone for a deleted server, discarding the oldest if there are too many.
-    pub(super) fn remember(&mut self, index: u64, change: &Change) {
+    pub(super) fn add_tombstone(&mut self, index: u64, change: &Change) {
         let Change::DeleteServer { backend, server } = change else { return };
         self.gone.push_back((index, backend.clone(), server.clone()));
-        if self.gone.len() > GONE
+        if self.gone.len() > MAX_TOMBSTONES
             && let Some((forgotten, ..)) = self.gone.pop_front()
         {
             self.horizon = forgotten;

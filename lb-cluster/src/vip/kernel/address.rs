@@ -2,7 +2,7 @@
 
 use super::frames::Mac;
 use super::netlink::{Message, Socket};
-use super::relay::Place;
+use super::relay::VipLocation;
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
@@ -14,17 +14,17 @@ use std::io;
 use std::net::IpAddr;
 
 /// Netlink group mask for link, IPv4 address and IPv6 address events.
-pub(super) const GROUPS: u32 = 0x1 | 0x10 | 0x100;
+pub(super) const EVENT_GROUPS: u32 = 0x1 | 0x10 | 0x100;
 
 /// Lifetime of a VIP in seconds, after which the kernel removes it unless it is refreshed.
-const LIFETIME: u32 = 1;
+const ADDRESS_LIFETIME_SECS: u32 = 1;
 
 /// Prefix length of an IPv4 address without a subnet.
-const ALONE: u8 = 32;
+const HOST_PREFIX: u8 = 32;
 
 /// VIP with its prefix length and interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Placed {
+pub struct InterfaceAddress {
     /// The virtual IP address.
     pub ip: IpAddr,
     /// Prefix length of the VIP's subnet.
@@ -55,22 +55,22 @@ pub(super) enum Event {
 }
 
 /// Adds a VIP to interface `index` or refreshes its lifetime.
-pub(super) fn add(socket: &mut Socket, placed: &Placed, index: u32) -> io::Result<()> {
+pub(super) fn add(socket: &mut Socket, placed: &InterfaceAddress, index: u32) -> io::Result<()> {
     let mut message = address(placed, index);
     let mut lifetime = CacheInfo::default();
-    lifetime.ifa_valid = LIFETIME;
+    lifetime.ifa_valid = ADDRESS_LIFETIME_SECS;
     // Mark the address deprecated, so that it is not chosen as the source of outgoing connections.
     lifetime.ifa_preferred = 0;
     message.attributes.push(AddressAttribute::CacheInfo(lifetime));
     message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
     let flags = NLM_F_CREATE | NLM_F_REPLACE | NLM_F_ACK;
-    socket.ask(&request(RouteNetlinkMessage::NewAddress(message), flags))
+    socket.execute(&request(RouteNetlinkMessage::NewAddress(message), flags))
 }
 
 /// Enables `promote_secondaries`, without which removing the VIP would also remove later addresses
 /// of its subnet. Falls back to a /32 prefix if the sysctl cannot be set.
-pub(super) fn spare_others(placed: &mut Placed) {
-    if !placed.ip.is_ipv4() || placed.prefix == ALONE {
+pub(super) fn enable_promote_secondaries(placed: &mut InterfaceAddress) {
+    if !placed.ip.is_ipv4() || placed.prefix == HOST_PREFIX {
         return;
     }
     let file = format!("/proc/sys/net/ipv4/conf/{}/promote_secondaries", placed.interface);
@@ -79,12 +79,12 @@ pub(super) fn spare_others(placed: &mut Placed) {
         return;
     }
     tracing::warn!("cluster: {file} cannot be set: {} gets no network of its own", placed.ip);
-    placed.prefix = ALONE;
+    placed.prefix = HOST_PREFIX;
 }
 
 /// Sets `arp_announce` to 2, so that ARP requests use the node's own address. A request sent from a
 /// VIP would advertise that VIP at this node.
-pub(super) fn ask_in_own_name(placed: &Placed) {
+pub(super) fn set_arp_announce(placed: &InterfaceAddress) {
     let file = format!("/proc/sys/net/ipv4/conf/{}/arp_announce", placed.interface);
     if placed.ip.is_ipv4() && !std::fs::read(&file).is_ok_and(|value| value.trim_ascii() == b"2") {
         // On failure, the guard drops ARP requests sent from the VIP, so a long-idle neighbour may
@@ -94,16 +94,16 @@ pub(super) fn ask_in_own_name(placed: &Placed) {
 }
 
 /// Returns the VIP together with its interface's MAC address.
-pub(super) fn place(socket: &mut Socket, placed: &Placed) -> Option<Place> {
+pub(super) fn locate(socket: &mut Socket, placed: &InterfaceAddress) -> Option<VipLocation> {
     let mac = link(socket, &placed.interface).ok()?.mac?;
-    Some(Place { ip: placed.ip, mac })
+    Some(VipLocation { ip: placed.ip, mac })
 }
 
 /// Removes a VIP from interface `index`. Succeeds if it is already absent.
-pub(super) fn remove(socket: &mut Socket, placed: &Placed, index: u32) -> io::Result<()> {
+pub(super) fn remove(socket: &mut Socket, placed: &InterfaceAddress, index: u32) -> io::Result<()> {
     let request = request(RouteNetlinkMessage::DelAddress(address(placed, index)), NLM_F_ACK);
     let absent = [Errno::EADDRNOTAVAIL, Errno::ENODEV].map(|error| Some(error as i32));
-    match socket.ask(&request) {
+    match socket.execute(&request) {
         Err(error) if !absent.contains(&error.raw_os_error()) => Err(error),
         _ => Ok(()),
     }
@@ -127,7 +127,7 @@ pub(super) fn event(message: &Message<'_>) -> Option<Event> {
     let parsed = NetlinkMessage::<RouteNetlinkMessage>::deserialize(message.whole).ok()?;
     let NetlinkPayload::InnerMessage(inner) = parsed.payload else { return None };
     match inner {
-        RouteNetlinkMessage::NewLink(link) => Some(Event::Link(name(&link)?, of(&link))),
+        RouteNetlinkMessage::NewLink(link) => Some(Event::Link(name(&link)?, parse_link(&link))),
         RouteNetlinkMessage::DelLink(link) => Some(Event::Gone(name(&link)?)),
         RouteNetlinkMessage::DelAddress(address) => {
             let ip = address.attributes.iter().find_map(|attribute| match attribute {
@@ -153,7 +153,7 @@ fn name(link: &LinkMessage) -> Option<String> {
     })
 }
 
-fn of(link: &LinkMessage) -> Link {
+fn parse_link(link: &LinkMessage) -> Link {
     let mac = link.attributes.iter().find_map(|attribute| match attribute {
         LinkAttribute::Address(bytes) => Mac::try_from(bytes.as_slice()).ok(),
         _ => None,
@@ -164,7 +164,7 @@ fn of(link: &LinkMessage) -> Link {
     Link { index: link.header.index, mac, carrier }
 }
 
-fn address(placed: &Placed, index: u32) -> AddressMessage {
+fn address(placed: &InterfaceAddress, index: u32) -> AddressMessage {
     let mut message = AddressMessage::default();
     message.header.family = if placed.ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     message.header.prefix_len = placed.prefix;

@@ -1,6 +1,6 @@
 //! Lists local TCP connections through `sock_diag(7)`. Needs no privileges.
 
-use super::netlink::{Bytes, Socket};
+use super::netlink::{MessageBuffer, Socket};
 use super::relay::Connection;
 use nix::sys::socket::SockProtocol;
 use std::io;
@@ -24,7 +24,7 @@ pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
     let mut socket = Socket::open(SockProtocol::NetlinkSockDiag, 0)?;
     let mut found = Vec::new();
     for family in FAMILIES {
-        let mut request = Bytes::default();
+        let mut request = MessageBuffer::default();
         request.message(BY_FAMILY, DUMP, |body| {
             body.0.extend_from_slice(&[family, TCP, 0, 0]);
             body.0.extend_from_slice(&STATES.to_ne_bytes());
@@ -32,7 +32,8 @@ pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
             body.0.extend_from_slice(&[0; 48]);
         });
         socket.dump(&request.0, |message| {
-            if let Some(connection) = (message.kind == BY_FAMILY).then(|| read(message.body)).flatten()
+            if let Some(connection) =
+                (message.kind == BY_FAMILY).then(|| parse_connection(message.body)).flatten()
                 && to.contains(&connection.address.ip())
                 && found.len() < most
             {
@@ -44,7 +45,7 @@ pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
 }
 
 /// Parses an `inet_diag_msg`: family, state, timer and retransmissions, followed by both endpoints.
-fn read(body: &[u8]) -> Option<Connection> {
+fn parse_connection(body: &[u8]) -> Option<Connection> {
     let port = |at: usize| Some(u16::from_be_bytes(body.get(at..at + 2)?.try_into().ok()?));
     let ip = |at: usize| -> Option<IpAddr> {
         if body.first() == Some(&FAMILIES[0]) {

@@ -11,7 +11,7 @@ pub(super) type Mac = [u8; 6];
 pub(super) const ARP: u16 = 0x0806;
 pub(super) const IPV6: u16 = 0x86dd;
 
-const EVERYBODY: Mac = [0xff; 6];
+const BROADCAST: Mac = [0xff; 6];
 /// MAC address of the IPv6 all-nodes multicast group (RFC 2464, section 7).
 const ALL_NODES: Mac = [0x33, 0x33, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;
@@ -28,7 +28,7 @@ pub(super) fn announcements(mac: Mac, ip: IpAddr) -> Vec<(u16, Vec<u8>)> {
 fn arp(operation: u8, mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
     let [high, low] = ARP.to_be_bytes();
     let kind = [high, low, 0, 1, 8, 0, 6, 4, 0, operation];
-    let parts: [&[u8]; 7] = [&EVERYBODY, &mac, &kind, &mac, &ip.octets(), &EVERYBODY, &ip.octets()];
+    let parts: [&[u8]; 7] = [&BROADCAST, &mac, &kind, &mac, &ip.octets(), &BROADCAST, &ip.octets()];
     parts.concat()
 }
 
@@ -95,8 +95,8 @@ fn advertised(frame: &[u8]) -> Option<(Mac, Ipv6Addr)> {
         && frame.get(54) == Some(&ADVERTISEMENT);
     is_advertisement.then_some(())?;
     let ip: [u8; 16] = frame.get(62..78)?.try_into().ok()?;
-    let told = frame.get(78..86).and_then(|option| option.strip_prefix(&TARGET_ADDRESS));
-    let mac = told.or_else(|| frame.get(6..12))?.try_into().ok()?;
+    let target_mac = frame.get(78..86).and_then(|option| option.strip_prefix(&TARGET_ADDRESS));
+    let mac = target_mac.or_else(|| frame.get(6..12))?.try_into().ok()?;
     Some((mac, ip.into()))
 }
 
@@ -116,7 +116,7 @@ mod tests {
     const MAC: Mac = [2, 0, 0, 0, 0, 9];
 
     #[test]
-    fn arp_claims_what_it_announces() {
+    fn gratuitous_arp_round_trips() {
         let ip = Ipv4Addr::new(10, 0, 0, 100);
         let frames = announcements(MAC, ip.into());
         assert_eq!(frames.len(), 2);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn advertisements_are_whole() {
+    fn neighbour_advertisement_round_trips() {
         let ip: Ipv6Addr = "2001:db8::64".parse().unwrap();
         let (_, frame) = announcements(MAC, ip.into()).remove(0);
         assert_eq!(frame.len(), 14 + 40 + 32);

@@ -5,20 +5,20 @@
 //! bypass all other hooks. Lease elements have a timeout, which the kernel enforces even if lb
 //! stalls or dies.
 
-use super::netlink::{Bytes, Message, attributes};
+use super::netlink::{Message, MessageBuffer, attributes};
 use super::nftables::{
-    ACKNOWLEDGE, CREATE, DROP, IPV4, IPV6, Kind, NETDEV, NETWORK_HEADER, PROTOCOL, REGISTER, SUBSYSTEM, Set,
-    TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, batch, differs, equals, is, lookup, meta, payload,
-    verdict,
+    ACKNOWLEDGE, CREATE, DROP, IPV4, IPV6, IpFamily, NETDEV, NETWORK_HEADER, PROTOCOL, REGISTER, SUBSYSTEM,
+    Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, batch, differs, equals, lookup, meta, msg_type,
+    payload, verdict,
 };
 use std::net::IpAddr;
 use std::time::Duration;
 
 /// Hook priority of the guard, ahead of other chains on the interface.
-pub(super) const FIRST: u32 = -500_i32 as u32;
+pub(super) const GUARD_PRIORITY: u32 = -500_i32 as u32;
 
 /// Packet match of one guard rule: the protocol and the position of the address to check.
-struct Look {
+struct PacketMatch {
     /// EtherType to match.
     protocol: u16,
     /// ICMPv6 type to match, if any.
@@ -26,7 +26,7 @@ struct Look {
     base: u32,
     offset: u32,
     /// Whether TCP packets are exempt while connections to a released VIP drain.
-    spares: bool,
+    allows_drain: bool,
 }
 
 const ARP: u16 = 0x0806;
@@ -35,26 +35,26 @@ const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
 /// Matches IP packets by the source or destination address at `offset`.
-const fn packets(protocol: u16, offset: u32) -> Look {
-    Look { protocol, icmp: None, base: NETWORK_HEADER, offset, spares: true }
+const fn packets(protocol: u16, offset: u32) -> PacketMatch {
+    PacketMatch { protocol, icmp: None, base: NETWORK_HEADER, offset, allows_drain: true }
 }
 
 /// Matches ARP packets by the sender or target address at `offset`.
-const fn arp(offset: u32) -> Look {
-    Look { protocol: ARP, icmp: None, base: NETWORK_HEADER, offset, spares: false }
+const fn arp(offset: u32) -> PacketMatch {
+    PacketMatch { protocol: ARP, icmp: None, base: NETWORK_HEADER, offset, allows_drain: false }
 }
 
 /// Matches ICMPv6 messages of type `message` by the address at `base` and `offset`.
-const fn icmp(message: u8, base: u32, offset: u32) -> Look {
-    Look { protocol: IPV6, icmp: Some(message), base, offset, spares: false }
+const fn icmp(message: u8, base: u32, offset: u32) -> PacketMatch {
+    PacketMatch { protocol: IPV6, icmp: Some(message), base, offset, allows_drain: false }
 }
 
 /// Ingress matches: packets to a VIP, and ARP requests or neighbour solicitations for one.
-const INWARD: [Look; 4] =
+const INGRESS_MATCHES: [PacketMatch; 4] =
     [packets(IPV4, 16), arp(24), packets(IPV6, 24), icmp(SOLICITATION, TRANSPORT_HEADER, 8)];
 /// Egress matches: packets from a VIP and advertisements of one. A solicitation sent from a VIP
 /// also advertises it.
-const OUTWARD: [Look; 5] = [
+const EGRESS_MATCHES: [PacketMatch; 5] = [
     packets(IPV4, 12),
     arp(14),
     packets(IPV6, 8),
@@ -80,26 +80,26 @@ impl Guard {
         let trial = Self { table: format!("{}_trial", self.table), ..self.clone() };
         batch(|batch| {
             trial.write(batch);
-            trial.table().say(batch, is::DELETE_TABLE, ACKNOWLEDGE);
+            trial.table().table_message(batch, msg_type::DELETE_TABLE, ACKNOWLEDGE);
         })
     }
 
     /// Returns a batch that installs the guard in the closed state, replacing any existing table.
     pub(super) fn build(&self) -> Vec<u8> {
         batch(|batch| {
-            self.table().say(batch, is::NEW_TABLE, CREATE);
-            self.table().say(batch, is::DELETE_TABLE, 0);
+            self.table().table_message(batch, msg_type::NEW_TABLE, CREATE);
+            self.table().table_message(batch, msg_type::DELETE_TABLE, 0);
             self.write(batch);
             // Only the last message requests an acknowledgement, which confirms the whole batch.
-            self.table().say(batch, is::NEW_TABLE, CREATE | ACKNOWLEDGE);
+            self.table().table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
     }
 
     /// Returns a batch that deletes the guard's table.
-    pub(super) fn demolish(&self) -> Vec<u8> {
+    pub(super) fn uninstall(&self) -> Vec<u8> {
         batch(|batch| {
-            self.table().say(batch, is::NEW_TABLE, CREATE);
-            self.table().say(batch, is::DELETE_TABLE, ACKNOWLEDGE);
+            self.table().table_message(batch, msg_type::NEW_TABLE, CREATE);
+            self.table().table_message(batch, msg_type::DELETE_TABLE, ACKNOWLEDGE);
         })
     }
 
@@ -116,40 +116,40 @@ impl Guard {
 
     fn admit(&self, all: Duration, connections: Duration) -> Vec<u8> {
         batch(|batch| {
-            for kind in self.kinds() {
+            for kind in self.families() {
                 self.renew(batch, kind, &leases(kind), all);
                 self.renew(batch, kind, &drained(kind), connections);
             }
-            self.table().say(batch, is::NEW_TABLE, CREATE | ACKNOWLEDGE);
+            self.table().table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
     }
 
     /// Appends messages that put the VIPs of one family into `set` for `time`, or remove them if
     /// `time` is zero.
-    fn renew(&self, batch: &mut Bytes, kind: Kind, set: &str, time: Duration) {
+    fn renew(&self, batch: &mut MessageBuffer, kind: IpFamily, set: &str, time: Duration) {
         let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let table = self.table();
-        let elements = |batch: &mut Bytes, message, flags, millis| {
-            table.elements(batch, (message, flags), set, self.of(kind), millis);
+        let elements = |batch: &mut MessageBuffer, message, flags, millis| {
+            table.elements(batch, (message, flags), set, self.keys(kind), millis);
         };
         // Re-adding an element does not reset its timeout, so delete it first. The initial add
         // ensures that the delete succeeds.
-        elements(batch, is::NEW_ELEMENT, CREATE, Some(millis.max(1)));
-        elements(batch, is::DELETE_ELEMENT, 0, None);
+        elements(batch, msg_type::NEW_ELEMENT, CREATE, Some(millis.max(1)));
+        elements(batch, msg_type::DELETE_ELEMENT, 0, None);
         if millis > 0 {
-            elements(batch, is::NEW_ELEMENT, CREATE, Some(millis));
+            elements(batch, msg_type::NEW_ELEMENT, CREATE, Some(millis));
         }
     }
 
     /// Returns whether `event` reports a change to the guard's table by a netlink socket other than
     /// `port`.
-    pub(super) fn is_touched(&self, event: &Message<'_>, port: u32) -> bool {
+    pub(super) fn is_external_change(&self, event: &Message<'_>, port: u32) -> bool {
         let (subsystem, kind) = (event.kind >> 8, event.kind & 0xff);
         let family = event.body.first() == Some(&NETDEV);
         // Element events from port 0 are timeouts, not external changes.
-        let own =
-            event.port == port || event.port == 0 && matches!(kind, is::NEW_ELEMENT | is::DELETE_ELEMENT);
-        if subsystem != SUBSYSTEM || !family || own || kind == is::NEW_GENERATION {
+        let own = event.port == port
+            || event.port == 0 && matches!(kind, msg_type::NEW_ELEMENT | msg_type::DELETE_ELEMENT);
+        if subsystem != SUBSYSTEM || !family || own || kind == msg_type::NEW_GENERATION {
             return false;
         }
         // In every message type, attribute 1 is the table name.
@@ -157,14 +157,14 @@ impl Guard {
         table.is_some_and(|(_, name)| name.strip_suffix(&[0]) == Some(self.table.as_bytes()))
     }
 
-    fn kinds(&self) -> impl Iterator<Item = Kind> {
-        [Kind::V4, Kind::V6].into_iter().filter(|kind| self.of(*kind).next().is_some())
+    fn families(&self) -> impl Iterator<Item = IpFamily> {
+        [IpFamily::V4, IpFamily::V6].into_iter().filter(|kind| self.keys(*kind).next().is_some())
     }
 
-    fn of(&self, kind: Kind) -> impl Iterator<Item = Vec<u8>> {
+    fn keys(&self, kind: IpFamily) -> impl Iterator<Item = Vec<u8>> {
         let keys = self.addresses.iter().map(|ip| match ip {
-            IpAddr::V4(ip) => (Kind::V4, ip.octets().to_vec()),
-            IpAddr::V6(ip) => (Kind::V6, ip.octets().to_vec()),
+            IpAddr::V4(ip) => (IpFamily::V4, ip.octets().to_vec()),
+            IpAddr::V6(ip) => (IpFamily::V6, ip.octets().to_vec()),
         });
         keys.filter(move |(of, _)| *of == kind).map(|(_, key)| key)
     }
@@ -173,26 +173,28 @@ impl Guard {
         Table { name: &self.table }
     }
 
-    fn write(&self, batch: &mut Bytes) {
+    fn write(&self, batch: &mut MessageBuffer) {
         let table = self.table();
-        table.say(batch, is::NEW_TABLE, CREATE);
+        table.table_message(batch, msg_type::NEW_TABLE, CREATE);
         let mut ids = 1..;
-        for kind in self.kinds() {
+        for kind in self.families() {
             let sets = [(addresses(kind), 0), (leases(kind), TIMEOUT), (drained(kind), TIMEOUT)];
             for ((name, flags), id) in sets.iter().zip(&mut ids) {
                 let key = (kind.data_type(), kind.length());
                 table.set(batch, Set { name, id, flags: *flags, key, value: None, size: 0, lifetime: None });
             }
-            table.elements(batch, (is::NEW_ELEMENT, CREATE), &addresses(kind), self.of(kind), None);
+            table.elements(batch, (msg_type::NEW_ELEMENT, CREATE), &addresses(kind), self.keys(kind), None);
         }
         for (number, interface) in self.interfaces.iter().enumerate() {
-            for (hook, name, looks) in [(0, "in", &INWARD[..]), (1, "out", &OUTWARD)] {
+            for (hook, name, matchers) in [(0, "in", &INGRESS_MATCHES[..]), (1, "out", &EGRESS_MATCHES)] {
                 let chain = format!("{name}{number}");
-                table.chain(batch, &chain, hook, FIRST, interface);
-                for look in looks.iter().filter(|look| self.kinds().any(|kind| kind == look.kind())) {
-                    table.rule(batch, &chain, |list| look.write(list));
-                    if look.spares {
-                        table.rule(batch, &chain, |list| look.write_datagrams(list));
+                table.chain(batch, &chain, hook, GUARD_PRIORITY, interface);
+                for matcher in
+                    matchers.iter().filter(|matcher| self.families().any(|kind| kind == matcher.family()))
+                {
+                    table.rule(batch, &chain, |list| matcher.write(list));
+                    if matcher.allows_drain {
+                        table.rule(batch, &chain, |list| matcher.write_non_tcp(list));
                     }
                 }
             }
@@ -201,28 +203,28 @@ impl Guard {
 }
 
 /// Returns the name of the set of guarded VIPs.
-fn addresses(kind: Kind) -> String {
+fn addresses(kind: IpFamily) -> String {
     format!("addresses{}", kind.version())
 }
 
 /// Returns the name of the set of VIPs with a valid lease.
-fn leases(kind: Kind) -> String {
+fn leases(kind: IpFamily) -> String {
     format!("leases{}", kind.version())
 }
 
 /// Returns the name of the set of released VIPs whose connections are draining.
-fn drained(kind: Kind) -> String {
+fn drained(kind: IpFamily) -> String {
     format!("drained{}", kind.version())
 }
 
-impl Look {
-    fn kind(&self) -> Kind {
-        if self.protocol == IPV6 { Kind::V6 } else { Kind::V4 }
+impl PacketMatch {
+    fn family(&self) -> IpFamily {
+        if self.protocol == IPV6 { IpFamily::V6 } else { IpFamily::V4 }
     }
 
     /// Appends the expressions of a rule that drops matching packets of VIPs without a lease.
-    fn write(&self, list: &mut Bytes) {
-        let kind = self.kind();
+    fn write(&self, list: &mut MessageBuffer) {
+        let kind = self.family();
         meta(list, PROTOCOL);
         equals(list, &self.protocol.to_be_bytes());
         if let Some(message) = self.icmp {
@@ -234,20 +236,20 @@ impl Look {
         payload(list, REGISTER, self.base, self.offset, kind.length());
         lookup(list, REGISTER, &addresses(kind), true);
         lookup(list, REGISTER, &leases(kind), false);
-        if self.spares {
+        if self.allows_drain {
             lookup(list, REGISTER, &drained(kind), false);
         }
         verdict(list, DROP);
     }
 
     /// Appends the expressions of a rule that drops non-TCP packets of draining VIPs.
-    fn write_datagrams(&self, list: &mut Bytes) {
+    fn write_non_tcp(&self, list: &mut MessageBuffer) {
         meta(list, TRANSPORT);
         differs(list, &[TCP]);
         meta(list, PROTOCOL);
         equals(list, &self.protocol.to_be_bytes());
-        payload(list, REGISTER, self.base, self.offset, self.kind().length());
-        lookup(list, REGISTER, &drained(self.kind()), true);
+        payload(list, REGISTER, self.base, self.offset, self.family().length());
+        lookup(list, REGISTER, &drained(self.family()), true);
         verdict(list, DROP);
     }
 }
@@ -257,24 +259,24 @@ mod tests {
     use super::*;
 
     fn event(kind: u16, port: u32, table: &str) -> (u16, u32, Vec<u8>) {
-        let mut body = Bytes::default();
+        let mut body = MessageBuffer::default();
         body.0.extend_from_slice(&[NETDEV, 0, 0, 0]);
         body.text(1, table);
         (SUBSYSTEM << 8 | kind, port, body.0)
     }
 
     #[test]
-    fn others_that_change_it_are_told_from_oneself_and_from_time() {
+    fn external_changes_are_distinguished_from_own_and_timeouts() {
         let guard = Guard::new("edge", vec!["eth0".into()], vec![IpAddr::from([10, 0, 0, 1])]);
         let touched = |(kind, port, body): (u16, u32, Vec<u8>)| {
-            guard.is_touched(&Message { kind, port, body: &body, whole: &[] }, 7)
+            guard.is_external_change(&Message { kind, port, body: &body, whole: &[] }, 7)
         };
-        assert!(touched(event(is::DELETE_TABLE, 8, "lb_edge")));
-        assert!(touched(event(is::DELETE_TABLE, 0, "lb_edge")), "its interface is gone");
-        assert!(touched(event(is::DELETE_ELEMENT, 8, "lb_edge")));
-        assert!(!touched(event(is::DELETE_ELEMENT, 0, "lb_edge")), "it timed out");
-        assert!(!touched(event(is::DELETE_TABLE, 7, "lb_edge")));
-        assert!(!touched(event(is::DELETE_TABLE, 8, "lb_edge2")));
-        assert!(!touched(event(is::NEW_GENERATION, 8, "lb_edge")));
+        assert!(touched(event(msg_type::DELETE_TABLE, 8, "lb_edge")));
+        assert!(touched(event(msg_type::DELETE_TABLE, 0, "lb_edge")), "its interface is gone");
+        assert!(touched(event(msg_type::DELETE_ELEMENT, 8, "lb_edge")));
+        assert!(!touched(event(msg_type::DELETE_ELEMENT, 0, "lb_edge")), "it timed out");
+        assert!(!touched(event(msg_type::DELETE_TABLE, 7, "lb_edge")));
+        assert!(!touched(event(msg_type::DELETE_TABLE, 8, "lb_edge2")));
+        assert!(!touched(event(msg_type::NEW_GENERATION, 8, "lb_edge")));
     }
 }

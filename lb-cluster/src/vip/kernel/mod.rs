@@ -9,9 +9,11 @@ mod netlink;
 mod nftables;
 mod relay;
 
-pub use address::Placed;
+#[doc(hidden)]
+pub use crate::compat::vip_kernel::*;
+pub use address::InterfaceAddress;
 pub use connections::connections;
-pub use relay::{Connection, MOST, Place};
+pub use relay::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 
 use super::Moment;
 use crate::runtime;
@@ -32,11 +34,11 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 /// Netlink group mask for nftables events (`NFNLGRP_NFTABLES`, group 7).
-const NFTABLES: u32 = 1 << 6;
+const NFTABLES_EVENT_GROUP: u32 = 1 << 6;
 /// Number of bytes read from each ARP or neighbour discovery frame.
-const FRAME: usize = 128;
+const MAX_FRAME_SIZE: usize = 128;
 /// Maximum number of frames read per socket and poll.
-const FRAMES: usize = 64;
+const MAX_FRAMES_PER_POLL: usize = 64;
 
 /// Reads `CLOCK_MONOTONIC`, which is comparable across processes.
 pub fn clock() -> Moment {
@@ -56,9 +58,9 @@ pub fn on_clock(instant: Instant) -> Moment {
 
 /// Returns each VIP with its interface's MAC address, or an empty list if any lookup fails. Needs
 /// no privileges.
-pub fn places(placed: &[Placed]) -> Vec<Place> {
+pub fn places(placed: &[InterfaceAddress]) -> Vec<VipLocation> {
     let Ok(mut routes) = Socket::open(SockProtocol::NetlinkRoute, 0) else { return Vec::new() };
-    let places: Option<Vec<_>> = placed.iter().map(|placed| address::place(&mut routes, placed)).collect();
+    let places: Option<Vec<_>> = placed.iter().map(|placed| address::locate(&mut routes, placed)).collect();
     places.unwrap_or_default()
 }
 
@@ -116,7 +118,7 @@ pub trait Kernel {
     ///
     /// # Errors
     /// On failure, those packets are delivered locally.
-    fn relay(&mut self, places: &[Place]) -> io::Result<()>;
+    fn relay(&mut self, places: &[VipLocation]) -> io::Result<()>;
     /// Registers connections to keep relaying after the initial phase of a handover.
     ///
     /// # Errors
@@ -125,7 +127,7 @@ pub trait Kernel {
     /// Ends the initial phase of a handover, after which only registered connections are relayed.
     fn settle(&mut self);
     /// Stops relaying to the node at `places`, or to all nodes if the list is empty.
-    fn relay_no_more(&mut self, places: &[Place]);
+    fn relay_no_more(&mut self, places: &[VipLocation]);
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     ///
     /// # Errors
@@ -145,7 +147,7 @@ pub trait Kernel {
 
 /// Kernel events observed since the last poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct KernelEvents {
     /// Another process modified the guard, or nftables events were lost.
     pub guard_lost: bool,
     /// Another process removed a VIP, or address events were lost.
@@ -163,7 +165,7 @@ struct Interface {
     name: String,
     link: Option<Link>,
     /// Packet sockets that detect address conflicts: one for ARP, one for neighbour advertisements.
-    ears: Vec<OwnedFd>,
+    conflict_sockets: Vec<OwnedFd>,
 }
 
 /// `Kernel` implementation based on netlink and packet sockets.
@@ -171,7 +173,7 @@ pub struct Linux {
     kind: GuardKind,
     guard: Guard,
     relay: Relay,
-    addresses: Vec<Placed>,
+    addresses: Vec<InterfaceAddress>,
     interfaces: Vec<Interface>,
     routes: Socket,
     filter: Socket,
@@ -179,7 +181,7 @@ pub struct Linux {
     route_events: Socket,
     filter_events: Socket,
     /// Packet socket for sending announcements.
-    mouth: OwnedFd,
+    announce_socket: OwnedFd,
 }
 
 impl Linux {
@@ -188,7 +190,7 @@ impl Linux {
     ///
     /// # Errors
     /// Fails if an interface, a kernel feature or a privilege is missing.
-    pub fn open(cluster: &str, addresses: Vec<Placed>, kind: GuardKind) -> Result<Self, String> {
+    pub fn open(cluster: &str, addresses: Vec<InterfaceAddress>, kind: GuardKind) -> Result<Self, String> {
         let failed = |what: &str| {
             let what = what.to_owned();
             move |error: io::Error| format!("{what}: {error}")
@@ -202,7 +204,7 @@ impl Linux {
         for name in names.clone() {
             let link = address::link(&mut routes, &name)
                 .map_err(|error| format!("there is no interface '{name}' ({error})"))?;
-            interfaces.push(Interface { name, link: Some(link), ears: Vec::new() });
+            interfaces.push(Interface { name, link: Some(link), conflict_sockets: Vec::new() });
         }
         let guard = Guard::new(cluster, names, addresses.iter().map(|placed| placed.ip).collect());
         let open = Socket::open;
@@ -210,7 +212,7 @@ impl Linux {
             open(SockProtocol::NetlinkNetFilter, 0).map_err(failed("cannot talk to nftables"))?;
         let filter_port = filter.port().map_err(failed("cannot talk to nftables"))?;
         if kind == GuardKind::Kernel {
-            filter.ask(&guard.probe()).map_err(|error| {
+            filter.execute(&guard.probe()).map_err(|error| {
                 format!(
                     "cannot guard the addresses by nftables, for which it takes Linux 5.16 and CAP_NET_ADMIN: \
                      {error}"
@@ -218,26 +220,26 @@ impl Linux {
             })?;
         }
         // Subscribe before installing anything, so that no event is missed.
-        let filter_events = open(SockProtocol::NetlinkNetFilter, NFTABLES)
+        let filter_events = open(SockProtocol::NetlinkNetFilter, NFTABLES_EVENT_GROUP)
             .map_err(failed("cannot hear of changes of nftables"))?;
-        let route_events = open(SockProtocol::NetlinkRoute, address::GROUPS)
+        let route_events = open(SockProtocol::NetlinkRoute, address::EVENT_GROUPS)
             .map_err(failed("cannot hear of changes of interfaces"))?;
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let packets = || socket(AddressFamily::Packet, SockType::Raw, flags, None::<SockProtocol>);
-        let mouth = packets().map_err(|error| failed("cannot send announcements")(error.into()))?;
+        let announce_socket = packets().map_err(|error| failed("cannot send announcements")(error.into()))?;
         let listen = |index, protocol| {
-            let ears = packets()?;
+            let receiver = packets()?;
             if protocol == frames::IPV6 {
-                SockRef::from(&ears).attach_filter(&frames::advertisements_only())?;
+                SockRef::from(&receiver).attach_filter(&frames::advertisements_only())?;
             }
             let to = crate::sys::link_address(index, protocol).ok_or(Errno::ENODEV)?;
-            bind(ears.as_raw_fd(), &to)?;
-            Ok(ears)
+            bind(receiver.as_raw_fd(), &to)?;
+            Ok(receiver)
         };
         for (interface, link) in interfaces.iter_mut().filter_map(|one| one.link.map(|link| (one, link))) {
-            let ears = [frames::ARP, frames::IPV6].map(|protocol| listen(link.index, protocol));
-            let ears: io::Result<Vec<_>> = ears.into_iter().collect();
-            interface.ears = ears.map_err(failed("cannot hear of other claims"))?;
+            let receiver = [frames::ARP, frames::IPV6].map(|protocol| listen(link.index, protocol));
+            let receiver: io::Result<Vec<_>> = receiver.into_iter().collect();
+            interface.conflict_sockets = receiver.map_err(failed("cannot hear of other claims"))?;
         }
         let mut linux = Self {
             kind,
@@ -250,7 +252,7 @@ impl Linux {
             filter_port,
             route_events,
             filter_events,
-            mouth,
+            announce_socket,
         };
         linux.told();
         Ok(linux)
@@ -262,7 +264,7 @@ impl Linux {
         for name in names {
             if !self.interfaces.iter().any(|interface| interface.name == *name) {
                 let link = address::link(&mut self.routes, name).ok();
-                self.interfaces.push(Interface { name: name.clone(), link, ears: Vec::new() });
+                self.interfaces.push(Interface { name: name.clone(), link, conflict_sockets: Vec::new() });
             }
         }
         self
@@ -270,82 +272,85 @@ impl Linux {
 
     /// Returns the descriptors to poll before calling [`Self::told`].
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let ears = self.interfaces.iter().flat_map(|interface| &interface.ears);
-        [self.route_events.as_fd(), self.filter_events.as_fd()].into_iter().chain(ears.map(AsFd::as_fd))
+        let receiver = self.interfaces.iter().flat_map(|interface| &interface.conflict_sockets);
+        [self.route_events.as_fd(), self.filter_events.as_fd()].into_iter().chain(receiver.map(AsFd::as_fd))
     }
 
     /// Returns the kernel events since the last call.
-    pub fn told(&mut self) -> Told {
-        let mut told = Told::default();
-        self.hear_filter(&mut told);
-        self.hear_routes(&mut told);
-        self.hear_claims(&mut told);
-        told
+    pub fn told(&mut self) -> KernelEvents {
+        let mut changes = KernelEvents::default();
+        self.read_nftables_events(&mut changes);
+        self.read_route_events(&mut changes);
+        self.read_address_conflicts(&mut changes);
+        changes
     }
 
-    fn hear_filter(&mut self, told: &mut Told) {
+    fn read_nftables_events(&mut self, changes: &mut KernelEvents) {
         let guarded = self.kind == GuardKind::Kernel;
         let (guard, port) = (&self.guard, self.filter_port);
         let mut touched = false;
-        let lost = self.filter_events.drain(|event| touched |= guard.is_touched(event, port));
-        told.guard_lost |= (touched || lost) && guarded;
+        let lost = self.filter_events.drain(|event| touched |= guard.is_external_change(event, port));
+        changes.guard_lost |= (touched || lost) && guarded;
     }
 
-    fn hear_routes(&mut self, told: &mut Told) {
+    fn read_route_events(&mut self, changes: &mut KernelEvents) {
         let mut events = Vec::new();
         let lost = self.route_events.drain(|event| events.extend(address::event(event)));
         for event in events {
             match event {
-                Event::Link(name, link) => self.set_link(&name, Some(link), told),
-                Event::Gone(name) => self.set_link(&name, None, told),
+                Event::Link(name, link) => self.set_link(&name, Some(link), changes),
+                Event::Gone(name) => self.set_link(&name, None, changes),
                 Event::Removed(index, ip) => {
-                    told.address_lost |= self.place(ip).is_some_and(|link| link.index == index);
+                    changes.address_lost |= self.link_of(ip).is_some_and(|link| link.index == index);
                 }
             }
         }
         if lost {
             for name in self.interfaces.iter().map(|interface| interface.name.clone()).collect::<Vec<_>>() {
                 let link = address::link(&mut self.routes, &name).ok();
-                self.set_link(&name, link, told);
+                self.set_link(&name, link, changes);
             }
-            told.address_lost = true;
+            changes.address_lost = true;
         }
     }
 
-    fn set_link(&mut self, name: &str, link: Option<Link>, told: &mut Told) {
+    fn set_link(&mut self, name: &str, link: Option<Link>, changes: &mut KernelEvents) {
         let Some(interface) = self.interfaces.iter_mut().find(|interface| interface.name == name) else {
             return;
         };
         let had = |link: Option<Link>| link.is_some_and(|link| link.carrier);
-        told.link |= interface.link != link;
-        told.link_up |= had(link) && !had(interface.link);
+        changes.link |= interface.link != link;
+        changes.link_up |= had(link) && !had(interface.link);
         interface.link = link;
     }
 
-    fn hear_claims(&self, told: &mut Told) {
-        let mut frame = [0; FRAME];
-        let ears = self.interfaces.iter().flat_map(|one| one.ears.iter().map(move |ears| (one, ears)));
-        for (interface, ears) in ears {
+    fn read_address_conflicts(&self, changes: &mut KernelEvents) {
+        let mut frame = [0; MAX_FRAME_SIZE];
+        let receiver = self
+            .interfaces
+            .iter()
+            .flat_map(|one| one.conflict_sockets.iter().map(move |receiver| (one, receiver)));
+        for (interface, receiver) in receiver {
             // Bound the work per call; the rest of a flood is read by later calls.
-            for _ in 0..FRAMES {
-                let Ok(length) = recv(ears.as_raw_fd(), &mut frame, MsgFlags::empty()) else { break };
+            for _ in 0..MAX_FRAMES_PER_POLL {
+                let Ok(length) = recv(receiver.as_raw_fd(), &mut frame, MsgFlags::empty()) else { break };
                 let own = interface.link.and_then(|link| link.mac);
                 let claim = frames::claim(frame.get(..length).unwrap_or_default());
                 let foreign = claim.is_some_and(|(mac, ip)| {
                     Some(mac) != own && self.addresses.iter().any(|placed| placed.ip == ip)
                 });
-                told.claims += u32::from(foreign);
+                changes.claims += u32::from(foreign);
             }
         }
     }
 
     /// Sends the nftables batches in order, stopping at the first error.
-    fn carry_out(&mut self, batches: &[Vec<u8>]) -> io::Result<()> {
-        batches.iter().try_for_each(|batch| self.filter.ask(batch))
+    fn send_batches(&mut self, batches: &[Vec<u8>]) -> io::Result<()> {
+        batches.iter().try_for_each(|batch| self.filter.execute(batch))
     }
 
     /// Returns the interface that carries the VIP `ip`.
-    fn place(&self, ip: IpAddr) -> Option<Link> {
+    fn link_of(&self, ip: IpAddr) -> Option<Link> {
         let placed = self.addresses.iter().find(|placed| placed.ip == ip)?;
         self.link(&placed.interface)
     }
@@ -380,21 +385,21 @@ impl Kernel for Linux {
             interface.link = if is_needed { Some(link?) } else { link.ok() };
         }
         match self.kind {
-            GuardKind::Kernel => self.filter.ask(&self.guard.build()),
+            GuardKind::Kernel => self.filter.execute(&self.guard.build()),
             GuardKind::Weak => Ok(()),
         }
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
         match self.kind {
-            GuardKind::Kernel => self.filter.ask(&self.guard.open(time)),
+            GuardKind::Kernel => self.filter.execute(&self.guard.open(time)),
             GuardKind::Weak => Ok(()),
         }
     }
 
     fn close(&mut self) {
         if self.kind == GuardKind::Kernel
-            && let Err(error) = self.filter.ask(&self.guard.open(Duration::ZERO))
+            && let Err(error) = self.filter.execute(&self.guard.open(Duration::ZERO))
         {
             tracing::debug!("cluster: the guard is not closed: {error}");
         }
@@ -404,41 +409,45 @@ impl Kernel for Linux {
         if self.kind == GuardKind::Weak {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        self.addresses.iter().for_each(address::ask_in_own_name);
-        self.filter.ask(&self.guard.drain(time))
+        self.addresses.iter().for_each(address::set_arp_announce);
+        self.filter.execute(&self.guard.drain(time))
     }
 
-    fn relay(&mut self, places: &[Place]) -> io::Result<()> {
+    fn relay(&mut self, places: &[VipLocation]) -> io::Result<()> {
         let way = |interface: &Interface| {
             let link = interface.link?;
             self.addresses.iter().find(|placed| placed.interface == interface.name)?;
-            Some(relay::Way { interface: interface.name.clone(), index: link.index, mac: link.mac? })
+            Some(relay::RelayInterface {
+                interface: interface.name.clone(),
+                index: link.index,
+                mac: link.mac?,
+            })
         };
         let ways: Vec<_> = self.interfaces.iter().filter_map(way).collect();
         let addresses: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
-        let own = connections(&addresses, MOST)?;
+        let own = connections(&addresses, MAX_RELAYED_CONNECTIONS)?;
         let batches = self.relay.begin(&ways, places, own);
-        self.carry_out(&batches)
+        self.send_batches(&batches)
     }
 
     fn name(&mut self, connections: &[Connection]) -> io::Result<()> {
-        let batches = self.relay.name(connections);
-        self.carry_out(&batches)
+        let batches = self.relay.add_connections(connections);
+        self.send_batches(&batches)
     }
 
     fn settle(&mut self) {
         let batch = self.relay.settle();
-        if let Err(error) = self.carry_out(&[batch]) {
+        if let Err(error) = self.send_batches(&[batch]) {
             tracing::debug!("cluster: the relay does not settle: {error}");
         }
     }
 
-    fn relay_no_more(&mut self, places: &[Place]) {
+    fn relay_no_more(&mut self, places: &[VipLocation]) {
         if self.kind == GuardKind::Kernel {
             let batches =
-                if places.is_empty() { vec![self.relay.demolish()] } else { self.relay.end(places) };
+                if places.is_empty() { vec![self.relay.uninstall()] } else { self.relay.end(places) };
             // Errors are ignored: the entries may already be gone.
-            let _ = self.carry_out(&batches);
+            let _ = self.send_batches(&batches);
         }
     }
 
@@ -446,7 +455,7 @@ impl Kernel for Linux {
         for placed in &mut self.addresses {
             let link = self.interfaces.iter().find(|interface| interface.name == placed.interface);
             let link = link.and_then(|interface| interface.link).ok_or(Errno::ENODEV)?;
-            address::spare_others(placed);
+            address::enable_promote_secondaries(placed);
             address::add(&mut self.routes, placed, link.index)?;
         }
         Ok(())
@@ -468,7 +477,7 @@ impl Kernel for Linux {
     fn demolish(&mut self) {
         if self.kind == GuardKind::Kernel {
             // On failure the table remains, with the guard closed.
-            let _ = self.filter.ask(&self.guard.demolish());
+            let _ = self.filter.execute(&self.guard.uninstall());
         }
     }
 
@@ -479,7 +488,7 @@ impl Kernel for Linux {
     fn announce(&mut self, frame: usize) {
         let Some((index, protocol, bytes)) = self.all_frames().nth(frame) else { return };
         if let Some(to) = crate::sys::link_address(index, protocol)
-            && let Err(error) = sendto(self.mouth.as_raw_fd(), &bytes, &to, MsgFlags::empty())
+            && let Err(error) = sendto(self.announce_socket.as_raw_fd(), &bytes, &to, MsgFlags::empty())
         {
             tracing::debug!("cluster: an announcement is not sent: {error}");
         }

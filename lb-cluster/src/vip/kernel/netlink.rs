@@ -10,11 +10,11 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 /// Size of the receive buffer for one datagram, in bytes.
-const PACKET: usize = 64 << 10;
+const MAX_DATAGRAM_SIZE: usize = 64 << 10;
 /// Kernel receive buffer size of event sockets, in bytes.
-const EVENTS: usize = 4 << 20;
+const EVENT_BUFFER_SIZE: usize = 4 << 20;
 /// Size of `nlmsghdr`: length, type, flags, sequence number and port ID.
-const HEADER: usize = 16;
+const HEADER_SIZE: usize = 16;
 /// `NLMSG_ERROR`, the type of errors and acknowledgements.
 const ERROR: u16 = 2;
 /// `NLMSG_DONE`, the type of the last message of a dump.
@@ -35,10 +35,10 @@ impl Socket {
         if groups != 0 {
             // Enlarge the buffer: other processes can cause bursts of events, and a lost event is
             // treated as the worst case.
-            let _ = setsockopt(&fd, RcvBufForce, &EVENTS);
+            let _ = setsockopt(&fd, RcvBufForce, &EVENT_BUFFER_SIZE);
         }
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
-        Ok(Self { fd, buffer: vec![0; PACKET] })
+        Ok(Self { fd, buffer: vec![0; MAX_DATAGRAM_SIZE] })
     }
 
     /// Returns the socket's port ID, which the kernel includes in the events that its requests
@@ -51,15 +51,19 @@ impl Socket {
     ///
     /// # Errors
     /// Returns the error reported by the kernel.
-    pub(super) fn ask(&mut self, request: &[u8]) -> io::Result<()> {
+    pub(super) fn execute(&mut self, request: &[u8]) -> io::Result<()> {
         self.query(request, |_| ())
     }
 
-    /// Sends a request and calls `show` for each response message.
+    /// Sends a request and calls `on_message` for each response message.
     ///
     /// # Errors
-    /// As for [`Self::ask`].
-    pub(super) fn query(&mut self, request: &[u8], mut show: impl FnMut(&Message<'_>)) -> io::Result<()> {
+    /// As for [`Self::execute`].
+    pub(super) fn query(
+        &mut self,
+        request: &[u8],
+        mut on_message: impl FnMut(&Message<'_>),
+    ) -> io::Result<()> {
         // Discard responses left over from an earlier request that failed part-way.
         while self.read(|_| ())? {}
         sendto(self.fd.as_raw_fd(), request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
@@ -68,24 +72,28 @@ impl Socket {
             && self.read(|message| match message.error() {
                 Some(0) => outcome = Some(Ok(())),
                 Some(code) => outcome = Some(Err(io::Error::from_raw_os_error(-code))),
-                None => show(message),
+                None => on_message(message),
             })?
         {}
         outcome.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Sends a dump request and calls `show` for each returned message.
+    /// Sends a dump request and calls `on_message` for each returned message.
     ///
     /// # Errors
-    /// As for [`Self::ask`].
-    pub(super) fn dump(&mut self, request: &[u8], mut show: impl FnMut(&Message<'_>)) -> io::Result<()> {
+    /// As for [`Self::execute`].
+    pub(super) fn dump(
+        &mut self,
+        request: &[u8],
+        mut on_message: impl FnMut(&Message<'_>),
+    ) -> io::Result<()> {
         sendto(self.fd.as_raw_fd(), request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
         let mut ended = None;
         while ended.is_none() {
             let found = self.read(|message| match (message.kind, message.error()) {
                 (DONE, _) => ended = Some(Ok(())),
                 (_, Some(code)) => ended = Some(Err(io::Error::from_raw_os_error(-code))),
-                _ => show(message),
+                _ => on_message(message),
             })?;
             if !found {
                 return Err(io::ErrorKind::TimedOut.into());
@@ -94,11 +102,11 @@ impl Socket {
         ended.unwrap_or(Ok(()))
     }
 
-    /// Calls `show` for each message of the next datagram. Returns false if none is queued.
+    /// Calls `on_message` for each message of the next datagram. Returns false if none is queued.
     ///
     /// # Errors
     /// Fails if `recv` fails, with `ENOBUFS` if messages were lost.
-    pub(super) fn read(&mut self, mut show: impl FnMut(&Message<'_>)) -> io::Result<bool> {
+    pub(super) fn read(&mut self, mut on_message: impl FnMut(&Message<'_>)) -> io::Result<bool> {
         let length = loop {
             match recv(self.fd.as_raw_fd(), &mut self.buffer, MsgFlags::empty()) {
                 Err(Errno::EINTR) => {}
@@ -108,17 +116,17 @@ impl Socket {
         };
         let mut rest = self.buffer.get(..length).unwrap_or_default();
         while let Some((message, after)) = Message::split(rest) {
-            show(&message);
+            on_message(&message);
             rest = after;
         }
         Ok(true)
     }
 
-    /// Calls `show` for all queued messages. Returns true if any may have been lost.
-    pub(super) fn drain(&mut self, mut show: impl FnMut(&Message<'_>)) -> bool {
+    /// Calls `on_message` for all queued messages. Returns true if any may have been lost.
+    pub(super) fn drain(&mut self, mut on_message: impl FnMut(&Message<'_>)) -> bool {
         let mut lost = false;
         loop {
-            match self.read(&mut show) {
+            match self.read(&mut on_message) {
                 Ok(true) => {}
                 Ok(false) => return lost,
                 Err(error) => {
@@ -156,7 +164,7 @@ impl<'a> Message<'a> {
         let message = Self {
             kind: u16::from_ne_bytes(whole.get(4..6)?.try_into().ok()?),
             port: u32::from_ne_bytes(whole.get(12..16)?.try_into().ok()?),
-            body: whole.get(HEADER..)?,
+            body: whole.get(HEADER_SIZE..)?,
             whole,
         };
         Some((message, bytes.get(aligned(length)..).unwrap_or_default()))
@@ -185,12 +193,12 @@ const fn aligned(length: usize) -> usize {
 
 /// Buffer for building netlink messages and attributes.
 #[derive(Debug, Default)]
-pub(super) struct Bytes(pub(super) Vec<u8>);
+pub(super) struct MessageBuffer(pub(super) Vec<u8>);
 
-impl Bytes {
+impl MessageBuffer {
     /// Appends an attribute with a raw value.
     pub(super) fn put(&mut self, kind: u16, value: &[u8]) -> &mut Self {
-        self.within(kind, |bytes| bytes.0.extend_from_slice(value))
+        self.attribute(kind, |bytes| bytes.0.extend_from_slice(value))
     }
 
     /// Appends a big-endian `u32` attribute, as nfnetlink expects.
@@ -200,7 +208,7 @@ impl Bytes {
 
     /// Appends a NUL-terminated string attribute.
     pub(super) fn text(&mut self, kind: u16, text: &str) -> &mut Self {
-        self.within(kind, |bytes| {
+        self.attribute(kind, |bytes| {
             bytes.0.extend_from_slice(text.as_bytes());
             bytes.0.push(0);
         })
@@ -208,10 +216,10 @@ impl Bytes {
 
     /// Appends a nested attribute whose content `fill` writes.
     pub(super) fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) -> &mut Self {
-        self.within(kind | NLA_F_NESTED, fill)
+        self.attribute(kind | NLA_F_NESTED, fill)
     }
 
-    fn within(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) -> &mut Self {
+    fn attribute(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) -> &mut Self {
         let start = self.0.len();
         self.0.extend_from_slice(&[0; 2]);
         self.0.extend_from_slice(&kind.to_ne_bytes());
@@ -247,8 +255,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
-        let mut bytes = Bytes::default();
+    fn messages_round_trip() {
+        let mut bytes = MessageBuffer::default();
         bytes.message(7, 1, |body| {
             body.text(1, "lb").nest(2, |inner| {
                 inner.number(3, 5);
@@ -265,8 +273,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_is_no_message() {
-        let mut bytes = Bytes::default();
+    fn truncated_messages_are_rejected() {
+        let mut bytes = MessageBuffer::default();
         bytes.message(7, 1, |body| {
             body.number(1, 1);
         });

@@ -1,6 +1,6 @@
 //! Encodes netlink batches for nftables tables of the `netdev` family.
 
-use super::netlink::Bytes;
+use super::netlink::MessageBuffer;
 
 /// nfnetlink subsystem ID of nftables (`NFNL_SUBSYS_NFTABLES`).
 pub(super) const SUBSYSTEM: u16 = 10;
@@ -8,7 +8,7 @@ pub(super) const SUBSYSTEM: u16 = 10;
 pub(super) const NETDEV: u8 = 5;
 
 /// nftables message types.
-pub(super) mod is {
+pub(super) mod msg_type {
     pub(in super::super) const BATCH_BEGIN: u16 = 0x10;
     pub(in super::super) const BATCH_END: u16 = 0x11;
     pub(in super::super) const NEW_TABLE: u16 = 0;
@@ -34,12 +34,12 @@ pub(super) const TIMEOUT: u32 = 0x10;
 pub(super) const DYNAMIC: u32 = 0x20;
 
 /// `NFT_REG_1`, the 16-byte register for single values. It overlaps the four 4-byte registers
-/// starting at [`WORDS`].
+/// starting at [`FIRST_WORD_REGISTER`].
 pub(super) const REGISTER: u32 = 1;
 /// `NFT_REG32_00`, the first of the consecutive 4-byte registers.
-pub(super) const WORDS: u32 = 8;
+pub(super) const FIRST_WORD_REGISTER: u32 = 8;
 /// `NFT_REG_4`, the 16-byte register for map lookup results. No key is long enough to overlap it.
-pub(super) const VALUE: u32 = 4;
+pub(super) const VALUE_REGISTER: u32 = 4;
 const VERDICT: u32 = 0;
 
 pub(super) const DROP: u32 = 0;
@@ -61,12 +61,12 @@ pub(super) const IPV6: u16 = 0x86dd;
 
 /// IP address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum IpFamily {
     V4,
     V6,
 }
 
-impl Kind {
+impl IpFamily {
     pub(super) fn of(ip: std::net::IpAddr) -> Self {
         if ip.is_ipv4() { Self::V4 } else { Self::V6 }
     }
@@ -114,14 +114,14 @@ pub(super) struct Table<'a> {
 
 impl Table<'_> {
     /// Appends a message that creates or deletes the table.
-    pub(super) fn say(&self, batch: &mut Bytes, kind: u16, flags: u16) {
+    pub(super) fn table_message(&self, batch: &mut MessageBuffer, kind: u16, flags: u16) {
         request(batch, kind, flags, |body| {
             body.text(1, self.name);
         });
     }
 
-    pub(super) fn set(&self, batch: &mut Bytes, set: Set<'_>) {
-        request(batch, is::NEW_SET, CREATE, |body| {
+    pub(super) fn set(&self, batch: &mut MessageBuffer, set: Set<'_>) {
+        request(batch, msg_type::NEW_SET, CREATE, |body| {
             let flags = set.flags | if set.value.is_some() { MAP } else { 0 };
             body.text(1, self.name).text(2, set.name).number(3, flags);
             body.number(4, set.key.0).number(5, set.key.1);
@@ -144,7 +144,7 @@ impl Table<'_> {
     /// milliseconds.
     pub(super) fn elements(
         &self,
-        batch: &mut Bytes,
+        batch: &mut MessageBuffer,
         (kind, flags): (u16, u16),
         set: &str,
         keys: impl Iterator<Item = Vec<u8>>,
@@ -156,7 +156,7 @@ impl Table<'_> {
     /// Appends a message that adds or deletes elements with optional values.
     pub(super) fn entries(
         &self,
-        batch: &mut Bytes,
+        batch: &mut MessageBuffer,
         (kind, flags): (u16, u16),
         set: &str,
         entries: impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)>,
@@ -185,8 +185,15 @@ impl Table<'_> {
 
     /// Appends a chain on `interface` at the ingress (0) or egress (1) hook. Lower priorities run
     /// first.
-    pub(super) fn chain(&self, batch: &mut Bytes, name: &str, hook: u32, priority: u32, interface: &str) {
-        request(batch, is::NEW_CHAIN, CREATE, |body| {
+    pub(super) fn chain(
+        &self,
+        batch: &mut MessageBuffer,
+        name: &str,
+        hook: u32,
+        priority: u32,
+        interface: &str,
+    ) {
+        request(batch, msg_type::NEW_CHAIN, CREATE, |body| {
             body.text(1, self.name).text(3, name).nest(4, |at| {
                 at.number(1, hook).number(2, priority).text(3, interface);
             });
@@ -195,54 +202,54 @@ impl Table<'_> {
     }
 
     /// Appends a rule to the end of `chain`.
-    pub(super) fn rule(&self, batch: &mut Bytes, chain: &str, fill: impl FnOnce(&mut Bytes)) {
-        request(batch, is::NEW_RULE, CREATE | APPEND, |body| {
+    pub(super) fn rule(&self, batch: &mut MessageBuffer, chain: &str, fill: impl FnOnce(&mut MessageBuffer)) {
+        request(batch, msg_type::NEW_RULE, CREATE | APPEND, |body| {
             body.text(1, self.name).text(2, chain).nest(4, fill);
         });
     }
 }
 
 /// Builds a batch, which the kernel applies atomically.
-pub(super) fn batch(fill: impl FnOnce(&mut Bytes)) -> Vec<u8> {
-    let mut bytes = Bytes::default();
+pub(super) fn batch(fill: impl FnOnce(&mut MessageBuffer)) -> Vec<u8> {
+    let mut bytes = MessageBuffer::default();
     let edge = [0, 0, 0, 10];
-    bytes.message(is::BATCH_BEGIN, REQUEST, |body| body.0.extend_from_slice(&edge));
+    bytes.message(msg_type::BATCH_BEGIN, REQUEST, |body| body.0.extend_from_slice(&edge));
     fill(&mut bytes);
-    bytes.message(is::BATCH_END, REQUEST, |body| body.0.extend_from_slice(&edge));
+    bytes.message(msg_type::BATCH_END, REQUEST, |body| body.0.extend_from_slice(&edge));
     bytes.0
 }
 
-fn request(batch: &mut Bytes, kind: u16, flags: u16, fill: impl FnOnce(&mut Bytes)) {
+fn request(batch: &mut MessageBuffer, kind: u16, flags: u16, fill: impl FnOnce(&mut MessageBuffer)) {
     batch.message(SUBSYSTEM << 8 | kind, REQUEST | flags, |body| {
         body.0.extend_from_slice(&[NETDEV, 0, 0, 0]);
         fill(body);
     });
 }
 
-fn expression(list: &mut Bytes, name: &str, fill: impl FnOnce(&mut Bytes)) {
+fn expression(list: &mut MessageBuffer, name: &str, fill: impl FnOnce(&mut MessageBuffer)) {
     list.nest(1, |element| {
         element.text(1, name).nest(2, fill);
     });
 }
 
 /// Appends an expression that loads the packet metadata `key` into the register.
-pub(super) fn meta(list: &mut Bytes, key: u32) {
+pub(super) fn meta(list: &mut MessageBuffer, key: u32) {
     expression(list, "meta", |data| {
         data.number(1, REGISTER).number(2, key);
     });
 }
 
 /// Appends a match that requires the register to equal `value`.
-pub(super) fn equals(list: &mut Bytes, value: &[u8]) {
+pub(super) fn equals(list: &mut MessageBuffer, value: &[u8]) {
     compare(list, 0, value);
 }
 
 /// Appends a match that requires the register to differ from `value`.
-pub(super) fn differs(list: &mut Bytes, value: &[u8]) {
+pub(super) fn differs(list: &mut MessageBuffer, value: &[u8]) {
     compare(list, 1, value);
 }
 
-fn compare(list: &mut Bytes, how: u32, value: &[u8]) {
+fn compare(list: &mut MessageBuffer, how: u32, value: &[u8]) {
     expression(list, "cmp", |data| {
         data.number(1, REGISTER).number(2, how).nest(3, |data| {
             data.put(1, value);
@@ -251,7 +258,7 @@ fn compare(list: &mut Bytes, how: u32, value: &[u8]) {
 }
 
 /// Appends an expression that masks the register's first byte with `bits`.
-pub(super) fn mask(list: &mut Bytes, bits: u8) {
+pub(super) fn mask(list: &mut MessageBuffer, bits: u8) {
     expression(list, "bitwise", |data| {
         data.number(1, REGISTER).number(2, REGISTER).number(3, 1);
         data.nest(4, |data| {
@@ -264,21 +271,21 @@ pub(super) fn mask(list: &mut Bytes, bits: u8) {
 }
 
 /// Appends an expression that loads a header field into `register`.
-pub(super) fn payload(list: &mut Bytes, register: u32, base: u32, offset: u32, length: u32) {
+pub(super) fn payload(list: &mut MessageBuffer, register: u32, base: u32, offset: u32, length: u32) {
     expression(list, "payload", |data| {
         data.number(1, register).number(2, base).number(3, offset).number(4, length);
     });
 }
 
 /// Appends an expression that copies bytes from `register` into the Ethernet header.
-pub(super) fn write_link(list: &mut Bytes, register: u32, offset: u32, length: u32) {
+pub(super) fn write_link(list: &mut MessageBuffer, register: u32, offset: u32, length: u32) {
     expression(list, "payload", |data| {
         data.number(2, LINK_HEADER).number(3, offset).number(4, length).number(5, register);
     });
 }
 
 /// Appends an expression that loads the constant `value` into the register.
-pub(super) fn load(list: &mut Bytes, value: &[u8]) {
+pub(super) fn load(list: &mut MessageBuffer, value: &[u8]) {
     expression(list, "immediate", |data| {
         data.number(1, REGISTER).nest(2, |data| {
             data.put(1, value);
@@ -288,38 +295,38 @@ pub(super) fn load(list: &mut Bytes, value: &[u8]) {
 
 /// Appends a match that requires the key starting at `register` to be in `set`, or absent from it
 /// if `has` is false.
-pub(super) fn lookup(list: &mut Bytes, register: u32, set: &str, has: bool) {
+pub(super) fn lookup(list: &mut MessageBuffer, register: u32, set: &str, has: bool) {
     expression(list, "lookup", |data| {
         data.text(1, set).number(2, register).number(5, u32::from(!has));
     });
 }
 
 /// Appends a map lookup of the key starting at `register`. The rule continues only on a hit, with
-/// the result in [`VALUE`].
-pub(super) fn find(list: &mut Bytes, register: u32, set: &str) {
+/// the result in [`VALUE_REGISTER`].
+pub(super) fn map_lookup(list: &mut MessageBuffer, register: u32, set: &str) {
     expression(list, "lookup", |data| {
-        data.text(1, set).number(2, register).number(3, VALUE);
+        data.text(1, set).number(2, register).number(3, VALUE_REGISTER);
     });
 }
 
-/// Appends an expression that adds the key starting at [`WORDS`] to `set`, with a timeout of
+/// Appends an expression that adds the key starting at [`FIRST_WORD_REGISTER`] to `set`, with a timeout of
 /// `millis`.
-pub(super) fn remember(list: &mut Bytes, set: &str, millis: u64) {
+pub(super) fn add_to_set(list: &mut MessageBuffer, set: &str, millis: u64) {
     expression(list, "dynset", |data| {
-        data.text(1, set).number(3, 1).number(4, WORDS).put(6, &millis.to_be_bytes());
+        data.text(1, set).number(3, 1).number(4, FIRST_WORD_REGISTER).put(6, &millis.to_be_bytes());
     });
 }
 
 /// Appends an expression that forwards the packet through the interface whose index is in the
 /// register.
-pub(super) fn forward(list: &mut Bytes) {
+pub(super) fn forward(list: &mut MessageBuffer) {
     expression(list, "fwd", |data| {
         data.number(1, REGISTER);
     });
 }
 
 /// Appends a verdict, which ends evaluation of the chain.
-pub(super) fn verdict(list: &mut Bytes, verdict: u32) {
+pub(super) fn verdict(list: &mut MessageBuffer, verdict: u32) {
     expression(list, "immediate", |data| {
         data.number(1, VERDICT).nest(2, |data| {
             data.nest(2, |decided| {

@@ -10,12 +10,12 @@
 //! hands over the VIPs before its own predecessor's list is complete.
 
 use super::frames::Mac;
-use super::guard::FIRST;
-use super::netlink::Bytes;
+use super::guard::GUARD_PRIORITY;
+use super::netlink::MessageBuffer;
 use super::nftables::{
-    ACCEPT, ACKNOWLEDGE, CREATE, DYNAMIC, Kind, NETWORK_HEADER, PROTOCOL, REGISTER, Set, TCP, TIMEOUT,
-    TRANSPORT, TRANSPORT_HEADER, Table, VALUE, WORDS, batch, equals, find, forward, is, load, lookup, mask,
-    meta, payload, remember, verdict, write_link,
+    ACCEPT, ACKNOWLEDGE, CREATE, DYNAMIC, FIRST_WORD_REGISTER, IpFamily, NETWORK_HEADER, PROTOCOL, REGISTER,
+    Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, VALUE_REGISTER, add_to_set, batch, equals,
+    forward, load, lookup, map_lookup, mask, meta, msg_type, payload, verdict, write_link,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
@@ -23,17 +23,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// Time allowed for the previous holder to list its connections.
-const SETTLING: Duration = Duration::from_secs(5);
+const CONNECTION_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time in milliseconds for which a connection stays marked as local; comfortably longer than
-/// `SETTLING`.
-const REMEMBERED: u64 = 30_000;
+/// `CONNECTION_LIST_TIMEOUT`.
+const LOCAL_TTL_MS: u64 = 30_000;
 /// Time in milliseconds for which a connection stays marked as local if it reuses the addresses and
 /// ports of a relayed one.
-const USED_AGAIN: u64 = 24 * 3600 * 1000;
+const REUSED_PORT_TTL_MS: u64 = 24 * 3600 * 1000;
 /// Maximum number of relayed connections, and of local connections tracked during a handover.
-pub const MOST: usize = 1 << 18;
+pub const MAX_RELAYED_CONNECTIONS: usize = 1 << 18;
 /// Maximum number of set elements per message, because attribute lengths are 16-bit.
-const TOGETHER: usize = 500;
+const ELEMENTS_PER_MESSAGE: usize = 500;
 
 /// `nft(8)` data type ID and byte length of an Ethernet address.
 const MAC: (u32, u32) = (9, 6);
@@ -52,7 +52,7 @@ pub struct Connection {
 
 /// Link-layer location of a VIP on its previous holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct VipLocation {
     /// The virtual IP address.
     pub ip: IpAddr,
     /// MAC address of the interface that carried the VIP.
@@ -61,7 +61,7 @@ pub struct Place {
 
 /// Interface on which relayed packets arrive and are sent out again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Way {
+pub(super) struct RelayInterface {
     pub(super) interface: String,
     pub(super) index: u32,
     pub(super) mac: Mac,
@@ -71,14 +71,14 @@ pub(super) struct Way {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relay {
     table: String,
-    is_there: bool,
+    installed: bool,
     /// VIP locations on the most recent previous holder, and (below) whether its connection list is
     /// still incomplete.
-    places: Vec<Place>,
-    settles: bool,
+    places: Vec<VipLocation>,
+    awaiting_list: bool,
     /// Local connections to the VIPs that already existed at the handover.
-    own: HashSet<Connection>,
-    others: HashMap<Connection, Mac>,
+    local: HashSet<Connection>,
+    relayed: HashMap<Connection, Mac>,
 }
 
 impl Relay {
@@ -87,23 +87,28 @@ impl Relay {
     }
 
     /// Starts relaying to the previous holder at `places`, except for the local connections `own`.
-    pub(super) fn begin(&mut self, ways: &[Way], places: &[Place], own: Vec<Connection>) -> Vec<Vec<u8>> {
+    pub(super) fn begin(
+        &mut self,
+        interfaces: &[RelayInterface],
+        places: &[VipLocation],
+        own: Vec<Connection>,
+    ) -> Vec<Vec<u8>> {
         let mut batches = Vec::new();
-        if !std::mem::replace(&mut self.is_there, true) {
-            batches.push(self.build(ways));
+        if !std::mem::replace(&mut self.installed, true) {
+            batches.push(self.build(interfaces));
         }
-        if self.settles {
+        if self.awaiting_list {
             batches.push(self.settle());
         }
-        self.settles = true;
+        self.awaiting_list = true;
         self.places = places.to_vec();
         let own: Vec<_> =
-            own.into_iter().filter(|connection| !self.others.contains_key(connection)).collect();
+            own.into_iter().filter(|connection| !self.relayed.contains_key(connection)).collect();
         let table = Table { name: &self.table };
-        let new = (is::NEW_ELEMENT, CREATE);
-        batches.extend(own.chunks(TOGETHER).map(|own| {
+        let new = (msg_type::NEW_ELEMENT, CREATE);
+        batches.extend(own.chunks(ELEMENTS_PER_MESSAGE).map(|own| {
             acknowledged(&table, |batch| {
-                for kind in KINDS {
+                for kind in FAMILIES {
                     let keys: Vec<_> = own.iter().filter_map(|connection| key(kind, connection)).collect();
                     if !keys.is_empty() {
                         table.elements(batch, new, &own_set(kind), keys.into_iter(), None);
@@ -111,65 +116,69 @@ impl Relay {
                 }
             })
         }));
-        self.own = own.into_iter().collect();
+        self.local = own.into_iter().collect();
         batches.push(acknowledged(&table, |batch| {
-            self.settling(batch, (is::NEW_ELEMENT, CREATE), u64::try_from(SETTLING.as_millis()).ok());
+            self.settling(
+                batch,
+                (msg_type::NEW_ELEMENT, CREATE),
+                u64::try_from(CONNECTION_LIST_TIMEOUT.as_millis()).ok(),
+            );
         }));
         batches
     }
 
     /// Registers connections served by the previous holder. Those already known as local or relayed
     /// keep their assignment.
-    pub(super) fn name(&mut self, connections: &[Connection]) -> Vec<Vec<u8>> {
+    pub(super) fn add_connections(&mut self, connections: &[Connection]) -> Vec<Vec<u8>> {
         let mut named = Vec::new();
         for connection in connections {
             let place = self.places.iter().find(|place| place.ip == connection.address.ip().to_canonical());
-            if let Some(place) = place.filter(|_| !self.own.contains(connection))
-                && self.others.len() < MOST
-                && let std::collections::hash_map::Entry::Vacant(entry) = self.others.entry(*connection)
+            if let Some(place) = place.filter(|_| !self.local.contains(connection))
+                && self.relayed.len() < MAX_RELAYED_CONNECTIONS
+                && let std::collections::hash_map::Entry::Vacant(entry) = self.relayed.entry(*connection)
             {
                 entry.insert(place.mac);
                 named.push((*connection, place.mac));
             }
         }
-        self.change(&named, is::NEW_ELEMENT)
+        self.change(&named, msg_type::NEW_ELEMENT)
     }
 
     /// Ends the initial phase, once the previous holder has listed all its connections.
     pub(super) fn settle(&mut self) -> Vec<u8> {
-        self.own = HashSet::new();
-        self.settles = false;
+        self.local = HashSet::new();
+        self.awaiting_list = false;
         acknowledged(&Table { name: &self.table }, |batch| {
             // Add the elements first, since deleting ones that have expired would fail.
-            self.settling(batch, (is::NEW_ELEMENT, CREATE), Some(1));
-            self.settling(batch, (is::DELETE_ELEMENT, 0), None);
+            self.settling(batch, (msg_type::NEW_ELEMENT, CREATE), Some(1));
+            self.settling(batch, (msg_type::DELETE_ELEMENT, 0), None);
         })
     }
 
     /// Stops relaying to the node at `places`, and deletes the table if nothing is left to relay.
-    pub(super) fn end(&mut self, places: &[Place]) -> Vec<Vec<u8>> {
+    pub(super) fn end(&mut self, places: &[VipLocation]) -> Vec<Vec<u8>> {
         let is_there = |mac: &Mac| places.iter().any(|place| place.mac == *mac);
-        let ended: Vec<_> = self.others.extract_if(|_, mac| is_there(mac)).collect();
-        let is_done = self.others.is_empty() && !self.settles;
-        if is_done { vec![self.demolish()] } else { self.change(&ended, is::DELETE_ELEMENT) }
+        let ended: Vec<_> = self.relayed.extract_if(|_, mac| is_there(mac)).collect();
+        let is_done = self.relayed.is_empty() && !self.awaiting_list;
+        if is_done { vec![self.uninstall()] } else { self.change(&ended, msg_type::DELETE_ELEMENT) }
     }
 
     /// Returns a batch that deletes the table, including one left by a previous run.
-    pub(super) fn demolish(&mut self) -> Vec<u8> {
+    pub(super) fn uninstall(&mut self) -> Vec<u8> {
         *self = Self::new(std::mem::take(&mut self.table));
         let table = Table { name: &self.table };
         batch(|batch| {
-            table.say(batch, is::NEW_TABLE, CREATE);
-            table.say(batch, is::DELETE_TABLE, ACKNOWLEDGE);
+            table.table_message(batch, msg_type::NEW_TABLE, CREATE);
+            table.table_message(batch, msg_type::DELETE_TABLE, ACKNOWLEDGE);
         })
     }
 
     fn change(&self, connections: &[(Connection, Mac)], kind_of_change: u16) -> Vec<Vec<u8>> {
         let table = Table { name: &self.table };
-        let flags = if kind_of_change == is::NEW_ELEMENT { CREATE } else { 0 };
-        let some = connections.chunks(TOGETHER).map(|some| {
+        let flags = if kind_of_change == msg_type::NEW_ELEMENT { CREATE } else { 0 };
+        let some = connections.chunks(ELEMENTS_PER_MESSAGE).map(|some| {
             acknowledged(&table, |batch| {
-                for kind in KINDS {
+                for kind in FAMILIES {
                     let entry = |(connection, mac): &(Connection, Mac)| {
                         Some((key(kind, connection)?, Some(mac.to_vec())))
                     };
@@ -190,11 +199,11 @@ impl Relay {
     }
 
     /// Appends a message that adds or deletes the VIPs whose connection lists are incomplete.
-    fn settling(&self, batch: &mut Bytes, message: (u16, u16), millis: Option<u64>) {
+    fn settling(&self, batch: &mut MessageBuffer, message: (u16, u16), millis: Option<u64>) {
         let table = Table { name: &self.table };
-        for kind in KINDS {
+        for kind in FAMILIES {
             let entries = || {
-                let of_kind = self.places.iter().filter(move |place| Kind::of(place.ip) == kind);
+                let of_kind = self.places.iter().filter(move |place| IpFamily::of(place.ip) == kind);
                 of_kind.map(|place| (octets(place.ip), Some(place.mac.to_vec())))
             };
             if entries().next().is_some() {
@@ -203,50 +212,54 @@ impl Relay {
         }
     }
 
-    fn build(&self, ways: &[Way]) -> Vec<u8> {
+    fn build(&self, interfaces: &[RelayInterface]) -> Vec<u8> {
         let table = Table { name: &self.table };
         batch(|batch| {
-            table.say(batch, is::NEW_TABLE, CREATE);
-            table.say(batch, is::DELETE_TABLE, 0);
-            table.say(batch, is::NEW_TABLE, CREATE);
+            table.table_message(batch, msg_type::NEW_TABLE, CREATE);
+            table.table_message(batch, msg_type::DELETE_TABLE, 0);
+            table.table_message(batch, msg_type::NEW_TABLE, CREATE);
             let mut ids = 1..;
-            for kind in KINDS {
+            for kind in FAMILIES {
                 let connection = (connection_type(kind), 2 * (kind.length() + 4));
                 let address = (kind.data_type(), kind.length());
                 let sets = [
                     (settling(kind), TIMEOUT, address, Some(MAC), None),
-                    (own_set(kind), TIMEOUT | DYNAMIC, connection, None, Some(REMEMBERED)),
+                    (own_set(kind), TIMEOUT | DYNAMIC, connection, None, Some(LOCAL_TTL_MS)),
                     (others(kind), 0, connection, Some(MAC), None),
                 ];
                 for ((name, flags, key, value, lifetime), id) in sets.iter().zip(&mut ids) {
-                    let size = if flags & DYNAMIC == 0 { 0 } else { u32::try_from(MOST).unwrap_or(u32::MAX) };
+                    let size = if flags & DYNAMIC == 0 {
+                        0
+                    } else {
+                        u32::try_from(MAX_RELAYED_CONNECTIONS).unwrap_or(u32::MAX)
+                    };
                     let (flags, key, value, lifetime) = (*flags, *key, *value, *lifetime);
                     table.set(batch, Set { name, id, flags, key, value, size, lifetime });
                 }
             }
-            for (number, way) in ways.iter().enumerate() {
+            for (number, way) in interfaces.iter().enumerate() {
                 let chain = format!("in{number}");
                 // Run directly after the guard's chain.
-                table.chain(batch, &chain, 0, FIRST + 1, &way.interface);
-                KINDS.iter().for_each(|kind| write(&table, batch, &chain, *kind, way));
+                table.chain(batch, &chain, 0, GUARD_PRIORITY + 1, &way.interface);
+                FAMILIES.iter().for_each(|kind| write(&table, batch, &chain, *kind, way));
             }
-            table.say(batch, is::NEW_TABLE, CREATE | ACKNOWLEDGE);
+            table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
     }
 }
 
-const KINDS: [Kind; 2] = [Kind::V4, Kind::V6];
+const FAMILIES: [IpFamily; 2] = [IpFamily::V4, IpFamily::V6];
 
 /// Builds a batch whose last message requests an acknowledgement.
-fn acknowledged(table: &Table<'_>, fill: impl FnOnce(&mut Bytes)) -> Vec<u8> {
+fn acknowledged(table: &Table<'_>, fill: impl FnOnce(&mut MessageBuffer)) -> Vec<u8> {
     batch(|batch| {
         fill(batch);
-        table.say(batch, is::NEW_TABLE, CREATE | ACKNOWLEDGE);
+        table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
     })
 }
 
-fn write(table: &Table<'_>, batch: &mut Bytes, chain: &str, kind: Kind, way: &Way) {
-    let rule = |batch: &mut Bytes, fill: &dyn Fn(&mut Bytes)| {
+fn write(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, kind: IpFamily, way: &RelayInterface) {
+    let rule = |batch: &mut MessageBuffer, fill: &dyn Fn(&mut MessageBuffer)| {
         table.rule(batch, chain, |list| {
             meta(list, PROTOCOL);
             equals(list, &kind.protocol().to_be_bytes());
@@ -255,18 +268,18 @@ fn write(table: &Table<'_>, batch: &mut Bytes, chain: &str, kind: Kind, way: &Wa
             fill(list);
         });
     };
-    let begins = |list: &mut Bytes| {
+    let begins = |list: &mut MessageBuffer| {
         payload(list, REGISTER, TRANSPORT_HEADER, FLAGS, 1);
         mask(list, SYN | ACK);
         equals(list, &[SYN]);
     };
-    let load_address = |list: &mut Bytes| {
-        let offset = if kind == Kind::V4 { 16 } else { 24 };
+    let load_address = |list: &mut MessageBuffer| {
+        let offset = if kind == IpFamily::V4 { 16 } else { 24 };
         payload(list, REGISTER, NETWORK_HEADER, offset, kind.length());
     };
     // Forward the packet to the MAC address returned by the map lookup.
-    let relay = |list: &mut Bytes| {
-        write_link(list, VALUE, 0, MAC.1);
+    let relay = |list: &mut MessageBuffer| {
+        write_link(list, VALUE_REGISTER, 0, MAC.1);
         load(list, &way.mac);
         write_link(list, REGISTER, MAC.1, MAC.1);
         load(list, &way.index.to_ne_bytes());
@@ -275,17 +288,17 @@ fn write(table: &Table<'_>, batch: &mut Bytes, chain: &str, kind: Kind, way: &Wa
     rule(batch, &|list| {
         begins(list);
         load_address(list);
-        find(list, REGISTER, &settling(kind));
+        map_lookup(list, REGISTER, &settling(kind));
         load_key(list, kind);
-        remember(list, &own_set(kind), REMEMBERED);
+        add_to_set(list, &own_set(kind), LOCAL_TTL_MS);
     });
     // A SYN that reuses a relayed connection's ports starts a local connection, which must stay
     // local.
     rule(batch, &|list| {
         begins(list);
         load_key(list, kind);
-        find(list, WORDS, &others(kind));
-        remember(list, &own_set(kind), USED_AGAIN);
+        map_lookup(list, FIRST_WORD_REGISTER, &others(kind));
+        add_to_set(list, &own_set(kind), REUSED_PORT_TTL_MS);
     });
     rule(batch, &|list| {
         begins(list);
@@ -293,38 +306,38 @@ fn write(table: &Table<'_>, batch: &mut Bytes, chain: &str, kind: Kind, way: &Wa
     });
     rule(batch, &|list| {
         load_key(list, kind);
-        lookup(list, WORDS, &own_set(kind), true);
+        lookup(list, FIRST_WORD_REGISTER, &own_set(kind), true);
         verdict(list, ACCEPT);
     });
     rule(batch, &|list| {
         load_key(list, kind);
-        find(list, WORDS, &others(kind));
+        map_lookup(list, FIRST_WORD_REGISTER, &others(kind));
         relay(list);
     });
     rule(batch, &|list| {
         load_address(list);
-        find(list, REGISTER, &settling(kind));
+        map_lookup(list, REGISTER, &settling(kind));
         relay(list);
     });
 }
 
 /// Loads the packet's connection in the layout of [`key`], with each port padded to its own 4-byte
 /// register.
-fn load_key(list: &mut Bytes, kind: Kind) {
-    let (from, to) = if kind == Kind::V4 { (12, 16) } else { (8, 24) };
+fn load_key(list: &mut MessageBuffer, kind: IpFamily) {
+    let (from, to) = if kind == IpFamily::V4 { (12, 16) } else { (8, 24) };
     let words = kind.length() / 4;
-    payload(list, WORDS, NETWORK_HEADER, from, kind.length());
-    payload(list, WORDS + words, TRANSPORT_HEADER, 0, 2);
-    payload(list, WORDS + words + 1, NETWORK_HEADER, to, kind.length());
-    payload(list, WORDS + 2 * words + 1, TRANSPORT_HEADER, 2, 2);
+    payload(list, FIRST_WORD_REGISTER, NETWORK_HEADER, from, kind.length());
+    payload(list, FIRST_WORD_REGISTER + words, TRANSPORT_HEADER, 0, 2);
+    payload(list, FIRST_WORD_REGISTER + words + 1, NETWORK_HEADER, to, kind.length());
+    payload(list, FIRST_WORD_REGISTER + 2 * words + 1, TRANSPORT_HEADER, 2, 2);
 }
 
 /// Encodes a connection as a set key, or returns `None` if it is not of family `kind`.
-fn key(kind: Kind, connection: &Connection) -> Option<Vec<u8>> {
+fn key(kind: IpFamily, connection: &Connection) -> Option<Vec<u8>> {
     let mut key = Vec::new();
     for end in [connection.client, connection.address] {
         let ip = end.ip().to_canonical();
-        if Kind::of(ip) != kind {
+        if IpFamily::of(ip) != kind {
             return None;
         }
         key.extend(octets(ip));
@@ -342,24 +355,24 @@ fn octets(ip: IpAddr) -> Vec<u8> {
 }
 
 /// Returns the `nft(8)` data type ID of the concatenation address, port, address, port.
-fn connection_type(kind: Kind) -> u32 {
+fn connection_type(kind: IpFamily) -> u32 {
     const PORT: u32 = 13;
     [PORT, kind.data_type(), PORT].iter().fold(kind.data_type(), |all, part| all << 6 | part)
 }
 
 /// Returns the name of the map from VIPs with incomplete connection lists to the previous holder's
 /// MAC address.
-fn settling(kind: Kind) -> String {
+fn settling(kind: IpFamily) -> String {
     format!("settling{}", kind.version())
 }
 
 /// Returns the name of the set of local connections that could be mistaken for relayed ones.
-fn own_set(kind: Kind) -> String {
+fn own_set(kind: IpFamily) -> String {
     format!("own{}", kind.version())
 }
 
 /// Returns the name of the map from relayed connections to the MAC address of their node.
-fn others(kind: Kind) -> String {
+fn others(kind: IpFamily) -> String {
     format!("others{}", kind.version())
 }
 
@@ -373,21 +386,21 @@ mod tests {
     }
 
     #[test]
-    fn who_names_a_connection_first_is_believed() {
-        let place = |last| Place { ip: "10.0.0.9".parse().unwrap(), mac: [2, 0, 0, 0, 0, last] };
+    fn first_node_to_list_a_connection_keeps_it() {
+        let place = |last| VipLocation { ip: "10.0.0.9".parse().unwrap(), mac: [2, 0, 0, 0, 0, last] };
         let [own, first, second] = ["10.1.0.1:1", "10.1.0.1:2", "10.1.0.1:3"].map(connection);
         let mut relay = Relay::new("test".to_owned());
         relay.begin(&[], &[place(1)], Vec::new());
-        assert_eq!(relay.name(&[first]).len(), 1);
+        assert_eq!(relay.add_connections(&[first]).len(), 1);
         relay.settle();
         relay.begin(&[], &[place(2)], vec![own]);
-        relay.name(&[own, first, second]);
+        relay.add_connections(&[own, first, second]);
         relay.settle();
-        let known = |connection| relay.others.get(&connection).map(|mac| mac[5]);
+        let known = |connection| relay.relayed.get(&connection).map(|mac| mac[5]);
         assert_eq!([own, first, second].map(known), [None, Some(1), Some(2)]);
         relay.end(&[place(1)]);
-        assert_eq!((relay.others.len(), relay.is_there), (1, true));
+        assert_eq!((relay.relayed.len(), relay.installed), (1, true));
         relay.end(&[place(2)]);
-        assert!(!relay.is_there);
+        assert!(!relay.installed);
     }
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::frames::{ARP, IPV6, announcements, claim};
-use super::{GuardKind, Kernel, Linux, Placed};
+use super::{GuardKind, InterfaceAddress, Kernel, Linux};
 use lb_harness::{debian, skip};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 7);
 const IP6: &str = "fd00::9";
 /// Time to wait for a frame; longer than any response takes.
-const A_WHILE: Duration = Duration::from_millis(100);
+const FRAME_WAIT: Duration = Duration::from_millis(100);
 
 fn sh(command: &str) {
     let status = Command::new("sh").args(["-ec", command]).status().unwrap();
@@ -61,11 +61,11 @@ impl Far {
         Self { socket, index }
     }
 
-    /// Returns whether a frame matching `is` arrives within `A_WHILE`.
-    fn hears(&self, is: impl Fn(&[u8]) -> bool) -> bool {
+    /// Returns whether a frame matching `is` arrives within `FRAME_WAIT`.
+    fn receives(&self, is: impl Fn(&[u8]) -> bool) -> bool {
         let begun = Instant::now();
         let mut frame = [0; 128];
-        while begun.elapsed() < A_WHILE {
+        while begun.elapsed() < FRAME_WAIT {
             match recv(self.socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
                 Ok(length) if is(&frame[..length]) => return true,
                 Ok(_) => {}
@@ -80,61 +80,61 @@ impl Far {
     }
 
     /// Sends an ARP probe for the VIP and returns whether it is answered.
-    fn finds(&self) -> bool {
+    fn probe_is_answered(&self) -> bool {
         self.drain();
         let mut question = announcements([2, 0, 0, 0, 0, 1], IP.into()).remove(0).1;
         question[28..32].fill(0); // sender 0.0.0.0, as in an ARP probe
         let to = crate::sys::link_address(self.index, ARP).unwrap();
         sendto(self.socket.as_raw_fd(), &question, &to, MsgFlags::empty()).unwrap();
-        self.hears(|frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
+        self.receives(|frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
     }
 
     /// Announces the VIPs and returns whether the announcement arrives.
-    fn is_told(&self, linux: &mut Linux) -> bool {
+    fn announcement_arrives(&self, linux: &mut Linux) -> bool {
         self.drain();
         (0..linux.frames()).for_each(|frame| linux.announce(frame));
-        self.hears(|frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
+        self.receives(|frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
     }
 }
 
 fn opened() -> Linux {
-    let on = |ip: IpAddr, prefix| Placed { ip, prefix, interface: "near".into() };
+    let on = |ip: IpAddr, prefix| InterfaceAddress { ip, prefix, interface: "near".into() };
     let addresses = vec![on(IP.into(), 32), on(IP6.parse().unwrap(), 128)];
     Linux::open("edge", addresses, GuardKind::Kernel).unwrap()
 }
 
 #[test]
-fn nothing_comes_from_or_to_an_address_but_under_a_lease() {
+fn guard_blocks_vip_traffic_without_a_lease() {
     in_a_namespace(|| {
         let (mut linux, far, far6) = (opened(), Far::new(ARP), Far::new(IPV6));
         linux.build().unwrap();
         linux.add().unwrap();
         assert!(linux.carrier() && linux.frames() == 3);
-        assert!(!far.finds() && !far.is_told(&mut linux));
+        assert!(!far.probe_is_answered() && !far.announcement_arrives(&mut linux));
         let is_advertisement = |frame: &[u8]| frame.get(54) == Some(&136);
         far6.drain();
         linux.announce(2);
-        assert!(!far6.hears(is_advertisement));
+        assert!(!far6.receives(is_advertisement));
 
         linux.open(Duration::from_secs(60)).unwrap();
-        assert!(far.finds() && far.is_told(&mut linux));
+        assert!(far.probe_is_answered() && far.announcement_arrives(&mut linux));
         linux.announce(2);
-        assert!(far6.hears(is_advertisement));
+        assert!(far6.receives(is_advertisement));
         // Opening the guard again replaces the remaining time.
         linux.open(Duration::from_millis(100)).unwrap();
         sleep(Duration::from_millis(150));
-        assert!(!far.finds() && !far.is_told(&mut linux));
+        assert!(!far.probe_is_answered() && !far.announcement_arrives(&mut linux));
 
         linux.open(Duration::from_secs(60)).unwrap();
         linux.close();
-        assert!(!far.finds());
+        assert!(!far.probe_is_answered());
         assert!(linux.remove() && linux.remove());
         linux.demolish();
     });
 }
 
 #[test]
-fn claims_of_others_are_heard_of_either_family() {
+fn address_conflicts_are_detected_for_ipv4_and_ipv6() {
     in_a_namespace(|| {
         let mut linux = opened();
         let ip6: IpAddr = IP6.parse().unwrap();
@@ -144,35 +144,35 @@ fn claims_of_others_are_heard_of_either_family() {
                 let to = crate::sys::link_address(far.index, protocol).unwrap();
                 sendto(far.socket.as_raw_fd(), &frame, &to, MsgFlags::empty()).unwrap();
             }
-            sleep(A_WHILE);
+            sleep(FRAME_WAIT);
             assert_eq!(linux.told().claims, claims, "{ip}");
         }
         // Other IPv6 traffic does not reach the conflict detection socket.
         sh(
             "ip -6 addr add fd00::1/64 dev near nodad; ping -6 -c 1 -W 1 -I near ff02::1 >/dev/null 2>&1 || true",
         );
-        let [_, advertisements] = &linux.interfaces[0].ears[..] else { panic!("not two") };
+        let [_, advertisements] = &linux.interfaces[0].conflict_sockets[..] else { panic!("not two") };
         assert!(recv(advertisements.as_raw_fd(), &mut [0; 128], MsgFlags::empty()).is_err());
     });
 }
 
 #[test]
-fn what_others_do_is_told_and_what_it_does_itself_is_not() {
+fn only_external_changes_are_reported() {
     in_a_namespace(|| {
         let mut linux = opened();
         linux.build().unwrap();
         linux.open(Duration::from_millis(20)).unwrap();
         linux.add().unwrap();
         sleep(Duration::from_millis(60));
-        assert_eq!(linux.told(), super::Told::default());
+        assert_eq!(linux.told(), super::KernelEvents::default());
         sh("ip addr del 10.9.8.7/32 dev near");
-        let told = linux.told();
-        assert!(told.address_lost && !told.guard_lost, "{told:?}");
+        let events = linux.told();
+        assert!(events.address_lost && !events.guard_lost, "{events:?}");
         sh("ip link set far down");
-        let told = linux.told();
-        assert!(told.link && !told.link_up && !linux.carrier(), "{told:?}");
+        let events = linux.told();
+        assert!(events.link && !events.link_up && !linux.carrier(), "{events:?}");
         sh("ip link set far up");
-        sleep(A_WHILE);
+        sleep(FRAME_WAIT);
         assert!(linux.told().link_up && linux.carrier());
         for change in ["flush ruleset", "delete element netdev lb_edge addresses4 { 10.9.8.7 }"] {
             linux.build().unwrap();

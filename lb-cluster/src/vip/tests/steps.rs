@@ -1,6 +1,6 @@
 //! Unit tests that drive the VIP state machine step by step.
 
-use crate::vip::{Action, Announcer, Holder, Lease, Moment, Reason, Sight};
+use crate::vip::{Action, Announcer, Holder, Inputs, Lease, Moment, Reason};
 use std::time::Duration;
 
 const fn ms(ms: u64) -> Moment {
@@ -12,8 +12,8 @@ fn holder() -> Holder {
     Holder::new(Lease::new(ms(300)), ms(0))
 }
 
-fn leader(now: u64, acked: u64) -> Sight {
-    Sight {
+fn leader(now: u64, acked: u64) -> Inputs {
+    Inputs {
         now: ms(now),
         leads: Some(4),
         acked: Some(ms(acked)),
@@ -34,32 +34,32 @@ fn holding() -> Holder {
 }
 
 #[test]
-fn the_lease_leaves_room_for_clocks_and_lateness() {
+fn lease_allows_for_clock_drift_and_guard_delay() {
     assert_eq!(Lease::new(ms(300)).length(), ms(225));
     assert_eq!(Lease::new(ms(1000)).length(), ms(785));
 }
 
 #[test]
-fn who_leads_without_a_majority_a_settled_term_or_fitness_holds_nothing() {
+fn vips_need_leadership_quorum_and_health() {
     let all = leader(1000, 990);
-    for sight in [
-        Sight { leads: None, ..all },
-        Sight { acked: None, ..all },
-        Sight { acked: Some(ms(770)), ..all },
-        Sight { fit: false, ..all },
+    for inputs in [
+        Inputs { leads: None, ..all },
+        Inputs { acked: None, ..all },
+        Inputs { acked: Some(ms(770)), ..all },
+        Inputs { fit: false, ..all },
     ] {
-        assert_eq!(holder().step(&sight), [], "{sight:?}");
+        assert_eq!(holder().step(&inputs), [], "{inputs:?}");
     }
 }
 
 #[test]
-fn a_guard_that_is_missing_is_built_before_it_is_opened() {
-    let sight = Sight { guarded: false, ..leader(1000, 990) };
-    assert_eq!(holder().step(&sight)[..2], [Action::Rebuild, Action::Guard(ms(1215))]);
+fn missing_guard_is_built_before_opening() {
+    let inputs = Inputs { guarded: false, ..leader(1000, 990) };
+    assert_eq!(holder().step(&inputs)[..2], [Action::Rebuild, Action::Guard(ms(1215))]);
 }
 
 #[test]
-fn a_guard_is_prolonged_by_what_a_majority_answered_and_nothing_else() {
+fn guard_is_renewed_only_by_quorum_acks() {
     let mut holder = holding();
     assert_eq!(holder.step(&leader(1010, 990)), []);
     assert_eq!(holder.step(&leader(1040, 1030)), [Action::Guard(ms(1255))]);
@@ -67,46 +67,46 @@ fn a_guard_is_prolonged_by_what_a_majority_answered_and_nothing_else() {
 }
 
 #[test]
-fn what_ends_a_tenure_closes_the_guard_before_the_address_goes() {
-    let over = |sight: Sight, reason| {
+fn release_closes_the_guard_before_removing_vips() {
+    let over = |inputs: Inputs, reason| {
         let released = [Action::Close, Action::Remove, Action::Released(4, reason)];
-        assert_eq!(holding().step(&sight)[..3], released, "{sight:?}");
+        assert_eq!(holding().step(&inputs)[..3], released, "{inputs:?}");
     };
     over(leader(1215, 990), Reason::Lapsed);
-    over(Sight { leads: None, ..leader(1020, 1010) }, Reason::Lapsed);
-    over(Sight { leads: Some(5), ..leader(1020, 1010) }, Reason::Lapsed);
-    over(Sight { guarded: false, ..leader(1020, 1010) }, Reason::Unguarded);
-    over(Sight { leaving: true, ..leader(1020, 1010) }, Reason::Leaving);
+    over(Inputs { leads: None, ..leader(1020, 1010) }, Reason::Lapsed);
+    over(Inputs { leads: Some(5), ..leader(1020, 1010) }, Reason::Lapsed);
+    over(Inputs { guarded: false, ..leader(1020, 1010) }, Reason::Unguarded);
+    over(Inputs { leaving: true, ..leader(1020, 1010) }, Reason::Leaving);
 }
 
 #[test]
-fn who_gave_away_takes_nothing_back_in_the_same_term() {
+fn vips_are_not_reacquired_in_the_term_of_a_handover() {
     let mut holder = holding();
-    let leaving = Sight { leaving: true, ..leader(1020, 1010) };
+    let leaving = Inputs { leaving: true, ..leader(1020, 1010) };
     assert_eq!(holder.step(&leaving).last(), Some(&Action::Transfer));
     assert_eq!(holder.step(&leaving), []);
     assert_eq!(holder.step(&leader(1040, 1030)), []);
-    let again = Sight { leads: Some(6), ..leader(1060, 1050) };
+    let again = Inputs { leads: Some(6), ..leader(1060, 1050) };
     assert_eq!(holder.step(&again).last(), Some(&Action::Acquired(6)));
 }
 
 #[test]
-fn a_leader_that_leaves_and_holds_nothing_hands_over_once() {
+fn leaving_leader_without_vips_transfers_once() {
     let mut holder = holder();
-    let sight = Sight { leaving: true, ..leader(1000, 990) };
-    assert_eq!(holder.step(&sight), [Action::Transfer]);
-    assert_eq!(holder.step(&sight), []);
+    let inputs = Inputs { leaving: true, ..leader(1000, 990) };
+    assert_eq!(holder.step(&inputs), [Action::Transfer]);
+    assert_eq!(holder.step(&inputs), []);
 }
 
 #[test]
-fn a_guard_that_is_lost_again_and_again_is_trusted_ever_later() {
+fn repeated_guard_loss_backs_off_exponentially() {
     let mut holder = holder();
     let mut taken = Vec::new();
     for now in (1000..40_000).step_by(10) {
         // Simulate a guard that is lost as soon as it opens.
         let guarded = holder.held_until().is_none();
-        let sight = Sight { guarded, other_fit: false, ..leader(now, now - 5) };
-        if let Some(Action::Acquired(_)) = holder.step(&sight).last() {
+        let inputs = Inputs { guarded, other_fit: false, ..leader(now, now - 5) };
+        if let Some(Action::Acquired(_)) = holder.step(&inputs).last() {
             taken.push(now);
         }
     }
@@ -116,9 +116,9 @@ fn a_guard_that_is_lost_again_and_again_is_trusted_ever_later() {
     // The backoff resets after a stable period.
     let mut last = None;
     for now in (50_000..62_000).step_by(10) {
-        let sight = Sight { guarded: now != 61_000, ..leader(now, now - 5) };
+        let inputs = Inputs { guarded: now != 61_000, ..leader(now, now - 5) };
         last = holder
-            .step(&sight)
+            .step(&inputs)
             .last()
             .copied()
             .filter(|action| matches!(action, Action::Acquired(_)))
@@ -129,9 +129,9 @@ fn a_guard_that_is_lost_again_and_again_is_trusted_ever_later() {
 }
 
 #[test]
-fn a_guard_that_is_lost_again_has_another_node_hold() {
+fn second_guard_loss_transfers_leadership() {
     let mut holder = holding();
-    let lost = |now| Sight { guarded: false, ..leader(now, now - 5) };
+    let lost = |now| Inputs { guarded: false, ..leader(now, now - 5) };
     assert_eq!(holder.step(&lost(1010)).last(), Some(&Action::Released(4, Reason::Unguarded)));
     assert_eq!(holder.step(&leader(1020, 1015)).last(), Some(&Action::Acquired(4)));
     assert_eq!(holder.step(&lost(1030)).last(), Some(&Action::Released(4, Reason::Unguarded)));
@@ -139,20 +139,20 @@ fn a_guard_that_is_lost_again_has_another_node_hold() {
 }
 
 #[test]
-fn a_successor_waits_for_guards_that_end_late() {
+fn successor_waits_for_a_late_guard() {
     let mut holder = Holder::new(Lease::new(ms(300)), ms(1750));
     let mut taken = (1000..5000).filter(|now| !holder.step(&leader(*now, now - 5)).is_empty());
     assert_eq!(taken.next(), Some(2750));
 }
 
 #[test]
-fn an_unfit_node_waits_and_gives_away_only_to_a_fit_one() {
+fn unhealthy_holder_hands_over_only_to_a_healthy_node() {
     for (other_fit, reason) in [(true, Some(Reason::Unfit)), (false, None)] {
         let mut holder = holding();
         let mut released = None;
         for now in (1010..1400).step_by(10) {
-            let sight = Sight { fit: false, other_fit, ..leader(now, now - 5) };
-            for action in holder.step(&sight) {
+            let inputs = Inputs { fit: false, other_fit, ..leader(now, now - 5) };
+            for action in holder.step(&inputs) {
                 if let Action::Released(_, reason) = action {
                     assert!(now >= 1310);
                     released = Some(reason);
@@ -164,17 +164,17 @@ fn an_unfit_node_waits_and_gives_away_only_to_a_fit_one() {
 }
 
 #[test]
-fn a_leader_that_could_never_serve_does_not_keep_others_from_it() {
+fn unhealthy_leader_without_vips_transfers_leadership() {
     let mut holder = holder();
-    let unfit = |now| Sight { fit: false, ..leader(now, now - 5) };
+    let unfit = |now| Inputs { fit: false, ..leader(now, now - 5) };
     assert_eq!(holder.step(&unfit(1000)), []);
-    assert_eq!(holder.step(&Sight { other_fit: false, ..unfit(1300) }), []);
+    assert_eq!(holder.step(&Inputs { other_fit: false, ..unfit(1300) }), []);
     assert_eq!(holder.step(&unfit(1300)), [Action::Transfer]);
     assert_eq!(holder.step(&unfit(1301)), []);
 }
 
 #[test]
-fn announcements_come_in_a_burst_and_then_ever_more_seldom() {
+fn announcements_burst_then_back_off() {
     let mut announcer = Announcer::default();
     let sent: Vec<u64> = (0..100_000).step_by(10).filter(|now| announcer.due(ms(*now))).collect();
     assert_eq!(sent[..9], [0, 50, 100, 150, 200, 250, 750, 1750, 3750]);

@@ -3,55 +3,55 @@
 //! Clones are cheap and share structure with the original, so requests can read one version while
 //! the next is built.
 
-mod expressions;
-mod held;
+mod bucket;
+mod exact;
+mod literals;
 mod networks;
 mod numbers;
-mod parts;
-mod pieces;
-mod plain;
+mod regexes;
+mod simple_regex;
+mod substrings;
 mod trie;
-mod whole;
 
 use super::pattern::Pattern;
 use crate::sample::{Sample, Type};
-use expressions::Expressions;
+use bucket::Bucket;
+use exact::ExactIndex;
 use haproxy_cfg_parser::raw;
-use held::Held;
 use networks::Networks;
 use numbers::Numbers;
-use parts::{Parts, Where};
+use regexes::RegexIndex;
 use std::borrow::Cow;
 use std::sync::Arc;
-use whole::Whole;
+use substrings::{Anchor, SubstringIndex};
 
 /// Entries indexed by pattern. Each entry has an ID, which defines their order.
 #[derive(Clone, Debug)]
-pub struct Index<T>(Keys<T>);
+pub struct Index<T>(IndexKind<T>);
 
 #[derive(Clone, Debug)]
-enum Keys<T> {
-    Whole(Whole<T>),
-    Parts(Parts<T>),
+enum IndexKind<T> {
+    Exact(ExactIndex<T>),
+    Substring(SubstringIndex<T>),
     Networks(Networks<T>),
     Numbers(Numbers<T>),
-    Expressions(Expressions<T>),
+    Regex(RegexIndex<T>),
 }
 
 impl<T: Clone> Index<T> {
     /// Creates an empty index, or returns `None` if the match method cannot be indexed.
     pub(super) fn new(matcher: &str, ignore_case: bool) -> Option<Self> {
-        let parts = |place| Keys::Parts(Parts::new(place, ignore_case));
+        let parts = |place| IndexKind::Substring(SubstringIndex::new(place, ignore_case));
         Some(Self(match matcher {
-            "str" => Keys::Whole(Whole::new(ignore_case)),
-            "beg" => parts(Where::Beginning),
-            "end" => parts(Where::End),
-            "sub" => parts(Where::Anywhere),
-            "dir" => parts(Where::Between(b"/?")),
-            "dom" => parts(Where::Between(b"/?.:")),
-            "ip" => Keys::Networks(Networks::default()),
-            "int" => Keys::Numbers(Numbers::default()),
-            "reg" | "regm" => Keys::Expressions(Expressions::new(ignore_case)),
+            "str" => IndexKind::Exact(ExactIndex::new(ignore_case)),
+            "beg" => parts(Anchor::Beginning),
+            "end" => parts(Anchor::End),
+            "sub" => parts(Anchor::Anywhere),
+            "dir" => parts(Anchor::Between(b"/?")),
+            "dom" => parts(Anchor::Between(b"/?.:")),
+            "ip" => IndexKind::Networks(Networks::default()),
+            "int" => IndexKind::Numbers(Numbers::default()),
+            "reg" | "regm" => IndexKind::Regex(RegexIndex::new(ignore_case)),
             _ => return None,
         }))
     }
@@ -60,25 +60,25 @@ impl<T: Clone> Index<T> {
     ///
     /// # Errors
     /// Fails if the text is not a valid pattern.
-    pub(super) fn put(&mut self, text: &Arc<str>, at: u64, value: T) -> Result<(), String> {
+    pub(super) fn put(&mut self, text: &Arc<str>, id: u64, value: T) -> Result<(), String> {
         match &mut self.0 {
-            Keys::Whole(keys) => keys.put(&bytes(text), at, value),
-            Keys::Parts(keys) => keys.put(&raw::bytes(text), at, value),
-            Keys::Networks(keys) => return keys.put(text, at, value),
-            Keys::Numbers(keys) => return keys.put(text, at, value),
-            Keys::Expressions(keys) => return keys.put(text, at, value),
+            IndexKind::Exact(keys) => keys.put(&bytes(text), id, value),
+            IndexKind::Substring(keys) => keys.put(&raw::bytes(text), id, value),
+            IndexKind::Networks(keys) => return keys.put(text, id, value),
+            IndexKind::Numbers(keys) => return keys.put(text, id, value),
+            IndexKind::Regex(keys) => return keys.put(text, id, value),
         }
         Ok(())
     }
 
     /// Removes the entry with this pattern and ID.
-    pub(super) fn remove(&mut self, text: &Arc<str>, at: u64) {
+    pub(super) fn remove(&mut self, text: &Arc<str>, id: u64) {
         match &mut self.0 {
-            Keys::Whole(keys) => keys.remove(&bytes(text), at),
-            Keys::Parts(keys) => keys.remove(&raw::bytes(text), at),
-            Keys::Networks(keys) => keys.remove(text, at),
-            Keys::Numbers(keys) => keys.remove(text, at),
-            Keys::Expressions(keys) => keys.remove(text, at),
+            IndexKind::Exact(keys) => keys.remove(&bytes(text), id),
+            IndexKind::Substring(keys) => keys.remove(&raw::bytes(text), id),
+            IndexKind::Networks(keys) => keys.remove(text, id),
+            IndexKind::Numbers(keys) => keys.remove(text, id),
+            IndexKind::Regex(keys) => keys.remove(text, id),
         }
     }
 
@@ -87,11 +87,11 @@ impl<T: Clone> Index<T> {
     #[inline]
     pub(super) fn find(&self, sample: &Sample<'_>) -> Option<(u64, &T)> {
         match &self.0 {
-            Keys::Whole(keys) => keys.find(&text(sample)?),
-            Keys::Parts(keys) => keys.find(&text(sample)?),
-            Keys::Networks(keys) => keys.find(sample.to_ip()?),
-            Keys::Numbers(keys) => keys.find(sample.to_int()?),
-            Keys::Expressions(keys) => {
+            IndexKind::Exact(keys) => keys.find(&text(sample)?),
+            IndexKind::Substring(keys) => keys.find(&text(sample)?),
+            IndexKind::Networks(keys) => keys.find(sample.to_ip()?),
+            IndexKind::Numbers(keys) => keys.find(sample.to_int()?),
+            IndexKind::Regex(keys) => {
                 let text = text(sample)?;
                 keys.find(&text, |pattern, value| pattern.is_match(&text).then_some(value))
             }
@@ -100,28 +100,28 @@ impl<T: Clone> Index<T> {
 
     /// Calls the callback with the ID of every matching entry. Does nothing for regex and integer
     /// indexes.
-    pub(super) fn each(&self, sample: &Sample<'_>, see: &mut dyn FnMut(u64)) {
-        let mut all = |held: &Held<T>| {
-            held.iter().for_each(|(at, _)| see(at));
+    pub(super) fn for_each_match(&self, sample: &Sample<'_>, visit: &mut dyn FnMut(u64)) {
+        let mut all = |bucket: &Bucket<T>| {
+            bucket.iter().for_each(|(id, _)| visit(id));
             false
         };
         match &self.0 {
-            Keys::Whole(keys) => {
-                if let Some(held) = text(sample).as_deref().and_then(|text| keys.entries(text)) {
-                    all(held);
+            IndexKind::Exact(keys) => {
+                if let Some(bucket) = text(sample).as_deref().and_then(|text| keys.entries(text)) {
+                    all(bucket);
                 }
             }
-            Keys::Parts(keys) => {
+            IndexKind::Substring(keys) => {
                 if let Some(text) = text(sample) {
-                    keys.each(&text, &mut all);
+                    keys.for_each_match(&text, &mut all);
                 }
             }
-            Keys::Networks(keys) => {
+            IndexKind::Networks(keys) => {
                 if let Some(address) = sample.to_ip() {
-                    keys.each(address, see);
+                    keys.for_each_match(address, visit);
                 }
             }
-            Keys::Numbers(_) | Keys::Expressions(_) => {}
+            IndexKind::Numbers(_) | IndexKind::Regex(_) => {}
         }
     }
 
@@ -131,7 +131,7 @@ impl<T: Clone> Index<T> {
         sample: &Sample<'_>,
         compose: impl Fn(&Pattern, &[u8], &T) -> Option<Vec<u8>>,
     ) -> Option<Vec<u8>> {
-        let Keys::Expressions(keys) = &self.0 else { return None };
+        let IndexKind::Regex(keys) = &self.0 else { return None };
         let text = text(sample)?;
         keys.find(&text, |pattern, value| compose(pattern, &text, value)).map(|(_, composed)| composed)
     }
@@ -140,7 +140,7 @@ impl<T: Clone> Index<T> {
     #[inline]
     pub(super) fn matches(&self, sample: &Sample<'_>) -> bool {
         match &self.0 {
-            Keys::Parts(keys) => text(sample).is_some_and(|text| keys.any(&text)),
+            IndexKind::Substring(keys) => text(sample).is_some_and(|text| keys.any(&text)),
             _ => self.find(sample).is_some(),
         }
     }

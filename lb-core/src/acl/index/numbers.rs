@@ -1,13 +1,13 @@
 //! Index of integers and integer ranges, in which the first match in list order wins.
 
-use super::held::Held;
+use super::bucket::Bucket;
 use crate::acl::ranges::{Ranges, parse_ranges};
 use imbl::OrdMap;
 use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub(super) struct Numbers<T> {
-    single: OrdMap<i64, Held<T>>,
+    single: OrdMap<i64, Bucket<T>>,
     /// Range patterns by entry ID.
     ranges: OrdMap<u64, (Arc<Ranges<i64>>, T)>,
 }
@@ -23,28 +23,28 @@ impl<T: Clone> Numbers<T> {
     ///
     /// # Errors
     /// Fails if the text is neither an integer nor a range.
-    pub(super) fn put(&mut self, text: &str, at: u64, value: T) -> Result<(), String> {
+    pub(super) fn put(&mut self, text: &str, id: u64, value: T) -> Result<(), String> {
         match text.parse() {
-            Ok(number) => self.single.entry(number).or_default().put(at, value),
-            Err(_) => drop(self.ranges.insert(at, (Arc::new(parse_ranges(&[text])?), value))),
+            Ok(number) => self.single.entry(number).or_default().put(id, value),
+            Err(_) => drop(self.ranges.insert(id, (Arc::new(parse_ranges(&[text])?), value))),
         }
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, text: &str, at: u64) {
-        let Ok(number) = text.parse::<i64>() else { return drop(self.ranges.remove(&at)) };
-        if let Some(held) = self.single.get_mut(&number) {
-            held.remove(at);
-            if held.is_empty() {
+    pub(super) fn remove(&mut self, text: &str, id: u64) {
+        let Ok(number) = text.parse::<i64>() else { return drop(self.ranges.remove(&id)) };
+        if let Some(bucket) = self.single.get_mut(&number) {
+            bucket.remove(id);
+            if bucket.is_empty() {
                 self.single.remove(&number);
             }
         }
     }
 
     pub(super) fn find(&self, number: i64) -> Option<(u64, &T)> {
-        let single = self.single.get(&number).and_then(Held::first);
+        let single = self.single.get(&number).and_then(Bucket::first);
         let ranges = self.ranges.iter().find(|(_, (ranges, _))| ranges.contains(number));
-        let ranges = ranges.map(|(at, (_, value))| (*at, value));
-        single.into_iter().chain(ranges).min_by_key(|(at, _)| *at)
+        let ranges = ranges.map(|(id, (_, value))| (*id, value));
+        single.into_iter().chain(ranges).min_by_key(|(id, _)| *id)
     }
 }

@@ -1,12 +1,12 @@
 //! Applies runtime changes to the plan.
 
 use super::clear::{clear, clear_server};
-use super::{Aim, Change, PatternEdit, find, find_list};
+use super::{Change, CheckTarget, PatternEdit, find, find_list};
 use crate::acl::Versions;
 use crate::admin::authority::Applied;
-use crate::check::{Method, Watch, agent_script};
+use crate::check::{CheckSpec, Method, agent_script};
 use crate::compile::{self, Plan};
-use crate::permit::Entrance;
+use crate::lease::FrontendState;
 use crate::process;
 use crate::proxy::{Backend, Frontend};
 use crate::sample::VarKey;
@@ -56,7 +56,7 @@ impl Change {
             Self::Address { backend, server, ip, port } => {
                 let backend = super::backend(plan, backend)?;
                 let server = find(plan, &backend.name, server)?;
-                move_to(&backend, &server, *ip, *port)?;
+                set_server_address(&backend, &server, *ip, *port)?;
             }
             Self::AddBackend { backend, defaults, http, guid } => {
                 let mode = http.map(|http| if http { Mode::Http } else { Mode::Tcp });
@@ -78,14 +78,14 @@ impl Change {
             Self::Frontend { frontend, entrance } => {
                 let frontend = plan.frontends.iter().find(|known| known.name == *frontend);
                 let frontend = frontend.ok_or("No such frontend.")?;
-                turn(plan, frontend, *entrance);
+                set_frontend_state(plan, frontend, *entrance);
             }
             Self::Publish { backend, published } => {
                 super::backend(plan, backend)?.published.store(*published, Ordering::Relaxed);
             }
             Self::Aim { backend, server, agent, aim } => {
                 let uid = find(plan, backend, server)?.uid;
-                aim.take(&*super::backend(plan, backend)?, uid, *agent);
+                aim.apply(&*super::backend(plan, backend)?, uid, *agent);
                 plan.revised.send_replace(());
             }
             Self::Agent { backend, server, up } => {
@@ -103,8 +103,8 @@ impl Change {
                 let section = found.config.resolve.resolvers.as_ref();
                 let section = section
                     .and_then(|section| plan.resolvers.iter().find(|known| known.config.name == *section));
-                let asked = section.is_some_and(|section| section.rename(backend.clone(), &found, name));
-                if !asked {
+                let renamed = section.is_some_and(|section| section.rename(backend.clone(), &found, name));
+                if !renamed {
                     return Err(
                         "set server <b>/<s> fqdn failed because no resolution is configured.".to_owned()
                     );
@@ -127,7 +127,8 @@ impl Change {
 }
 
 /// Error returned when another session prepared the same map or ACL version concurrently.
-pub const TAKEN: &str = "This version has been prepared by another session meanwhile, repeat the command.";
+pub const VERSION_CONFLICT: &str =
+    "This version has been prepared by another session meanwhile, repeat the command.";
 
 impl PatternEdit {
     pub(super) fn apply(&self, versions: &mut Versions, kind: &str) -> Applied {
@@ -141,7 +142,7 @@ impl PatternEdit {
                 versions.clear(*version);
                 Ok(())
             }
-            Self::Prepare { version } if *version <= versions.next() => Err(TAKEN.into()),
+            Self::Prepare { version } if *version <= versions.next() => Err(VERSION_CONFLICT.into()),
             Self::Prepare { version } => {
                 versions.prepare(*version);
                 Ok(())
@@ -153,13 +154,13 @@ impl PatternEdit {
     }
 }
 
-impl Aim {
-    fn take(&self, backend: &Backend, uid: usize, agent: bool) {
-        let aimed = |watch: &Arc<Watch>| {
+impl CheckTarget {
+    fn apply(&self, backend: &Backend, uid: usize, agent: bool) {
+        let aimed = |watch: &Arc<CheckSpec>| {
             if watch.server.uid != uid || watch.agent != agent {
                 return Arc::clone(watch);
             }
-            let mut watch = Watch::clone(watch);
+            let mut watch = CheckSpec::clone(watch);
             if let Some(ip) = self.ip {
                 watch.address = Some(ServerAddress::Inet(SocketAddr::new(ip, 0)));
             }
@@ -174,34 +175,39 @@ impl Aim {
 }
 
 /// Resumes, pauses or stops a frontend and logs the transition.
-fn turn(plan: &Plan, frontend: &Frontend, entrance: Entrance) {
+fn set_frontend_state(plan: &Plan, frontend: &Frontend, entrance: FrontendState) {
     if frontend.gate.get() == entrance {
         return;
     }
     frontend.gate.set(entrance);
-    plan.entrances.send_replace(());
+    plan.frontend_changes.send_replace(());
     let name = &frontend.name;
     let text = match entrance {
-        Entrance::Open => format!("Resumed frontend {name}."),
-        Entrance::Paused => format!("Paused frontend {name}."),
-        Entrance::Shut => {
+        FrontendState::Open => format!("Resumed frontend {name}."),
+        FrontendState::Paused => format!("Paused frontend {name}."),
+        FrontendState::Shut => {
             let front = frontend.stats.counters.sum(|counters| counters.conn_tot.get());
             let back = plan.backends.find(name);
             let back = back.map_or(0, |back| back.stats.counters.sum(|counters| counters.sess_tot.get()));
             format!("Proxy {name} stopped (cumulated conns: FE: {front}, BE: {back}).")
         }
     };
-    process::tell(Severity::Warning, &text);
+    process::report(Severity::Warning, &text);
 }
 
 /// Changes a server's address and clears any maintenance caused by failed resolution.
-fn move_to(backend: &Backend, server: &Arc<Server>, ip: Option<IpAddr>, port: Option<u16>) -> Applied {
+fn set_server_address(
+    backend: &Backend,
+    server: &Arc<Server>,
+    ip: Option<IpAddr>,
+    port: Option<u16>,
+) -> Applied {
     let before = server.address();
     let Some(to) = ip.or(before.ip()) else { return Err("The server has no address yet.".into()) };
     let address = SocketAddr::new(to, port.unwrap_or(before.port()));
     server.set_address(ServerAddress::Inet(address));
     if server.set_admin(0, admin::RESOLUTION_MAINT) {
-        report::resolves(backend, server);
+        report::resolves_again(backend, server);
     }
     Ok(())
 }

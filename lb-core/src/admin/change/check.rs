@@ -3,7 +3,7 @@
 use super::{Change, PatternEdit, find, find_list};
 use crate::acl::Versions;
 use crate::admin::authority::Applied;
-use crate::compile::{self, Obstacle, Plan};
+use crate::compile::{self, DeleteBlocker, Plan};
 
 impl Change {
     /// Checks whether this node could apply the change, without modifying anything. The check is
@@ -18,7 +18,7 @@ impl Change {
             }
             Self::DeleteServer { backend, server } => {
                 let server = find(plan, backend, server)?;
-                compile::removable(plan, &server).map_err(Obstacle::why).map_err(str::to_owned)
+                compile::removable(plan, &server).map_err(DeleteBlocker::message).map_err(str::to_owned)
             }
             Self::Address { backend, server, ip: None, .. } => {
                 let known = find(plan, backend, server)?.address().ip();

@@ -1,19 +1,19 @@
 //! Runtime state changes as serialisable values. They refer to objects by name, so that a cluster
 //! can commit them before applying them.
 
-pub use apply::TAKEN;
+pub use apply::VERSION_CONFLICT;
 
 mod apply;
 mod check;
 mod clear;
 mod file;
-mod shared;
+mod replicated;
 
-pub use shared::{added_servers, pristine_lists, renumber_patterns, settle_patterns};
+pub use replicated::{added_servers, pristine_lists, renumber_patterns, settle_patterns};
 
 use crate::acl::Reference;
 use crate::compile::Plan;
-use crate::permit::Entrance;
+use crate::lease::FrontendState;
 use crate::proxy::Backend;
 use crate::sample::Sample;
 use crate::server::{Server, ServerState};
@@ -132,7 +132,7 @@ pub enum Change {
         /// The frontend name.
         frontend: String,
         /// Whether the frontend accepts new connections after the change.
-        entrance: Entrance,
+        entrance: FrontendState,
     },
     /// Publishes or unpublishes a backend.
     Publish {
@@ -150,7 +150,7 @@ pub enum Change {
         /// True for the agent check, false for the health check.
         agent: bool,
         /// The check settings to change.
-        aim: Aim,
+        aim: CheckTarget,
     },
     /// Forces a server up or down, as if its agent had reported that state.
     Agent {
@@ -254,7 +254,7 @@ impl From<&Value> for Sample<'static> {
 /// New destination and `agent-send` string of a check. `None` keeps the current setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)] // The fields mirror the `set server` keywords.
-pub struct Aim {
+pub struct CheckTarget {
     pub ip: Option<IpAddr>,
     pub port: Option<u16>,
     pub send: Option<String>,

@@ -33,10 +33,10 @@ fn add(call: &Call<'_>) -> Result<Outcome, String> {
         }
     }
     let change = Change::AddBackend { backend: name.to_owned(), defaults: defaults.to_owned(), http, guid };
-    Ok(Outcome::Said(change, "New backend registered.".into()))
+    Ok(Outcome::ChangeWithMessage(change, "New backend registered.".into()))
 }
 
 fn delete(call: &Call<'_>) -> Result<Outcome, String> {
     let backend = backend(call.plan, call.arg(0))?.name.clone();
-    Ok(Outcome::Said(Change::DeleteBackend { backend }, "Backend deleted.".into()))
+    Ok(Outcome::ChangeWithMessage(Change::DeleteBackend { backend }, "Backend deleted.".into()))
 }

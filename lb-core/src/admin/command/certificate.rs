@@ -12,67 +12,81 @@ macro_rules! row {
 }
 
 row!(
-    ABORT_AUTHORITIES,
+    ABORT_CA_FILE,
     ["abort", "ssl", "ca-file"],
     "abort ssl ca-file <cafile>",
     "abort a transaction for a CA file",
-    |call| named(call, "'abort ssl ca-file' expects a filename", |name| Edit::Abort(Kind::Authorities, name))
+    |call| edit_named_file(call, "'abort ssl ca-file' expects a filename", |name| Edit::Abort(
+        Kind::Authorities,
+        name
+    ))
 );
 row!(
     ABORT,
     ["abort", "ssl", "cert"],
     "abort ssl cert <certfile>",
     "abort a transaction for a certificate file",
-    |call| named(call, "'abort ssl cert' expects a filename", |name| Edit::Abort(Kind::Certificate, name))
+    |call| edit_named_file(call, "'abort ssl cert' expects a filename", |name| Edit::Abort(
+        Kind::Certificate,
+        name
+    ))
 );
 row!(
-    ABORT_REVOKED,
+    ABORT_CRL_FILE,
     ["abort", "ssl", "crl-file"],
     "abort ssl crl-file <crlfile>",
     "abort a transaction for a CRL file",
-    |call| named(call, "'abort ssl crl-file' expects a filename", |name| Edit::Abort(Kind::Revoked, name))
+    |call| edit_named_file(call, "'abort ssl crl-file' expects a filename", |name| Edit::Abort(
+        Kind::Revoked,
+        name
+    ))
 );
 row!(
-    ADD_AUTHORITIES,
+    ADD_CA_FILE,
     ["add", "ssl", "ca-file"],
     "add ssl ca-file <cafile> <payload>",
     "add a certificate into the CA file",
     |call| set(call, Kind::Authorities, true)
 );
 row!(
-    ENLIST,
+    ADD_CRT_LIST,
     ["add", "ssl", "crt-list"],
     "add ssl crt-list <list> <cert> [opts]*",
     "add to crt-list file <list> a line <cert> or a payload",
-    enlist
+    add_to_crt_list
 );
 row!(
-    COMMIT_AUTHORITIES,
+    COMMIT_CA_FILE,
     ["commit", "ssl", "ca-file"],
     "commit ssl ca-file <cafile>",
     "commit a CA file",
-    |call| named(call, "'commit ssl ca-file' expects a filename", |name| Edit::Commit(
+    |call| edit_named_file(call, "'commit ssl ca-file' expects a filename", |name| Edit::Commit(
         Kind::Authorities,
         name
     ))
 );
 row!(COMMIT, ["commit", "ssl", "cert"], "commit ssl cert <certfile>", "commit a certificate file", |call| {
-    named(call, "'commit ssl cert' expects a filename", |name| Edit::Commit(Kind::Certificate, name))
+    edit_named_file(call, "'commit ssl cert' expects a filename", |name| {
+        Edit::Commit(Kind::Certificate, name)
+    })
 });
 row!(
-    COMMIT_REVOKED,
+    COMMIT_CRL_FILE,
     ["commit", "ssl", "crl-file"],
     "commit ssl crl-file <crlfile>",
     "commit a CRL file",
     // HAProxy also prints `ca-file` in this `crl-file` error.
-    |call| named(call, "'commit ssl ca-file' expects a filename", |name| Edit::Commit(Kind::Revoked, name))
+    |call| edit_named_file(call, "'commit ssl ca-file' expects a filename", |name| Edit::Commit(
+        Kind::Revoked,
+        name
+    ))
 );
 row!(
-    DELETE_AUTHORITIES,
+    DELETE_CA_FILE,
     ["del", "ssl", "ca-file"],
     "del ssl ca-file <cafile>",
     "delete an unused CA file",
-    |call| named(call, "'del ssl ca-file' expects a CA file name", |name| Edit::Delete(
+    |call| edit_named_file(call, "'del ssl ca-file' expects a CA file name", |name| Edit::Delete(
         Kind::Authorities,
         name
     ))
@@ -82,23 +96,23 @@ row!(
     ["del", "ssl", "cert"],
     "del ssl cert <certfile>",
     "delete an unused certificate file",
-    |call| named(call, "'del ssl cert' expects a certificate name", |name| Edit::Delete(
+    |call| edit_named_file(call, "'del ssl cert' expects a certificate name", |name| Edit::Delete(
         Kind::Certificate,
         name
     ))
 );
 row!(
-    DELETE_REVOKED,
+    DELETE_CRL_FILE,
     ["del", "ssl", "crl-file"],
     "del ssl crl-file <crlfile>",
     "delete an unused CRL file",
-    |call| named(call, "'del ssl crl-file' expects a CRL file name", |name| Edit::Delete(
+    |call| edit_named_file(call, "'del ssl crl-file' expects a CRL file name", |name| Edit::Delete(
         Kind::Revoked,
         name
     ))
 );
 row!(
-    STRIKE,
+    DELETE_CRT_LIST,
     ["del", "ssl", "crt-list"],
     "del ssl crt-list <list> <cert[:line]>",
     "delete a line <cert> from crt-list file <list>",
@@ -118,28 +132,37 @@ row!(
     }
 );
 row!(
-    NEW_AUTHORITIES,
+    NEW_CA_FILE,
     ["new", "ssl", "ca-file"],
     "new ssl ca-file <cafile>",
     "create a new CA file to be used in a crt-list",
-    |call| named(call, "'new ssl ca-file' expects a filename", |name| Edit::New(Kind::Authorities, name))
+    |call| edit_named_file(call, "'new ssl ca-file' expects a filename", |name| Edit::New(
+        Kind::Authorities,
+        name
+    ))
 );
 row!(
     NEW,
     ["new", "ssl", "cert"],
     "new ssl cert <certfile>",
     "create a new certificate file to be used in a crt-list or a directory",
-    |call| named(call, "'new ssl cert' expects a filename", |name| Edit::New(Kind::Certificate, name))
+    |call| edit_named_file(call, "'new ssl cert' expects a filename", |name| Edit::New(
+        Kind::Certificate,
+        name
+    ))
 );
 row!(
-    NEW_REVOKED,
+    NEW_CRL_FILE,
     ["new", "ssl", "crl-file"],
     "new ssl crl-file <crlfile>",
     "create a new CRL file to be used in a crt-list",
-    |call| named(call, "'new ssl crl-file' expects a filename", |name| Edit::New(Kind::Revoked, name))
+    |call| edit_named_file(call, "'new ssl crl-file' expects a filename", |name| Edit::New(
+        Kind::Revoked,
+        name
+    ))
 );
 row!(
-    SET_AUTHORITIES,
+    SET_CA_FILE,
     ["set", "ssl", "ca-file"],
     "set ssl ca-file <cafile> <payload>",
     "replace a CA file",
@@ -153,14 +176,14 @@ row!(
     |call| set(call, Kind::Certificate, false)
 );
 row!(
-    SET_REVOKED,
+    SET_CRL_FILE,
     ["set", "ssl", "crl-file"],
     "set ssl crl-file <crlfile> <payload>",
     "replace a CRL file",
     |call| set(call, Kind::Revoked, false)
 );
 row!(
-    UPDATE,
+    UPDATE_OCSP_RESPONSE,
     ["update", "ssl", "ocsp-response"],
     "update ssl ocsp-response <certfile>",
     "send ocsp request and update stored ocsp response",
@@ -173,11 +196,11 @@ row!(
     }
 );
 row!(
-    VOUCH,
+    SET_OCSP_RESPONSE,
     ["set", "ssl", "ocsp-response"],
     "set ssl ocsp-response <resp|payload>",
     "update a certificate's OCSP Response from a base64-encode DER",
-    vouch
+    set_ocsp_response
 );
 
 row!(
@@ -223,10 +246,10 @@ row!(
     "notify HAProxy that the ACME challenge is ready",
     |call| {
         let [certificate, word, name, ..] = call.args else {
-            return Outcome::Error(NOT_ENOUGH.into());
+            return Outcome::Error(CHALLENGE_READY_USAGE.into());
         };
         if word != "domain" {
-            return Outcome::Error(NOT_ENOUGH.into());
+            return Outcome::Error(CHALLENGE_READY_USAGE.into());
         }
         let said = call.plan.acmes.iter().find_map(|section| section.record_ready(certificate, name));
         match said {
@@ -240,10 +263,11 @@ row!(
 );
 
 /// Usage error of `acme challenge_ready`.
-const NOT_ENOUGH: &str = "Not enough parameters: \"acme challenge_ready <certfile> domain <domain>\"";
+const CHALLENGE_READY_USAGE: &str =
+    "Not enough parameters: \"acme challenge_ready <certfile> domain <domain>\"";
 
 /// Builds an edit of the file named by the first argument, or fails with `missing`.
-fn named(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Outcome {
+fn edit_named_file(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Outcome {
     match call.arg(0) {
         "" => Outcome::Error(missing.into()),
         name => edit(call, of(name.to_owned())),
@@ -253,7 +277,7 @@ fn named(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Outcome {
 /// Dry-runs an edit to obtain its message or error, then returns it as a change to apply.
 fn edit(call: &Call<'_>, edit: Edit) -> Outcome {
     match call.plan.store.edit(&edit, false) {
-        Ok(text) => Outcome::Said(Change::Tls(edit), text),
+        Ok(text) => Outcome::ChangeWithMessage(Change::Tls(edit), text),
         Err(why) => Outcome::Error(why),
     }
 }
@@ -274,7 +298,7 @@ fn set(call: &Call<'_>, kind: Kind, adds: bool) -> Outcome {
     }
 }
 
-fn enlist(call: &Call<'_>) -> Outcome {
+fn add_to_crt_list(call: &Call<'_>) -> Outcome {
     let line = call.payload.map(str::to_owned).or_else(|| call.args.get(1).cloned());
     match (call.arg(0), line) {
         (list, Some(line)) if !list.is_empty() => edit(call, Edit::Enlist(list.to_owned(), line)),
@@ -282,7 +306,7 @@ fn enlist(call: &Call<'_>) -> Outcome {
     }
 }
 
-fn vouch(call: &Call<'_>) -> Outcome {
+fn set_ocsp_response(call: &Call<'_>) -> Outcome {
     let text = call.payload.unwrap_or(call.arg(0));
     if text.is_empty() {
         return Outcome::Error("'set ssl ocsp-response' expects response in base64 encoding.".into());

@@ -1,6 +1,6 @@
 //! The `clear counters` command.
 
-use super::server::named;
+use super::server::server_arg;
 use super::{Call, Change, Command, Level, Outcome};
 
 pub(super) const CLEAR: Command = Command {
@@ -19,7 +19,7 @@ fn clear(call: &Call<'_>) -> Result<Outcome, String> {
     if word == "server" {
         // `<backend>/<server>` follows the `server` keyword.
         let args = call.args.get(1..).unwrap_or_default();
-        let (backend, server, _) = named(&Call { args, ..*call })?;
+        let (backend, server, _) = server_arg(&Call { args, ..*call })?;
         return Ok(Outcome::Change(Change::ClearServer { backend, server }));
     }
     Ok(Outcome::Change(Change::ClearCounters { all: word == "all" }))

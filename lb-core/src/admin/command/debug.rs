@@ -1,7 +1,7 @@
 //! The `debug dev log` command, which writes an arbitrary message to the global logs.
 
 use super::{Call, Command, Outcome};
-use crate::log::of_process;
+use crate::log::process_logger;
 
 /// Syslog severity of the message.
 const INFO: u8 = 6;
@@ -17,7 +17,7 @@ pub(super) const LOG: Command = Command::admin(
 );
 
 fn log(call: &Call<'_>) {
-    if let Some(logger) = of_process(call.plan) {
+    if let Some(logger) = process_logger(call.plan) {
         logger.send(INFO, call.args.join(" ").as_bytes());
     }
 }

@@ -29,10 +29,13 @@ fn names(call: &Call<'_>) -> Result<(String, String), String> {
 fn add(call: &Call<'_>) -> Result<Outcome, String> {
     let (backend, server) = names(call)?;
     let words = call.args.get(1..).unwrap_or_default().to_vec();
-    Ok(Outcome::Said(Change::AddServer { backend, server, words }, "New server registered.".into()))
+    Ok(Outcome::ChangeWithMessage(
+        Change::AddServer { backend, server, words },
+        "New server registered.".into(),
+    ))
 }
 
 fn delete(call: &Call<'_>) -> Result<Outcome, String> {
     let (backend, server) = names(call)?;
-    Ok(Outcome::Said(Change::DeleteServer { backend, server }, "Server deleted.".into()))
+    Ok(Outcome::ChangeWithMessage(Change::DeleteServer { backend, server }, "Server deleted.".into()))
 }

@@ -1,17 +1,17 @@
 //! The `disable frontend`, `enable frontend` and `shutdown frontend` commands.
 
 use super::{Call, Change, Command, Outcome};
-use crate::permit::Entrance;
+use crate::lease::FrontendState;
 
 pub(super) const DISABLE: Command = Command::admin(
     &["disable", "frontend"],
     "disable frontend <frontend>",
     "temporarily disable specific frontend",
     |call| {
-        turn(call, Entrance::Paused, |now| match now {
-            Entrance::Open => None,
-            Entrance::Paused => Some("All sockets are already disabled."),
-            Entrance::Shut => Some("Frontend was previously shut down, cannot disable."),
+        set_state(call, FrontendState::Paused, |now| match now {
+            FrontendState::Open => None,
+            FrontendState::Paused => Some("All sockets are already disabled."),
+            FrontendState::Shut => Some("Frontend was previously shut down, cannot disable."),
         })
         .into()
     },
@@ -22,10 +22,10 @@ pub(super) const ENABLE: Command = Command::admin(
     "enable frontend <frontend>",
     "re-enable specific frontend",
     |call| {
-        turn(call, Entrance::Open, |now| match now {
-            Entrance::Open => Some("All sockets are already enabled."),
-            Entrance::Paused => None,
-            Entrance::Shut => Some("Frontend was previously shut down, cannot enable."),
+        set_state(call, FrontendState::Open, |now| match now {
+            FrontendState::Open => Some("All sockets are already enabled."),
+            FrontendState::Paused => None,
+            FrontendState::Shut => Some("Frontend was previously shut down, cannot enable."),
         })
         .into()
     },
@@ -36,15 +36,17 @@ pub(super) const SHUTDOWN: Command = Command::admin(
     "shutdown frontend <frontend>",
     "stop a specific frontend",
     |call| {
-        turn(call, Entrance::Shut, |now| (now == Entrance::Shut).then_some("Frontend was already shut down."))
-            .into()
+        set_state(call, FrontendState::Shut, |now| {
+            (now == FrontendState::Shut).then_some("Frontend was already shut down.")
+        })
+        .into()
     },
 );
 
-fn turn(
+fn set_state(
     call: &Call<'_>,
-    entrance: Entrance,
-    forbidden: fn(Entrance) -> Option<&'static str>,
+    entrance: FrontendState,
+    forbidden: fn(FrontendState) -> Option<&'static str>,
 ) -> Result<Outcome, String> {
     let name = call.arg(0);
     if name.is_empty() {
@@ -56,13 +58,13 @@ fn turn(
     let now = match found {
         Some(frontend) => frontend.gate.get(),
         // A frontend disabled in the configuration was never started.
-        None if disabled() => Entrance::Shut,
+        None if disabled() => FrontendState::Shut,
         None => return Err("No such frontend.".into()),
     };
     match forbidden(now) {
         // In a cluster a repeated change is not an error: tools often send the same command to
         // every node.
-        Some(reason) if !call.shared || now == Entrance::Shut => Err(reason.into()),
+        Some(reason) if !call.shared || now == FrontendState::Shut => Err(reason.into()),
         _ => Ok(Outcome::Change(Change::Frontend { frontend: name.to_owned(), entrance })),
     }
 }

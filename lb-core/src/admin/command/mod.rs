@@ -1,8 +1,9 @@
 //! The table of runtime API commands.
 
-mod absent;
 mod backend;
 mod certificate;
+mod check_target;
+mod checks;
 mod counters;
 mod debug;
 mod dump;
@@ -10,26 +11,25 @@ mod dynamic;
 mod frontend;
 mod limits;
 mod pattern;
-mod probe;
 mod publish;
+mod replicated;
 mod server;
 mod session;
-mod shared;
 mod show;
 mod shutdown;
 mod table;
-mod target;
 mod traces;
+mod unsupported;
 mod variable;
 mod wait;
 
-pub(super) use shared::{is_shared, says_when_stale};
+pub(super) use replicated::{is_shared, warns_if_stale};
 
 use super::change::Change;
-use super::{Context, Level, is_named};
+use super::{Context, Level, matches_command};
 use crate::compile::Plan;
 use crate::service::Pieces;
-pub(super) use show::events::Watch;
+pub(super) use show::events::RingSubscription;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
@@ -112,16 +112,16 @@ impl Call<'_> {
 }
 
 /// A future that yields a command's output or error message.
-pub(super) type Later<T = String> = Pin<Box<dyn Future<Output = Result<T, String>> + Send>>;
+pub(super) type Deferred<T = String> = Pin<Box<dyn Future<Output = Result<T, String>> + Send>>;
 
 /// The result of running a command.
 pub(super) enum Outcome {
     /// Output that is printed verbatim.
     Dump(String),
     /// A dump of unbounded size, generated while it is sent.
-    Pieces(Box<dyn Pieces>),
-    /// [`Self::Pieces`] whose data must be gathered first, or the reason why that failed.
-    PiecesLater(Later<Box<dyn Pieces>>),
+    Chunks(Box<dyn Pieces>),
+    /// [`Self::Chunks`] whose data must be gathered first, or the reason why that failed.
+    DeferredChunks(Deferred<Box<dyn Pieces>>),
     /// An informational message, prefixed according to `set severity-output`.
     Info(String),
     /// An error message.
@@ -129,13 +129,13 @@ pub(super) enum Outcome {
     /// A change to propose, with no output on success.
     Change(Change),
     /// A change to propose, and the message to print once it is applied.
-    Said(Change, String),
+    ChangeWithMessage(Change, String),
     /// Verbatim output, or an error, that is produced asynchronously.
-    Later(Later),
+    Deferred(Deferred),
     /// An informational message, or an error, that is produced asynchronously.
-    SaidLater(Later),
+    DeferredInfo(Deferred),
     /// A subscription that streams a ring's messages until the client sends input.
-    Watch(Watch),
+    Watch(RingSubscription),
     /// An action on the session itself.
     Session(Action),
 }
@@ -159,12 +159,12 @@ pub(super) enum Action {
     /// Sets how messages are prefixed with their severity.
     Severity(Severity),
     /// Turns experimental or expert mode on or off. `None` reports the current setting.
-    Trust(Trust, Option<bool>),
+    RestrictedMode(RestrictedMode, Option<bool>),
 }
 
 /// A session mode that must be enabled to unlock a class of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trust {
+pub(super) enum RestrictedMode {
     /// The mode enabled by `experimental-mode on`.
     Experimental,
     /// The mode enabled by `expert-mode on`.
@@ -182,9 +182,9 @@ pub(super) enum Severity {
 
 /// All listed commands in `help` order: sorted by name, with the session commands last.
 pub(super) static COMMANDS: &[Command] = &[
-    certificate::ABORT_AUTHORITIES,
+    certificate::ABORT_CA_FILE,
     certificate::ABORT,
-    certificate::ABORT_REVOKED,
+    certificate::ABORT_CRL_FILE,
     certificate::ACME_READY,
     certificate::ACME_RENEW,
     certificate::ACME_STATUS,
@@ -192,44 +192,44 @@ pub(super) static COMMANDS: &[Command] = &[
     backend::ADD,
     pattern::ADD_MAP,
     dynamic::ADD,
-    certificate::ADD_AUTHORITIES,
-    certificate::ENLIST,
+    certificate::ADD_CA_FILE,
+    certificate::ADD_CRT_LIST,
     pattern::CLEAR_ACL,
     counters::CLEAR,
     pattern::CLEAR_MAP,
     table::CLEAR,
     pattern::COMMIT_ACL,
     pattern::COMMIT_MAP,
-    certificate::COMMIT_AUTHORITIES,
+    certificate::COMMIT_CA_FILE,
     certificate::COMMIT,
-    certificate::COMMIT_REVOKED,
+    certificate::COMMIT_CRL_FILE,
     pattern::DEL_ACL,
     backend::DELETE,
     pattern::DEL_MAP,
     dynamic::DELETE,
-    certificate::DELETE_AUTHORITIES,
+    certificate::DELETE_CA_FILE,
     certificate::DELETE,
-    certificate::DELETE_REVOKED,
-    certificate::STRIKE,
-    probe::DISABLE_AGENT,
+    certificate::DELETE_CRL_FILE,
+    certificate::DELETE_CRT_LIST,
+    checks::DISABLE_AGENT,
     frontend::DISABLE,
-    probe::DISABLE_HEALTH,
+    checks::DISABLE_HEALTH,
     server::DISABLE,
     certificate::DUMP,
     dump::STATS_FILE,
     session::ECHO,
-    probe::ENABLE_AGENT,
+    checks::ENABLE_AGENT,
     frontend::ENABLE,
-    probe::ENABLE_HEALTH,
+    checks::ENABLE_HEALTH,
     server::ENABLE,
     traces::STATUS,
     pattern::GET_ACL,
     pattern::GET_MAP,
     variable::GET,
     server::GET_WEIGHT,
-    certificate::NEW_AUTHORITIES,
+    certificate::NEW_CA_FILE,
     certificate::NEW,
-    certificate::NEW_REVOKED,
+    certificate::NEW_CRL_FILE,
     session::OPERATOR,
     pattern::PREPARE_ACL,
     pattern::PREPARE_MAP,
@@ -241,10 +241,10 @@ pub(super) static COMMANDS: &[Command] = &[
     limits::RATE,
     server::SET,
     session::SEVERITY,
-    certificate::SET_AUTHORITIES,
+    certificate::SET_CA_FILE,
     certificate::SET,
-    certificate::SET_REVOKED,
-    certificate::VOUCH,
+    certificate::SET_CRL_FILE,
+    certificate::SET_OCSP_RESPONSE,
     certificate::SET_TICKET,
     table::SET,
     session::TIMEOUT,
@@ -271,14 +271,14 @@ pub(super) static COMMANDS: &[Command] = &[
     show::servers::CONN,
     show::servers::STATE,
     show::sess::SESS,
-    show::certificate::AUTHORITIES,
+    show::certificate::CA_FILES,
     show::certificate::CERTIFICATES,
-    show::certificate::REVOKED,
-    show::certificate::LISTS,
-    show::certificate::VOUCHED,
-    show::certificate::UPDATES,
+    show::certificate::CRL_FILES,
+    show::certificate::CRT_LISTS,
+    show::certificate::OCSP_RESPONSES,
+    show::certificate::OCSP_UPDATES,
     show::certificate::PROVIDERS,
-    show::certificate::NAMES,
+    show::certificate::SNI,
     show::info::STARTUP_LOGS,
     show::stat::STAT,
     table::SHOW,
@@ -290,7 +290,7 @@ pub(super) static COMMANDS: &[Command] = &[
     shutdown::SESSION,
     shutdown::SERVER,
     publish::UNPUBLISH,
-    certificate::UPDATE,
+    certificate::UPDATE_OCSP_RESPONSE,
     session::USER,
     wait::WAIT,
     session::HELP,
@@ -314,19 +314,19 @@ pub(super) fn find(words: &[String]) -> Option<&'static Command> {
         .chain(UNLISTED)
         .chain(EXPERIMENTAL)
         .chain(EXPERT)
-        .chain(absent::ABSENT)
-        .find(|command| is_named(command.words, words))
+        .chain(unsupported::UNSUPPORTED)
+        .find(|command| matches_command(command.words, words))
 }
 
 /// Commands that require `expert-mode`. `help` omits them.
 static EXPERT: &[Command] = &[debug::LOG];
 
 /// Returns true if the command requires `expert-mode`.
-pub(super) fn is_for_experts(words: &[String]) -> bool {
-    EXPERT.iter().any(|command| is_named(command.words, words))
+pub(super) fn is_expert(words: &[String]) -> bool {
+    EXPERT.iter().any(|command| matches_command(command.words, words))
 }
 
 /// Returns true if the command requires `experimental-mode`.
 pub(super) fn is_experimental(words: &[String]) -> bool {
-    EXPERIMENTAL.iter().any(|command| is_named(command.words, words))
+    EXPERIMENTAL.iter().any(|command| matches_command(command.words, words))
 }

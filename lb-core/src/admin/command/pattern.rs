@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 /// Whether a command operates on a map or an ACL.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ListKind {
     Map,
     Acl,
 }
 
-impl Kind {
+impl ListKind {
     fn unknown(self) -> String {
         let name = if self == Self::Map { "map" } else { "ACL" };
         format!("Unknown {name} identifier. Please use #<id> or <file>.")
@@ -29,65 +29,65 @@ impl Kind {
 
 pub(super) const ADD_ACL: Command =
     Command::admin(&["add", "acl"], "add acl [@<ver>] <acl> <pattern>", "add an acl entry", |call| {
-        add(call, Kind::Acl).into()
+        add(call, ListKind::Acl).into()
     });
 pub(super) const ADD_MAP: Command = Command::admin(
     &["add", "map"],
     "add map [@<ver>] <map> <key> <val>",
     "add a map entry (payload supported instead of key/val)",
-    |call| add(call, Kind::Map).into(),
+    |call| add(call, ListKind::Map).into(),
 );
 pub(super) const CLEAR_ACL: Command =
     Command::admin(&["clear", "acl"], "clear acl [@<ver>] <acl>", "clear the contents of this acl", |call| {
-        clear(call, Kind::Acl).into()
+        clear(call, ListKind::Acl).into()
     });
 pub(super) const CLEAR_MAP: Command =
     Command::admin(&["clear", "map"], "clear map [@<ver>] <map>", "clear the contents of this map", |call| {
-        clear(call, Kind::Map).into()
+        clear(call, ListKind::Map).into()
     });
 pub(super) const COMMIT_ACL: Command =
     Command::admin(&["commit", "acl"], "commit acl @<ver> <acl>", "commit the ACL at this version", |call| {
-        commit(call, Kind::Acl).into()
+        commit(call, ListKind::Acl).into()
     });
 pub(super) const COMMIT_MAP: Command =
     Command::admin(&["commit", "map"], "commit map @<ver> <map>", "commit the map at this version", |call| {
-        commit(call, Kind::Map).into()
+        commit(call, ListKind::Map).into()
     });
 pub(super) const DEL_ACL: Command = Command::admin(
     &["del", "acl"],
     "del acl <acl> [<key>|#<ref>]",
     "delete acl entries matching <key>",
-    |call| delete(call, Kind::Acl).into(),
+    |call| delete(call, ListKind::Acl).into(),
 );
 pub(super) const DEL_MAP: Command = Command::admin(
     &["del", "map"],
     "del map <map> [<key>|#<ref>]",
     "delete map entries matching <key>",
-    |call| delete(call, Kind::Map).into(),
+    |call| delete(call, ListKind::Map).into(),
 );
 pub(super) const GET_ACL: Command = Command::operator(
     &["get", "acl"],
     "get acl <acl> <value>",
     "report the patterns matching a sample for an ACL",
-    |call| get(call, Kind::Acl).into(),
+    |call| get(call, ListKind::Acl).into(),
 );
 pub(super) const GET_MAP: Command = Command::operator(
     &["get", "map"],
     "get map <map> <value>",
     "report the keys and values matching a sample for a map",
-    |call| get(call, Kind::Map).into(),
+    |call| get(call, ListKind::Map).into(),
 );
 pub(super) const PREPARE_ACL: Command = Command::admin(
     &["prepare", "acl"],
     "prepare acl <acl>",
     "prepare a new version for atomic ACL replacement",
-    |call| prepare(call, Kind::Acl).into(),
+    |call| prepare(call, ListKind::Acl).into(),
 );
 pub(super) const PREPARE_MAP: Command = Command::admin(
     &["prepare", "map"],
     "prepare map <map>",
     "prepare a new version for atomic map replacement",
-    |call| prepare(call, Kind::Map).into(),
+    |call| prepare(call, ListKind::Map).into(),
 );
 pub(super) const SET_MAP: Command =
     Command::admin(&["set", "map"], "set map <map> [<key>|#<ref>] <value>", "modify a map entry", |call| {
@@ -97,16 +97,16 @@ pub(super) const SHOW_ACL: Command = Command::operator(
     &["show", "acl"],
     "show acl [@<ver>] <acl>",
     "report available acls or dump an acl's contents",
-    |call| show(call, Kind::Acl).into(),
+    |call| show(call, ListKind::Acl).into(),
 );
 pub(super) const SHOW_MAP: Command = Command::operator(
     &["show", "map"],
     "show map [@<ver>] [map]",
     "report available maps or dump a map's contents",
-    |call| show(call, Kind::Map).into(),
+    |call| show(call, ListKind::Map).into(),
 );
 
-type Answer = Result<Outcome, String>;
+type CommandResult = Result<Outcome, String>;
 
 /// Splits an optional leading `@<version>` from the remaining arguments.
 fn version<'a>(call: &'a Call<'_>) -> (Option<u32>, &'a [String]) {
@@ -120,7 +120,7 @@ fn version<'a>(call: &'a Call<'_>) -> (Option<u32>, &'a [String]) {
     }
 }
 
-fn list<'a>(call: &'a Call<'_>, kind: Kind, name: Option<&String>) -> Result<&'a Arc<Reference>, String> {
+fn list<'a>(call: &'a Call<'_>, kind: ListKind, name: Option<&String>) -> Result<&'a Arc<Reference>, String> {
     let name = name.map_or("", String::as_str);
     find_list(call.plan, name).ok().filter(|reference| kind.has(reference)).ok_or_else(|| kind.unknown())
 }
@@ -130,7 +130,7 @@ fn edit(reference: &Reference, edit: PatternEdit) -> Change {
     Change::Patterns { list: reference.name(), edit }
 }
 
-fn show(call: &Call<'_>, kind: Kind) -> Answer {
+fn show(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let (version, args) = version(call);
     if args.is_empty() {
         let mut out = String::from("# id (file) description\n");
@@ -147,7 +147,7 @@ fn show(call: &Call<'_>, kind: Kind) -> Answer {
     let batches = std::iter::from_fn(move || {
         let mut batch = String::new();
         for entry in reference.versions().starting_at(version, first).take(256) {
-            let _ = match entry.value.as_deref().filter(|_| kind == Kind::Map) {
+            let _ = match entry.value.as_deref().filter(|_| kind == ListKind::Map) {
                 Some(value) => writeln!(batch, "0x{:x} {} {value}", entry.id, entry.key),
                 None => writeln!(batch, "0x{:x} {}", entry.id, entry.key),
             };
@@ -155,46 +155,46 @@ fn show(call: &Call<'_>, kind: Kind) -> Answer {
         }
         Some(batch).filter(|batch| !batch.is_empty())
     });
-    Ok(Outcome::Pieces(crate::service::pieces_of(batches, |batch, out| out.push_str(&batch))))
+    Ok(Outcome::Chunks(crate::service::pieces_of(batches, |batch, out| out.push_str(&batch))))
 }
 
-fn get(call: &Call<'_>, kind: Kind) -> Answer {
+fn get(call: &Call<'_>, kind: ListKind) -> CommandResult {
     if call.args.len() < 2 {
-        let name = if kind == Kind::Map { "map" } else { "ACL" };
+        let name = if kind == ListKind::Map { "map" } else { "ACL" };
         return Err(format!("Missing {name} identifier and/or key."));
     }
     let reference = list(call, kind, call.args.first())?;
     Ok(Outcome::Dump(reference.find(call.arg(1)).iter().map(|line| format!("{line}\n")).collect()))
 }
 
-fn add(call: &Call<'_>, kind: Kind) -> Answer {
+fn add(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let (version, args) = version(call);
     let usage = || {
         match kind {
-        Kind::Map => {
+        ListKind::Map => {
             "'add map' expects three parameters (map identifier, key and value) or one parameter (map identifier) and a payload"
                 .to_owned()
         }
-        Kind::Acl => "'add acl' expects two parameters: ACL identifier and pattern.".to_owned(),
+        ListKind::Acl => "'add acl' expects two parameters: ACL identifier and pattern.".to_owned(),
     }
     };
     let complete = match kind {
         _ if call.payload.is_some() => !args.is_empty(),
-        Kind::Map => args.len() > 2,
-        Kind::Acl => args.len() > 1,
+        ListKind::Map => args.len() > 2,
+        ListKind::Acl => args.len() > 1,
     };
     if !complete {
         return Err(usage());
     }
     let reference = list(call, kind, args.first())?;
-    if kind == Kind::Acl && reference.is_map() {
+    if kind == ListKind::Acl && reference.is_map() {
         let text = "This ACL is shared with a map containing samples. You must use the command 'add map' to add values.";
         return Err(text.into());
     }
     let entries = match (call.payload, kind) {
         (Some(payload), _) => payload_entries(payload, kind)?,
-        (None, Kind::Map) => vec![(args[1].clone(), Some(args[2].clone()))],
-        (None, Kind::Acl) => vec![(args[1].clone(), None)],
+        (None, ListKind::Map) => vec![(args[1].clone(), Some(args[2].clone()))],
+        (None, ListKind::Acl) => vec![(args[1].clone(), None)],
     };
     for (key, value) in &entries {
         reference.check(key, value.as_deref())?;
@@ -203,14 +203,14 @@ fn add(call: &Call<'_>, kind: Kind) -> Answer {
 }
 
 /// Parses a payload with one ACL pattern, or one map key and value, per line.
-fn payload_entries(payload: &str, kind: Kind) -> Result<Vec<(String, Option<String>)>, String> {
+fn payload_entries(payload: &str, kind: ListKind) -> Result<Vec<(String, Option<String>)>, String> {
     let mut entries = Vec::new();
     for line in payload.lines() {
         let line = line.trim_start_matches([' ', '\t']);
         if line.is_empty() {
             continue;
         }
-        if kind == Kind::Acl {
+        if kind == ListKind::Acl {
             entries.push((line.to_owned(), None));
             continue;
         }
@@ -224,11 +224,11 @@ fn payload_entries(payload: &str, kind: Kind) -> Result<Vec<(String, Option<Stri
     Ok(entries)
 }
 
-fn set(call: &Call<'_>) -> Answer {
+fn set(call: &Call<'_>) -> CommandResult {
     if call.args.len() < 3 {
         return Err("'set map' expects three parameters: map identifier, key and value.".into());
     }
-    let reference = list(call, Kind::Map, call.args.first())?;
+    let reference = list(call, ListKind::Map, call.args.first())?;
     let (key, value) = (call.arg(1).to_owned(), call.arg(2).to_owned());
     if !key.starts_with('#') {
         reference.check(&key, Some(&value))?;
@@ -236,33 +236,33 @@ fn set(call: &Call<'_>) -> Answer {
     Ok(Outcome::Change(edit(reference, PatternEdit::Set { key, value })))
 }
 
-fn delete(call: &Call<'_>, kind: Kind) -> Answer {
+fn delete(call: &Call<'_>, kind: ListKind) -> CommandResult {
     if call.args.len() < 2 {
-        let name = if kind == Kind::Map { "map" } else { "ACL" };
+        let name = if kind == ListKind::Map { "map" } else { "ACL" };
         return Err(format!("This command expects two parameters: {name} identifier and key."));
     }
     // HAProxy prints the map error for ACLs too.
-    let reference = list(call, kind, call.args.first()).map_err(|_| Kind::Map.unknown())?;
+    let reference = list(call, kind, call.args.first()).map_err(|_| ListKind::Map.unknown())?;
     Ok(Outcome::Change(edit(reference, PatternEdit::Delete { key: call.arg(1).to_owned() })))
 }
 
-fn clear(call: &Call<'_>, kind: Kind) -> Answer {
+fn clear(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let (version, args) = version(call);
     if args.is_empty() {
-        return Err(format!("Missing {} identifier.", if kind == Kind::Map { "map" } else { "ACL" }));
+        return Err(format!("Missing {} identifier.", if kind == ListKind::Map { "map" } else { "ACL" }));
     }
     let reference = list(call, kind, args.first())?;
     Ok(Outcome::Change(edit(reference, PatternEdit::Clear { version })))
 }
 
-fn prepare(call: &Call<'_>, kind: Kind) -> Answer {
+fn prepare(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let reference = list(call, kind, call.args.first())?;
     let next = reference.versions().next() + 1;
     let text = format!("New version created: {next}");
-    Ok(Outcome::Said(edit(reference, PatternEdit::Prepare { version: next }), text))
+    Ok(Outcome::ChangeWithMessage(edit(reference, PatternEdit::Prepare { version: next }), text))
 }
 
-fn commit(call: &Call<'_>, kind: Kind) -> Answer {
+fn commit(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let (Some(version), args) = version(call) else { return Err("Missing version number.".into()) };
     let reference = list(call, kind, args.first())?;
     let versions = reference.versions();

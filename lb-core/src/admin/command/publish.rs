@@ -8,22 +8,22 @@ pub(super) const PUBLISH: Command = Command::admin(
     &["publish", "backend"],
     "publish backend <backend>",
     "mark backend as ready for traffic",
-    |call| turn(call, true).into(),
+    |call| set_published(call, true).into(),
 );
 
 pub(super) const UNPUBLISH: Command = Command::admin(
     &["unpublish", "backend"],
     "unpublish backend <backend>",
     "remove backend for traffic processing",
-    |call| turn(call, false).into(),
+    |call| set_published(call, false).into(),
 );
 
-fn turn(call: &Call<'_>, published: bool) -> Result<Outcome, String> {
+fn set_published(call: &Call<'_>, published: bool) -> Result<Outcome, String> {
     let found = backend(call.plan, call.arg(0))?;
     let word = if published { "published" } else { "unpublished" };
     if found.is_published() == published && !call.shared {
         return Ok(Outcome::Info(format!("Backend already {word}.")));
     }
     let change = Change::Publish { backend: found.name.clone(), published };
-    Ok(Outcome::Said(change, format!("Backend {word}.")))
+    Ok(Outcome::ChangeWithMessage(change, format!("Backend {word}.")))
 }

@@ -1,7 +1,7 @@
 //! Commands that read or change one server's weight, state, address and `maxconn`.
 
 use super::super::change::find;
-use super::{Call, Change, Command, Level, Outcome, target};
+use super::{Call, Change, Command, Level, Outcome, check_target};
 use crate::server::{Operational, Server, ServerAddress, ServerState};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub(super) const SET: Command = Command {
 };
 
 /// Resolves the `<backend>/<server>` argument to the backend name, server name and server.
-pub(super) fn named(call: &Call<'_>) -> Result<(String, String, Arc<Server>), String> {
+pub(super) fn server_arg(call: &Call<'_>) -> Result<(String, String, Arc<Server>), String> {
     let named = call.arg(0).split_once('/').filter(|(_, server)| !server.is_empty());
     let (backend, server) = named.ok_or("Require 'backend/server'.")?;
     let found = find(call.plan, backend, server)?;
@@ -64,18 +64,18 @@ pub(super) fn named(call: &Call<'_>) -> Result<(String, String, Arc<Server>), St
 }
 
 fn state(call: &Call<'_>, state: ServerState) -> Result<Outcome, String> {
-    let (backend, server, _) = named(call)?;
+    let (backend, server, _) = server_arg(call)?;
     Ok(Outcome::Change(Change::State { backend, server, state }))
 }
 
 fn get_weight(call: &Call<'_>) -> Result<Outcome, String> {
-    let (_, _, server) = named(call)?;
+    let (_, _, server) = server_arg(call)?;
     let weight = server.weight.load(Ordering::Relaxed);
     Ok(Outcome::Info(format!("{weight} (initial {})", server.config.weight)))
 }
 
 fn set_weight(call: &Call<'_>, word: &str) -> Result<Outcome, String> {
-    let (backend, server, found) = named(call)?;
+    let (backend, server, found) = server_arg(call)?;
     if word.is_empty() {
         return Err("Require <weight> or <weight%>.".into());
     }
@@ -109,7 +109,7 @@ fn set_weight(call: &Call<'_>, word: &str) -> Result<Outcome, String> {
 }
 
 fn set_maxconn(call: &Call<'_>) -> Result<Outcome, String> {
-    let (backend, server, _) = named(call)?;
+    let (backend, server, _) = server_arg(call)?;
     if call.arg(1).is_empty() {
         return Err("Require <maxconn>.".into());
     }
@@ -119,7 +119,7 @@ fn set_maxconn(call: &Call<'_>) -> Result<Outcome, String> {
 }
 
 fn set(call: &Call<'_>) -> Result<Outcome, String> {
-    let (backend, server, found) = named(call)?;
+    let (backend, server, found) = server_arg(call)?;
     match call.arg(1) {
         "weight" => set_weight(call, call.arg(2)),
         "state" => {
@@ -142,8 +142,8 @@ fn set(call: &Call<'_>) -> Result<Outcome, String> {
                 "off" => false,
                 _ => return Err("'set server <srv> ssl' expects 'on' or 'off'.".into()),
             };
-            let said = "server ssl setting updated.".to_owned();
-            Ok(Outcome::Said(Change::Encryption { backend, server, encrypted }, said))
+            let message = "server ssl setting updated.".to_owned();
+            Ok(Outcome::ChangeWithMessage(Change::Encryption { backend, server, encrypted }, message))
         }
         "health" if found.tracked().is_some() => Err("cannot change health on a tracking server.".into()),
         "health" => {
@@ -156,7 +156,7 @@ fn set(call: &Call<'_>) -> Result<Outcome, String> {
             Ok(Outcome::Change(Change::Health { backend, server, health: state as u8 }))
         }
         "agent" | "agent-addr" | "agent-port" | "agent-send" | "check-addr" | "check-port" => {
-            target::set(call, backend, server, &found)
+            check_target::set(call, backend, server, &found)
         }
         _ => Err(
             "usage: set server <backend>/<server> addr | agent | agent-addr | agent-port | agent-send | check-addr | check-port | fqdn | health | ssl | state | weight".into(),
@@ -178,21 +178,21 @@ fn set_addr(call: &Call<'_>, backend: String, server: String, found: &Server) ->
         return Err(text.into());
     }
     let port = if call.arg(3) == "port" { Some(port(call.arg(4))?) } else { None };
-    let mut said = Vec::new();
+    let mut message = Vec::new();
     if before.ip() != Some(ip) {
         let old = before.ip().map_or_else(|| "(none)".to_owned(), |ip| ip.to_string());
-        said.push(format!("IP changed from '{old}' to '{ip}'"));
+        message.push(format!("IP changed from '{old}' to '{ip}'"));
     }
     if let Some(port) = port.filter(|port| *port != before.port()) {
         let old =
             found.port_offset().map_or_else(|| before.port().to_string(), |offset| format!("+{offset}"));
-        said.push(format!("port changed from '{old}' to '{port}'"));
+        message.push(format!("port changed from '{old}' to '{port}'"));
     }
-    let text = match said.is_empty() {
+    let text = match message.is_empty() {
         true => "nothing changed".to_owned(),
-        false => format!("{} by 'stats socket command'", said.join(", ")),
+        false => format!("{} by 'stats socket command'", message.join(", ")),
     };
-    Ok(Outcome::Said(Change::Address { backend, server, ip: Some(ip), port }, text))
+    Ok(Outcome::ChangeWithMessage(Change::Address { backend, server, ip: Some(ip), port }, text))
 }
 
 fn port(text: &str) -> Result<u16, String> {
@@ -216,12 +216,12 @@ fn set_fqdn(call: &Call<'_>, backend: String, server: String, found: &Server) ->
         return Err("set server <b>/<s> fqdn failed because SRV resolution is configured.".into());
     }
     const BY: &str = "by 'stats socket command'";
-    let said = match found.hostname().as_deref() {
+    let message = match found.hostname().as_deref() {
         Some(before) if before.eq_ignore_ascii_case(name) => format!("no need to change the FDQN {BY}"),
         before => {
             let before = before.map_or("(null)", String::as_str);
             format!("{backend}/{server} changed its FQDN from {before} to {name} {BY}")
         }
     };
-    Ok(Outcome::Said(Change::Fqdn { backend, server, name: name.to_owned() }, said))
+    Ok(Outcome::ChangeWithMessage(Change::Fqdn { backend, server, name: name.to_owned() }, message))
 }

@@ -2,7 +2,7 @@
 //! `help` and `quit`.
 
 use super::super::suggest;
-use super::{Action, Call, Command, Level, Outcome, Severity, Trust};
+use super::{Action, Call, Command, Level, Outcome, RestrictedMode, Severity};
 use std::time::Duration;
 
 pub(super) const ECHO: Command = Command {
@@ -66,7 +66,7 @@ pub(super) const EXPERIMENTAL: Command = Command {
     usage: "experimental-mode [on|off]",
     doc: "take commands that may change or go",
     level: Level::Admin,
-    run: |call| Outcome::Session(Action::Trust(Trust::Experimental, trusted(call))),
+    run: |call| Outcome::Session(Action::RestrictedMode(RestrictedMode::Experimental, parse_switch(call))),
 };
 
 pub(super) const EXPERT: Command = Command {
@@ -74,11 +74,11 @@ pub(super) const EXPERT: Command = Command {
     usage: "expert-mode [on|off]",
     doc: "take commands that may do harm",
     level: Level::Admin,
-    run: |call| Outcome::Session(Action::Trust(Trust::Expert, trusted(call))),
+    run: |call| Outcome::Session(Action::RestrictedMode(RestrictedMode::Expert, parse_switch(call))),
 };
 
 /// Parses the `on` or `off` argument. Returns `None` if it is absent, which queries the setting.
-fn trusted(call: &Call<'_>) -> Option<bool> {
+fn parse_switch(call: &Call<'_>) -> Option<bool> {
     call.args.first().map(|word| word == "on")
 }
 
@@ -109,7 +109,7 @@ fn timeout(call: &Call<'_>) -> Outcome {
     if call.arg(1).is_empty() {
         return Outcome::Error("Expects an integer value.".into());
     }
-    match delay_in(call.arg(1), 1000) {
+    match parse_duration(call.arg(1), 1000) {
         Some(delay) => Outcome::Session(Action::Timeout(delay)),
         None => Outcome::Error("Invalid timeout value.".into()),
     }
@@ -117,7 +117,7 @@ fn timeout(call: &Call<'_>) -> Outcome {
 
 /// Parses a duration of at least 1 ms (manual 2.5 "Time format"). A number without a unit is
 /// multiplied by `unit_millis`.
-pub(super) fn delay_in(word: &str, unit_millis: u64) -> Option<Duration> {
+pub(super) fn parse_duration(word: &str, unit_millis: u64) -> Option<Duration> {
     let unit = word.find(|c: char| !c.is_ascii_digit()).unwrap_or(word.len());
     let (number, unit) = word.split_at(unit);
     let number: u64 = number.parse().ok()?;

@@ -1,10 +1,10 @@
 //! The `shutdown session` and `shutdown sessions server` commands. They terminate sessions on this
 //! node only and are not state changes.
 
-use super::server::named;
+use super::server::server_arg;
 use super::show::sess::id;
 use super::{Call, Command, Outcome};
-use crate::roll;
+use crate::sessions;
 
 pub(super) const SESSION: Command =
     Command::admin(&["shutdown", "session"], "shutdown session [id]", "kill a specific session", |call| {
@@ -20,9 +20,9 @@ pub(super) const SERVER: Command = Command::admin(
 
 fn session(call: &Call<'_>) -> Result<Outcome, String> {
     let id = id(call.arg(0)).ok_or("Session pointer expected (use 'show sess').")?;
-    let asked = call.context.errands.ask(move || roll::cut(|row| row.id == id));
-    Ok(Outcome::Later(Box::pin(async move {
-        match asked.await.into_iter().flatten().sum() {
+    let replies = call.context.errands.ask(move || sessions::kill(|row| row.id == id));
+    Ok(Outcome::Deferred(Box::pin(async move {
+        match replies.await.into_iter().flatten().sum() {
             0 => Err("No such session (use 'show sess').".into()),
             _ => Ok(String::new()),
         }
@@ -30,9 +30,9 @@ fn session(call: &Call<'_>) -> Result<Outcome, String> {
 }
 
 fn server(call: &Call<'_>) -> Result<Outcome, String> {
-    let (_, _, server) = named(call)?;
+    let (_, _, server) = server_arg(call)?;
     let ended = call.context.end_sessions(&[server]);
-    Ok(Outcome::Later(Box::pin(async move {
+    Ok(Outcome::Deferred(Box::pin(async move {
         ended.await;
         Ok(String::new())
     })))

@@ -14,35 +14,35 @@ pub(super) const SHOW: Command = Command {
     usage: "show table [<table> [<filter>]*]",
     doc: "report table usage stats or dump this table's contents (filter: data/key)",
     level: Level::User,
-    run: |call| run(call, Act::Show).into(),
+    run: |call| run(call, TableOp::Show).into(),
 };
 pub(super) const CLEAR: Command = Command::admin(
     &["clear", "table"],
     "clear table <table> [<filter>]*",
     "remove an entry from a table (filter: data/key)",
-    |call| run(call, Act::Clear).into(),
+    |call| run(call, TableOp::Clear).into(),
 );
 pub(super) const SET: Command = Command::admin(
     &["set", "table"],
     "set table <table> key <k> [data.* <v>]*",
     "update or create a table entry's data",
-    |call| run(call, Act::Set).into(),
+    |call| run(call, TableOp::Set).into(),
 );
 
-type Answer = Result<Outcome, String>;
+type CommandResult = Result<Outcome, String>;
 
 /// Maximum number of filters per command, as in HAProxy.
-const FILTERS: usize = 4;
+const MAX_FILTERS: usize = 4;
 
 /// The operation to perform on the selected entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Act {
+enum TableOp {
     Show,
     Clear,
     Set,
 }
 
-impl Act {
+impl TableOp {
     /// Returns the error message for invalid arguments.
     fn usage(self) -> String {
         match self {
@@ -79,7 +79,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn admits(&self, table: &Table, entry: &Entry) -> bool {
+    fn matches(&self, table: &Table, entry: &Entry) -> bool {
         let value = self.cell.map(|cell| value(table, entry, self.data, cell));
         value.is_some_and(|value| (self.holds)(value.cmp(&self.value)))
     }
@@ -96,10 +96,10 @@ fn value(table: &Table, entry: &Entry, data: Data, cell: Cell) -> i64 {
     }
 }
 
-fn run(call: &Call<'_>, act: Act) -> Answer {
+fn run(call: &Call<'_>, act: TableOp) -> CommandResult {
     let mut out = String::new();
     if call.arg(0).is_empty() {
-        if act != Act::Show {
+        if act != TableOp::Show {
             return Err(act.usage());
         }
         // List tables in reverse configuration order.
@@ -118,10 +118,10 @@ fn run(call: &Call<'_>, act: Act) -> Answer {
                 return Err(format!("{} {tables}", act.verb()));
             }
             let entry = match act {
-                Act::Set => Some(table.enter(&key).ok_or("Unable to allocate a new entry")?),
+                TableOp::Set => Some(table.enter(&key).ok_or("Unable to allocate a new entry")?),
                 _ => table.find(&key),
             };
-            one(call, act, &table, entry)
+            run_on_entry(call, act, &table, entry)
         }
         "ptr" => {
             let digits = call.arg(2).strip_prefix("0x").ok_or("Pointer expected (0xffff notation)")?;
@@ -132,37 +132,37 @@ fn run(call: &Call<'_>, act: Act) -> Answer {
                     entry = Some(Arc::clone(one));
                 }
             });
-            one(call, act, &table, Some(entry.ok_or("No entry can be found matching ptr.")?))
+            run_on_entry(call, act, &table, Some(entry.ok_or("No entry can be found matching ptr.")?))
         }
         word if word.starts_with("data.") => {
-            if act == Act::Set {
+            if act == TableOp::Set {
                 let text = "content-based lookup is only supported with the \"show\" and \"clear\" actions";
                 return Err(text.to_owned());
             }
-            Ok(many(call, act, &table, filters(call, &table)?))
+            Ok(run_on_table(call, act, &table, filters(call, &table)?))
         }
-        "" if act != Act::Set => Ok(many(call, act, &table, Vec::new())),
+        "" if act != TableOp::Set => Ok(run_on_table(call, act, &table, Vec::new())),
         _ => Err(act.usage()),
     }
 }
 
 /// Shows, clears or updates a single entry, if it exists.
-fn one(call: &Call<'_>, act: Act, table: &Table, entry: Option<Arc<Entry>>) -> Answer {
+fn run_on_entry(call: &Call<'_>, act: TableOp, table: &Table, entry: Option<Arc<Entry>>) -> CommandResult {
     if call.level < Level::Operator {
         return Err("Permission denied".to_owned());
     }
     let mut out = String::new();
     let Some(entry) = entry else { return Ok(Outcome::Dump(out)) };
     match act {
-        Act::Show => {
+        TableOp::Show => {
             title(table, &mut out);
             line(table, &entry, &mut out);
         }
-        Act::Clear if !table.clear(&entry) => {
+        TableOp::Clear if !table.clear(&entry) => {
             return Err("Entry currently in use, cannot remove".to_owned());
         }
-        Act::Clear => {}
-        Act::Set => {
+        TableOp::Clear => {}
+        TableOp::Set => {
             // Values that precede an invalid argument remain set.
             let result = set(call, table, &entry);
             table.touch(&entry);
@@ -173,16 +173,16 @@ fn one(call: &Call<'_>, act: Act, table: &Table, entry: Option<Arc<Entry>>) -> A
 }
 
 /// Shows or clears the entries that match all filters.
-fn many(call: &Call<'_>, act: Act, table: &Arc<Table>, filters: Vec<Filter>) -> Outcome {
+fn run_on_table(call: &Call<'_>, act: TableOp, table: &Arc<Table>, filters: Vec<Filter>) -> Outcome {
     let mut out = String::new();
-    if act == Act::Show {
+    if act == TableOp::Show {
         title(table, &mut out);
         if call.level < Level::Operator {
             out.push_str("# contents not dumped due to insufficient privileges\n");
             return Outcome::Dump(out);
         }
     }
-    Outcome::Pieces(Box::new(Scan {
+    Outcome::Chunks(Box::new(Scan {
         table: Arc::clone(table),
         act,
         filters,
@@ -197,7 +197,7 @@ fn many(call: &Call<'_>, act: Act, table: &Arc<Table>, filters: Vec<Filter>) -> 
 /// Each of the first steps filters and sorts one part of the table; the rest merge the parts by key.
 struct Scan {
     table: Arc<Table>,
-    act: Act,
+    act: TableOp,
     filters: Vec<Filter>,
     title: String,
     part: usize,
@@ -231,10 +231,10 @@ impl Pieces for Scan {
     fn next(&mut self, out: &mut String) -> bool {
         let table = &self.table;
         out.push_str(&std::mem::take(&mut self.title));
-        if let Some(mut entries) = table.entries_of(self.part) {
+        if let Some(mut entries) = table.partition_entries(self.part) {
             self.part += 1;
-            entries.retain(|entry| self.filters.iter().all(|filter| filter.admits(table, entry)));
-            if self.act == Act::Show {
+            entries.retain(|entry| self.filters.iter().all(|filter| filter.matches(table, entry)));
+            if self.act == TableOp::Show {
                 entries.sort_unstable_by(|one, other| other.key.cmp(&one.key));
                 self.sorted.push(Run(entries));
             } else {
@@ -258,7 +258,7 @@ impl Pieces for Scan {
 fn filters(call: &Call<'_>, table: &Table) -> Result<Vec<Filter>, String> {
     let words = call.args.get(1..).unwrap_or_default();
     let mut filters = Vec::new();
-    for words in words.chunks(3).take(FILTERS) {
+    for words in words.chunks(3).take(MAX_FILTERS) {
         let wrong = |text: &str| format!("Filter entry #{}: {text}", filters.len() + 1);
         let word = |index: usize| words.get(index).map_or("", String::as_str);
         // HAProxy skips the first five characters without checking that they are `data.`.
@@ -281,8 +281,9 @@ fn filters(call: &Call<'_>, table: &Table) -> Result<Vec<Filter>, String> {
             number(word(2)).ok_or_else(|| wrong("Require a valid integer value to compare against"))?;
         filters.push(Filter { cell, data, holds, value });
     }
-    if words.len() > 3 * FILTERS {
-        let (place, last) = (3 + 3 * FILTERS + 1, words.get(3 * FILTERS - 1).map_or("", String::as_str));
+    if words.len() > 3 * MAX_FILTERS {
+        let (place, last) =
+            (3 + 3 * MAX_FILTERS + 1, words.get(3 * MAX_FILTERS - 1).map_or("", String::as_str));
         return Err(format!("Detected extra data in filter, {place}th word of input, after '{last}'"));
     }
     Ok(filters)

@@ -1,10 +1,10 @@
 //! The `wait` command, which waits for a delay or until a server or backend can be deleted.
 
-use super::server::named;
-use super::session::delay_in;
+use super::server::server_arg;
+use super::session::parse_duration;
 use super::{Call, Command, Level, Outcome};
 use crate::admin::change::backend;
-use crate::compile::{Obstacle, backend_removable, removable};
+use crate::compile::{DeleteBlocker, backend_removable, removable};
 use std::time::Duration;
 
 pub(super) const WAIT: Command = Command {
@@ -22,7 +22,7 @@ const HELP: &str = "Usage: wait {-h|<duration>} [condition [args...]]\n\
                     \x20 srv-removable <bk>/<srv> : until the server may be deleted, at most so long";
 
 /// Interval between checks of the wait condition.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 fn wait(call: &Call<'_>) -> Result<Outcome, String> {
     if call.arg(0).is_empty() {
@@ -31,9 +31,9 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
     if [call.arg(0), call.arg(1)].contains(&"-h") {
         return Ok(Outcome::Info(HELP.into()));
     }
-    let delay = delay_in(call.arg(0), 1).ok_or("Invalid duration.")?;
+    let delay = parse_duration(call.arg(0), 1).ok_or("Invalid duration.")?;
     match call.arg(1) {
-        "" => Ok(Outcome::SaidLater(Box::pin(async move {
+        "" => Ok(Outcome::DeferredInfo(Box::pin(async move {
             tokio::time::sleep(delay).await;
             Ok(DONE.into())
         }))),
@@ -43,18 +43,18 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
             }
             // `<backend>/<server>` follows the condition keyword.
             let args = call.args.get(2..).unwrap_or_default();
-            let server = match named(&Call { args, ..*call }) {
+            let server = match server_arg(&Call { args, ..*call }) {
                 Ok((_, _, server)) => server,
                 Err(why) if call.arg(2).contains('/') => return Err(failed(&why)),
                 Err(why) => return Err(why),
             };
             let plan = call.context.stage.plan();
-            Ok(until(delay, move || removable(&plan, &server)))
+            Ok(poll_until(delay, move || removable(&plan, &server)))
         }
         "be-removable" => {
             let backend = backend(call.plan, call.arg(2)).map_err(|why| failed(&why))?;
             let plan = call.context.stage.plan();
-            Ok(until(delay, move || backend_removable(&plan, &backend)))
+            Ok(poll_until(delay, move || backend_removable(&plan, &backend)))
         }
         _ => Err(HELP.into()),
     }
@@ -67,17 +67,17 @@ fn failed(why: &str) -> String {
 }
 
 /// Polls a condition until it succeeds, fails permanently or `delay` expires.
-fn until(delay: Duration, look: impl Fn() -> Result<(), Obstacle> + Send + 'static) -> Outcome {
-    Outcome::SaidLater(Box::pin(async move {
+fn poll_until(delay: Duration, check: impl Fn() -> Result<(), DeleteBlocker> + Send + 'static) -> Outcome {
+    Outcome::DeferredInfo(Box::pin(async move {
         let end = tokio::time::Instant::now() + delay;
         loop {
-            match look() {
+            match check() {
                 Ok(()) => return Ok(DONE.into()),
-                Err(Obstacle::Lasting(why)) => return Err(failed(why)),
-                Err(Obstacle::Passing(_)) if tokio::time::Instant::now() < end => {
-                    tokio::time::sleep(PAUSE).await;
+                Err(DeleteBlocker::Permanent(why)) => return Err(failed(why)),
+                Err(DeleteBlocker::Transient(_)) if tokio::time::Instant::now() < end => {
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                Err(Obstacle::Passing(why)) => return Err(format!("Wait delay expired. {why}")),
+                Err(DeleteBlocker::Transient(why)) => return Err(format!("Wait delay expired. {why}")),
             }
         }
     }))

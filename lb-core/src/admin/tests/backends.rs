@@ -1,11 +1,11 @@
 //! Tests of `add backend` and `del backend`.
 
-use super::{ask_as, compiled};
+use super::{compiled, run_as};
 use crate::admin::Level;
 use std::sync::Arc;
 
 #[tokio::test]
-async fn backends_come_and_go() {
+async fn backends_are_added_and_deleted() {
     let context = compiled(
         "defaults d\n mode http\n timeout client 5s\n timeout server 7s\n timeout connect 5s\n retries 9\n balance roundrobin\n\
          defaults t from d\n mode tcp\n\
@@ -68,7 +68,7 @@ async fn backends_come_and_go() {
         ("del backend free", "Backend deleted."),
         ("show backend", "# name\nb\nc\ng\nm"),
     ] {
-        let answer = ask_as(&context, Level::Admin, &format!("{line}\n")).await;
+        let answer = run_as(&context, Level::Admin, &format!("{line}\n")).await;
         assert_eq!(answer.trim_end(), expected, "{line}");
     }
     let plan = context.stage.plan();
@@ -76,8 +76,8 @@ async fn backends_come_and_go() {
     assert_eq!((added.retries, added.mode.name(), added.is_published()), (9, "tcp", false));
     assert!(added.farm.announcer().is_some_and(|announcer| Arc::ptr_eq(&announcer, &added.announcer)));
     assert!(plan.backends.load().iter().all(|other| other.name == "m" || other.id < added.id));
-    let saved = ask_as(&context, Level::Admin, "dump stats-file\n").await;
+    let saved = run_as(&context, Level::Admin, "dump stats-file\n").await;
     assert!(saved.lines().any(|line| line.starts_with("g:1,")), "{saved}");
-    let stat = ask_as(&context, Level::Admin, "show stat m 2 -1\n").await;
+    let stat = run_as(&context, Level::Admin, "show stat m 2 -1\n").await;
     assert!(stat.lines().any(|line| line.starts_with("m,BACKEND,")), "{stat}");
 }

@@ -64,7 +64,7 @@ fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
 
 /// Edits made on one node reach a second node with the same files through replicated copies.
 #[test]
-fn copies_lead_to_what_commands_lead_to() {
+fn replicated_copies_match_direct_edits() {
     let ((one, dir, _), (other, _, _)) = (compiled("copies"), compiled("copies"));
     let text = |file: &str| Secret(std::fs::read_to_string(files().join(file)).unwrap());
     let path = |file: &str| format!("{dir}/{file}");
@@ -86,7 +86,7 @@ fn copies_lead_to_what_commands_lead_to() {
         let certificates = ["a.pem", "further.pem"].map(|file| store.show_certificate(&path(file)));
         let tickets = store.show_ticket_keys("*");
         let lists = store.show_lists(Some(&path("list")), true);
-        (certificates, tickets, lists, store.show_authorities(&path("root.crt")))
+        (certificates, tickets, lists, store.show_ca_file(&path("root.crt")))
     };
     let before = shown(&one);
     let mut copies = Vec::new();
@@ -107,19 +107,19 @@ fn copies_lead_to_what_commands_lead_to() {
 
 /// Replays commands recorded from HAProxy and reports every response that differs.
 #[tokio::test]
-async fn answers_about_certificates_are_haproxys() {
+async fn certificate_responses_match_haproxy() {
     let (plan, dir, findings) = compiled("certificates");
     let dir = dir.as_str();
     let found: Vec<_> = findings.iter().map(|finding| finding.message.replace(dir, "DIR")).collect();
     let old = "[t.cfg:16] : the certificate 'DIR/folder/x.pem' has expired on Feb  1 00:00:00 2026 GMT.";
     assert_eq!(found, [old]);
-    let context = on(plan);
+    let context = context_for(plan);
     let mut wrong = Vec::new();
     for case in include_str!("../testdata/certificates-3.2.26.txt").split("\n== ").skip(1) {
         let (command, expected) = case.split_once('\n').unwrap();
         let end = if command.contains("<<") { "\n\n" } else { "\n" };
         let input = filled(&command.replace("DIR", dir)) + end;
-        let answer = ask_as(&context, Level::Admin, &input).await.replace(dir, "DIR");
+        let answer = run_as(&context, Level::Admin, &input).await.replace(dir, "DIR");
         // HAProxy prints two spaces after the ALPN protocol list.
         if answer.trim_end() != expected.replace("  ", " ").trim_end()
             && answer.trim_end() != expected.trim_end()

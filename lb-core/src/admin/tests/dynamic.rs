@@ -1,16 +1,16 @@
 //! Tests of `add server` and `del server`.
 
-use super::{ask_as, compiled};
+use super::{compiled, run_as};
 use crate::admin::Level;
 use crate::server::Operational;
 
 /// `on-marked-down shutdown-sessions` works on an added server as on a configured one.
 #[tokio::test]
-async fn a_server_that_is_added_is_tied_as_its_line_says() {
+async fn added_server_honours_shutdown_sessions() {
     let context = compiled("backend b\n balance roundrobin\n server s 127.0.0.1:1\n");
     for (name, words, tied) in [("m", "on-marked-down shutdown-sessions", true), ("n", "weight 5", false)] {
         let line = format!("add server b/{name} 127.0.0.1:5 check {words}");
-        let answer = ask_as(&context, Level::Admin, &format!("{line}\n")).await;
+        let answer = run_as(&context, Level::Admin, &format!("{line}\n")).await;
         assert!(answer.contains("New server registered."), "{line}: {answer}");
         let plan = context.stage.plan();
         let server = plan.backends.load()[0].servers.find(name).unwrap();
@@ -20,10 +20,10 @@ async fn a_server_that_is_added_is_tied_as_its_line_says() {
 
 /// Checks of an added server send a PROXY header only with `check-send-proxy`.
 #[tokio::test]
-async fn checks_of_a_server_that_is_added_introduce_nobody() {
+async fn added_server_checks_need_check_send_proxy() {
     let context = compiled("backend b\n balance roundrobin\n server s 127.0.0.1:1 send-proxy check\n");
     for (name, words) in [("m", "send-proxy check"), ("n", "send-proxy check check-send-proxy")] {
-        ask_as(&context, Level::Admin, &format!("add server b/{name} 127.0.0.1:5 {words}\n")).await;
+        run_as(&context, Level::Admin, &format!("add server b/{name} 127.0.0.1:5 {words}\n")).await;
     }
     let plan = context.stage.plan();
     let watches = plan.backends.load()[0].watches.load_full();
@@ -33,7 +33,7 @@ async fn checks_of_a_server_that_is_added_introduce_nobody() {
 }
 
 #[tokio::test]
-async fn servers_come_and_go() {
+async fn servers_are_added_and_deleted() {
     let context = compiled(
         "backend b\n balance roundrobin\n server s 127.0.0.1:1 check\n server t 127.0.0.1:2 track s\n server u 127.0.0.1:3\n\
          backend st\n balance static-rr\n server s 127.0.0.1:1\n",
@@ -83,7 +83,7 @@ async fn servers_come_and_go() {
         ("set server b/m check-addr 127.0.0.3 port 88", ""),
         ("set server b/m agent up", "agent checks are not enabled on this server."),
     ] {
-        let answer = ask_as(&context, Level::Admin, &format!("{line}\n")).await;
+        let answer = run_as(&context, Level::Admin, &format!("{line}\n")).await;
         assert_eq!(answer.trim_end(), expected, "{line}");
     }
     let plan = context.stage.plan();

@@ -1,7 +1,7 @@
 //! Compares server states after each pair of administrative commands with those recorded from
 //! HAProxy.
 
-use super::{ask_as, compiled};
+use super::{compiled, run_as};
 use crate::admin::Level;
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -50,20 +50,20 @@ async fn pairs_of_commands_end_as_in_haproxy() {
         for (column, second) in seconds.iter().enumerate() {
             let name = format!("{}/s{row}x{column}", words[0]);
             if words[1] != "-" {
-                ask_as(&context, Level::Admin, &format!("{}\n", command(words[1], &name))).await;
+                run_as(&context, Level::Admin, &format!("{}\n", command(words[1], &name))).await;
             }
-            let answer = ask_as(&context, Level::Admin, &format!("{}\n", command(second, &name))).await;
+            let answer = run_as(&context, Level::Admin, &format!("{}\n", command(second, &name))).await;
             refused.insert(name, answer != "\n");
         }
     }
-    let states = ask_as(&context, Level::Admin, "show servers state\n").await;
+    let states = run_as(&context, Level::Admin, "show servers state\n").await;
     let states: HashMap<String, String> = states
         .lines()
         .map(|line| line.split(' ').collect::<Vec<_>>())
         .filter(|words| words.len() > 20 && words[0] != "#")
         .map(|words| (format!("{}/{}", words[1], words[3]), words[5..8].join(" ")))
         .collect();
-    let stat = ask_as(&context, Level::Admin, "show stat\n").await;
+    let stat = run_as(&context, Level::Admin, "show stat\n").await;
     let stat: HashMap<String, String> = stat
         .lines()
         .map(|line| line.split(',').collect::<Vec<_>>())

@@ -10,10 +10,10 @@ use std::sync::atomic::Ordering;
 use xxhash_rust::xxh32::xxh32;
 
 /// Ring points per unit of weight.
-const SCALE: u32 = 16;
+const POINTS_PER_WEIGHT: u32 = 16;
 /// Ring points of a server at the maximum weight, and so the spacing between consecutive server
 /// ids.
-const RANGE: u32 = 256 * SCALE;
+const MAX_POINTS_PER_SERVER: u32 = 256 * POINTS_PER_WEIGHT;
 
 /// Returns the sorted ring points of all members. A server's points depend only on its key and
 /// weight, so adding or removing a server moves no keys between the others.
@@ -23,7 +23,7 @@ pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> 
         let Some(server) = servers.get(member.index as usize) else { continue };
         let base = base(server);
         ring.extend(
-            (0..member.weight * SCALE / table.scale.max(1))
+            (0..member.weight * POINTS_PER_WEIGHT / table.scale.max(1))
                 .map(|point| (avalanche(base.wrapping_add(point)), member.index)),
         );
     }
@@ -35,7 +35,7 @@ pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> 
 /// proxies that list servers in a different order agree; otherwise, or without an address, from the
 /// id.
 fn base(server: &Server) -> u32 {
-    let by_id = server.id.wrapping_mul(RANGE);
+    let by_id = server.id.wrapping_mul(MAX_POINTS_PER_SERVER);
     match (server.config.hash_key, server.address()) {
         (HashKey::Addr, ServerAddress::Inet(address)) => by_address(address.ip(), 0),
         (HashKey::AddrPort, ServerAddress::Inet(address)) => {
@@ -69,7 +69,7 @@ pub(super) fn pick<'a>(
             .map(|(point, _)| if from_hash { point.wrapping_sub(hash) } else { hash.wrapping_sub(*point) })
     };
     let nearest = if distance(before, false)? <= distance(after, true)? { before } else { after };
-    let bound = (balance_factor > 0).then(|| Bound::of(table, servers, balance_factor));
+    let bound = (balance_factor > 0).then(|| LoadBound::of(table, servers, balance_factor));
     let mut fallback = None;
     for (_, index) in ring.iter().cycle().skip(nearest).take(ring.len()) {
         let Some(server) = servers.get(*index as usize) else { continue };
@@ -83,13 +83,13 @@ pub(super) fn pick<'a>(
 }
 
 /// Current per-server request limits under `hash-balance-factor` (bounded-load consistent hashing).
-struct Bound<'a> {
+struct LoadBound<'a> {
     table: &'a Table,
     total_weight: u64,
     slots: u64,
 }
 
-impl<'a> Bound<'a> {
+impl<'a> LoadBound<'a> {
     fn of(table: &'a Table, servers: &[Arc<Server>], factor: u32) -> Self {
         let members = || table.members.iter();
         let served: u64 = members()

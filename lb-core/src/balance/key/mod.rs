@@ -33,7 +33,7 @@ pub(super) enum Key {
     /// The client's address.
     Source,
     /// The request target.
-    Uri(uri::Part),
+    Uri(uri::UriOptions),
     /// A query string parameter.
     UrlParam(Vec<u8>),
     /// A header value, or only its domain part.
@@ -50,7 +50,7 @@ impl Key {
         let args: Vec<&str> = line.args.iter().map(String::as_str).collect();
         match line.algorithm {
             "source" => Ok(Self::Source),
-            "uri" => uri::Part::parse(&args).map(Self::Uri),
+            "uri" => uri::UriOptions::parse(&args).map(Self::Uri),
             "url_param" => url_param::parse(&args).map(Self::UrlParam),
             "hdr" => header::parse(&args),
             "rdp-cookie" => {

@@ -2,7 +2,7 @@
 
 /// Options that select the hashed part of the request target.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Part {
+pub(crate) struct UriOptions {
     /// `len`: maximum number of bytes; 0 means no limit.
     len: usize,
     /// `depth`: maximum number of directory levels; 0 means no limit.
@@ -13,7 +13,7 @@ pub(crate) struct Part {
     path_only: bool,
 }
 
-impl Part {
+impl UriOptions {
     /// Parses the arguments of `balance uri`.
     pub(super) fn parse(args: &[&str]) -> Result<Self, String> {
         let mut part = Self::default();

@@ -1,7 +1,7 @@
 //! Scripts for the built-in protocol checks.
 
-use super::protocol::{self, Read};
-use super::{Action, Code, Connect, Expect, Search, Send, Step, Text};
+use super::protocol::{self, ResponseParser};
+use super::{Action, Code, Connect, Expect, ExpectPattern, Send, Step, Text};
 use crate::acl::Pattern;
 use crate::check::Status;
 use haproxy_cfg_parser::model::CheckKind;
@@ -16,7 +16,7 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
                 error: Some(Status::L7Status),
                 on_error: Some(Text::Line(0)),
                 on_success: Some(Text::Fixed("Redis server is ok")),
-                ..search(Search::Text(b"+PONG\r\n".to_vec()))
+                ..default_expect(ExpectPattern::Text(b"+PONG\r\n".to_vec()))
             })),
         ],
         CheckKind::SslHello => vec![
@@ -26,7 +26,7 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
                 ok: Some(Status::L6Ok),
                 error: Some(Status::L6Response),
                 timeout: Some(Status::L6Timeout),
-                ..search(regex("^1[56]", true)?)
+                ..default_expect(regex("^1[56]", true)?)
             })),
         ],
         CheckKind::Smtp(hello) => smtp(hello)?,
@@ -38,14 +38,14 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
                 min_recv: Some(5),
                 error: Some(Status::L7Response),
                 on_error: Some(Text::Rest(6)),
-                ..search(regex("^E", false)?)
+                ..default_expect(regex("^E", false)?)
             })),
             Action::Expect(Box::new(Expect {
                 min_recv: Some(9),
                 error: Some(Status::L7Status),
                 on_success: Some(Text::Fixed("PostgreSQL server is ok")),
                 on_error: Some(Text::Fixed("PostgreSQL unknown error")),
-                ..search(regex("^52000000[A-Z0-9]{2}000000(00|02|03|04|05|06|07|09|0A)", true)?)
+                ..default_expect(regex("^52000000[A-Z0-9]{2}000000(00|02|03|04|05|06|07|09|0A)", true)?)
             })),
         ],
         CheckKind::MySql(None) => vec![lingering(), custom(protocol::mysql_handshake, None)],
@@ -53,14 +53,14 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
             lingering(),
             Action::Send(Send::Bytes(mysql_hello(user, *old))),
             custom(protocol::mysql_handshake, None),
-            custom(protocol::mysql_answer, None),
+            custom(protocol::mysql_login_response, None),
         ],
         CheckKind::Ldap => vec![
             send(b"\x30\x0c\x02\x01\x01\x60\x07\x02\x01\x03\x04\x00\x80\x00"),
             Action::Expect(Box::new(Expect {
                 min_recv: Some(14),
                 on_error: Some(Text::Fixed("Not LDAPv3 protocol")),
-                ..search(regex("^30", true)?)
+                ..default_expect(regex("^30", true)?)
             })),
             custom(protocol::ldap, None),
         ],
@@ -76,9 +76,9 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
 }
 
 /// Returns the steps of an agent check: send `agent-send` if set, then read the reply.
-pub(super) fn agent(question: Option<&str>) -> Vec<Step> {
-    let question = question.map(|text| send(&raw::bytes(text)));
-    let mut steps = numbered(question.into_iter().chain([custom(protocol::agent, None)]).collect());
+pub(super) fn agent(agent_send: Option<&str>) -> Vec<Step> {
+    let agent_send = agent_send.map(|text| send(&raw::bytes(text)));
+    let mut steps = numbered(agent_send.into_iter().chain([custom(protocol::agent, None)]).collect());
     if let Some(answer) = steps.last_mut() {
         // The send counts as a step even without `agent-send`.
         answer.number = 2;
@@ -99,17 +99,17 @@ fn lingering() -> Action {
     Action::Connect(Connect { linger: true, default: true, ..Connect::default() })
 }
 
-fn custom(read: Read, min_recv: Option<usize>) -> Action {
-    Action::Expect(Box::new(Expect { min_recv, ..search(Search::Protocol(read)) }))
+fn custom(read: ResponseParser, min_recv: Option<usize>) -> Action {
+    Action::Expect(Box::new(Expect { min_recv, ..default_expect(ExpectPattern::Protocol(read)) }))
 }
 
-fn regex(text: &str, binary: bool) -> Option<Search> {
+fn regex(text: &str, binary: bool) -> Option<ExpectPattern> {
     let regex = Pattern::new(text, false).ok()?;
-    Some(if binary { Search::BinaryRegex(regex) } else { Search::Regex(regex) })
+    Some(if binary { ExpectPattern::BinaryRegex(regex) } else { ExpectPattern::Regex(regex) })
 }
 
 /// Creates an `expect` step for `pattern` with default options.
-pub(super) fn search(pattern: Search) -> Expect {
+pub(super) fn default_expect(pattern: ExpectPattern) -> Expect {
     Expect {
         inverse: false,
         pattern,
@@ -120,7 +120,7 @@ pub(super) fn search(pattern: Search) -> Expect {
         on_success: None,
         on_error: None,
         code: None,
-        head: 0,
+        restart_at: 0,
     }
 }
 
@@ -134,7 +134,7 @@ fn smtp(hello: &str) -> Option<Vec<Action>> {
             on_error: Some(Text::Line(4)),
             on_success,
             code: code(),
-            ..search(regex(pattern, false)?)
+            ..default_expect(regex(pattern, false)?)
         })))
     };
     Some(vec![
@@ -143,7 +143,7 @@ fn smtp(hello: &str) -> Option<Vec<Action>> {
             min_recv: Some(4),
             error: Some(Status::L7Response),
             on_error: Some(Text::Line(0)),
-            ..search(regex("^[0-9]{3}[ \r]", false)?)
+            ..default_expect(regex("^[0-9]{3}[ \r]", false)?)
         })),
         good("^2[0-9]{2}[ \r]", Some(4), None)?,
         send(format!("{hello}\r\n").as_bytes()),
@@ -205,7 +205,7 @@ mod tests {
 
     /// Built-in checks must honour the `server` line's PROXY protocol and SOCKS settings.
     #[test]
-    fn connections_are_the_servers() {
+    fn builtin_checks_use_the_server_connection_settings() {
         let user = || "u".to_owned();
         for kind in [
             CheckKind::Smtp("EHLO a".into()),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn hellos_are_as_long_as_they_say() {
+    fn hello_messages_have_their_declared_length() {
         assert_eq!(ssl_hello(0).len(), 5 + 0x79);
         assert_eq!(SPOP_HELLO.len(), 82);
         assert_eq!(pgsql_hello("abc").len(), 18);

@@ -1,8 +1,8 @@
 //! Compiles check directives into scripts.
 
-use super::builtin::{self, search};
+use super::builtin::{self, default_expect};
 use super::request::Request;
-use super::{Action, Code, Connect, Expect, Match, Script, Search, Send, Step, Template, Text};
+use super::{Action, Code, Connect, Expect, ExpectPattern, Match, Script, Send, Step, Template, Text};
 use crate::acl::Pattern;
 use crate::check::Status;
 use crate::log::{Format, Style};
@@ -24,9 +24,9 @@ const PLACE: Place = Place::HttpResponse;
 pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script {
     let checks = &proxy.checks;
     let http = matches!(checks.kind, CheckKind::Http(_));
-    let told = matches!(checks.kind, CheckKind::Tcp);
+    let is_tcp_check = matches!(checks.kind, CheckKind::Tcp);
     let steps = match &checks.kind {
-        CheckKind::Tcp => configured(&checks.tcp, checks, context),
+        CheckKind::Tcp => compile_steps(&checks.tcp, checks, context),
         CheckKind::Http(request) => {
             let mut lines = checks.http.clone();
             if let Some(request) = request {
@@ -36,9 +36,9 @@ pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script 
                     matches!(lines.first().map(|line| &line.action), Some(CheckAction::Connect(_)));
                 lines.insert(usize::from(connects), step);
             }
-            let mut steps = configured(&lines, checks, context);
+            let mut steps = compile_steps(&lines, checks, context);
             if matches!(steps.last().map(|step| &step.action), Some(Action::Request(_))) {
-                let expect = search(Search::Status(vec![(200, 399)]));
+                let expect = default_expect(ExpectPattern::Status(vec![(200, 399)]));
                 let number = steps.len() + 1;
                 steps.push(Step { action: Action::Expect(Box::new(expect)), comment: None, number });
             } else if request.is_some() {
@@ -49,7 +49,7 @@ pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script 
         }
         kind => builtin::steps(kind).unwrap_or_default(),
     };
-    script(steps, http, told, checks.disable_on_404 && http)
+    script(steps, http, is_tcp_check, checks.disable_on_404 && http)
 }
 
 /// Compiles the agent check script, which sends `question` first if given.
@@ -57,19 +57,19 @@ pub(crate) fn agent(question: Option<&str>) -> Script {
     script(builtin::agent(question), false, false, false)
 }
 
-fn script(mut steps: Vec<Step>, http: bool, told: bool, disable_on_404: bool) -> Script {
+fn script(mut steps: Vec<Step>, http: bool, is_tcp_check: bool, disable_on_404: bool) -> Script {
     let first = steps.iter().find(|step| !matches!(step.action, Action::Variable(_)));
     if !matches!(first.map(|step| &step.action), Some(Action::Connect(_))) {
         let connect = Connect { implicit: true, ..Connect::default() };
         steps.insert(0, Step { action: Action::Connect(connect), comment: None, number: 0 });
     }
-    set_heads(&mut steps);
-    let evaluates = steps.iter().any(|step| step.action.evaluates());
-    Script { steps, http, told, evaluates, disable_on_404 }
+    set_restart_points(&mut steps);
+    let is_dynamic = steps.iter().any(|step| step.action.is_dynamic());
+    Script { steps, http, is_tcp_check, is_dynamic, disable_on_404 }
 }
 
 /// Sets each `expect` step's restart point to the first inverted `expect` in its consecutive run.
-fn set_heads(steps: &mut [Step]) {
+fn set_restart_points(steps: &mut [Step]) {
     let (mut head, mut chain) = (None, false);
     for (index, step) in steps.iter_mut().enumerate() {
         match &mut step.action {
@@ -77,7 +77,7 @@ fn set_heads(steps: &mut [Step]) {
                 if !chain {
                     head = None;
                 }
-                expect.head = head.unwrap_or(index);
+                expect.restart_at = head.unwrap_or(index);
                 if expect.inverse && head.is_none() {
                     head = Some(index);
                 }
@@ -90,14 +90,14 @@ fn set_heads(steps: &mut [Step]) {
 }
 
 impl Action {
-    fn evaluates(&self) -> bool {
+    fn is_dynamic(&self) -> bool {
         match self {
             Self::Connect(connect) => connect.port_expr.is_some(),
             Self::Send(Send::Format(format) | Send::Binary(format)) => format.constant().is_none(),
             Self::Send(_) => false,
             Self::Request(request) => {
-                request.uri.evaluates()
-                    || request.body.evaluates()
+                request.uri.is_dynamic()
+                    || request.body.is_dynamic()
                     || request.headers.iter().any(|(_, format)| format.constant().is_none())
             }
             Self::Expect(expect) => {
@@ -106,12 +106,14 @@ impl Action {
                     Match::Exact(text)
                     | Match::Prefix(text)
                     | Match::Suffix(text)
-                    | Match::Contains(text) => text.evaluates(),
+                    | Match::Contains(text) => text.is_dynamic(),
                     Match::Regex(_) => false,
                 };
                 let pattern = match &expect.pattern {
-                    Search::Format(format) | Search::BinaryFormat(format) => format.constant().is_none(),
-                    Search::Header { name, value, .. } => of(name) || value.as_ref().is_some_and(of),
+                    ExpectPattern::Format(format) | ExpectPattern::BinaryFormat(format) => {
+                        format.constant().is_none()
+                    }
+                    ExpectPattern::Header { name, value, .. } => of(name) || value.as_ref().is_some_and(of),
                     _ => false,
                 };
                 pattern
@@ -126,7 +128,7 @@ impl Action {
 
 /// Compiles check directives into steps. A `comment` attaches to the steps after it. Invalid
 /// directives are reported and skipped.
-fn configured(lines: &[CheckStep], checks: &model::Checks, context: &mut Context<'_>) -> Vec<Step> {
+fn compile_steps(lines: &[CheckStep], checks: &model::Checks, context: &mut Context<'_>) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::with_capacity(lines.len());
     let mut comment: Option<(String, Option<&'static str>)> = None;
     for (line, number) in lines.iter().zip(1..) {
@@ -202,7 +204,7 @@ fn connection(
     line: &CheckStep,
     context: &mut Context<'_>,
 ) -> Option<Connect> {
-    let protocol = match connect.proto.as_deref() {
+    let h2 = match connect.proto.as_deref() {
         None | Some("none") => None,
         Some("h1") => Some(false),
         Some("h2") if speaks_http => Some(true),
@@ -251,7 +253,7 @@ fn connection(
         ssl: connect.ssl,
         sni: connect.sni.clone(),
         protocols,
-        protocol,
+        h2,
     })
 }
 
@@ -293,15 +295,15 @@ fn expectation(wanted: &CheckExpect, line: &CheckStep, context: &mut Context<'_>
         })
     };
     let pattern = match &wanted.pattern {
-        CheckPattern::Text(text) => Search::Text(raw::bytes(text).into_owned()),
-        CheckPattern::Binary(bytes) => Search::Binary(bytes.clone()),
-        CheckPattern::Regex(text) => Search::Regex(regex(text, false, context)?),
-        CheckPattern::BinaryRegex(text) => Search::BinaryRegex(regex(text, false, context)?),
-        CheckPattern::Format(text) => Search::Format(format(text, context)?),
-        CheckPattern::BinaryFormat(text) => Search::BinaryFormat(format(text, context)?),
-        CheckPattern::Status(ranges) => Search::Status(ranges.clone()),
-        CheckPattern::StatusRegex(text) => Search::StatusRegex(regex(text, false, context)?),
-        CheckPattern::Header { full, name, value } => Search::Header {
+        CheckPattern::Text(text) => ExpectPattern::Text(raw::bytes(text).into_owned()),
+        CheckPattern::Binary(bytes) => ExpectPattern::Binary(bytes.clone()),
+        CheckPattern::Regex(text) => ExpectPattern::Regex(regex(text, false, context)?),
+        CheckPattern::BinaryRegex(text) => ExpectPattern::BinaryRegex(regex(text, false, context)?),
+        CheckPattern::Format(text) => ExpectPattern::Format(format(text, context)?),
+        CheckPattern::BinaryFormat(text) => ExpectPattern::BinaryFormat(format(text, context)?),
+        CheckPattern::Status(ranges) => ExpectPattern::Status(ranges.clone()),
+        CheckPattern::StatusRegex(text) => ExpectPattern::StatusRegex(regex(text, false, context)?),
+        CheckPattern::Header { full, name, value } => ExpectPattern::Header {
             full: *full || value.is_none(),
             name: side(name, true, context)?,
             value: match value {
@@ -328,6 +330,6 @@ fn expectation(wanted: &CheckExpect, line: &CheckStep, context: &mut Context<'_>
         on_success: text(&wanted.on_success, context)?,
         on_error: text(&wanted.on_error, context)?,
         code,
-        ..search(pattern)
+        ..default_expect(pattern)
     })
 }

@@ -2,7 +2,7 @@
 
 use super::request::hex;
 use super::response::Answer;
-use super::{Code, Expect, Match, Script, Search, Step, Text};
+use super::{Code, Expect, ExpectPattern, Match, Script, Step, Text};
 use crate::acl::Pattern;
 use crate::check::{Report, Status};
 use crate::exchange::Exchange;
@@ -11,7 +11,7 @@ use memchr::memmem;
 
 /// Result of evaluating an `expect` step.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum Verdict {
     /// More bytes are needed.
     Wait,
     /// The expectation holds; continue with the next step.
@@ -21,11 +21,11 @@ pub(super) enum Look {
 }
 
 /// The received data and the context for evaluating an `expect` step.
-pub(super) struct View<'a> {
+pub(super) struct ExpectInput<'a> {
     /// The bytes received so far.
     pub(super) input: &'a [u8],
     /// Whether the input is complete.
-    pub(super) last: bool,
+    pub(super) is_complete: bool,
     /// Status code, for an HTTP response.
     pub(super) code: i32,
     /// Context for formats and expressions; `None` if the script has none.
@@ -33,14 +33,14 @@ pub(super) struct View<'a> {
 }
 
 /// Details of a failed expectation.
-struct Misfit {
+struct Mismatch {
     status: Status,
     /// Description that replaces the generic one.
     info: Option<Vec<u8>>,
     matched: bool,
 }
 
-impl Misfit {
+impl Mismatch {
     fn new(status: Status, info: &str) -> Self {
         Self { status, info: Some(info.as_bytes().to_vec()), matched: false }
     }
@@ -48,21 +48,21 @@ impl Misfit {
 
 impl Script {
     /// Evaluates an `expect` step against raw response bytes.
-    pub(super) fn look(&self, step: &Step, expect: &Expect, view: &View<'_>) -> Look {
-        if let Search::Protocol(read) = &expect.pattern {
-            if !view.last && view.input.len() < expect.min_recv.unwrap_or(1) {
-                return Look::Wait;
+    pub(super) fn evaluate(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
+        if let ExpectPattern::Protocol(read) = &expect.pattern {
+            if !view.is_complete && view.input.len() < expect.min_recv.unwrap_or(1) {
+                return Verdict::Wait;
             }
             return read(view, self.is_last(step));
         }
         match self.search(expect, view) {
-            Ok(None) => Look::Wait,
-            Ok(Some(matched)) if matched != expect.inverse => Look::Pass,
+            Ok(None) => Verdict::Wait,
+            Ok(Some(matched)) if matched != expect.inverse => Verdict::Pass,
             Ok(Some(matched)) => {
                 let status = expect.error.unwrap_or(Status::L7Response);
-                self.fail(step, expect, view, Misfit { status, info: None, matched })
+                self.fail(step, expect, view, Mismatch { status, info: None, matched })
             }
-            Err(misfit) => self.fail(step, expect, view, misfit),
+            Err(mismatch) => self.fail(step, expect, view, mismatch),
         }
     }
 
@@ -71,14 +71,14 @@ impl Script {
     }
 
     /// Returns whether the input matches the pattern, or `None` if more bytes are needed.
-    fn search(&self, expect: &Expect, view: &View<'_>) -> Result<Option<bool>, Misfit> {
-        let (input, last) = (view.input, view.last);
+    fn search(&self, expect: &Expect, view: &ExpectInput<'_>) -> Result<Option<bool>, Mismatch> {
+        let (input, last) = (view.input, view.is_complete);
         if input.is_empty() && last {
             return Ok(Some(false));
         }
         if !last {
             let shortest = match &expect.pattern {
-                Search::Text(text) | Search::Binary(text) => text.len(),
+                ExpectPattern::Text(text) | ExpectPattern::Binary(text) => text.len(),
                 _ => 0,
             };
             if input.len() < shortest.max(expect.min_recv.unwrap_or(0)) {
@@ -86,29 +86,32 @@ impl Script {
             }
         }
         let found = match &expect.pattern {
-            Search::Text(text) | Search::Binary(text) => contains(input, text),
-            Search::Regex(regex) => regex.is_match(input),
-            Search::BinaryRegex(regex) => regex.is_match(&hex(input)),
-            Search::Format(format) | Search::BinaryFormat(format) => {
+            ExpectPattern::Text(text) | ExpectPattern::Binary(text) => contains(input, text),
+            ExpectPattern::Regex(regex) => regex.is_match(input),
+            ExpectPattern::BinaryRegex(regex) => regex.is_match(&hex(input)),
+            ExpectPattern::Format(format) | ExpectPattern::BinaryFormat(format) => {
                 let mut text =
                     view.exchange.map(|exchange| format.text(exchange)).or_else(|| format.constant());
-                if matches!(expect.pattern, Search::BinaryFormat(_)) {
+                if matches!(expect.pattern, ExpectPattern::BinaryFormat(_)) {
                     text = text.map(|digits| unhex(&digits)).transpose().map_err(|()| {
-                        Misfit::new(
+                        Mismatch::new(
                             Status::L7Response,
                             "Failed to parse hexastring resulting of eval of a log-format string",
                         )
                     })?;
                 }
                 let text = text.filter(|text| !text.is_empty()).ok_or_else(|| {
-                    Misfit::new(Status::L7Response, "log-format string evaluated to an empty string")
+                    Mismatch::new(Status::L7Response, "log-format string evaluated to an empty string")
                 })?;
                 if input.len() < text.len() && !last {
                     return Ok(None);
                 }
                 contains(input, &text)
             }
-            Search::Status(_) | Search::StatusRegex(_) | Search::Header { .. } | Search::Protocol(_) => false,
+            ExpectPattern::Status(_)
+            | ExpectPattern::StatusRegex(_)
+            | ExpectPattern::Header { .. }
+            | ExpectPattern::Protocol(_) => false,
         };
         // Without `min-recv`, keep waiting, because a match may still arrive.
         Ok(if !found && !last && expect.min_recv.is_none() { None } else { Some(found) })
@@ -116,108 +119,125 @@ impl Script {
 
     /// Evaluates an `expect` step against an HTTP response. `disable-on-404` applies only if the
     /// server `was_up`.
-    pub(super) fn look_http(
+    pub(super) fn evaluate_http(
         &self,
         step: &Step,
         expect: &Expect,
         answer: &Answer<'_>,
         was_up: bool,
-        view: &View<'_>,
-    ) -> Look {
+        view: &ExpectInput<'_>,
+    ) -> Verdict {
         let status = answer.head.status;
         if self.disable_on_404 && was_up && status == 404 {
-            return Look::Pass;
+            return Verdict::Pass;
         }
         let found = match &expect.pattern {
-            Search::Status(ranges) => ranges.iter().any(|(low, high)| (*low..=*high).contains(&status)),
-            Search::StatusRegex(regex) => regex.is_match(itoa::Buffer::new().format(status).as_bytes()),
-            Search::Header { full, name, value } => match header(*full, name, value.as_ref(), answer, view) {
-                Ok(found) => found,
-                Err(misfit) => return self.fail(step, expect, view, misfit),
-            },
-            _ => return self.look_body(step, expect, answer, view),
+            ExpectPattern::Status(ranges) => {
+                ranges.iter().any(|(low, high)| (*low..=*high).contains(&status))
+            }
+            ExpectPattern::StatusRegex(regex) => {
+                regex.is_match(itoa::Buffer::new().format(status).as_bytes())
+            }
+            ExpectPattern::Header { full, name, value } => {
+                match header_matches(*full, name, value.as_ref(), answer, view) {
+                    Ok(found) => found,
+                    Err(mismatch) => return self.fail(step, expect, view, mismatch),
+                }
+            }
+            _ => return self.evaluate_body(step, expect, answer, view),
         };
         if found != expect.inverse {
-            return Look::Pass;
+            return Verdict::Pass;
         }
         let status = expect.error.unwrap_or(Status::L7Status);
         let info = expect.on_error.is_none().then(|| answer.head.reason().to_vec());
-        self.fail(step, expect, view, Misfit { status, info, matched: false })
+        self.fail(step, expect, view, Mismatch { status, info, matched: false })
     }
 
-    fn look_body(&self, step: &Step, expect: &Expect, answer: &Answer<'_>, view: &View<'_>) -> Look {
-        let misfit = |info: &str| {
+    fn evaluate_body(
+        &self,
+        step: &Step,
+        expect: &Expect,
+        answer: &Answer<'_>,
+        view: &ExpectInput<'_>,
+    ) -> Verdict {
+        let mismatch = |info: &str| {
             let status = expect.error.unwrap_or(Status::L7Response);
             let info = expect.on_error.is_none().then(|| info.as_bytes().to_vec());
-            Misfit { status, info, matched: false }
+            Mismatch { status, info, matched: false }
         };
-        let body = View { input: answer.body, last: answer.done, code: view.code, exchange: view.exchange };
+        let body = ExpectInput {
+            input: answer.body,
+            is_complete: answer.done,
+            code: view.code,
+            exchange: view.exchange,
+        };
         if answer.body.is_empty() {
             if !answer.done {
-                return Look::Wait;
+                return Verdict::Wait;
             }
             return self.fail(
                 step,
                 expect,
                 view,
-                misfit("HTTP content check could not find a response body"),
+                mismatch("HTTP content check could not find a response body"),
             );
         }
         match self.search(expect, &body) {
-            Ok(None) => Look::Wait,
-            Ok(Some(found)) if found != expect.inverse => Look::Pass,
+            Ok(None) => Verdict::Wait,
+            Ok(Some(found)) if found != expect.inverse => Verdict::Pass,
             Ok(Some(_)) => {
                 let text = if expect.inverse {
                     "HTTP check matched unwanted content"
                 } else {
                     "HTTP content check did not match"
                 };
-                self.fail(step, expect, view, misfit(text))
+                self.fail(step, expect, view, mismatch(text))
             }
-            Err(misfit) => self.fail(step, expect, view, misfit),
+            Err(mismatch) => self.fail(step, expect, view, mismatch),
         }
     }
 
     /// Returns the failure for an HTTP response with a malformed body.
-    pub(super) fn bad_body(&self, step: &Step, expect: &Expect, view: &View<'_>) -> Look {
-        self.fail(step, expect, view, Misfit { status: Status::L7Response, info: None, matched: false })
+    pub(super) fn bad_body(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
+        self.fail(step, expect, view, Mismatch { status: Status::L7Response, info: None, matched: false })
     }
 
     /// Builds the failure report for a response that did not meet the expectation.
-    fn fail(&self, step: &Step, expect: &Expect, view: &View<'_>, misfit: Misfit) -> Look {
-        let mut info = match (misfit.info.filter(|info| !info.is_empty()), &expect.on_error) {
+    fn fail(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>, mismatch: Mismatch) -> Verdict {
+        let mut info = match (mismatch.info.filter(|info| !info.is_empty()), &expect.on_error) {
             (Some(info), _) => info,
             (None, Some(text)) => text.of(view),
             (None, None) if view.input.is_empty() => {
                 format!("TCPCHK got an empty response at step {}", step.number).into_bytes()
             }
-            (None, None) if !self.told && !self.http => Vec::new(),
+            (None, None) if !self.is_tcp_check && !self.http => Vec::new(),
             (None, None) => {
-                let what = if misfit.matched {
+                let what = if mismatch.matched {
                     "TCPCHK matched unwanted content"
                 } else {
                     "TCPCHK did not match content"
                 };
                 let shown: &[u8] = match &expect.pattern {
-                    Search::Text(text) => text,
+                    ExpectPattern::Text(text) => text,
                     _ => b"",
                 };
                 let mut info = what.as_bytes().to_vec();
                 let kind = match &expect.pattern {
-                    Search::Text(_) => {
+                    ExpectPattern::Text(_) => {
                         info.extend_from_slice(b" '");
                         info.extend_from_slice(shown);
                         "'"
                     }
-                    Search::Binary(_) => " (binary)",
-                    Search::Regex(_) => " (regex)",
-                    Search::BinaryRegex(_) => " (binary regex)",
-                    Search::Format(_) => " (log-format string)",
-                    Search::BinaryFormat(_) => " (log-format binary)",
-                    Search::Status(_) => "(status codes)",
-                    Search::StatusRegex(_) => " (regex)",
-                    Search::Header { .. } => " (header pattern)",
-                    Search::Protocol(_) => " (custom function)",
+                    ExpectPattern::Binary(_) => " (binary)",
+                    ExpectPattern::Regex(_) => " (regex)",
+                    ExpectPattern::BinaryRegex(_) => " (binary regex)",
+                    ExpectPattern::Format(_) => " (log-format string)",
+                    ExpectPattern::BinaryFormat(_) => " (log-format binary)",
+                    ExpectPattern::Status(_) => "(status codes)",
+                    ExpectPattern::StatusRegex(_) => " (regex)",
+                    ExpectPattern::Header { .. } => " (header pattern)",
+                    ExpectPattern::Protocol(_) => " (custom function)",
                 };
                 info.extend_from_slice(format!("{kind} at step {}", step.number).as_bytes());
                 info
@@ -228,14 +248,14 @@ impl Script {
             info.extend_from_slice(comment.as_bytes());
         }
         let code = expect.code(view).unwrap_or(view.code);
-        Look::Done(Report::new(misfit.status, info).with_code(code))
+        Verdict::Done(Report::new(mismatch.status, info).with_code(code))
     }
 
     /// Builds the success report for a script that ends with an `expect` step.
-    pub(super) fn passed(&self, expect: &Expect, view: &View<'_>) -> Report {
+    pub(super) fn passed(&self, expect: &Expect, view: &ExpectInput<'_>) -> Report {
         let info = match &expect.on_success {
             Some(text) => text.of(view),
-            None if self.told => b"(tcp-check)".to_vec(),
+            None if self.is_tcp_check => b"(tcp-check)".to_vec(),
             None => Vec::new(),
         };
         let code = expect.code(view).unwrap_or(view.code);
@@ -245,7 +265,7 @@ impl Script {
 
 impl Expect {
     /// Evaluates `status-code`.
-    fn code(&self, view: &View<'_>) -> Option<i32> {
+    fn code(&self, view: &ExpectInput<'_>) -> Option<i32> {
         match self.code.as_ref()? {
             Code::Expr(expr) => {
                 let sample = expr.eval(view.exchange?)?.cast(Type::Int)?;
@@ -265,22 +285,22 @@ impl Expect {
     pub(super) fn describe(&self) -> Vec<u8> {
         let quoted = |kind: &str, text: &[u8]| [b" (expect ", kind.as_bytes(), b" '", text, b"')"].concat();
         match &self.pattern {
-            Search::Text(text) => quoted("string", text),
-            Search::Binary(text) => quoted("binary", &hex(text)),
-            Search::Regex(_) => b" (expect regex)".to_vec(),
-            Search::BinaryRegex(_) => b" (expect binary regex)".to_vec(),
-            Search::Format(_) => b" (expect log-format string)".to_vec(),
-            Search::BinaryFormat(_) => b" (expect log-format binary)".to_vec(),
-            Search::Status(_) => b" (expect HTTP status codes)".to_vec(),
-            Search::StatusRegex(_) => b" (expect HTTP status regex)".to_vec(),
-            Search::Header { .. } => b" (expect HTTP header pattern)".to_vec(),
-            Search::Protocol(_) => b" (expect custom function)".to_vec(),
+            ExpectPattern::Text(text) => quoted("string", text),
+            ExpectPattern::Binary(text) => quoted("binary", &hex(text)),
+            ExpectPattern::Regex(_) => b" (expect regex)".to_vec(),
+            ExpectPattern::BinaryRegex(_) => b" (expect binary regex)".to_vec(),
+            ExpectPattern::Format(_) => b" (expect log-format string)".to_vec(),
+            ExpectPattern::BinaryFormat(_) => b" (expect log-format binary)".to_vec(),
+            ExpectPattern::Status(_) => b" (expect HTTP status codes)".to_vec(),
+            ExpectPattern::StatusRegex(_) => b" (expect HTTP status regex)".to_vec(),
+            ExpectPattern::Header { .. } => b" (expect HTTP header pattern)".to_vec(),
+            ExpectPattern::Protocol(_) => b" (expect custom function)".to_vec(),
         }
     }
 }
 
 impl Text {
-    fn of(&self, view: &View<'_>) -> Vec<u8> {
+    fn of(&self, view: &ExpectInput<'_>) -> Vec<u8> {
         match self {
             Self::Fixed(text) => text.as_bytes().to_vec(),
             Self::Format(format) => match view.exchange {
@@ -299,13 +319,13 @@ impl Text {
 
 /// Returns whether any header matches. With `full` the value is matched whole, otherwise as a
 /// comma-separated list.
-fn header(
+fn header_matches(
     full: bool,
     name: &Match,
     value: Option<&Match>,
     answer: &Answer<'_>,
-    view: &View<'_>,
-) -> Result<bool, Misfit> {
+    view: &ExpectInput<'_>,
+) -> Result<bool, Mismatch> {
     let name = name.prepare(view, true)?;
     let value = value.map(|value| value.prepare(view, false)).transpose()?;
     Ok(answer.head.headers.iter().any(|(found, text)| {
@@ -330,11 +350,11 @@ enum Prepared<'a> {
 }
 
 impl Match {
-    fn prepare(&self, view: &View<'_>, lower: bool) -> Result<Prepared<'_>, Misfit> {
+    fn prepare(&self, view: &ExpectInput<'_>, lower: bool) -> Result<Prepared<'_>, Mismatch> {
         let text = |template: &super::Template| {
             let text = template.text(view.exchange);
             if text.is_empty() {
-                return Err(Misfit::new(
+                return Err(Mismatch::new(
                     Status::L7Response,
                     "log-format string evaluated to an empty string",
                 ));

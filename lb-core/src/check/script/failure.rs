@@ -1,6 +1,6 @@
 //! Failure reports for checks, with HAProxy's wording.
 
-use super::{Action, Connect, Expect, Script, Search, Step};
+use super::{Action, Connect, Expect, ExpectPattern, Script, Step};
 use crate::check::{Report, Status};
 use crate::connect::{ConnectError, SocksFailure};
 use crate::tls::Failure;
@@ -10,10 +10,10 @@ use std::io;
 impl Script {
     /// Returns the report for an empty response, or `None` if the `expect` step evaluates it as
     /// usual.
-    pub(super) fn empty(&self, step: &Step, expect: &Expect) -> Option<Report> {
+    pub(super) fn empty_response(&self, step: &Step, expect: &Expect) -> Option<Report> {
         match &expect.pattern {
             _ if self.http => Some(Report::new(Status::SocketError, "")),
-            Search::Protocol(_) => {
+            ExpectPattern::Protocol(_) => {
                 let text = format!("TCPCHK got an empty response at step {}", step.number);
                 Some(Report::new(expect.error.unwrap_or(Status::L7Response), text))
             }
@@ -35,7 +35,7 @@ impl Script {
     }
 
     /// Returns the report for a failed TLS handshake.
-    pub(super) fn not_encrypted(&self, step: &Step, failure: &Failure) -> Report {
+    pub(super) fn handshake_failed(&self, step: &Step, failure: &Failure) -> Report {
         let (status, mut text) = match failure {
             Failure::Timeout => (Status::L6Timeout, Vec::new()),
             failure => (Status::L6Response, failure.to_string().into_bytes()),
@@ -51,7 +51,7 @@ impl Script {
     }
 
     /// Returns the report for an I/O error on an established connection.
-    pub(super) fn broken(&self, step: &Step, error: &io::Error) -> Report {
+    pub(super) fn io_failed(&self, step: &Step, error: &io::Error) -> Report {
         let name = error.raw_os_error().map(|code| format!("{:?} returned by OS ", Errno::from_raw(code)));
         let mut text = match name {
             Some(name) => format!("{name}({})", describe(error)).into_bytes(),
@@ -65,7 +65,7 @@ impl Script {
 
     /// Describes the step at which a configured `tcp-check` failed.
     fn at_step(&self, step: &Step) -> Vec<u8> {
-        if !self.told {
+        if !self.is_tcp_check {
             return Vec::new();
         }
         if step.number == 0 {

@@ -5,11 +5,11 @@ mod builtin;
 mod compile;
 mod expect;
 mod failure;
+mod h2;
 mod protocol;
 mod request;
 mod response;
 pub(super) mod run;
-mod talk;
 
 pub(crate) use compile::{agent, checks};
 
@@ -29,21 +29,21 @@ pub struct Script {
     /// Whether responses are parsed as HTTP.
     http: bool,
     /// Whether this is a configured `tcp-check`, whose messages include step numbers.
-    told: bool,
+    is_tcp_check: bool,
     /// Whether the script has expressions or formats to evaluate on each run.
-    evaluates: bool,
+    is_dynamic: bool,
     /// `http-check disable-on-404`.
     disable_on_404: bool,
 }
 
 impl Script {
     /// Returns whether the script has expressions or formats to evaluate on each run.
-    pub(super) fn evaluates(&self) -> bool {
-        self.evaluates
+    pub(super) fn is_dynamic(&self) -> bool {
+        self.is_dynamic
     }
 
     /// Returns whether the step after `index` is a send, or the script ends there.
-    fn is_quiet_after(&self, index: usize) -> bool {
+    fn sends_or_ends_after(&self, index: usize) -> bool {
         let next = self.steps.iter().skip(index + 1).find(|step| !matches!(step.action, Action::Variable(_)));
         next.is_none_or(|next| matches!(next.action, Action::Send(_) | Action::Request(_)))
     }
@@ -88,7 +88,7 @@ struct Connect {
     /// Protocols to offer in ALPN.
     protocols: Option<Protocols>,
     /// `proto`: `true` for HTTP/2, `false` for HTTP/1.
-    protocol: Option<bool>,
+    h2: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -104,7 +104,7 @@ enum Send {
 #[derive(Debug)]
 struct Expect {
     inverse: bool,
-    pattern: Search,
+    pattern: ExpectPattern,
     /// `min-recv`: bytes to wait for. Without it, reading continues until the pattern matches.
     min_recv: Option<usize>,
     ok: Option<Status>,
@@ -115,7 +115,7 @@ struct Expect {
     code: Option<Code>,
     /// Step at which matching restarts when more data arrives: the first inverted `expect` in the
     /// same run of `expect` steps, or this step.
-    head: usize,
+    restart_at: usize,
 }
 
 /// Source of a check result's description.
@@ -139,7 +139,7 @@ enum Code {
 }
 
 #[derive(Debug)]
-enum Search {
+enum ExpectPattern {
     Text(Vec<u8>),
     Binary(Vec<u8>),
     Regex(Pattern),
@@ -154,7 +154,7 @@ enum Search {
         value: Option<Match>,
     },
     /// A protocol-specific function that evaluates the response.
-    Protocol(protocol::Read),
+    Protocol(protocol::ResponseParser),
 }
 
 /// Matching method for a header name or value.

@@ -1,19 +1,19 @@
 //! Response parsers for protocols that a pattern cannot match: MySQL, LDAP and SPOP. They are pure
 //! and terminate on any input.
 
-use super::expect::{Look, View};
+use super::expect::{ExpectInput, Verdict};
 use crate::check::{Report, Status};
 
 /// Evaluates a response. The flag is set for the script's last step.
-pub(super) type Read = fn(&View<'_>, bool) -> Look;
+pub(super) type ResponseParser = fn(&ExpectInput<'_>, bool) -> Verdict;
 
-fn done(status: Status, code: i32, info: &[u8]) -> Look {
-    Look::Done(Report::new(status, info).with_code(code))
+fn done(status: Status, code: i32, info: &[u8]) -> Verdict {
+    Verdict::Done(Report::new(status, info).with_code(code))
 }
 
 /// Waits for more data, or fails if the truncated input is complete.
-fn short(view: &View<'_>) -> Look {
-    if view.last { done(Status::L7Response, 0, b"") } else { Look::Wait }
+fn short(view: &ExpectInput<'_>) -> Verdict {
+    if view.is_complete { done(Status::L7Response, 0, b"") } else { Verdict::Wait }
 }
 
 /// Returns the payload of the MySQL packet at the start of `bytes`, which follows a four-byte
@@ -25,7 +25,7 @@ fn packet(bytes: &[u8]) -> Option<&[u8]> {
 }
 
 /// Evaluates the MySQL packet at offset `at`.
-fn mysql_at(view: &View<'_>, at: usize, last_step: bool) -> Look {
+fn mysql_at(view: &ExpectInput<'_>, at: usize, last_step: bool) -> Verdict {
     let Some(content) = view.input.get(at..).and_then(packet) else { return short(view) };
     if let [0xff, rest @ ..] = content {
         let code = match rest {
@@ -36,7 +36,7 @@ fn mysql_at(view: &View<'_>, at: usize, last_step: bool) -> Look {
         return done(Status::L7Status, code, info);
     }
     if !last_step {
-        return Look::Pass;
+        return Verdict::Pass;
     }
     // The handshake packet contains the server version.
     let version = view.input.get(5..).unwrap_or_default();
@@ -44,12 +44,12 @@ fn mysql_at(view: &View<'_>, at: usize, last_step: bool) -> Look {
 }
 
 /// Evaluates MySQL's initial handshake packet.
-pub(super) fn mysql_handshake(view: &View<'_>, last_step: bool) -> Look {
+pub(super) fn mysql_handshake(view: &ExpectInput<'_>, last_step: bool) -> Verdict {
     mysql_at(view, 0, last_step)
 }
 
 /// Evaluates MySQL's response to the login packet, which follows the handshake.
-pub(super) fn mysql_answer(view: &View<'_>, last_step: bool) -> Look {
+pub(super) fn mysql_login_response(view: &ExpectInput<'_>, last_step: bool) -> Verdict {
     match packet(view.input) {
         Some(handshake) => mysql_at(view, 4 + handshake.len(), last_step),
         None => short(view),
@@ -75,7 +75,7 @@ fn ber(bytes: &[u8]) -> Ber {
 }
 
 /// Evaluates an LDAP bind response (RFC 4511 4.2.2).
-pub(super) fn ldap(view: &View<'_>, _: bool) -> Look {
+pub(super) fn ldap(view: &ExpectInput<'_>, _: bool) -> Verdict {
     let strange = || done(Status::L7Response, 0, b"Not LDAPv3 protocol");
     let rest = view.input.get(1..).unwrap_or_default();
     let (length, head) = match ber(rest) {
@@ -162,11 +162,11 @@ const MAX_FRAME: u64 = 16380;
 const MIN_FRAME: u64 = 256;
 
 /// Evaluates a SPOP AGENT-HELLO frame.
-pub(super) fn spop(view: &View<'_>, _: bool) -> Look {
+pub(super) fn spop(view: &ExpectInput<'_>, _: bool) -> Verdict {
     let Some((length, frame)) = view.input.split_first_chunk::<4>() else { return short(view) };
     let length = u32::from_be_bytes(*length) as usize;
-    if !view.last && frame.len() < length {
-        return Look::Wait;
+    if !view.is_complete && frame.len() < length {
+        return Verdict::Wait;
     }
     match hello(frame.get(..length).unwrap_or(frame)) {
         Ok(()) => done(Status::L7Ok, 0, b"SPOA server is ok"),
@@ -220,12 +220,12 @@ fn hello(bytes: &[u8]) -> Result<(), &'static str> {
 }
 
 /// Waits for a complete agent reply line. The driver, which has access to the server, parses it.
-pub(super) fn agent(view: &View<'_>, _: bool) -> Look {
+pub(super) fn agent(view: &ExpectInput<'_>, _: bool) -> Verdict {
     match view.input.iter().position(|byte| matches!(byte, b'\r' | b'\n' | 0)) {
         Some(end) if view.input.get(end) != Some(&0) => {
             done(Status::Checked, 0, view.input.get(..end).unwrap_or_default())
         }
-        _ if !view.last => Look::Wait,
+        _ if !view.is_complete => Verdict::Wait,
         // HAProxy waits for the rest of the line until the timeout.
         _ => done(Status::L7Timeout, 0, b""),
     }
@@ -236,49 +236,52 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn look(read: Read, input: &[u8], last: bool) -> (Option<Status>, i32, String) {
-        match read(&View { input, last, code: 0, exchange: None }, true) {
-            Look::Done(report) => {
+    fn evaluate(read: ResponseParser, input: &[u8], is_complete: bool) -> (Option<Status>, i32, String) {
+        match read(&ExpectInput { input, is_complete, code: 0, exchange: None }, true) {
+            Verdict::Done(report) => {
                 (Some(report.status), report.code, String::from_utf8_lossy(&report.info).into_owned())
             }
-            Look::Wait => (None, 0, "wait".into()),
-            Look::Pass => (None, 0, "pass".into()),
+            Verdict::Wait => (None, 0, "wait".into()),
+            Verdict::Pass => (None, 0, "pass".into()),
         }
     }
 
     #[test]
     fn mysql() {
         let handshake = b"\x0b\0\0\0\x0a5.0.51b\0\x01\0";
-        assert_eq!(look(mysql_handshake, handshake, false), (Some(Status::L7Ok), 0, "5.0.51b".into()));
-        assert_eq!(look(mysql_handshake, &handshake[..9], false).2, "wait");
+        assert_eq!(evaluate(mysql_handshake, handshake, false), (Some(Status::L7Ok), 0, "5.0.51b".into()));
+        assert_eq!(evaluate(mysql_handshake, &handshake[..9], false).2, "wait");
         assert_eq!(
-            look(mysql_handshake, &handshake[..9], true),
+            evaluate(mysql_handshake, &handshake[..9], true),
             (Some(Status::L7Response), 0, String::new())
         );
         let refused = [&handshake[..], b"\x08\0\0\x02\xff\x15\x04Acces"].concat();
-        assert_eq!(look(mysql_answer, &refused, false), (Some(Status::L7Status), 1045, "Acces".into()));
+        assert_eq!(
+            evaluate(mysql_login_response, &refused, false),
+            (Some(Status::L7Status), 1045, "Acces".into())
+        );
     }
 
     #[test]
     fn ldap_bind() {
         let ok = b"\x30\x0c\x02\x01\x01\x61\x07\x0a\x01\0\x04\0\x04\0";
-        assert_eq!(look(ldap, ok, false), (Some(Status::L7Ok), 0, "Success".into()));
-        assert_eq!(look(ldap, &ok[..8], false).2, "wait");
+        assert_eq!(evaluate(ldap, ok, false), (Some(Status::L7Ok), 0, "Success".into()));
+        assert_eq!(evaluate(ldap, &ok[..8], false).2, "wait");
         assert_eq!(
-            look(ldap, b"\x30\x0c\x02\x01\x01\x60\x07\x0a\x01\0\x04\0\x04\0", false).2,
+            evaluate(ldap, b"\x30\x0c\x02\x01\x01\x60\x07\x0a\x01\0\x04\0\x04\0", false).2,
             "Not LDAPv3 protocol"
         );
-        assert_eq!(look(ldap, b"\x30\x0c\x02\x01\x01\x61\x07\x0a\x01\x02\x04\0\x04\0", false).1, 2);
+        assert_eq!(evaluate(ldap, b"\x30\x0c\x02\x01\x01\x61\x07\x0a\x01\x02\x04\0\x04\0", false).1, 2);
     }
 
     #[test]
     fn spop_hello() {
         let hello = b"\0\0\0\x36\x65\0\0\0\x01\0\0\x07version\x08\x032.0\x0emax-frame-size\x03\xfc\xf0\x06\x0ccapabilities\x08\0";
-        assert_eq!(look(spop, hello, false), (Some(Status::L7Ok), 0, "SPOA server is ok".into()));
-        assert_eq!(look(spop, b"\0\0\0\0", true).2, "invalid frame received");
-        assert_eq!(look(spop, b"\0\0\0\x07\x65\0\0\0\0\0\0", false).2, "fragmentation not supported");
+        assert_eq!(evaluate(spop, hello, false), (Some(Status::L7Ok), 0, "SPOA server is ok".into()));
+        assert_eq!(evaluate(spop, b"\0\0\0\0", true).2, "invalid frame received");
+        assert_eq!(evaluate(spop, b"\0\0\0\x07\x65\0\0\0\0\0\0", false).2, "fragmentation not supported");
         assert_eq!(
-            look(spop, b"\0\0\0\x14\x65\0\0\0\x01\0\0\x07version\x08\x031.0", false).2,
+            evaluate(spop, b"\0\0\0\x14\x65\0\0\0\x01\0\0\x07version\x08\x031.0", false).2,
             "unsupported version"
         );
     }
@@ -286,17 +289,17 @@ mod tests {
     proptest! {
         /// No input causes a panic, and complete input always yields a result.
         #[test]
-        fn any_answer_ends(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            for read in [mysql_handshake as Read, mysql_answer, ldap, spop, agent] {
-                prop_assert!(look(read, &bytes, true).2 != "wait");
-                look(read, &bytes, false);
+        fn arbitrary_input_yields_a_result(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            for read in [mysql_handshake as ResponseParser, mysql_login_response, ldap, spop, agent] {
+                prop_assert!(evaluate(read, &bytes, true).2 != "wait");
+                evaluate(read, &bytes, false);
             }
         }
 
         #[test]
-        fn answers_that_begin_well_end(tail in prop::collection::vec(any::<u8>(), 0..60)) {
-            for (read, head) in [(mysql_handshake as Read, &b"\x20\0\0\0"[..]), (ldap, b"\x30\x20\x02\x01\x01\x61"), (spop, b"\0\0\0\x40\x65\0\0\0\x01\0\0")] {
-                prop_assert!(look(read, &[head, &tail].concat(), true).2 != "wait");
+        fn valid_prefix_with_arbitrary_tail_yields_a_result(tail in prop::collection::vec(any::<u8>(), 0..60)) {
+            for (read, head) in [(mysql_handshake as ResponseParser, &b"\x20\0\0\0"[..]), (ldap, b"\x30\x20\x02\x01\x01\x61"), (spop, b"\0\0\0\x40\x65\0\0\0\x01\0\0")] {
+                prop_assert!(evaluate(read, &[head, &tail].concat(), true).2 != "wait");
             }
         }
     }

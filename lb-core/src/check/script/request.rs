@@ -36,7 +36,7 @@ impl Request {
         out.push(b' ');
         out.extend_from_slice(&self.version);
         out.extend_from_slice(b"\r\n");
-        let modern = is_modern(&self.version);
+        let modern = is_http11_or_later(&self.version);
         let mut connection = None;
         for (name, format) in &self.headers {
             let value = exchange
@@ -82,7 +82,7 @@ fn line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Returns whether `version` is HTTP/1.1 or later.
-fn is_modern(version: &[u8]) -> bool {
+fn is_http11_or_later(version: &[u8]) -> bool {
     version.strip_prefix(b"HTTP/").is_some_and(|number| number > b"1.0".as_slice())
 }
 
@@ -98,7 +98,7 @@ fn state(server: &Server) -> String {
     let in_backend = server.farm.sessions();
     format!(
         "{}; address={address}; port={port}; name={}/{}; node={}; weight={}/{of_servers}; scur={}/{in_backend}; qcur={}",
-        crate::check::shown(server),
+        crate::check::status_text(server),
         server.backend,
         server.name,
         crate::process::facts().node,
@@ -121,7 +121,7 @@ impl Template {
     }
 
     /// Returns whether the template must be evaluated for each check.
-    pub(super) fn evaluates(&self) -> bool {
+    pub(super) fn is_dynamic(&self) -> bool {
         matches!(self, Self::Format(format) if format.constant().is_none())
     }
 }

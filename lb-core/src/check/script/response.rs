@@ -24,7 +24,7 @@ pub(super) struct Received {
 
 /// Result of parsing the received bytes.
 #[derive(Debug)]
-pub(super) enum Reading {
+pub(super) enum ParseOutcome {
     /// A complete head and the body received so far.
     Answer(Box<Received>),
     /// More bytes are needed.
@@ -36,20 +36,20 @@ pub(super) enum Reading {
 }
 
 /// Parses the response to a `method` request. `last` means that the input is complete.
-pub(super) fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> Reading {
+pub(super) fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> ParseOutcome {
     let mut answer = Box::new(Received::default());
     let mut connection = Connection::default();
     let head = match parse_response(input, max_headers, method, &mut answer.response, &mut connection) {
         Parsed::Complete(length) => length,
-        Parsed::Partial if !last => return Reading::More,
-        Parsed::Partial | Parsed::Invalid(..) => return Reading::Invalid,
+        Parsed::Partial if !last => return ParseOutcome::More,
+        Parsed::Partial | Parsed::Invalid(..) => return ParseOutcome::Invalid,
     };
     // An interim response is treated as final, because checks never request one.
     match collect(input.get(head..).unwrap_or_default(), &answer.response, &mut answer.body) {
         Some(whole) => answer.done = whole || last,
-        None => return Reading::BadBody,
+        None => return ParseOutcome::BadBody,
     }
-    Reading::Answer(answer)
+    ParseOutcome::Answer(answer)
 }
 
 /// Decodes body data into `out`. Returns whether the body is complete, or `None` if it is
@@ -77,15 +77,15 @@ mod tests {
 
     fn answer(input: &[u8], last: bool) -> (u16, Vec<u8>, bool) {
         match read(input, last, Method::Get, 101) {
-            Reading::Answer(answer) => (answer.response.status, answer.body, answer.done),
-            Reading::More => (0, b"more".to_vec(), false),
-            Reading::Invalid => (0, b"invalid".to_vec(), true),
-            Reading::BadBody => (0, b"bad body".to_vec(), true),
+            ParseOutcome::Answer(answer) => (answer.response.status, answer.body, answer.done),
+            ParseOutcome::More => (0, b"more".to_vec(), false),
+            ParseOutcome::Invalid => (0, b"invalid".to_vec(), true),
+            ParseOutcome::BadBody => (0, b"bad body".to_vec(), true),
         }
     }
 
     #[test]
-    fn answers_as_far_as_they_came() {
+    fn partial_responses_are_parsed() {
         assert_eq!(answer(b"HTTP/1.0 200 OK\r\n\r\nhel", false), (200, b"hel".to_vec(), false));
         assert_eq!(answer(b"HTTP/1.0 200 OK\r\n\r\nhel", true), (200, b"hel".to_vec(), true));
         let chunked =

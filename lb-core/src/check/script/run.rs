@@ -1,11 +1,11 @@
 //! Runs a check script against a server until it produces a result or times out.
 
-use super::expect::{Look, View, unhex};
-use super::response::{Answer, Reading, read};
-use super::talk::{Talk, is_shared};
+use super::expect::{ExpectInput, Verdict, unhex};
+use super::h2::{H2Check, uses_h2};
+use super::response::{Answer, ParseOutcome, read};
 use super::{Action, Connect, Expect, Script, Send, Step, builtin};
 use crate::check::{Report, Status};
-use crate::connect::{Header, Hello, NotOpened, Opening};
+use crate::connect::{ConnectParams, Header, OpenError, TlsParams};
 use crate::exchange::Exchange;
 use crate::exchange::Peeked;
 use crate::http::Method;
@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Target and limits of one check.
-pub(crate) struct Subject<'a> {
+pub(crate) struct CheckTarget<'a> {
     pub(crate) server: &'a Arc<Server>,
     /// Address to check instead of the server's address.
     pub(crate) address: Option<&'a ServerAddress>,
     /// Port to check instead of the server's port.
     pub(crate) port: Option<u16>,
     /// PROXY protocol header configured on the `server` line.
-    pub(crate) introduces: Option<Style>,
+    pub(crate) proxy_header: Option<Style>,
     /// Whether this is a health check rather than an agent check.
     pub(crate) health: bool,
     /// The backend's timeouts.
@@ -44,13 +44,13 @@ pub(crate) struct Subject<'a> {
 /// State of a check in progress.
 struct Run<'a> {
     script: &'a Script,
-    subject: Subject<'a>,
+    subject: CheckTarget<'a>,
     deadline: Deadline,
     io: Option<Io>,
     /// The connection, if it uses HTTP/2.
-    talk: Option<Box<Talk>>,
+    h2: Option<Box<H2Check>>,
     /// Unsent part of the next step's data; the rest was sent while connecting.
-    ahead: Option<Vec<u8>>,
+    unsent: Option<Vec<u8>>,
     linger: bool,
     input: Buffer,
     /// Whether the server has closed its side of the connection.
@@ -63,7 +63,7 @@ struct Run<'a> {
 /// Runs one check. `heed` receives the result before the connection closes and may replace it.
 pub(crate) async fn run(
     script: &Script,
-    subject: Subject<'_>,
+    subject: CheckTarget<'_>,
     heed: impl FnOnce(Report) -> Report,
 ) -> Report {
     let started = Instant::now();
@@ -76,8 +76,8 @@ pub(crate) async fn run(
         subject,
         deadline: Deadline::default(),
         io: None,
-        talk: None,
-        ahead: None,
+        h2: None,
+        unsent: None,
         linger: false,
         input: Buffer::new(0),
         ended: false,
@@ -88,7 +88,7 @@ pub(crate) async fn run(
         Ok(report) | Err(report) => report,
     };
     let report = heed(Report { duration: Some(crate::proxy::millis(started.elapsed())), ..report });
-    run.hang_up();
+    run.close();
     report
 }
 
@@ -112,14 +112,14 @@ impl Run<'_> {
                     // Without expressions the payload is known in advance and can be sent while
                     // connecting.
                     let next = script.steps.get(index + 1).filter(|_| self.subject.exchange.is_none());
-                    self.ahead = next.and_then(|next| self.bytes(next)?.ok());
-                    self.connect(step, connect, script.is_quiet_after(index)).await?;
+                    self.unsent = next.and_then(|next| self.bytes(next)?.ok());
+                    self.connect(step, connect, script.sends_or_ends_after(index)).await?;
                 }
                 Action::Send(_) | Action::Request(_) => {
                     if let Action::Request(request) = &step.action {
                         self.method = request.method();
                     }
-                    let bytes = match self.ahead.take() {
+                    let bytes = match self.unsent.take() {
                         Some(bytes) => bytes,
                         None => self.bytes(step).unwrap_or_else(|| Ok(Vec::new()))?,
                     };
@@ -129,7 +129,7 @@ impl Run<'_> {
                     if let Some(found) = self.expect(step, expect).await? {
                         code = found;
                     } else {
-                        index = expect.head;
+                        index = expect.restart_at;
                         continue;
                     }
                 }
@@ -148,17 +148,17 @@ impl Run<'_> {
             }
             Some(Action::Expect(expect)) => self.script.passed(expect, &self.view(code)),
             Some(Action::Connect(connect)) => {
-                let status = if self.encryption(connect).is_some() { Status::L6Ok } else { Status::L4Ok };
+                let status = if self.tls_connector(connect).is_some() { Status::L6Ok } else { Status::L4Ok };
                 Report::new(status, if connect.implicit { "" } else { "(tcp-check)" })
             }
             _ => Report::new(Status::L7Ok, "(tcp-check)"),
         }
     }
 
-    fn view(&self, code: i32) -> View<'_> {
-        View {
+    fn view(&self, code: i32) -> ExpectInput<'_> {
+        ExpectInput {
             input: self.received().filled(),
-            last: self.ended || self.received().is_full(),
+            is_complete: self.ended || self.received().is_full(),
             code,
             exchange: self.subject.exchange.as_deref(),
         }
@@ -177,7 +177,7 @@ impl Run<'_> {
 
     /// Opens the connection. `quiet` means that the next step sends data or the script ends.
     async fn connect(&mut self, step: &Step, connect: &Connect, quiet: bool) -> Result<(), Report> {
-        self.hang_up();
+        self.close();
         input(&mut self.input, &mut self.subject.exchange).clear();
         (self.ended, self.must_read, self.linger) = (false, true, connect.linger);
         let timeouts = self.subject.timeouts;
@@ -189,32 +189,32 @@ impl Run<'_> {
         let way = &self.subject.server.way;
         let through = connect.via_socks4
             || ((connect.implicit || connect.default) && self.subject.health && way.checks_via_socks);
-        let tls = self.encryption(connect);
-        let opening = Opening {
-            route: way.check(address, through),
-            header: self.introduces(connect).map_or(Header::None, Header::Own),
-            tls: tls.as_deref().map(|tls| Hello {
+        let tls = self.tls_connector(connect);
+        let opening = ConnectParams {
+            route: way.check_route(address, through),
+            header: self.proxy_header(connect).map_or(Header::None, Header::Own),
+            tls: tls.as_deref().map(|tls| TlsParams {
                 connector: tls,
                 name: connect.sni.clone().or_else(|| tls.check_name.clone()),
                 protocols: connect.protocols.as_ref().or(tls.check_protocols.as_ref()),
-                hurries: false,
+                allow_early_data: false,
             }),
             brief: Some(quiet),
         };
         let protocol = self.protocol(connect);
-        let ahead = if protocol == Some(true) { None } else { self.ahead.as_deref() };
-        match opening.make(ahead.unwrap_or_default(), &mut self.deadline).await {
-            Ok((io, _)) if self.script.http && is_shared(&io, protocol) => {
-                self.talk = Some(Box::new(Talk::new(io, self.subject.server.way.speech.limits)));
+        let ahead = if protocol == Some(true) { None } else { self.unsent.as_deref() };
+        match opening.connect(ahead.unwrap_or_default(), &mut self.deadline).await {
+            Ok((io, _)) if self.script.http && uses_h2(&io, protocol) => {
+                self.h2 = Some(Box::new(H2Check::new(io, self.subject.server.way.speech.limits)));
             }
             Ok((io, sent)) => {
-                if let Some(ahead) = &mut self.ahead {
+                if let Some(ahead) = &mut self.unsent {
                     ahead.drain(..sent);
                 }
                 self.io = Some(io);
             }
-            Err(NotOpened::Connection(error)) => return Err(self.script.not_connected(step, error)),
-            Err(NotOpened::Session(failure)) => return Err(self.script.not_encrypted(step, &failure.why)),
+            Err(OpenError::Connection(error)) => return Err(self.script.not_connected(step, error)),
+            Err(OpenError::Session(failure)) => return Err(self.script.handshake_failed(step, &failure.why)),
         }
         // HAProxy only ever extends its timer, so `timeout check` cannot shorten the connect
         // deadline.
@@ -226,11 +226,11 @@ impl Run<'_> {
     /// Returns whether to use HTTP/2 according to the `connect` step, or else the `server` line.
     fn protocol(&self, connect: &Connect) -> Option<bool> {
         let inherits = self.script.http && (connect.implicit || connect.default) && self.subject.health;
-        connect.protocol.or(self.subject.server.way.speech.checks.filter(|_| inherits))
+        connect.h2.or(self.subject.server.way.speech.checks.filter(|_| inherits))
     }
 
     /// Returns the TLS connector for this connection, or `None` for a plaintext check.
-    fn encryption(&self, connect: &Connect) -> Option<Arc<Connector>> {
+    fn tls_connector(&self, connect: &Connect) -> Option<Arc<Connector>> {
         let tls = self.subject.server.way.tls.as_ref()?;
         let inherits = (connect.implicit || connect.default) && self.subject.health && tls.for_checks;
         (connect.ssl || inherits).then(|| Arc::clone(tls))
@@ -238,11 +238,11 @@ impl Run<'_> {
 
     /// Returns the PROXY protocol header required by the `connect` step, or else by the `server`
     /// line.
-    fn introduces(&self, connect: &Connect) -> Option<Style> {
+    fn proxy_header(&self, connect: &Connect) -> Option<Style> {
         let asked = connect.send_proxy.then(|| {
             Style::of(&self.subject.server.config).unwrap_or(Style { version: 1, ..Style::default() })
         });
-        asked.or(self.subject.introduces.filter(|_| connect.implicit || connect.default))
+        asked.or(self.subject.proxy_header.filter(|_| connect.implicit || connect.default))
     }
 
     /// Returns the check's target: the step's address, else the server's check address, else its
@@ -303,7 +303,7 @@ impl Run<'_> {
     async fn send(&mut self, step: &Step, bytes: &[u8]) -> Result<(), Report> {
         input(&mut self.input, &mut self.subject.exchange).clear();
         self.must_read = true;
-        let sent = match (&mut self.talk, &mut self.io) {
+        let sent = match (&mut self.h2, &mut self.io) {
             (Some(talk), _) => talk.send(bytes, &mut self.deadline).await,
             (None, Some(io)) => io.write_all(bytes, &mut self.deadline).await,
             (None, None) => return Ok(()),
@@ -311,7 +311,7 @@ impl Run<'_> {
         match sent {
             Ok(()) => Ok(()),
             Err(Fail::Timeout) => Err(self.script.timed_out(step, None)),
-            Err(Fail::Io(error)) => Err(self.script.broken(step, &error)),
+            Err(Fail::Io(error)) => Err(self.script.io_failed(step, &error)),
         }
     }
 
@@ -320,19 +320,19 @@ impl Run<'_> {
     async fn expect(&mut self, step: &Step, expect: &Expect) -> Result<Option<i32>, Report> {
         if std::mem::take(&mut self.must_read)
             && !self.read(step, expect).await?
-            && let Some(report) = self.script.empty(step, expect)
+            && let Some(report) = self.script.empty_response(step, expect)
         {
             return Err(report);
         }
-        let (look, code) = if self.script.http {
-            self.look_http(step, expect)
+        let (verdict, code) = if self.script.http {
+            self.evaluate_http(step, expect)
         } else {
-            (self.script.look(step, expect, &self.view(0)), 0)
+            (self.script.evaluate(step, expect, &self.view(0)), 0)
         };
-        match look {
-            Look::Pass => Ok(Some(code)),
-            Look::Done(report) => Err(report),
-            Look::Wait => {
+        match verdict {
+            Verdict::Pass => Ok(Some(code)),
+            Verdict::Done(report) => Err(report),
+            Verdict::Wait => {
                 // End of input may also settle the match.
                 self.read(step, expect).await?;
                 Ok(None)
@@ -340,13 +340,13 @@ impl Run<'_> {
         }
     }
 
-    fn look_http(&mut self, step: &Step, expect: &Expect) -> (Look, i32) {
+    fn evaluate_http(&mut self, step: &Step, expect: &Expect) -> (Verdict, i32) {
         let view = self.view(0);
-        match read(view.input, view.last, self.method, self.subject.max_headers) {
-            Reading::More => (Look::Wait, 0),
-            Reading::Invalid => (Look::Done(Report::new(Status::SocketError, "")), 0),
-            Reading::BadBody => (self.script.bad_body(step, expect, &view), 0),
-            Reading::Answer(mut answer) => {
+        match read(view.input, view.is_complete, self.method, self.subject.max_headers) {
+            ParseOutcome::More => (Verdict::Wait, 0),
+            ParseOutcome::Invalid => (Verdict::Done(Report::new(Status::SocketError, "")), 0),
+            ParseOutcome::BadBody => (self.script.bad_body(step, expect, &view), 0),
+            ParseOutcome::Answer(mut answer) => {
                 // Make the response head available to expressions.
                 if let Some(exchange) = &mut self.subject.exchange {
                     std::mem::swap(&mut *exchange.response, &mut answer.response);
@@ -355,7 +355,7 @@ impl Run<'_> {
                     self.subject.exchange.as_ref().map_or(&answer.response, |exchange| &exchange.response);
                 let code = i32::from(head.status);
                 let seen = Answer { head, body: &answer.body, done: answer.done };
-                (self.script.look_http(step, expect, &seen, self.was_up(), &self.view(code)), code)
+                (self.script.evaluate_http(step, expect, &seen, self.was_up(), &self.view(code)), code)
             }
         }
     }
@@ -369,7 +369,7 @@ impl Run<'_> {
         if self.ended || input.is_full() {
             return Ok(!input.is_empty());
         }
-        let read = match (&mut self.talk, &mut self.io) {
+        let read = match (&mut self.h2, &mut self.io) {
             (Some(talk), _) => talk.read(input, &mut self.deadline).await,
             (None, Some(io)) => io.read(input, &mut self.deadline).await,
             (None, None) => return Ok(false),
@@ -379,15 +379,15 @@ impl Run<'_> {
             Ok(_) => {}
             Err(Fail::Timeout) => return Err(self.script.timed_out(step, Some(expect))),
             // A reset after some response data counts as a normal close.
-            Err(Fail::Io(error)) if input.is_empty() => return Err(self.script.broken(step, &error)),
+            Err(Fail::Io(error)) if input.is_empty() => return Err(self.script.io_failed(step, &error)),
             Err(Fail::Io(_)) => self.ended = true,
         }
         Ok(!self.received().is_empty())
     }
 
     /// Closes the connection, if there is one.
-    fn hang_up(&mut self) {
-        if let Some(talk) = self.talk.take()
+    fn close(&mut self) {
+        if let Some(talk) = self.h2.take()
             && !self.linger
         {
             talk.abandon();

@@ -9,8 +9,8 @@ mod tests;
 
 use super::{Options, Plan};
 use crate::discover::Discovery;
-use crate::permit::{Entrance, Gate, Permits, Probe};
-use crate::plan::said;
+use crate::lease::{FrontendState, Gate, ListenLeases, Probe};
+use crate::plan::canonical_text;
 use crate::proxy::{Backend, Frontend, ProxyStats};
 use crate::resolve::{Families, Resolvers};
 use crate::server::Server;
@@ -86,12 +86,12 @@ pub(super) fn probe(previous: Option<&Plan>, at: SocketAddr) -> Arc<Probe> {
 }
 
 /// Returns the VIP listen leases. The grouping of VIPs is fixed for the lifetime of the process.
-pub(super) fn permits(previous: Option<&Plan>, config: &Config) -> Permits {
+pub(super) fn permits(previous: Option<&Plan>, config: &Config) -> ListenLeases {
     let groups = || {
         let groups = config.cluster.iter().flat_map(Cluster::groups);
         groups.map(|group| group.addresses.iter().map(|address| address.ip).collect())
     };
-    previous.map_or_else(|| Permits::new(groups()), |plan| plan.permits.clone())
+    previous.map_or_else(|| ListenLeases::new(groups()), |plan| plan.permits.clone())
 }
 
 /// Returns a frontend's enabled or disabled state, reusing that of the previous frontend with this
@@ -124,7 +124,7 @@ pub(super) fn discoveries(
     let known = previous.map_or(&[][..], |previous| &previous.discoveries);
     let line = |(nth, line): (usize, &model::Discover)| match known
         .iter()
-        .find(|one| said(&one.line) == said(line))
+        .find(|one| canonical_text(&one.line) == canonical_text(line))
     {
         Some(known) => {
             known.stage_connector(connector(line));
@@ -155,8 +155,9 @@ pub(super) fn resolvers(config: &Config, previous: Option<&Plan>) -> Vec<Arc<Res
     let known: Vec<_> = previous.into_iter().flat_map(|plan| &plan.resolvers).collect();
     let families = Families::of(&config.global);
     let resolvers = |section: &model::Resolvers| {
-        let same =
-            |known: &&&Arc<Resolvers>| said(&known.config) == said(section) && known.families == families;
+        let same = |known: &&&Arc<Resolvers>| {
+            canonical_text(&known.config) == canonical_text(section) && known.families == families
+        };
         known
             .iter()
             .find(same)
@@ -167,8 +168,8 @@ pub(super) fn resolvers(config: &Config, previous: Option<&Plan>) -> Vec<Arc<Res
 
 /// Returns true if a server's line and ID are unchanged, so that it can be reused with all its
 /// runtime changes.
-pub(super) fn is_same(known: &Server, line: &ServerLine, id: u32) -> bool {
-    known.id == id && said(&known.config) == said(line)
+pub(super) fn is_unchanged(known: &Server, line: &ServerLine, id: u32) -> bool {
+    known.id == id && canonical_text(&known.config) == canonical_text(line)
 }
 
 /// Returns true if a server keeps its current address across a reload. A hostname without
@@ -176,16 +177,16 @@ pub(super) fn is_same(known: &Server, line: &ServerLine, id: u32) -> bool {
 pub(super) fn keeps_address(known: &Server, line: &ServerLine) -> bool {
     let follows_name = |line: &ServerLine| line.resolve.resolvers.clone();
     let is_name = matches!(line.address, Address::Inet { host: Host::Name(_), .. });
-    said(&known.config.address) == said(&line.address)
+    canonical_text(&known.config.address) == canonical_text(&line.address)
         && follows_name(&known.config) == follows_name(line)
         && (!is_name || line.resolve.resolvers.is_some())
 }
 
 /// Initialises the first plan: restores saved states, links tracking servers, configures backends
 /// and sets process variables.
-pub(super) fn settle(plan: &Plan) {
+pub(super) fn initialise(plan: &Plan) {
     restore(plan);
-    follow(plan);
+    link_tracking(plan);
     configure(plan);
     plan.variables.set(&plan.checks);
 }
@@ -211,15 +212,15 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
             new.connections.set_max(new.maxconn);
         }
     }
-    for shut in plan.frontends.iter().filter(|one| one.gate.get() == Entrance::Shut) {
-        shut.gate.set(Entrance::Open);
+    for shut in plan.frontends.iter().filter(|one| one.gate.get() == FrontendState::Shut) {
+        shut.gate.set(FrontendState::Open);
     }
     for spec in &plan.binds {
         spec.listener
             .connections
             .set_max(spec.options.maxconn.map_or(0, |max| u32::try_from(max).unwrap_or(u32::MAX)));
     }
-    super::dynamic::carry(previous, plan);
+    super::dynamic::carry_over_discovered(previous, plan);
     let kept: HashSet<usize> = all_servers(plan).iter().map(|one| one.uid).collect();
     for new in plan.backends.load().iter() {
         let before = backend(Some(previous), &new.name);
@@ -234,7 +235,9 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
                     server.set_address(known.address());
                     server.set_hostname(known.hostname().map(|name| (*name).clone()));
                 }
-                let healthy = same_checks && stays && said(&server.config.check) == said(&known.config.check);
+                let healthy = same_checks
+                    && stays
+                    && canonical_text(&server.config.check) == canonical_text(&known.config.check);
                 server.inherit(known, healthy);
             }
         }
@@ -246,7 +249,7 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
     // Revive configured servers that a command deleted after the plan was compiled.
     all_servers(plan).iter().for_each(|server| server.retired.store(false, Relaxed));
     inherit_lists(previous, plan);
-    follow(plan);
+    link_tracking(plan);
     configure(plan);
     for new in plan.backends.load().iter() {
         // Dispatch queued requests again, since the server that they were waiting for may be gone.
@@ -254,16 +257,16 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
             new.farm.dispatch(server);
         }
     }
-    if previous.variables.said != plan.variables.said {
+    if previous.variables.config_hash != plan.variables.config_hash {
         plan.variables.set(&plan.checks);
     }
 }
 
 /// Links tracking servers (`track`) and copies the state of each tracked server to its trackers.
-fn follow(plan: &Plan) {
+fn link_tracking(plan: &Plan) {
     let mut trackers: HashMap<usize, Vec<_>> = HashMap::new();
     let mut tracked: HashMap<usize, &Arc<Server>> = HashMap::new();
-    for (follower, leader) in &plan.follows {
+    for (follower, leader) in &plan.tracking {
         trackers.entry(leader.uid).or_default().push(Arc::downgrade(follower));
         tracked.insert(follower.uid, leader);
     }
@@ -272,8 +275,9 @@ fn follow(plan: &Plan) {
         server.set_tracked(tracked.get(&server.uid).map(|leader| Arc::clone(leader)));
     }
     // Each round propagates state at least one step along a tracking chain.
-    for _ in 0..plan.follows.len() {
-        let changes = plan.follows.iter().filter(|(follower, leader)| follower.mirror(leader)).count();
+    for _ in 0..plan.tracking.len() {
+        let changes =
+            plan.tracking.iter().filter(|(follower, leader)| follower.copy_tracked_state(leader)).count();
         if changes == 0 {
             return;
         }

@@ -42,7 +42,7 @@ fn touch(plan: &Plan) {
 }
 
 #[test]
-fn a_server_that_is_said_alike_is_the_same() {
+fn unchanged_server_is_reused() {
     // Moving the backend within the file must not count as a change.
     let (old, new) = reload(TWO, touch, &format!("backend a\n\n{TWO} server u 127.0.0.1:3\n"));
     for name in ["s", "t"] {
@@ -55,7 +55,7 @@ fn a_server_that_is_said_alike_is_the_same() {
 }
 
 #[test]
-fn what_the_line_says_otherwise_wins_and_the_rest_stays() {
+fn changed_settings_override_runtime_state() {
     let weight = TWO.replace("weight 5", "weight 6");
     let (old, new) = reload(TWO, touch, &weight);
     assert!(find(&old, "s").retired.load(Relaxed));
@@ -69,7 +69,7 @@ fn what_the_line_says_otherwise_wins_and_the_rest_stays() {
 }
 
 #[test]
-fn nodes_of_all_builds_tell_checks_by_the_same_numbers() {
+fn check_fingerprints_are_stable_across_builds() {
     assert_eq!(crate::plan::fingerprint(&"a"), 0x06c8_8f6f_46b0_473b);
     let definition = |text: &str| compile(text, None).backends.load()[0].watches.load()[0].definition();
     assert_eq!(definition(TWO), definition(&format!("\n{TWO}")), "elsewhere in the file");
@@ -79,7 +79,7 @@ fn nodes_of_all_builds_tell_checks_by_the_same_numbers() {
 }
 
 #[test]
-fn health_starts_anew_at_another_place_and_with_other_checks() {
+fn health_resets_when_address_or_checks_change() {
     for changed in [
         TWO.replace("127.0.0.1:1", "127.0.0.1:9"),
         TWO.replace("weight 5 check", "weight 5 check inter 9s"),
@@ -104,7 +104,7 @@ fn commands_about_addresses_last_until_the_line_changes() {
 }
 
 #[test]
-fn what_commands_do_while_a_plan_is_compiled_is_not_lost() {
+fn changes_made_during_compilation_are_kept() {
     let head = "global\n maxconnrate 10\n maxsessrate 10\n";
     let text = |weight: u32| format!("{head}{HEAD}{TWO}").replace("weight 5", &format!("weight {weight}"));
     let old = testing::plan(&text(5), None).unwrap();
@@ -136,7 +136,7 @@ fn disabled_in_the_file_or_by_command() {
 }
 
 #[test]
-fn followers_follow_those_of_the_new_plan() {
+fn trackers_follow_servers_of_the_new_plan() {
     let text = |weight: u32| {
         format!("{TWO}backend f\n server u 127.0.0.1:3 track b/s\n")
             .replace("weight 5", &format!("weight {weight}"))
@@ -174,7 +174,7 @@ fn limits_stay_unless_the_file_changes_them() {
 }
 
 #[test]
-fn lists_keep_what_commands_made_of_them_until_their_file_changes() {
+fn list_edits_persist_until_the_file_changes() {
     let folder = std::env::temp_dir().join(format!("lb-registry-{}", std::process::id()));
     fs::create_dir_all(&folder).unwrap();
     let file = folder.join("a.map");
@@ -243,8 +243,8 @@ fn a_refused_plan_leaves_no_trace() {
 }
 
 #[test]
-fn places_are_not_what_lines_say() {
+fn fingerprints_ignore_source_locations() {
     let place = |line| model::Place { file: "a { b }.cfg".into(), line };
-    assert_eq!(said(&(1, place(4), "x")), said(&(1, place(5), "x")));
-    assert_ne!(said(&(1, place(4), "x")), said(&(1, place(4), "y")));
+    assert_eq!(canonical_text(&(1, place(4), "x")), canonical_text(&(1, place(5), "x")));
+    assert_ne!(canonical_text(&(1, place(4), "x")), canonical_text(&(1, place(4), "y")));
 }

@@ -2,7 +2,7 @@
 //! configuration, even an invalid one.
 
 use super::difference::DIFFERENCES;
-use super::{Support, check, subject, support, unmet};
+use super::{Support, check, subject, support, unsupported_uses};
 use crate::compile::{self, Options};
 use haproxy_cfg_parser::model::{Config, Place};
 use haproxy_cfg_parser::tables::section_of;
@@ -43,7 +43,7 @@ pub struct Gap {
 /// Returns all incompatibilities with HAProxy in `config`, which may be invalid or incomplete.
 /// Reads files through `world` and performs no DNS lookups.
 pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
-    let mut gaps: Vec<Gap> = unmet(config)
+    let mut gaps: Vec<Gap> = unsupported_uses(config)
         .map(|used| {
             let word = used.word;
             let (kind, subject, reason) = match support(&word) {
@@ -88,12 +88,12 @@ fn values(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
         Ok((_, findings)) | Err(findings) => findings,
     };
     let words: HashSet<String> = check(config).into_iter().map(|finding| finding.message).collect();
-    let mut told = HashSet::new();
+    let mut seen = HashSet::new();
     findings
         .into_iter()
         .filter(|finding| !words.contains(&finding.message))
         .filter_map(|finding| value(&finding))
-        .filter(|gap| told.insert((gap.place.clone(), gap.reason.clone())))
+        .filter(|gap| seen.insert((gap.place.clone(), gap.reason.clone())))
         .collect()
 }
 
@@ -104,7 +104,7 @@ fn value(finding: &Diagnostic) -> Option<Gap> {
     let start = format!("{place}] : ");
     let text = finding.message.split_once(&start).map_or(finding.message.as_str(), |(_, text)| text);
     let kind = match finding.severity {
-        Severity::Alert if UNBUILT.iter().any(|mark| text.contains(mark)) => Kind::Unbuilt,
+        Severity::Alert if UNIMPLEMENTED_MARKERS.iter().any(|mark| text.contains(mark)) => Kind::Unbuilt,
         Severity::Notice => Kind::Differs,
         _ => return None,
     };
@@ -115,7 +115,7 @@ fn value(finding: &Diagnostic) -> Option<Gap> {
 
 /// Phrases that mark a compiler diagnostic as an unimplemented feature. No ordinary configuration
 /// error contains them.
-const UNBUILT: &[&str] = &[" yet", "not supported by lb", "is not supported;"];
+const UNIMPLEMENTED_MARKERS: &[&str] = &[" yet", "not supported by lb", "is not supported;"];
 
 /// Maps substrings of diagnostics to report headings. The first match wins.
 const SUBJECTS: &[(&str, &str)] = &[

@@ -1,10 +1,10 @@
 //! Supported and ignored directives, grouped by section.
 
 /// A section name, as in [`haproxy_cfg_parser::tables::Row::section`], with a list of its keywords.
-pub(super) type List = (&'static str, &'static [&'static str]);
+pub(super) type KeywordList = (&'static str, &'static [&'static str]);
 
 /// Directives that the engine implements.
-pub(super) const FULL: &[List] = &[
+pub(super) const FULL: &[KeywordList] = &[
     ("global", GLOBAL),
     ("proxy", PROXY),
     ("cache", CACHE),
@@ -37,10 +37,10 @@ pub(super) const FULL: &[List] = &[
 ];
 
 /// Directives that have no effect unless an unsupported feature, such as Lua or QUIC, is also used.
-pub(super) const IDLE: &[List] = &[("global", IDLE_GLOBAL), ("proxy", &["option http-no-delay"])];
+pub(super) const INERT: &[KeywordList] = &[("global", INERT_GLOBAL), ("proxy", &["option http-no-delay"])];
 
 /// Directives that tune HAProxy internals, or hints with no effect visible to clients or servers.
-pub(super) const IGNORED: &[List] =
+pub(super) const IGNORED: &[KeywordList] =
     &[("global", IGNORED_GLOBAL), ("proxy", IGNORED_PROXY), ("peers", &["log"])];
 
 /// Implemented directives of the `global` section.
@@ -381,8 +381,8 @@ const PEERS: &[&str] =
 const RESOLVERS: &[&str] =
     &["accepted_payload_size", "hold", "nameserver", "parse-resolv-conf", "resolve_retries", "timeout"];
 
-/// The `global` directives in [`IDLE`].
-const IDLE_GLOBAL: &[&str] = &["key-base", "limited-quic", "lua-prepend-path"];
+/// The `global` directives in [`INERT`].
+const INERT_GLOBAL: &[&str] = &["key-base", "limited-quic", "lua-prepend-path"];
 
 /// The `global` directives in [`IGNORED`].
 const IGNORED_GLOBAL: &[&str] = &[

@@ -12,7 +12,7 @@ pub use gap::{Gap, Kind, gaps};
 use haproxy_cfg_parser::model::{Class, Config, Use, Word};
 use haproxy_cfg_parser::tables::section_of;
 use haproxy_cfg_parser::{Diagnostic, Severity};
-use keywords::List;
+use keywords::KeywordList;
 use std::collections::HashSet;
 
 /// The level of support for a configuration keyword.
@@ -30,10 +30,13 @@ pub enum Support {
 /// Returns the level of support for a keyword. `section` is named as in
 /// [`Row::section`](haproxy_cfg_parser::tables::Row::section).
 pub fn supports(class: Class, section: &str, name: &str) -> Support {
-    if let (Class::Keyword | Class::Bind | Class::Server, Some(why)) = (class, crate::tls::lacks(name)) {
+    if let (Class::Keyword | Class::Bind | Class::Server, Some(why)) =
+        (class, crate::tls::unsupported_reason(name))
+    {
         return Support::Refused(why);
     }
-    let listed = |lists: &[List]| lists.iter().any(|(of, names)| *of == section && names.contains(&name));
+    let listed =
+        |lists: &[KeywordList]| lists.iter().any(|(of, names)| *of == section && names.contains(&name));
     let full = match class {
         Class::Section => {
             matches!(
@@ -50,11 +53,11 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
                     | "userlist"
             )
         }
-        Class::Keyword => listed(keywords::FULL) || listed(keywords::IDLE),
+        Class::Keyword => listed(keywords::FULL) || listed(keywords::INERT),
         Class::Bind => options::BIND.contains(&name),
         Class::Server if options::SERVER_TLS.contains(&name) => true,
         Class::Server if section == "peers" && name == "shard" => true,
-        Class::Server if is_own(section) => options::RING_SERVER.contains(&name),
+        Class::Server if has_internal_servers(section) => options::RING_SERVER.contains(&name),
         Class::Server => options::SERVER.contains(&name),
         Class::Action => crate::rule::supports(name) && !is_priority(name),
         Class::Fetch | Class::Converter => crate::sample::supports(class, name),
@@ -64,7 +67,7 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
         Class::Keyword => listed(keywords::IGNORED) || name.starts_with("tune."),
         Class::Bind => options::IGNORED_BIND.contains(&name),
         Class::Server if section == "peers" => options::IGNORED_PEER.contains(&name),
-        Class::Server if is_own(section) => false,
+        Class::Server if has_internal_servers(section) => false,
         Class::Server => options::IGNORED_SERVER.contains(&name),
         Class::Action => is_priority(name),
         _ => false,
@@ -72,7 +75,7 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
     match (full, ignored) {
         (true, _) => Support::Full,
         (false, true) => Support::Ignored,
-        (false, false) if is_own(section) && class == Class::Server => {
+        (false, false) if has_internal_servers(section) && class == Class::Server => {
             Support::Refused(reason::RING_SERVER.text)
         }
         (false, false) => Support::Refused(reason::of(class, section, name).text),
@@ -81,12 +84,12 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
 
 /// Returns the heading under which `lb -c` lists a rejected keyword.
 fn subject(class: Class, section: &str, name: &str) -> &'static str {
-    let is_ring_server = is_own(section) && class == Class::Server;
+    let is_ring_server = has_internal_servers(section) && class == Class::Server;
     if is_ring_server { reason::RING_SERVER.subject } else { reason::of(class, section, name).subject }
 }
 
 /// Returns true for sections whose servers carry lb's internal traffic rather than client traffic.
-fn is_own(section: &str) -> bool {
+fn has_internal_servers(section: &str) -> bool {
     matches!(section, "ring" | "peers")
 }
 
@@ -101,7 +104,7 @@ fn support(word: &Word) -> Support {
 }
 
 /// Returns each use of a keyword that is not fully supported.
-fn unmet(config: &Config) -> impl Iterator<Item = Use> {
+fn unsupported_uses(config: &Config) -> impl Iterator<Item = Use> {
     let mut seen = HashSet::new();
     // A line in a `defaults` section is recorded once per proxy that inherits it. Report it only
     // once.
@@ -111,10 +114,10 @@ fn unmet(config: &Config) -> impl Iterator<Item = Use> {
 
 /// Returns a diagnostic for each use of an ignored or rejected keyword.
 pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
-    unmet(config).filter_map(|used| finding(&used, support(&used.word))).collect()
+    unsupported_uses(config).filter_map(|used| diagnostic(&used, support(&used.word))).collect()
 }
 
-fn finding(used: &Use, support: Support) -> Option<Diagnostic> {
+fn diagnostic(used: &Use, support: Support) -> Option<Diagnostic> {
     let Use { word: Word { class, name, section }, place } = used;
     let kind = match class {
         Class::Section => "section",
@@ -152,9 +155,9 @@ mod tests {
     use haproxy_cfg_parser::tables;
 
     #[test]
-    fn no_behaviour_without_a_signature() {
+    fn supported_keywords_exist_in_the_parser() {
         let rows: HashSet<_> = tables::rows().iter().map(|row| (row.class, row.section, row.name)).collect();
-        for (section, names) in keywords::FULL.iter().chain(keywords::IDLE).chain(keywords::IGNORED) {
+        for (section, names) in keywords::FULL.iter().chain(keywords::INERT).chain(keywords::IGNORED) {
             for name in *names {
                 assert!(rows.contains(&(Class::Keyword, *section, *name)), "{section} {name}");
             }
@@ -174,9 +177,9 @@ mod tests {
     }
 
     #[test]
-    fn what_the_tls_library_lacks_is_refused() {
+    fn keywords_missing_from_the_tls_library_are_rejected() {
         let rows = tables::rows();
-        for (name, why) in crate::sys::library::LACKS {
+        for (name, why) in crate::sys::library::UNSUPPORTED_KEYWORDS {
             let mut known = rows.iter().filter(|row| row.name == *name).peekable();
             assert!(known.peek().is_some(), "{name}");
             assert!(
@@ -189,7 +192,7 @@ mod tests {
     #[test]
     fn every_name_once() {
         let mut seen = HashSet::new();
-        for (section, names) in keywords::FULL.iter().chain(keywords::IDLE).chain(keywords::IGNORED) {
+        for (section, names) in keywords::FULL.iter().chain(keywords::INERT).chain(keywords::IGNORED) {
             for name in *names {
                 assert!(seen.insert((section, name)), "{section} {name}");
             }
@@ -204,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_says_why() {
+    fn every_rejection_has_a_reason() {
         for row in tables::rows() {
             if let Support::Refused(reason) = supports(row.class, row.section, row.name) {
                 assert_ne!(reason, reason::UNKNOWN.text, "{:?} {} {}", row.class, row.section, row.name);

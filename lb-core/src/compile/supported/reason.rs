@@ -4,7 +4,7 @@ use haproxy_cfg_parser::model::Class;
 
 /// The set of keywords to which a pattern applies.
 #[derive(Clone, Copy)]
-enum Of {
+enum Scope {
     Any,
     /// Keywords of one class.
     Class(Class),
@@ -12,7 +12,7 @@ enum Of {
     Section(&'static str),
 }
 
-use Of::{Any, Class as In, Section};
+use Scope::{Any, Class as In, Section};
 
 /// The feature area of a rejected keyword and the reason for rejecting it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +33,12 @@ pub(super) const RING_SERVER: Reason = Reason {
 };
 
 /// A scope, its keyword patterns, the report heading and the explanation.
-type Row = (Of, &'static [&'static str], &'static str, &'static str);
+type ReasonEntry = (Scope, &'static [&'static str], &'static str, &'static str);
 
 /// Rejection reasons; the first matching entry wins. A pattern matches a whole keyword, a prefix
 /// (`ssl*`), a suffix (`*_bin`) or a substring (`*gpc*`).
 #[rustfmt::skip]
-const REASONS: &[Row] = &[
+const REASONS: &[ReasonEntry] = &[
     // Whole sections.
     (Section("acme"), &[], "ACME", "lb takes what certificates ACME servers give, with a new key each time, and hears by command that records are there"),
     (Section("fcgi-app"), &[], "FastCGI", "lb speaks no FastCGI; put a web server before the application"),
@@ -94,16 +94,16 @@ const REASONS: &[Row] = &[
 
 /// Returns the reason for rejecting a keyword.
 pub(super) fn of(class: Class, section: &str, name: &str) -> Reason {
-    let about = |of: Of, patterns: &[&str]| match of {
-        Any => patterns.iter().any(|pattern| fits(pattern, name)),
-        In(of) => of == class && patterns.iter().any(|pattern| fits(pattern, name)),
+    let about = |of: Scope, patterns: &[&str]| match of {
+        Any => patterns.iter().any(|pattern| matches_pattern(pattern, name)),
+        In(of) => of == class && patterns.iter().any(|pattern| matches_pattern(pattern, name)),
         Section(of) => (section == of && class == Class::Keyword) || (class == Class::Section && name == of),
     };
     let row = REASONS.iter().find(|(of, patterns, ..)| about(*of, patterns));
     row.map_or(UNKNOWN, |&(_, _, subject, text)| Reason { subject, text })
 }
 
-fn fits(pattern: &str, name: &str) -> bool {
+fn matches_pattern(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == name,
         Some(("", "")) => true,
@@ -134,7 +134,7 @@ mod tests {
             ("max*comp*", "maxcompcpuusage", true),
             ("guid", "guid-prefix", false),
         ] {
-            assert_eq!(fits(pattern, name), good, "{pattern} {name}");
+            assert_eq!(matches_pattern(pattern, name), good, "{pattern} {name}");
         }
     }
 }

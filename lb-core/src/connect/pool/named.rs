@@ -7,12 +7,12 @@ use std::collections::HashMap;
 
 /// Keyed idle connections of one server on one thread. Each list ends with the most recently used.
 #[derive(Debug, Default)]
-pub(super) struct Named {
+pub(super) struct NamedPool {
     by_name: HashMap<Box<[u8]>, Vec<Idle>>,
     len: usize,
 }
 
-impl Named {
+impl NamedPool {
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -33,7 +33,7 @@ impl Named {
             let mut idle = all.remove(at);
             self.len -= 1;
             uncount(server, 1);
-            found = (idle.moves == moves && idle.io.is_quiet()).then_some(idle);
+            found = (idle.address_changes == moves && idle.io.is_quiet()).then_some(idle);
         }
         if all.is_empty() {
             self.by_name.remove(name);

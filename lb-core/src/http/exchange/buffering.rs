@@ -3,7 +3,9 @@
 
 use super::Run;
 use crate::clock;
-use crate::http::h1::{Body, BodyError, Frame, Progress, chunk_header, message_weight, write_trailers};
+use crate::http::h1::{
+    Body, BodyError, FramingHeader, Progress, chunk_header, message_weight, write_trailers,
+};
 use crate::http::message::Framing;
 use crate::http::{HeaderId, Response};
 use crate::net::{Buffer, Fail};
@@ -39,7 +41,7 @@ impl Run<'_> {
         let time = time.or(timeouts.http_request).or(timeouts.client);
         self.client.deadline.after(clock::now(), time);
         loop {
-            if let Some(state) = state(framing, at_least, &mut self.work.client) {
+            if let Some(state) = buffering_outcome(framing, at_least, &mut self.work.client) {
                 return state;
             }
             match self.client.link.read(&mut self.work.client, &mut self.client.deadline).await {
@@ -63,7 +65,7 @@ impl Run<'_> {
         if let Some(stream) = self.client.link.stream() {
             let mut response = Response::default();
             response.set_status(100, b"");
-            stream.send_head(&response, Frame::Silent, false);
+            stream.send_head(&response, FramingHeader::Silent, false);
         } else {
             self.work.out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
         }
@@ -72,22 +74,23 @@ impl Run<'_> {
     }
 
     /// Returns whether the whole request body is buffered.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_body_buffered(&self) -> bool {
         let framing = self.exchange.request.framing;
-        framing == Framing::None || matches!(walk(&mut Body::new(framing), &self.work.client), Ok(Some(_)))
+        framing == Framing::None
+            || matches!(scan_body(&mut Body::new(framing), &self.work.client), Ok(Some(_)))
     }
 
     /// Copies the buffered request payload into the exchange for rules to inspect.
-    pub(super) fn show_body(&mut self) {
+    pub(super) fn expose_request_body(&mut self) {
         copy_data(self.exchange.request.framing, &self.work.client, &mut self.exchange.request_body);
     }
 }
 
 /// Returns the outcome of buffering a body, or `None` if more data should be read.
-pub(super) fn state(framing: Framing, at_least: usize, buffer: &mut Buffer) -> Option<Buffered> {
-    match walk(&mut Body::new(framing), buffer) {
+pub(super) fn buffering_outcome(framing: Framing, at_least: usize, buffer: &mut Buffer) -> Option<Buffered> {
+    match scan_body(&mut Body::new(framing), buffer) {
         Ok(Some(_)) => Some(Buffered::Whole),
-        Ok(None) if at_least > 0 && data(framing, buffer) >= at_least => Some(Buffered::Part),
+        Ok(None) if at_least > 0 && payload_len(framing, buffer) >= at_least => Some(Buffered::Part),
         Ok(None) if !buffer.is_full() => None,
         Ok(None) if framing == Framing::Chunked && join_chunks(buffer) => None,
         Ok(None) => Some(Buffered::Part),
@@ -95,15 +98,15 @@ pub(super) fn state(framing: Framing, at_least: usize, buffer: &mut Buffer) -> O
     }
 }
 
-/// Copies the payload of the buffered body into `shown`, without its framing.
-pub(super) fn copy_data(framing: Framing, buffer: &Buffer, shown: &mut Vec<u8>) {
+/// Copies the payload of the buffered body into `payload`, without its framing.
+pub(super) fn copy_data(framing: Framing, buffer: &Buffer, payload: &mut Vec<u8>) {
     let (mut body, mut at) = (Body::new(framing), 0);
-    shown.clear();
+    payload.clear();
     loop {
         match body.step(buffer.slice(at..buffer.len())) {
             Ok(Progress::Skip(n)) => at += n,
             Ok(Progress::Data(n)) => {
-                shown.extend_from_slice(buffer.slice(at..at + n));
+                payload.extend_from_slice(buffer.slice(at..at + n));
                 at += n;
             }
             Ok(Progress::End(..) | Progress::More) | Err(_) => return,
@@ -116,7 +119,7 @@ pub(super) fn copy_data(framing: Framing, buffer: &Buffer, shown: &mut Vec<u8>) 
 ///
 /// # Errors
 /// Fails if the chunked encoding or the trailers are invalid.
-pub(super) fn walk(body: &mut Body, buffer: &Buffer) -> Result<Option<usize>, BodyError> {
+pub(super) fn scan_body(body: &mut Body, buffer: &Buffer) -> Result<Option<usize>, BodyError> {
     let mut at = 0;
     loop {
         match body.step(buffer.slice(at..buffer.len()))? {
@@ -137,7 +140,7 @@ pub(super) fn walk(body: &mut Body, buffer: &Buffer) -> Result<Option<usize>, Bo
 }
 
 /// Returns the number of payload bytes in the buffered body.
-fn data(framing: Framing, buffer: &Buffer) -> usize {
+fn payload_len(framing: Framing, buffer: &Buffer) -> usize {
     let (mut body, mut at, mut data) = (Body::new(framing), 0, 0);
     loop {
         match body.step(buffer.slice(at..buffer.len())) {
@@ -149,7 +152,7 @@ fn data(framing: Framing, buffer: &Buffer) -> usize {
 }
 
 /// Minimum number of bytes that merging chunks must free.
-const ROOM: usize = 64;
+const MIN_JOIN_GAIN: usize = 64;
 
 /// Merges the buffered chunks of an incomplete body into one, because the framing of small chunks
 /// takes space from the payload that rules need. Returns `false` if this would free too little.
@@ -177,7 +180,7 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
         joined.extend_from_slice(b"\r\n");
     }
     joined.extend_from_slice(buffer.slice(at..buffer.len()));
-    if joined.len() + ROOM > buffer.len() {
+    if joined.len() + MIN_JOIN_GAIN > buffer.len() {
         return false;
     }
     buffer.clear();
@@ -187,7 +190,7 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
 
 /// Discards a completely buffered body. Returns `false` if it is incomplete.
 pub(super) fn drain_buffered(body: &mut Body, buffer: &mut Buffer) -> bool {
-    match walk(body, buffer) {
+    match scan_body(body, buffer) {
         Ok(Some(length)) => {
             buffer.consume(length);
             true
@@ -219,7 +222,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn joined_chunks_have_the_same_data_and_go_on(chunks in proptest::collection::vec("[a-z]{1,9}", 1..60), cut in 0..600_usize) {
+        fn joining_chunks_preserves_the_payload(chunks in proptest::collection::vec("[a-z]{1,9}", 1..60), cut in 0..600_usize) {
             let mut whole: Vec<u8> = chunks.iter().flat_map(|chunk| format!("{:x}\r\n{chunk}\r\n", chunk.len()).into_bytes()).collect();
             whole.extend_from_slice(b"0\r\n\r\n");
             let (first, rest) = whole.split_at(cut.min(whole.len() - 6));

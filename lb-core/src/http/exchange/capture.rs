@@ -10,7 +10,7 @@ impl Run<'_> {
         let frontend = &exchange.frontend;
         for (name, length) in &frontend.request_captures {
             let value = name.as_ref().and_then(|name| exchange.request.headers.values(name).next_back());
-            exchange.request_captures.push(value.map(|value| cut(value, *length)));
+            exchange.request_captures.push(value.map(|value| truncate(value, *length)));
         }
     }
 
@@ -21,7 +21,7 @@ impl Run<'_> {
             let cookies = exchange.request.headers.values_of(crate::http::HeaderId::Cookie);
             exchange.request_cookie = cookies
                 .flat_map(|line| line.split(|byte| *byte == b';'))
-                .find_map(|pair| named(pair, name, *length));
+                .find_map(|pair| match_cookie(pair, name, *length));
         }
     }
 
@@ -32,7 +32,7 @@ impl Run<'_> {
         exchange.response_captures.clear();
         for (name, length) in &frontend.response_captures {
             let value = name.as_ref().and_then(|name| exchange.response.headers.values(name).next_back());
-            exchange.response_captures.push(value.map(|value| cut(value, *length)));
+            exchange.response_captures.push(value.map(|value| truncate(value, *length)));
         }
     }
 
@@ -43,18 +43,18 @@ impl Run<'_> {
         if let Some((name, length)) = &frontend.cookie_capture {
             let mut cookies = exchange.response.headers.values_of(crate::http::HeaderId::SetCookie);
             exchange.response_cookie = cookies.find_map(|line| {
-                named(line.split(|byte| *byte == b';').next().unwrap_or_default(), name, *length)
+                match_cookie(line.split(|byte| *byte == b';').next().unwrap_or_default(), name, *length)
             });
         }
     }
 }
 
-fn cut(value: &[u8], length: usize) -> Vec<u8> {
+fn truncate(value: &[u8], length: usize) -> Vec<u8> {
     value.get(..length).unwrap_or(value).to_vec()
 }
 
 /// Returns the truncated `name=value` pair if it starts with `name` (manual 4.2 "capture cookie").
-fn named(pair: &[u8], name: &[u8], length: usize) -> Option<Vec<u8>> {
+fn match_cookie(pair: &[u8], name: &[u8], length: usize) -> Option<Vec<u8>> {
     let pair = pair.trim_ascii();
-    pair.starts_with(name).then(|| cut(pair, length))
+    pair.starts_with(name).then(|| truncate(pair, length))
 }

@@ -35,30 +35,30 @@ impl Run<'_> {
     pub(super) fn compress(&mut self, algorithm: Algorithm) -> Option<Box<Compressor>> {
         let settings = self.compression_settings().cloned().reduce(Compression::or)?;
         let framing = self.exchange.response.framing;
-        let adapted = compress(&settings, algorithm, self.asked, &mut self.exchange.response);
+        let adapted = compress(&settings, algorithm, self.original_method, &mut self.exchange.response);
         adapted.then(|| Box::new(Compressor::new(framing, algorithm, LEVEL)))
     }
 
     /// Arranges for the body to be copied during the transfer if the response is to be cached.
     pub(super) fn copy_body(&mut self, compressor: Option<Box<Compressor>>) -> Option<Box<Compressor>> {
         let caching = self.exchange.caching.as_mut()?;
-        let most = caching.cache.largest();
+        let max_size = caching.cache.max_object_size();
         let framing = self.exchange.response.framing;
-        if caching.draft.is_none() || matches!(framing, Framing::Length(length) if length > most as u64) {
+        if caching.draft.is_none() || matches!(framing, Framing::Length(length) if length > max_size as u64) {
             return compressor;
         }
         if framing == Framing::None {
-            if let Some(draft) = caching.draft.take().filter(|_| self.asked == Method::Get) {
+            if let Some(draft) = caching.draft.take().filter(|_| self.original_method == Method::Get) {
                 caching.cache.put(*draft, Bytes::new());
             }
             return compressor;
         }
-        let copying = compressor.map_or_else(|| Compressor::passing(framing), |compressor| *compressor);
-        Some(Box::new(copying.copying(most)))
+        let copying = compressor.map_or_else(|| Compressor::passthrough(framing), |compressor| *compressor);
+        Some(Box::new(copying.with_copy(max_size)))
     }
 
     /// Stores the response in the cache if its body was copied completely.
-    pub(super) fn keep_copy(&mut self, compressor: &mut Compressor) {
+    pub(super) fn store_in_cache(&mut self, compressor: &mut Compressor) {
         if let Some(caching) = &mut self.exchange.caching
             && let Some(body) = compressor.take_copy()
             && let Some(draft) = caching.draft.take()
@@ -70,16 +70,16 @@ impl Run<'_> {
 
     /// Updates the compression counters for a response.
     pub(super) fn count_compressed(&self, compressor: &Compressor) {
-        if compressor.passes {
+        if compressor.is_passthrough {
             return;
         }
         let count = |counters: &ProxyCounters| {
             counters.comp_rsp.inc();
             if compressor.is_plain() {
-                counters.comp_byp.add(compressor.taken);
+                counters.comp_byp.add(compressor.bytes_in);
             } else {
-                counters.comp_in.add(compressor.taken);
-                counters.comp_out.add(compressor.made);
+                counters.comp_in.add(compressor.bytes_in);
+                counters.comp_out.add(compressor.bytes_out);
             }
         };
         count(self.exchange.frontend.stats.counters.mine());

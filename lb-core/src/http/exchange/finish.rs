@@ -60,7 +60,7 @@ impl Run<'_> {
         exchange.session.listener.count(traffic);
         count_status(counters, exchange.status());
         exchange.count_tracked(&[(Event::BytesIn, bytes_in), (Event::BytesOut, bytes_out)]);
-        let spent = exchange.times.spent(now);
+        let spent = exchange.times.stage_times(now);
         if let Some(backend) = &exchange.backend {
             let counters = backend.stats.counters.mine();
             traffic(counters);

@@ -2,8 +2,8 @@
 
 use super::{After, Client, Persistence, Run};
 use crate::clock;
-use crate::connect::identity;
 use crate::connect::pool::{self, Wanted};
+use crate::connect::reuse_key;
 use crate::connect::shared;
 use crate::exchange::{Cause, Exchange, Phase};
 use crate::http::Link;
@@ -11,8 +11,8 @@ use crate::http::h1::{ConnectionHeader, write_request};
 use crate::http::message::Version;
 use crate::net::{Buffer, Io};
 use crate::proxy::Backend;
-use crate::roll::Entry;
-use crate::server::{Attempts, NoConnection, Server, Waiter, persistence, reach};
+use crate::server::{Attempts, NoConnection, Server, Waiter, connect_to_server, persistence};
+use crate::sessions::Entry;
 use haproxy_cfg_parser::model::{HttpReuse, KeepAlive};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -34,17 +34,17 @@ pub(super) enum Attempt {
     /// The exchange is finished, with or without a response.
     Done(After),
     /// The request can be retried, because no response was forwarded.
-    Again,
+    Retry,
 }
 
 impl Run<'_> {
     /// Forwards the request to a server of `backend`, with retries, and relays the response.
     pub(super) async fn forward(&mut self, backend: Arc<Backend>) -> After {
-        if self.gave_up {
+        if self.client_aborted {
             self.count_client_abort();
             self.close = true;
             self.terminate(Cause::Client, Phase::Request);
-            return self.answer_status(400).await;
+            return self.respond_with_status(400).await;
         }
         if backend.compression.is_some() || self.exchange.frontend.compression.is_some() {
             self.choose_compression();
@@ -61,28 +61,29 @@ impl Run<'_> {
         if self.work.out.len() > self.client.plan.bufsize {
             // Rules grew the head beyond the buffer size.
             self.terminate(Cause::Proxy, Phase::Request);
-            return self.answer_status(500).await;
+            return self.respond_with_status(500).await;
         }
         let wanted = backend.retry_on.needs_request() && !self.exchange.retry_forbidden;
-        let repeatable = wanted && self.is_whole();
+        let repeatable = wanted && self.is_body_buffered();
         loop {
             let head = std::mem::take(&mut self.work.out);
-            let reached = reach(self, &backend, direct.as_ref(), &mut attempts, &head).await;
+            let reached = connect_to_server(self, &backend, direct.as_ref(), &mut attempts, &head).await;
             self.work.out = head;
             let (upstream, sent) = match reached {
                 Ok(reached) => reached,
                 Err(reason) => return self.no_connection(reason).await,
             };
-            self.exchange.passes_to_server();
+            self.exchange.trace_server_connected();
             let log = &self.exchange.frontend.log;
-            self.exchange.server_ends = upstream.io.with_io(|io| log.ends_of(io)).unwrap_or_default();
+            self.exchange.server_ends =
+                upstream.io.with_io(|io| log.server_addresses(io)).unwrap_or_default();
             self.exchange.server_connection.reused = upstream.reused;
             self.exchange.server_connection.shared =
                 upstream.io.stream().map(|stream| stream.shared().clone());
             let may_retry = Retry { left: attempts.left > 0, repeatable };
             match self.transfer(&backend, upstream, sent, may_retry).await {
                 Attempt::Done(after) => return after,
-                Attempt::Again => {
+                Attempt::Retry => {
                     self.exchange.retries += 1;
                     if let Some(server) = self.exchange.server.clone() {
                         // HAProxy counts this retry here, and again as a retry or redispatch on the
@@ -101,7 +102,7 @@ impl Run<'_> {
     /// The cookie is always parsed and, if configured, removed.
     fn direct_server(&mut self, backend: &Backend) -> Option<Arc<Server>> {
         let ruled = backend.ruled_server(&self.exchange);
-        let Some(cookie) = &backend.cookie else { return backend.stuck_server(ruled, &mut self.exchange) };
+        let Some(cookie) = &backend.cookie else { return backend.sticky_server(ruled, &mut self.exchange) };
         let found = persistence::from_request(
             cookie,
             &backend.servers.load(),
@@ -112,7 +113,7 @@ impl Run<'_> {
         );
         self.exchange.termination.request_cookie = found.flag;
         let direct = ruled.or_else(|| found.server.clone());
-        let direct = backend.stuck_server(direct, &mut self.exchange);
+        let direct = backend.sticky_server(direct, &mut self.exchange);
         self.persistence = Some(Persistence { found, direct: direct.clone() });
         direct
     }
@@ -145,16 +146,16 @@ impl Run<'_> {
             self.exchange.times.dequeued = Some(clock::now());
         }
         let (cause, phase) = match reason {
-            NoConnection::Aborted(phase) => return self.abandoned(phase),
-            NoConnection::Killed => return self.killed(),
+            NoConnection::Aborted(phase) => return self.finish_aborted(phase),
+            NoConnection::Killed => return self.finish_killed(),
             reason => reason.termination(),
         };
         self.terminate(cause, phase);
-        self.answer_status(503).await
+        self.respond_with_status(503).await
     }
 
     /// Ends an exchange whose client disconnected.
-    fn abandoned(&mut self, phase: Phase) -> After {
+    fn finish_aborted(&mut self, phase: Phase) -> After {
         self.count_client_abort();
         self.close = true;
         self.terminate(Cause::Client, phase);
@@ -171,10 +172,10 @@ impl Run<'_> {
 }
 
 impl Waiter for Run<'_> {
-    type Part = Link;
+    type ServerConnection = Link;
 
-    fn carry(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Link {
-        shared::carry(server, io, &self.exchange, backend.http_reuse)
+    fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Link {
+        shared::into_link(server, io, &self.exchange, backend.http_reuse)
     }
 
     fn exchange(&mut self) -> &mut Exchange {
@@ -185,7 +186,7 @@ impl Waiter for Run<'_> {
         self.entry.as_ref()
     }
 
-    async fn meanwhile<T>(
+    async fn wait_watching_client<T>(
         &mut self,
         backend: &Backend,
         phase: Phase,
@@ -195,33 +196,33 @@ impl Waiter for Run<'_> {
         let Client { link, deadline, plan, .. } = &mut *self.client;
         let (exchange, now) = (&mut self.exchange, clock::now());
         deadline.after(now, limit);
-        let watches = abandons(backend);
+        let watches = aborts_on_close(backend);
         let (work, ended, bufsize) = (&mut *self.work, &mut self.client_ended, plan.bufsize);
         let mut wanted = pin!(wanted);
         let waited = poll_fn(|cx| {
-            work.ready(bufsize);
+            work.ensure_buffers(bufsize);
             if let Poll::Ready(done) = wanted.as_mut().poll(cx) {
                 return Poll::Ready(Ok(Some(done)));
             }
             if deadline.poll(cx) {
                 return Poll::Ready(Ok(None));
             }
-            if watches && watch_client(link, &mut work.client, ended, cx) != Watched::There {
+            if watches && watch_client(link, &mut work.client, ended, cx) != ClientState::Connected {
                 return Poll::Ready(Err(NoConnection::Aborted(phase)));
             }
-            work.rest(bufsize);
-            exchange.beat(cx, now);
+            work.release_idle_buffers(bufsize);
+            exchange.poll_trace_idle(cx, now);
             Poll::Pending
         })
         .await;
         match waited {
-            Ok(None) if self.was_cut() => Err(NoConnection::Killed),
+            Ok(None) if self.was_killed() => Err(NoConnection::Killed),
             waited => waited,
         }
     }
 
     /// Logs the cookie as that of a DOWN server if a different server was chosen.
-    fn chosen(&mut self, server: &Arc<Server>) {
+    fn on_server_selected(&mut self, server: &Arc<Server>) {
         let wanted = self.persistence.as_ref().and_then(|persistence| persistence.found.server.as_ref());
         let flag = &mut self.exchange.termination.request_cookie;
         if *flag == b'V' && wanted.is_some_and(|wanted| !Arc::ptr_eq(wanted, server)) {
@@ -231,30 +232,30 @@ impl Waiter for Run<'_> {
 
     /// Takes an idle connection or HTTP/2 stream that `http-reuse` allows for this request.
     fn reuse(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Link> {
-        self.bound = false;
-        let wanted = server.way.speech.wanted(&self.exchange);
+        self.has_connection_auth = false;
+        let wanted = server.way.speech.requires_h2(&self.exchange);
         if wanted != Some(false) {
             let stream = shared::take(server, &self.exchange, backend.http_reuse);
             if stream.is_some() || wanted == Some(true) {
                 return stream.map(Link::Stream);
             }
         }
-        self.reuse_own(backend, server).map(Link::Own)
+        self.reuse_h1(backend, server).map(Link::Own)
     }
 }
 
 impl Run<'_> {
     /// Takes an idle HTTP/1 connection that this request may reuse.
-    fn reuse_own(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Io> {
-        self.name = server.is_personal().then(|| identity(server, &self.exchange).into());
+    fn reuse_h1(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Io> {
+        self.reuse_key = server.is_personal().then(|| reuse_key(server, &self.exchange).into());
         if self.exchange.server_marking.is_set() {
             return None;
         }
-        let name = self.name.as_deref();
+        let name = self.reuse_key.as_deref();
         if let Some(private) = &self.client.private
             && let Some((io, bound)) = private.take(server, name.unwrap_or_default())
         {
-            self.bound = bound;
+            self.has_connection_auth = bound;
             return Some(io);
         }
         let first = self.exchange.session.requests == 1;
@@ -278,15 +279,15 @@ pub(super) fn unix_seconds(time: SystemTime) -> u64 {
 
 /// Returns whether a client's half-close aborts the request (`option abortonclose`, on by default
 /// in HTTP mode).
-pub(super) fn abandons(backend: &Backend) -> bool {
+pub(super) fn aborts_on_close(backend: &Backend) -> bool {
     backend.options.abortonclose.unwrap_or(true)
 }
 
 /// State of the client connection found by `watch_client`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Watched {
+pub(super) enum ClientState {
     /// The client is still connected.
-    There,
+    Connected,
     /// The client has closed its sending side.
     Ended,
     /// The transport failed.
@@ -299,13 +300,13 @@ pub(super) fn watch_client(
     buffer: &mut Buffer,
     ended: &mut bool,
     cx: &mut Context<'_>,
-) -> Watched {
+) -> ClientState {
     let io = match link {
         Link::Own(io) => io,
         // A stream is half-closed after every request, so only its loss counts as an abort.
         Link::Stream(stream) => {
             *ended |= stream.poll_gone(cx).is_ready();
-            return if *ended { Watched::Ended } else { Watched::There };
+            return if *ended { ClientState::Ended } else { ClientState::Connected };
         }
     };
     while !*ended && !buffer.is_full() {
@@ -314,10 +315,10 @@ pub(super) fn watch_client(
             Poll::Ready(Ok(n)) => buffer.advance(n),
             Poll::Ready(Err(_)) => {
                 *ended = true;
-                return Watched::Failed;
+                return ClientState::Failed;
             }
             Poll::Pending => break,
         }
     }
-    if *ended { Watched::Ended } else { Watched::There }
+    if *ended { ClientState::Ended } else { ClientState::Connected }
 }

@@ -1,22 +1,22 @@
 //! The exchange loop: one request and its response, from the first byte to the log line.
 //!
 //! `receive` reads the request head, `route` runs the rules and selects a backend, `forward`
-//! connects to a server, `answer` sends locally generated responses, `service` streams those of
+//! connects to a server, `local_response` sends locally generated responses, `service` streams those of
 //! internal services, and `finish` updates counters and logs.
 
-mod answer;
-mod awaited;
 mod buffering;
 mod capture;
 mod compression;
 mod finish;
 mod forward;
+mod local_response;
 mod receive;
 mod respond;
 mod route;
 mod service;
 mod transfer;
 mod tunnel;
+mod wait_for_body;
 
 use super::client::{Client, Received};
 use super::h1::{Connection, ConnectionHeader};
@@ -24,13 +24,13 @@ use super::message::{Method, Version};
 use super::work::{Parts, Work};
 use crate::clock;
 use crate::exchange::{Cause, Exchange, Meter, Phase as Stage, Session, Times};
-use crate::permit::Permit;
+use crate::lease::ListenLease;
 use crate::process;
 use crate::proxy::{Algorithm, Frontend, InBackend, Listener};
-use crate::roll::{self, Entry, Mark};
 use crate::rule::Room;
 use crate::server::Server;
 use crate::server::persistence::Found;
+use crate::sessions::{self, Entry, KillWatch};
 use crate::thread::{Phase, phase};
 use haproxy_cfg_parser::model::KeepAlive;
 use std::future::poll_fn;
@@ -69,28 +69,28 @@ struct Run<'a> {
     connection: Connection,
     /// Method as sent by the client. Determines whether the response has a body, even if rules
     /// rewrite the request.
-    asked: Method,
+    original_method: Method,
     /// Whether the log line has been written.
     logged: bool,
     /// Whether to close the client connection after this exchange.
     close: bool,
     /// Whether the frontend's content rules already ran in the preceding TCP session.
-    is_judged: bool,
+    content_rules_ran: bool,
     /// Whether to close the server connection after this exchange.
     server_closes: bool,
     /// Whether the server connection has connection-level authentication, and so is private to this
     /// client.
-    bound: bool,
+    has_connection_auth: bool,
     /// Reuse key of the server connection. `None` if any request may reuse it.
-    name: Option<Box<[u8]>>,
+    reuse_key: Option<Box<[u8]>>,
     /// Whether the client has closed its sending side.
     client_ended: bool,
     /// Whether the whole request body has been read.
     body_read: bool,
     /// Whether the rest of the request body must be read and discarded after a local response.
-    owes_body: bool,
+    must_drain_body: bool,
     /// Whether the client disconnected while its request body was being buffered.
-    gave_up: bool,
+    client_aborted: bool,
     /// Compression algorithm negotiated for the response, if any.
     compression: Option<Algorithm>,
     /// Result of the persistence cookie lookup.
@@ -143,10 +143,10 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
     }
     let mut run = Run::begin(client, work, session, frontend, times);
     if let Some(prelude) = run.client.received.take().and_then(|received| Received::into_prelude(*received)) {
-        run.is_judged = true;
-        prelude.precede(&mut run.exchange);
+        run.content_rules_ran = true;
+        prelude.apply_to(&mut run.exchange);
     }
-    let after = run.go(wake).await;
+    let after = run.run(wake).await;
     // Some exit paths skip `finish`, which normally ends the traces.
     run.exchange.end_traces();
     // Destructure in place: moving the struct would cost more than all of this cleanup.
@@ -167,9 +167,9 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
     response_body.clear();
     vars.clear();
     work.parts = Some(Parts { request, response, request_body, response_body, vars });
-    client.deadline.watch(Mark::default());
+    client.deadline.watch(KillWatch::default());
     client.session = Some(session);
-    client.rest(&frontend);
+    client.start_keep_alive(&frontend);
     if close { After::Close } else { after }
 }
 
@@ -238,17 +238,17 @@ impl<'a> Run<'a> {
             work,
             exchange,
             connection: Connection::default(),
-            asked: Method::default(),
+            original_method: Method::default(),
             close: false,
             logged: false,
-            is_judged: false,
+            content_rules_ran: false,
             server_closes: false,
-            bound: false,
-            name: None,
+            has_connection_auth: false,
+            reuse_key: None,
             client_ended: false,
             body_read: false,
-            owes_body: false,
-            gave_up: false,
+            must_drain_body: false,
+            client_aborted: false,
             compression: None,
             persistence: None,
             in_backend: None,
@@ -260,7 +260,7 @@ impl<'a> Run<'a> {
 
 impl Run<'_> {
     /// Runs the exchange from the request head to the end of the response.
-    async fn go(&mut self, wake: Wake) -> After {
+    async fn run(&mut self, wake: Wake) -> After {
         if !self.receive(wake).await {
             return After::Close;
         }
@@ -280,19 +280,19 @@ impl Run<'_> {
 
     /// Updates the stage shown in the session table.
     #[inline]
-    fn enter(&self, stage: roll::Stage) {
+    fn set_stage(&self, stage: sessions::Stage) {
         if let Some(entry) = &self.entry {
             entry.enter(stage);
         }
     }
 
     /// Returns whether the exchange was killed externally.
-    fn was_cut(&self) -> bool {
+    fn was_killed(&self) -> bool {
         self.client.deadline.was_cut()
     }
 
     /// Finishes a killed exchange without a response and closes the connection.
-    fn killed(&mut self) -> After {
+    fn finish_killed(&mut self) -> After {
         self.terminate(Cause::Killed, Stage::Done);
         self.exchange.response.clear();
         self.exchange.bytes_out = 0;
@@ -310,7 +310,7 @@ impl Run<'_> {
             |cx| if deadline.at().is_none() || deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending },
         )
         .await;
-        if self.was_cut() { Err(self.killed()) } else { Ok(()) }
+        if self.was_killed() { Err(self.finish_killed()) } else { Ok(()) }
     }
 
     /// Sets the termination state unless it is already set.
@@ -326,16 +326,17 @@ impl Run<'_> {
     /// Returns whether responses must close their connection, because the process is draining or
     /// the VIP is being handed over. Checked again when the response head is written, since either
     /// can start while a request waits.
-    fn is_leaving(&self) -> bool {
+    fn is_draining(&self) -> bool {
         let session = &self.exchange.session;
-        phase() >= Phase::Draining || session.listener.permit_for(session.ends.1).is_some_and(Permit::parts)
+        phase() >= Phase::Draining
+            || session.listener.permit_for(session.ends.1).is_some_and(ListenLease::parts)
     }
 
     /// Decides whether the client connection stays open after this exchange.
-    fn settle_keep_alive(&mut self) {
+    fn decide_keep_alive(&mut self) {
         self.close |= self.connection.close
             || self.frontend().options.keep_alive == KeepAlive::Close
-            || self.is_leaving()
+            || self.is_draining()
             || self.exchange.session.listener.is_closing();
     }
 

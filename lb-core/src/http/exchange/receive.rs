@@ -1,6 +1,6 @@
 //! Reads and parses the request head, or rejects it.
 
-use super::buffering::walk;
+use super::buffering::scan_body;
 use super::{Run, Wake};
 use crate::clock;
 use crate::exchange::{Cause, Phase};
@@ -15,7 +15,7 @@ use std::task::Poll;
 /// Reason why no valid request head was received.
 enum Failure {
     /// The client closed or reset the connection.
-    Gone,
+    Disconnected,
     /// The request timeout expired.
     TimedOut,
     /// The request is invalid and is rejected with this status.
@@ -31,7 +31,7 @@ impl Run<'_> {
     /// handled and the connection must close.
     pub(super) async fn receive(&mut self, wake: Wake) -> bool {
         if let Some(opened) = self.client.opened.take() {
-            return self.receive_opened(opened).await;
+            return self.receive_from_stream(opened).await;
         }
         let failure = match wake {
             Wake::TimedOut => Failure::TimedOut,
@@ -39,7 +39,7 @@ impl Run<'_> {
                 Ok(()) => {
                     self.exchange.times.request = Some(clock::now());
                     if self.client.plan.shows_bodies && self.exchange.request.framing != Framing::None {
-                        self.show_body();
+                        self.expose_request_body();
                     }
                     return true;
                 }
@@ -51,9 +51,9 @@ impl Run<'_> {
     }
 
     /// Takes the already decoded request head of an HTTP/2 stream.
-    async fn receive_opened(&mut self, connection: Option<Connection>) -> bool {
+    async fn receive_from_stream(&mut self, connection: Option<Connection>) -> bool {
         let request = &mut self.exchange.request;
-        self.asked = request.method;
+        self.original_method = request.method;
         self.exchange.bytes_in = request.counted_size();
         let Some(connection) = connection else {
             self.receive_failed(Failure::Refused(400)).await;
@@ -84,17 +84,17 @@ impl Run<'_> {
                 match self.parse_head()? {
                     true => return Ok(()),
                     false if self.work.client.is_full() => {
-                        self.keep_unread_request(self.work.client.len());
+                        self.capture_invalid_request(self.work.client.len());
                         return Err(Failure::Refused(too_large(self.work.client.filled())));
                     }
                     false => {}
                 }
             }
-            match self.more_of_head().await {
-                Ok(0) => return Err(Failure::Gone),
+            match self.read_more_head().await {
+                Ok(0) => return Err(Failure::Disconnected),
                 Ok(_) => {}
                 Err(Fail::Timeout) => return Err(Failure::TimedOut),
-                Err(Fail::Io(_)) => return Err(Failure::Gone),
+                Err(Fail::Io(_)) => return Err(Failure::Disconnected),
             }
             if total.is_none() {
                 self.client.deadline.after(clock::now(), timeouts.client);
@@ -103,7 +103,7 @@ impl Run<'_> {
     }
 
     /// Reads more of the head, releasing the buffers while waiting.
-    async fn more_of_head(&mut self) -> Result<usize, Fail> {
+    async fn read_more_head(&mut self) -> Result<usize, Fail> {
         let (client, work) = (&mut *self.client, &mut *self.work);
         let bufsize = client.plan.bufsize;
         loop {
@@ -147,23 +147,25 @@ impl Run<'_> {
         match parse_request_with(filled, plan.max_headers, request, &mut self.connection, &mut lenience) {
             Parsed::Complete(n) if n + plan.maxrewrite > plan.bufsize => {
                 request.clear();
-                self.keep_unread_request(n);
+                self.capture_invalid_request(n);
                 Err(Failure::Refused(431))
             }
             Parsed::Complete(n) => {
                 if let Some(at) = lenience.seen() {
                     add_key(request);
-                    self.keep_unread_request(at);
+                    self.capture_invalid_request(at);
                 }
                 let request = &mut self.exchange.request;
                 self.work.client.consume(n);
-                self.asked = request.method;
+                self.original_method = request.method;
                 self.exchange.bytes_in = request.counted_size();
                 // Reject invalid chunks that arrived with the head before anything is forwarded.
                 let framing = request.framing;
-                if framing == Framing::Chunked && walk(&mut Body::new(framing), &self.work.client).is_err() {
+                if framing == Framing::Chunked
+                    && scan_body(&mut Body::new(framing), &self.work.client).is_err()
+                {
                     request.clear();
-                    self.keep_unread_request(0);
+                    self.capture_invalid_request(0);
                     return Err(Failure::Refused(400));
                 }
                 Ok(true)
@@ -171,7 +173,7 @@ impl Run<'_> {
             Parsed::Partial => Ok(false),
             Parsed::Invalid(status, at) => {
                 request.clear();
-                self.keep_unread_request(at);
+                self.capture_invalid_request(at);
                 Err(Failure::Refused(status))
             }
         }
@@ -179,7 +181,7 @@ impl Run<'_> {
 
     /// Captures the invalid request for `show errors`, with `position` as the error offset.
     #[cold]
-    fn keep_unread_request(&self, position: usize) {
+    fn capture_invalid_request(&self, position: usize) {
         let (session, client) = (&self.exchange.session, &self.work.client);
         let (bytes, size) = (client.filled(), self.client.plan.bufsize);
         let capture = Capture::new(bytes, size, position, session.src, session.listener.id);
@@ -198,7 +200,7 @@ impl Run<'_> {
         let probe = silent && (!first || ignore_probes);
         match failure {
             _ if probe => {}
-            Failure::Gone => {
+            Failure::Disconnected => {
                 self.terminate(Cause::Client, Phase::Request);
                 self.refuse(400, !(silent && ignore_null)).await;
             }

@@ -1,9 +1,9 @@
 //! Processing of a server's response: rules, the persistence cookie, body transfer, and reuse of
 //! both connections.
 
-use super::awaited::Interrupted;
 use super::buffering::drain_buffered;
-use super::forward::{Watched, abandons, unix_seconds, watch_client};
+use super::forward::{ClientState, aborts_on_close, unix_seconds, watch_client};
+use super::wait_for_body::Interrupted;
 use super::{After, Run};
 use crate::clock;
 use crate::connect::{Private, Upstream, pool, shared};
@@ -12,13 +12,13 @@ use crate::http::Link;
 use crate::http::compress::{Compressed, Compressor};
 use crate::http::h1::{Body, Connection};
 use crate::http::message::{Framing, Method, Response, Version};
-use crate::http::relay::{Pump, Stop, Waiting};
+use crate::http::relay::{Pump, PumpError, Waiting};
 use crate::net::Buffer;
 use crate::otel::Event as Traced;
 use crate::proxy::Backend;
-use crate::roll::Stage;
 use crate::rule::{Room, Verdict};
 use crate::server::persistence;
+use crate::sessions::Stage;
 use haproxy_cfg_parser::model::HttpReuse;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -35,13 +35,13 @@ impl Run<'_> {
     ) -> After {
         let frontend = Arc::clone(self.frontend());
         let connection_seen = &mut self.exchange.server_connection;
-        upstream.io.with_io(|io| frontend.log.measure(io, connection_seen));
+        upstream.io.with_io(|io| frontend.log.record_server_info(io, connection_seen));
         self.count_response();
-        backend.remember(&mut self.exchange);
-        self.bound |= asks_for_bound_login(&self.exchange.response);
+        backend.store_sticky_server(&mut self.exchange);
+        self.has_connection_auth |= requests_connection_auth(&self.exchange.response);
         self.exchange.vars.end_request();
         if self.client.plan.shows_answers {
-            self.show_answer();
+            self.expose_response_body();
         }
         let content = &backend.rules.tcp_response_content;
         if !content.is_empty() {
@@ -62,10 +62,10 @@ impl Run<'_> {
             (&self.client.plan, usize::try_from(self.exchange.response.weight).unwrap_or(usize::MAX));
         self.exchange.response_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.server.len());
         if upload.is_done() {
-            self.exchange.passes(&[Traced::HttpEndRequest]);
+            self.exchange.trace_events(&[Traced::HttpEndRequest]);
         }
         let events = [Traced::HttpWaitResponse, Traced::ProcessStoreRulesResponse, Traced::HttpResponse];
-        self.exchange.passes(&events);
+        self.exchange.trace_events(&events);
         let mut verdict = Ok(Verdict::Continue);
         for rules in [&backend.rules.http_response, &frontend.rules.http_response] {
             // `allow` only ends the rules of its own section.
@@ -78,28 +78,28 @@ impl Run<'_> {
             Err(Interrupted::Done(after)) => return after,
             Err(Interrupted::Unusable(cause, status)) => {
                 self.discard_response(backend, *upstream, upload, connection);
-                return self.answer_unusable(cause, status).await;
+                return self.respond_to_unusable(cause, status).await;
             }
         };
         if let Verdict::Reply(reply) | Verdict::Tarpit(reply) = verdict {
             self.discard_response(backend, *upstream, upload, connection);
-            return self.answer_rule(&reply).await;
+            return self.respond_with_reply(&reply).await;
         }
         self.capture_set_cookie();
         self.set_cookie(backend);
         backend.rules.http_after_response.run(&mut self.exchange);
         frontend.rules.http_after_response.run(&mut self.exchange);
-        self.exchange.passes(&[Traced::HttpHeadersResponse]);
-        let (response, most) = (&self.exchange.response, self.client.plan.bufsize);
-        if response.headers.stored() > most && response.counted_size() > most as u64 {
+        self.exchange.trace_events(&[Traced::HttpHeadersResponse]);
+        let (response, max_size) = (&self.exchange.response, self.client.plan.bufsize);
+        if response.headers.stored() > max_size && response.counted_size() > max_size as u64 {
             // Rules grew the head beyond the buffer size.
             self.discard_response(backend, *upstream, upload, connection);
             self.terminate(Cause::Proxy, Phase::Headers);
-            return self.answer_status(500).await;
+            return self.respond_with_status(500).await;
         }
         if connection.upgrade {
             let response = &mut self.exchange.response;
-            let agreed = self.asked == Method::Connect && (200..300).contains(&response.status);
+            let agreed = self.original_method == Method::Connect && (200..300).contains(&response.status);
             if response.status == 101 || agreed {
                 return self.tunnel(backend, upstream).await;
             }
@@ -183,7 +183,7 @@ impl Run<'_> {
         let sent = self.write_response_head();
         // The client expects no body, because rules changed the request method or the response
         // status.
-        let is_unasked = sent == Framing::None && framing != Framing::None;
+        let is_unexpected_body = sent == Framing::None && framing != Framing::None;
         let head = std::mem::take(&mut self.work.out);
         if self.exchange.frontend.options.logasap {
             self.log_early();
@@ -194,21 +194,21 @@ impl Run<'_> {
             framing = Framing::UntilClose;
         }
         let mut download = Pump::new(framing, chunked, head, clock::now());
-        if is_unasked {
+        if is_unexpected_body {
             download.skip_data();
         }
-        self.enter(Stage::Data);
+        self.set_stage(Stage::Data);
         let mut compressor = compressor.map(|compressor| (compressor, Buffer::new(self.client.plan.bufsize)));
         let ended = self.pump_both(backend, &mut upstream, upload, &mut download, compressor.as_mut()).await;
         if let Some((mut compressor, _)) = compressor {
-            self.keep_copy(&mut compressor);
+            self.store_in_cache(&mut compressor);
             self.count_compressed(&compressor);
         }
-        self.exchange.bytes_out += self.exchange.response.weight + download.weight;
+        self.exchange.bytes_out += self.exchange.response.weight + download.counted_size;
         let whole = ended.is_ok() && download.is_done();
         if let Err(stop) = ended {
             self.close = true;
-            self.aborted(stop);
+            self.record_abort(stop);
         }
         let request_done = upload.is_done();
         self.close |= !request_done;
@@ -240,15 +240,16 @@ impl Run<'_> {
         upload: &mut Pump,
         download: &mut Pump,
         mut compressor: Option<&mut (Box<Compressor>, Buffer)>,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), Abort> {
         let client_timeout = self.exchange.client_timeout();
         let server_timeout = self.exchange.server_timeout(backend);
         let (client, work) = (&mut *self.client, &mut *self.work);
         let (mut upload_over, mut download_over) = (upload.is_done(), false);
-        let (abort, client_ended, exchange) = (abandons(backend), &mut self.client_ended, &mut self.exchange);
+        let (abort, client_ended, exchange) =
+            (aborts_on_close(backend), &mut self.client_ended, &mut self.exchange);
         let (bufsize, meter) = (client.plan.bufsize, &mut self.meter);
         poll_fn(|cx| {
-            work.ready(bufsize);
+            work.ensure_buffers(bufsize);
             if !download_over {
                 let moved = match &mut compressor {
                     None => download.poll(cx, &mut upstream.io, &mut work.server, &mut client.link),
@@ -260,7 +261,7 @@ impl Run<'_> {
                 };
                 match moved {
                     Poll::Ready(Ok(())) => download_over = true,
-                    Poll::Ready(Err(stop)) => return Poll::Ready(Err(Ended::Stopped(stop))),
+                    Poll::Ready(Err(stop)) => return Poll::Ready(Err(Abort::Stopped(stop))),
                     Poll::Pending => {}
                 }
             }
@@ -269,8 +270,8 @@ impl Run<'_> {
                     Poll::Ready(Ok(())) => upload_over = true,
                     // The server stopped reading, but the client must be able to finish its
                     // request.
-                    Poll::Ready(Err(Stop::WriteFailed)) => upload.discard(),
-                    Poll::Ready(Err(stop)) if download_over => return Poll::Ready(Err(Ended::Client(stop))),
+                    Poll::Ready(Err(PumpError::WriteFailed)) => upload.discard(),
+                    Poll::Ready(Err(stop)) if download_over => return Poll::Ready(Err(Abort::Client(stop))),
                     // Keep relaying the response even if the upload failed.
                     Poll::Ready(Err(_)) => upload_over = true,
                     Poll::Pending => break,
@@ -283,24 +284,29 @@ impl Run<'_> {
             if abort
                 && upload_over
                 && download.waiting == Waiting::Read
-                && watch_client(&mut client.link, &mut work.client, client_ended, cx) != Watched::There
+                && watch_client(&mut client.link, &mut work.client, client_ended, cx)
+                    != ClientState::Connected
             {
-                return Poll::Ready(Err(Ended::Left));
+                return Poll::Ready(Err(Abort::ClientClosed));
             }
             let (waiting, since) = match (download_over, upload_over) {
-                (true, _) => (Waiting::Write, upload.moved_at),
-                (false, true) => (download.waiting, download.moved_at),
-                (false, false) => (download.waiting, download.moved_at.max(upload.moved_at)),
+                (true, _) => (Waiting::Write, upload.last_progress),
+                (false, true) => (download.waiting, download.last_progress),
+                (false, false) => (download.waiting, download.last_progress.max(upload.last_progress)),
             };
             let timeout = if waiting == Waiting::Read { server_timeout } else { client_timeout };
             client.deadline.after(since, timeout);
             if client.deadline.poll(cx) {
                 let killed = client.deadline.was_cut();
-                return Poll::Ready(Err(if killed { Ended::Killed } else { Ended::TimedOut(waiting) }));
+                return Poll::Ready(Err(if killed { Abort::Killed } else { Abort::TimedOut(waiting) }));
             }
-            work.rest(bufsize);
-            meter.update(exchange, exchange.bytes_in + upload.taken, exchange.bytes_out + download.weight);
-            exchange.beat(cx, download.moved_at.max(upload.moved_at));
+            work.release_idle_buffers(bufsize);
+            meter.update(
+                exchange,
+                exchange.bytes_in + upload.taken,
+                exchange.bytes_out + download.counted_size,
+            );
+            exchange.poll_trace_idle(cx, download.last_progress.max(upload.last_progress));
             Poll::Pending
         })
         .await
@@ -309,7 +315,7 @@ impl Run<'_> {
     /// Keeps the server connection for reuse if the configuration allows it.
     fn keep_server(&mut self, backend: &Backend, upstream: Upstream) {
         if let (Link::Stream(stream), Some(server)) = (&upstream.io, &self.exchange.server) {
-            return shared::proven(server, stream, self.bound);
+            return shared::mark_proven(server, stream, self.has_connection_auth);
         }
         // Bytes after the body belong to no request, so the connection is unsafe to reuse.
         if self.server_closes || !self.work.server.is_empty() {
@@ -325,21 +331,21 @@ impl Run<'_> {
         // A connection that identifies the client to the server usually stays private. Concurrent
         // HTTP/2 streams would exceed the limit on private connections, so they use the shared pool
         // with a reuse key.
-        let is_clients = server.presents_client()
+        let is_private = server.presents_client()
             && backend.http_reuse != HttpReuse::Always
             && self.client.link.stream().is_none();
-        let name = self.name.take();
-        if self.bound || backend.http_reuse == HttpReuse::Never || is_clients {
+        let name = self.reuse_key.take();
+        if self.has_connection_auth || backend.http_reuse == HttpReuse::Never || is_private {
             let connection = Private { server, io, moves: in_use.moves() };
             let private = self.client.private.get_or_insert_default();
-            private.put(connection, self.bound, name.unwrap_or_default());
+            private.put(connection, self.has_connection_auth, name.unwrap_or_default());
         } else {
-            pool::give_named(&server, in_use, io, reused, clock::now(), name);
+            pool::release_named(&server, in_use, io, reused, clock::now(), name);
         }
     }
 
     /// Sets the termination state and counters for an aborted response.
-    fn aborted(&mut self, ended: Ended) {
+    fn record_abort(&mut self, ended: Abort) {
         let stats = Arc::clone(&self.exchange.frontend.stats);
         let backend = self.exchange.backend.clone();
         let server = self.exchange.server.clone();
@@ -352,17 +358,20 @@ impl Run<'_> {
                 count(server.counters.mine());
             }
         };
-        let phase = if matches!(ended, Ended::Client(_)) { Phase::Last } else { Phase::Data };
-        let blamed = matches!(ended, Ended::Stopped(Stop::Truncated | Stop::ReadFailed | Stop::Malformed));
+        let phase = if matches!(ended, Abort::Client(_)) { Phase::Last } else { Phase::Data };
+        let blamed = matches!(
+            ended,
+            Abort::Stopped(PumpError::Truncated | PumpError::ReadFailed | PumpError::Malformed)
+        );
         let cause = match ended {
-            Ended::Stopped(Stop::Truncated | Stop::ReadFailed) => Cause::Server,
-            Ended::Stopped(Stop::Malformed) => Cause::Proxy,
-            Ended::Stopped(Stop::WriteFailed) | Ended::Left => Cause::Client,
-            Ended::Client(Stop::Malformed) => Cause::Proxy,
-            Ended::Client(_) => Cause::Client,
-            Ended::Killed => Cause::Killed,
-            Ended::TimedOut(Waiting::Read) => Cause::ServerTimeout,
-            Ended::TimedOut(Waiting::Write) => Cause::ClientTimeout,
+            Abort::Stopped(PumpError::Truncated | PumpError::ReadFailed) => Cause::Server,
+            Abort::Stopped(PumpError::Malformed) => Cause::Proxy,
+            Abort::Stopped(PumpError::WriteFailed) | Abort::ClientClosed => Cause::Client,
+            Abort::Client(PumpError::Malformed) => Cause::Proxy,
+            Abort::Client(_) => Cause::Client,
+            Abort::Killed => Cause::Killed,
+            Abort::TimedOut(Waiting::Read) => Cause::ServerTimeout,
+            Abort::TimedOut(Waiting::Write) => Cause::ClientTimeout,
         };
         match cause {
             Cause::Client | Cause::ClientTimeout => both(&|counters| counters.cli_abrt.inc()),
@@ -380,7 +389,7 @@ impl Run<'_> {
 
 /// Returns whether the response requests NTLM or Negotiate authentication. These authenticate the
 /// connection, so another client that reused it would be treated as this one.
-fn asks_for_bound_login(response: &Response) -> bool {
+fn requests_connection_auth(response: &Response) -> bool {
     let name: &[u8] = match response.status {
         401 => b"www-authenticate",
         407 => b"proxy-authenticate",
@@ -397,13 +406,13 @@ fn asks_for_bound_login(response: &Response) -> bool {
 }
 
 /// Reason why a body transfer ended early.
-enum Ended {
+enum Abort {
     /// The response transfer failed.
-    Stopped(Stop),
+    Stopped(PumpError),
     /// The rest of the request failed after the response was complete.
-    Client(Stop),
+    Client(PumpError),
     /// The client disconnected while the server was sending nothing.
-    Left,
+    ClientClosed,
     TimedOut(Waiting),
     /// The exchange was killed externally.
     Killed,

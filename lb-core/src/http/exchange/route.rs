@@ -30,18 +30,18 @@ impl Run<'_> {
         self.count_request();
         self.capture_request();
         let head = usize::try_from(self.exchange.bytes_in).unwrap_or(usize::MAX);
-        self.measure_request(head);
+        self.set_request_room(head);
         let frontend = Arc::clone(self.frontend());
         if !frontend.filters.is_empty() {
             self.exchange.trace(&frontend.filters);
-            self.exchange.passes(&[
+            self.exchange.trace_events(&[
                 Traced::StreamStart,
                 Traced::ClientSessionStart,
                 Traced::FrontendTcpRequest,
             ]);
         }
         if self.is_monitor() {
-            return Route::Done(self.answer_monitor().await);
+            return Route::Done(self.respond_to_monitor().await);
         }
         if frontend.options.http_buffer_request
             && let Some(after) = self.wait_for_body(None, 0).await
@@ -51,12 +51,12 @@ impl Run<'_> {
         if let Some(after) = self.request_rules(&frontend.rules, frontend.page.as_ref()).await {
             return Route::Done(after);
         }
-        self.exchange.passes(&[Traced::SwitchingRulesRequest]);
+        self.exchange.trace_events(&[Traced::SwitchingRulesRequest]);
         let Some(backend) = frontend.switch(&self.exchange) else {
             self.exchange.times.request = None;
             self.terminate(Cause::Server, Phase::Connect);
-            self.settle_keep_alive();
-            return Route::Done(self.answer_status(503).await);
+            self.decide_keep_alive();
+            return Route::Done(self.respond_with_status(503).await);
         };
         self.exchange.enter(Arc::clone(&backend));
         if backend.mode != Mode::Http {
@@ -82,10 +82,10 @@ impl Run<'_> {
         if let Some(after) = self.request_rules(&backend.rules, backend.page.as_ref()).await {
             return Route::Done(after);
         }
-        self.settle_keep_alive();
+        self.decide_keep_alive();
         self.add_unique_id();
         self.add_forwarded();
-        self.exchange.passes(&[
+        self.exchange.trace_events(&[
             Traced::ProcessServerRulesRequest,
             Traced::HttpProcessRequest,
             Traced::TcpRdpCookieRequest,
@@ -98,19 +98,19 @@ impl Run<'_> {
     /// Runs the request rules of the frontend or backend, with its statistics page after the
     /// `http-request` rules. Returns `Some` if the request was handled.
     async fn request_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Option<After> {
-        let is_judged = self.exchange.backend.is_none() && std::mem::take(&mut self.is_judged);
+        let already_ran = self.exchange.backend.is_none() && std::mem::take(&mut self.content_rules_ran);
         if !rules.tcp_request_content.is_empty()
-            && !is_judged
-            && let Some(after) = self.judge_content(&rules.tcp_request_content).await
+            && !already_ran
+            && let Some(after) = self.run_content_rules(&rules.tcp_request_content).await
         {
             return Some(after);
         }
         if self.exchange.backend.is_none() {
             self.exchange.count_tracked(&[(Event::Request, 1)]);
         }
-        self.exchange.passes_to_rules();
+        self.exchange.trace_http_request();
         if !rules.http_request.is_empty()
-            && let Some(after) = self.judge_request(&rules.http_request).await
+            && let Some(after) = self.run_request_rules(&rules.http_request).await
         {
             return Some(after);
         }
@@ -130,7 +130,7 @@ impl Run<'_> {
         if rules.redirect.is_empty() {
             return None;
         }
-        self.judge_request(&rules.redirect).await
+        self.run_request_rules(&rules.redirect).await
     }
 
     /// Applies `option http-restrict-req-hdr-names`. Returns `Some` if the request was rejected.
@@ -145,7 +145,7 @@ impl Run<'_> {
             }
             UnusualNames::Reject if headers.iter().any(|(name, _)| unusual(name)) => {
                 let reply = Reply::denied(error_reply(&self.exchange, 403), Kind::HttpRequest);
-                self.conclude_request(Verdict::Reply(reply)).await
+                self.apply_verdict(Verdict::Reply(reply)).await
             }
             UnusualNames::Reject => None,
         }
@@ -153,13 +153,13 @@ impl Run<'_> {
 
     /// Serves the statistics page if its rules and authentication allow it.
     async fn show_page(&mut self, page: &Arc<Page>) -> After {
-        if let Some(after) = self.judge_request(&page.rules).await {
+        if let Some(after) = self.run_request_rules(&page.rules).await {
             return after;
         }
         if let Some(challenge) = page.challenge(&self.exchange) {
             self.exchange.service = Some(Page::NAME);
-            self.settle_keep_alive();
-            return self.answer_rule(&challenge).await;
+            self.decide_keep_alive();
+            return self.respond_with_reply(&challenge).await;
         }
         self.serve(&Choice::Page(Arc::clone(page))).await
     }
@@ -169,53 +169,53 @@ impl Run<'_> {
     /// exchange is killed.
     async fn wait_for_body(&mut self, time: Option<Duration>, at_least: usize) -> Option<After> {
         match self.buffer_body(time, at_least).await {
-            Buffered::TimedOut if self.was_cut() => {
+            Buffered::TimedOut if self.was_killed() => {
                 self.exchange.times.request = None;
-                return Some(self.killed());
+                return Some(self.finish_killed());
             }
             Buffered::TimedOut => {
                 self.close = true;
                 self.exchange.times.request = None;
                 self.terminate(Cause::ClientTimeout, Phase::Request);
-                return Some(self.answer_status(408).await);
+                return Some(self.respond_with_status(408).await);
             }
             // Keep running the rules so that the log shows the selected backend.
-            Buffered::Ended => self.gave_up = true,
+            Buffered::Ended => self.client_aborted = true,
             // An invalid body is rejected later, when it is forwarded.
             Buffered::Whole | Buffered::Part | Buffered::Broken => {}
         }
         // The request time includes the wait for the body.
         self.exchange.times.request = Some(clock::now());
-        self.show_body();
+        self.expose_request_body();
         let head = self.exchange.request.counted_size();
-        self.measure_request(usize::try_from(head).unwrap_or(usize::MAX));
+        self.set_request_room(usize::try_from(head).unwrap_or(usize::MAX));
         None
     }
 
     /// Computes how much rules may add to a request whose head has `head` bytes.
-    fn measure_request(&mut self, head: usize) {
+    fn set_request_room(&mut self, head: usize) {
         let plan = &self.client.plan;
         self.exchange.request_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.client.len());
     }
 
     /// Runs `tcp-request content` rules. They logically precede HTTP parsing, so a rejected request
     /// is logged as unread.
-    async fn judge_content(&mut self, rules: &Ruleset) -> Option<After> {
+    async fn run_content_rules(&mut self, rules: &Ruleset) -> Option<After> {
         match self.run_rules(rules).await {
             Ok(verdict) => {
                 if matches!(verdict, Verdict::Reject | Verdict::SilentDrop { .. }) {
                     self.exchange.request.clear();
                 }
-                self.conclude_request(verdict).await
+                self.apply_verdict(verdict).await
             }
             Err(after) => Some(after),
         }
     }
 
     /// Runs request rules and applies their verdict. Returns `None` if processing continues.
-    async fn judge_request(&mut self, rules: &Ruleset) -> Option<After> {
+    async fn run_request_rules(&mut self, rules: &Ruleset) -> Option<After> {
         match self.run_rules(rules).await {
-            Ok(verdict) => self.conclude_request(verdict).await,
+            Ok(verdict) => self.apply_verdict(verdict).await,
             Err(after) => Some(after),
         }
     }
@@ -251,12 +251,12 @@ impl Run<'_> {
     }
 
     /// Applies the verdict of request rules. Returns `None` if processing continues.
-    async fn conclude_request(&mut self, verdict: Verdict) -> Option<After> {
+    async fn apply_verdict(&mut self, verdict: Verdict) -> Option<After> {
         match verdict {
             Verdict::Continue | Verdict::Accept | Verdict::Wait(_) | Verdict::Close | Verdict::Http => None,
             Verdict::Reply(reply) => {
-                self.settle_keep_alive();
-                Some(self.answer_rule(&reply).await)
+                self.decide_keep_alive();
+                Some(self.respond_with_reply(&reply).await)
             }
             Verdict::Tarpit(reply) => {
                 let wait = self.exchange.tarpit_timeout().unwrap_or(Duration::ZERO);
@@ -266,9 +266,9 @@ impl Run<'_> {
                 // Log like HAProxy: no request time, and the tarpit delay as queue time.
                 self.exchange.times.request = None;
                 self.exchange.times.dequeued = Some(clock::now());
-                self.settle_keep_alive();
+                self.decide_keep_alive();
                 self.terminate(Cause::Proxy, Phase::Tarpit);
-                Some(self.answer_rule(&reply).await)
+                Some(self.respond_with_reply(&reply).await)
             }
             Verdict::Service(service) => Some(self.serve(&service).await),
             Verdict::Reject => {
@@ -381,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_hold_addresses() {
+    fn network_contains_addresses_by_prefix() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap_or(IpAddr::V4(0.into()));
         assert!(contains(ip("10.0.0.0"), 8, ip("10.1.2.3")));
         assert!(!contains(ip("10.0.0.0"), 8, ip("11.1.2.3")));

@@ -54,11 +54,11 @@ fn write_piece(piece: &[u8], chunked: bool, is_last: bool, out: &mut Vec<u8>) {
 impl Run<'_> {
     /// Responds to the request with an internal service.
     pub(super) async fn serve(&mut self, choice: &Choice) -> After {
-        let Some(service) = service::find(choice) else { return self.answer_status(500).await };
+        let Some(service) = service::find(choice) else { return self.respond_with_status(500).await };
         let wants_body = service.reads_body(&self.exchange);
         let whole = wants_body && self.buffer_body(None, 0).await == Buffered::Whole;
         if whole {
-            self.show_body();
+            self.expose_request_body();
         }
         let now = clock::now();
         let times = &mut self.exchange.times;
@@ -69,17 +69,17 @@ impl Run<'_> {
             Some(backend) => backend.stats.last_session.store(clock::at(now), Ordering::Relaxed),
             None => self.exchange.frontend.stats.counters.mine().intercepted.inc(),
         }
-        self.settle_keep_alive();
+        self.decide_keep_alive();
         self.choose_compression();
         let body = whole.then_some(&*self.exchange.request_body);
         let answer = Arc::clone(&service).answer(&self.exchange, body);
         if let Answer::Message(head) | Answer::Pieces(head, _) = &answer {
             head.write(&mut self.exchange.response);
-            self.exchange.passes_to_server();
+            self.exchange.trace_server_connected();
             let events = [Traced::HttpWaitResponse, Traced::ProcessStoreRulesResponse, Traced::HttpResponse];
-            self.exchange.passes(&events);
+            self.exchange.trace_events(&events);
             if service.is_ruled()
-                && let Some(after) = self.judge_answer().await
+                && let Some(after) = self.run_service_response_rules().await
             {
                 return after;
             }
@@ -99,14 +99,14 @@ impl Run<'_> {
 
     /// Runs `http-response` rules on a service's response. Returns `Some` if they ended the
     /// exchange instead.
-    async fn judge_answer(&mut self) -> Option<After> {
+    async fn run_service_response_rules(&mut self) -> Option<After> {
         let frontend = Arc::clone(self.frontend());
         let backend = self.exchange.backend.clone();
         let backend = backend.as_ref().map(|backend| &backend.rules.http_response);
         for rules in backend.into_iter().chain([&frontend.rules.http_response]) {
             match self.run_rules(rules).await {
                 Ok(Verdict::Reply(reply) | Verdict::Tarpit(reply)) => {
-                    return Some(self.answer_rule(&reply).await);
+                    return Some(self.respond_with_reply(&reply).await);
                 }
                 Ok(_) => {}
                 Err(after) => return Some(after),
@@ -124,7 +124,7 @@ impl Run<'_> {
             let response = &mut self.exchange.response;
             response.headers.remove_of(HeaderId::ContentLength);
             response.framing = if has_chunks { Framing::Chunked } else { Framing::UntilClose };
-            if has_chunks && self.asked != Method::Head {
+            if has_chunks && self.original_method != Method::Head {
                 response.headers.append_key(&HeaderKey::new(b"transfer-encoding"), b"chunked");
             }
             self.close |= !has_chunks;

@@ -1,21 +1,22 @@
 //! Sends the request to the server and receives the response head.
 
-use super::buffering::walk;
-use super::forward::{Attempt, Retry, Watched, abandons, watch_client};
+use super::buffering::scan_body;
+use super::forward::{Attempt, ClientState, Retry, aborts_on_close, watch_client};
 use super::{After, Run};
 use crate::check::Event;
 use crate::clock;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Phase};
 use crate::http::h1::{
-    Body, Connection, ConnectionHeader, Frame, Lenience, Parsed, add_accept, is_accepted, parse_response_with,
+    Body, Connection, ConnectionHeader, FramingHeader, Lenience, Parsed, add_accept, is_accepted,
+    parse_response_with,
 };
 use crate::http::h2::Unanswered;
 use crate::http::message::Framing;
-use crate::http::relay::{Pump, Stop, Waiting};
+use crate::http::relay::{Pump, PumpError, Waiting};
 use crate::http::{End, Link};
 use crate::proxy::{Backend, Capture};
-use crate::roll::Stage;
+use crate::sessions::Stage;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -33,7 +34,7 @@ enum NoResponse {
     /// `timeout server` expired.
     TimedOut,
     /// The client disconnected during the request body, or sent an invalid one.
-    Client(Stop),
+    Client(PumpError),
     /// `timeout client` expired during the request body.
     ClientTimedOut,
     /// The client's connection failed while it waited for the response.
@@ -56,7 +57,7 @@ impl From<Unanswered> for NoResponse {
 
 impl NoResponse {
     /// Returns whether the client caused the failure.
-    fn is_clients(&self) -> bool {
+    fn is_client_error(&self) -> bool {
         matches!(self, Self::Client(_) | Self::ClientTimedOut | Self::Reset | Self::Aborted)
     }
 }
@@ -83,10 +84,10 @@ impl Run<'_> {
         let mut upload = Pump::new(framing, chunked, head, now).keeping_surplus().already_sent(sent);
         // A request refused by an HTTP/2 server is retried regardless of `retry-on`.
         if may_retry || (retry.left && upstream.io.stream().is_some()) {
-            upload = upload.copying(self.work.client.filled(), self.client.plan.bufsize);
+            upload = upload.with_copy(self.work.client.filled(), self.client.plan.bufsize);
         }
         self.work.server.clear();
-        self.enter(Stage::Answer);
+        self.set_stage(Stage::Answer);
         let got = self.response_head(backend, &mut upstream, &mut upload).await;
         self.exchange.bytes_in += upload.taken;
         self.body_read = upload.all_read();
@@ -97,7 +98,7 @@ impl Run<'_> {
         }
         let retry_on = &backend.retry_on;
         let refused = matches!(got, Err(NoResponse::Refused)) && retry.left;
-        let again = refused
+        let should_retry = refused
             || may_retry
                 && match &got {
                     Ok(_) => retry_on.statuses.contains(&self.exchange.response.status),
@@ -106,9 +107,9 @@ impl Run<'_> {
                     Err(NoResponse::TimedOut) => retry_on.response_timeout,
                     Err(_) => false,
                 };
-        if again && upload.rewind(&mut self.work.client) {
+        if should_retry && upload.rewind(&mut self.work.client) {
             self.work.out = upload.into_head();
-            return Attempt::Again;
+            return Attempt::Retry;
         }
         self.work.out = upload.reclaim();
         match got {
@@ -149,15 +150,15 @@ impl Run<'_> {
     ) -> Result<Connection, NoResponse> {
         let (client_timeout, server_timeout) =
             (self.exchange.client_timeout(), self.exchange.server_timeout(backend));
-        let abort = abandons(backend);
+        let abort = aborts_on_close(backend);
         let mut sent_at = upload.is_done().then(clock::now);
         // Connection options of a response head received on an HTTP/2 stream.
-        let mut told = None;
-        let mut is_asked = upstream.io.stream().is_none();
+        let mut stream_head = None;
+        let mut is_head_sent = upstream.io.stream().is_none();
         loop {
-            let parsed = match told.take() {
+            let parsed = match stream_head.take() {
                 None => self.parse_response_head()?,
-                told => told,
+                stream_head => stream_head,
             };
             if let Some(connection) = parsed {
                 if connection.upgrade && upstream.io.stream().is_some() {
@@ -183,29 +184,29 @@ impl Run<'_> {
             let Upstream { io: server, .. } = upstream;
             let (exchange, meter) = (&mut self.exchange, &mut self.meter);
             let bufsize = client.plan.bufsize;
-            told = poll_fn(|cx| {
-                work.ready(bufsize);
-                if let (false, Link::Stream(stream)) = (is_asked, &*server)
+            stream_head = poll_fn(|cx| {
+                work.ensure_buffers(bufsize);
+                if let (false, Link::Stream(stream)) = (is_head_sent, &*server)
                     && stream.poll_ready(cx, &exchange.request).is_ready()
                 {
-                    is_asked = true;
+                    is_head_sent = true;
                     let request = &exchange.request;
                     if !stream.send_request(request, Body::new(request.framing).is_done()) {
                         return Poll::Ready(Err(NoResponse::Invalid));
                     }
                 }
-                if is_asked && sent_at.is_none() {
+                if is_head_sent && sent_at.is_none() {
                     match upload.poll(cx, &mut client.link, &mut work.client, server) {
                         Poll::Ready(Ok(())) => sent_at = Some(clock::now()),
                         // The server may have responded before it stopped reading.
-                        Poll::Ready(Err(Stop::WriteFailed)) => sent_at = Some(clock::now()),
+                        Poll::Ready(Err(PumpError::WriteFailed)) => sent_at = Some(clock::now()),
                         Poll::Ready(Err(stop)) => return Poll::Ready(Err(NoResponse::Client(stop))),
                         Poll::Pending => {}
                     }
                 }
                 if let Link::Stream(stream) = server {
-                    if let Poll::Ready(told) = stream.poll_answer(cx, &mut exchange.response) {
-                        return Poll::Ready(told.map(Some).map_err(NoResponse::from));
+                    if let Poll::Ready(stream_head) = stream.poll_answer(cx, &mut exchange.response) {
+                        return Poll::Ready(stream_head.map(Some).map_err(NoResponse::from));
                     }
                 } else {
                     match server.poll_read_first(cx, work.server.space()) {
@@ -225,9 +226,9 @@ impl Run<'_> {
                         Poll::Pending => {}
                     }
                 }
-                let by_client = is_asked && sent_at.is_none() && upload.waiting == Waiting::Read;
+                let by_client = is_head_sent && sent_at.is_none() && upload.waiting == Waiting::Read;
                 let timeout = if by_client { client_timeout } else { server_timeout };
-                client.deadline.after(sent_at.unwrap_or(upload.moved_at), timeout);
+                client.deadline.after(sent_at.unwrap_or(upload.last_progress), timeout);
                 if client.deadline.poll(cx) {
                     return Poll::Ready(Err(match client.deadline.was_cut() {
                         true => NoResponse::Killed,
@@ -237,16 +238,16 @@ impl Run<'_> {
                 }
                 if sent_at.is_some() {
                     match watch_client(&mut client.link, &mut work.client, ended, cx) {
-                        Watched::Failed if abort => return Poll::Ready(Err(NoResponse::Reset)),
-                        Watched::Ended if abort => return Poll::Ready(Err(NoResponse::Aborted)),
+                        ClientState::Failed if abort => return Poll::Ready(Err(NoResponse::Reset)),
+                        ClientState::Ended if abort => return Poll::Ready(Err(NoResponse::Aborted)),
                         _ => {}
                     }
                 }
-                work.rest(bufsize);
+                work.release_idle_buffers(bufsize);
                 if sent_at.is_none() {
                     meter.update(exchange, exchange.bytes_in + upload.taken, 0);
                 }
-                exchange.beat(cx, sent_at.unwrap_or(upload.moved_at));
+                exchange.poll_trace_idle(cx, sent_at.unwrap_or(upload.last_progress));
                 Poll::Pending
             })
             .await?;
@@ -287,15 +288,17 @@ impl Run<'_> {
                     if connection.upgrade {
                         add_accept(&self.exchange.request, response);
                     }
-                    self.keep_unread_response(at);
+                    self.capture_invalid_response(at);
                 }
                 let response = &mut self.exchange.response;
                 self.work.server.consume(n);
                 // Reject invalid chunks that arrived with the head before anything is forwarded.
                 let framing = response.framing;
-                if framing == Framing::Chunked && walk(&mut Body::new(framing), &self.work.server).is_err() {
+                if framing == Framing::Chunked
+                    && scan_body(&mut Body::new(framing), &self.work.server).is_err()
+                {
                     response.clear();
-                    self.keep_unread_response(0);
+                    self.capture_invalid_response(0);
                     return Err(NoResponse::Invalid);
                 }
                 Ok(Some(connection))
@@ -306,7 +309,7 @@ impl Run<'_> {
             }
             parsed @ (Parsed::Complete(_) | Parsed::Partial | Parsed::Invalid(..)) => {
                 response.clear();
-                self.keep_unread_response(match parsed {
+                self.capture_invalid_response(match parsed {
                     Parsed::Complete(at) | Parsed::Invalid(_, at) => at,
                     Parsed::Partial => self.work.server.len(),
                 });
@@ -317,7 +320,7 @@ impl Run<'_> {
 
     /// Captures the invalid response for `show errors`, with `position` as the error offset.
     #[cold]
-    fn keep_unread_response(&self, position: usize) {
+    fn capture_invalid_response(&self, position: usize) {
         let Exchange { session, frontend, backend, server, .. } = &self.exchange;
         let Some(backend) = backend else { return };
         let (bytes, size) = (self.work.server.filled(), self.client.plan.bufsize);
@@ -329,7 +332,7 @@ impl Run<'_> {
 
     /// Forwards a 1xx response to the client.
     async fn send_informational(&mut self) -> Result<(), NoResponse> {
-        self.put_head(Frame::Silent, ConnectionHeader::None, false);
+        self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
         self.exchange.bytes_out += self.exchange.response.weight;
         self.send_out().await.map_err(|_| NoResponse::Aborted)
     }
@@ -340,22 +343,22 @@ impl Run<'_> {
         let backend = self.exchange.backend.clone();
         if let Some(backend) = &backend {
             let counters = backend.stats.counters.mine();
-            if reason.is_clients() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
+            if reason.is_client_error() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
         }
         if let Some(server) = &self.exchange.server {
             let counters = server.counters.mine();
-            if reason.is_clients() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
+            if reason.is_client_error() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
         }
         let (cause, phase, status) = match reason {
             // The rest of the request body is lost, so no response is sent.
-            NoResponse::Killed if !self.body_read => return self.killed(),
+            NoResponse::Killed if !self.body_read => return self.finish_killed(),
             NoResponse::Empty | NoResponse::Killed if reused => {
                 // The server may have just closed the idle connection. Closing without a response
                 // lets the client retry if that is safe. As in HAProxy, nothing is logged.
                 self.close = true;
                 return After::Close;
             }
-            NoResponse::Client(Stop::Malformed) => (Cause::Proxy, Phase::Headers, 400),
+            NoResponse::Client(PumpError::Malformed) => (Cause::Proxy, Phase::Headers, 400),
             NoResponse::Client(_) | NoResponse::Aborted => (Cause::Client, Phase::Headers, 400),
             NoResponse::ClientTimedOut => (Cause::ClientTimeout, Phase::Headers, 400),
             NoResponse::Reset => (Cause::Client, Phase::Data, 400),
@@ -367,8 +370,8 @@ impl Run<'_> {
         if status >= 500 && cause != Cause::Killed {
             self.exchange.count_tracked(&[(crate::table::Event::Failure, 1)]);
         }
-        self.close |= reason.is_clients();
+        self.close |= reason.is_client_error();
         self.terminate(cause, phase);
-        self.answer_status(status).await
+        self.respond_with_status(status).await
     }
 }

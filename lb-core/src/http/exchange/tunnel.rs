@@ -5,11 +5,11 @@ use super::{After, Run};
 use crate::clock;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Phase};
-use crate::http::h1::{ConnectionHeader, Frame};
+use crate::http::h1::{ConnectionHeader, FramingHeader};
 use crate::http::message::Framing;
 use crate::http::relay::{Pump, Waiting};
 use crate::proxy::Backend;
-use crate::roll::Stage;
+use crate::sessions::Stage;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, ready};
@@ -18,8 +18,8 @@ impl Run<'_> {
     /// Sends the response head, then relays data until the tunnel closes.
     pub(super) async fn tunnel(&mut self, backend: &Arc<Backend>, mut upstream: Box<Upstream>) -> After {
         self.close = true;
-        self.enter(Stage::Data);
-        self.put_head(Frame::Silent, ConnectionHeader::None, false);
+        self.set_stage(Stage::Data);
+        self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
         let head = std::mem::take(&mut self.work.out);
         let now = clock::now();
         let mut up = Pump::new(Framing::UntilClose, false, Vec::new(), now);
@@ -31,7 +31,7 @@ impl Run<'_> {
         let (mut up_over, mut down_over) = (false, false);
         let (bufsize, meter) = (client.plan.bufsize, &mut self.meter);
         let ended = poll_fn(|cx| {
-            work.ready(bufsize);
+            work.ensure_buffers(bufsize);
             if !up_over
                 && let Poll::Ready(result) = up.poll(cx, &mut client.link, &mut work.client, &mut upstream.io)
             {
@@ -59,31 +59,31 @@ impl Run<'_> {
                 ((!up_over).then_some(up.waiting), (!down_over).then_some(down.waiting));
             let slow_client = up_waits == Some(Waiting::Read) || down_waits == Some(Waiting::Write);
             let slow_server = down_waits == Some(Waiting::Read) || up_waits == Some(Waiting::Write);
-            let patience = [
+            let timeouts = [
                 (slow_client, client_timeout, Cause::ClientTimeout),
                 (slow_server, server_timeout, Cause::ServerTimeout),
             ];
-            let patience = patience.into_iter().filter_map(|(slow, timeout, cause)| {
+            let timeouts = timeouts.into_iter().filter_map(|(slow, timeout, cause)| {
                 timeout.filter(|timeout| slow && !timeout.is_zero()).map(|timeout| (timeout, cause))
             });
-            let (timeout, cause) = patience
+            let (timeout, cause) = timeouts
                 .min_by_key(|(timeout, _)| *timeout)
                 .map_or((None, Cause::Normal), |(t, cause)| (Some(t), cause));
-            client.deadline.after(up.moved_at.max(down.moved_at), timeout);
+            client.deadline.after(up.last_progress.max(down.last_progress), timeout);
             if client.deadline.poll(cx) {
                 if client.deadline.was_cut() {
                     return Poll::Ready(Some(Cause::Killed));
                 }
                 return Poll::Ready(Some(cause));
             }
-            work.rest(bufsize);
-            meter.update(exchange, exchange.bytes_in + up.taken, exchange.bytes_out + down.weight);
-            exchange.beat(cx, up.moved_at.max(down.moved_at));
+            work.release_idle_buffers(bufsize);
+            meter.update(exchange, exchange.bytes_in + up.taken, exchange.bytes_out + down.counted_size);
+            exchange.poll_trace_idle(cx, up.last_progress.max(down.last_progress));
             Poll::Pending
         })
         .await;
         self.exchange.bytes_in += up.taken;
-        self.exchange.bytes_out += self.exchange.response.weight + down.weight;
+        self.exchange.bytes_out += self.exchange.response.weight + down.counted_size;
         if let Some(cause) = ended {
             let phase = if cause == Cause::Killed { Phase::Done } else { Phase::Data };
             self.terminate(cause, phase);

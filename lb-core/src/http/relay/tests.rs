@@ -38,7 +38,7 @@ async fn pump(framing: Framing, input: Vec<u8>, body_is_whole: usize) -> (Vec<u8
 }
 
 #[tokio::test]
-async fn what_comes_behind_a_long_body_is_kept() {
+async fn bytes_after_a_long_body_are_preserved() {
     let body: Vec<u8> = (0..300_000_u32).map(|n| n as u8).collect();
     let next: Vec<u8> = b"next ".repeat(10_000);
     let (out, left) = pump(Framing::Length(300_000), [&body[..], &next].concat(), 300_000).await;
@@ -47,7 +47,7 @@ async fn what_comes_behind_a_long_body_is_kept() {
 }
 
 #[tokio::test]
-async fn chunks_are_coded_anew() {
+async fn chunks_are_re_encoded() {
     let mut input = Vec::new();
     let mut data = Vec::new();
     for size in [1_usize, 10, 5_000, 40_000, 3, 70_000] {
@@ -81,14 +81,14 @@ async fn chunks_are_coded_anew() {
 }
 
 #[tokio::test]
-async fn what_was_taken_can_be_put_back() {
+async fn rewind_restores_consumed_bytes() {
     let (mut client, from) = UnixStream::pair().unwrap();
     let (to, _server) = UnixStream::pair().unwrap();
     let (mut from, mut to) = (Io::Unix(from), Io::Unix(to));
     let mut buffer = Buffer::new(64);
     buffer.fill(b"one ");
     let head = |buffer: &Buffer| {
-        Pump::new(Framing::Length(12), false, Vec::new(), Instant::now()).copying(buffer.filled(), 64)
+        Pump::new(Framing::Length(12), false, Vec::new(), Instant::now()).with_copy(buffer.filled(), 64)
     };
     let mut pump = head(&buffer);
     client.write_all(b"two four next").await.unwrap();

@@ -1,7 +1,7 @@
 //! The sending side of the socket transfer.
 
-use super::wire::Label;
-use super::{ACKNOWLEDGED, BATCH};
+use super::wire::SocketMetadata;
+use super::{ACK, BATCH_SIZE};
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use socket2::Socket;
 use std::io::{self, IoSlice};
@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
 /// Time allowed for the receiving process to accept or acknowledge a batch.
-const PATIENCE: Duration = Duration::from_secs(1);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends `sockets` to the process at the other end of `stream`.
 ///
@@ -20,12 +20,12 @@ const PATIENCE: Duration = Duration::from_secs(1);
 pub(in super::super) async fn give(stream: &mut UnixStream, sockets: &[Socket]) -> io::Result<()> {
     let count = i32::try_from(sockets.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     stream.write_all(&count.to_ne_bytes()).await?;
-    let mut batches = sockets.chunks(BATCH).peekable();
+    let mut batches = sockets.chunks(BATCH_SIZE).peekable();
     while let Some(batch) = batches.next() {
         send(stream, batch).await?;
         if batches.peek().is_some() {
-            let mut acknowledged = ACKNOWLEDGED;
-            tokio::time::timeout(PATIENCE, stream.read_exact(&mut acknowledged)).await??;
+            let mut acknowledged = ACK;
+            tokio::time::timeout(BATCH_TIMEOUT, stream.read_exact(&mut acknowledged)).await??;
         }
     }
     Ok(())
@@ -35,7 +35,7 @@ async fn send(stream: &mut UnixStream, batch: &[Socket]) -> io::Result<()> {
     let mut labels = Vec::new();
     for socket in batch {
         let interface = socket.device().ok().flatten().unwrap_or_default();
-        Label { interface, ..Label::default() }.write(&mut labels);
+        SocketMetadata { interface, ..SocketMetadata::default() }.write(&mut labels);
     }
     let fds: Vec<RawFd> = batch.iter().map(AsRawFd::as_raw_fd).collect();
     let send = || {
@@ -43,7 +43,7 @@ async fn send(stream: &mut UnixStream, batch: &[Socket]) -> io::Result<()> {
         let bytes = [IoSlice::new(&labels)];
         Ok(sendmsg::<()>(stream.as_raw_fd(), &bytes, &control, MsgFlags::MSG_NOSIGNAL, None)?)
     };
-    let sent = tokio::time::timeout(PATIENCE, stream.async_io(Interest::WRITABLE, send)).await??;
+    let sent = tokio::time::timeout(BATCH_TIMEOUT, stream.async_io(Interest::WRITABLE, send)).await??;
     // The descriptors travel with the first byte, so the rest is a plain write.
     stream.write_all(labels.get(sent..).unwrap_or_default()).await
 }

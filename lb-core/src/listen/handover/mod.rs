@@ -14,10 +14,10 @@ pub use offered::Offered;
 pub use take::take;
 
 /// Maximum number of file descriptors per batch.
-const BATCH: usize = 252;
+const BATCH_SIZE: usize = 252;
 
 /// Sanity limit on the announced number of sockets.
-const MOST: usize = 1 << 16;
+const MAX_SOCKETS: usize = 1 << 16;
 
 /// The acknowledgement of a batch. Its contents are ignored.
-const ACKNOWLEDGED: [u8; 4] = [0; 4];
+const ACK: [u8; 4] = [0; 4];

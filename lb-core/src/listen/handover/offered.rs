@@ -1,6 +1,6 @@
 //! Holds the sockets received from another process until they are matched to `bind` lines.
 
-use super::wire::Label;
+use super::wire::SocketMetadata;
 use crate::compile::BindSpec;
 use haproxy_cfg_parser::model::BindOptions;
 use socket2::{SockAddr, Socket, Type};
@@ -9,21 +9,21 @@ use std::net::SocketAddr;
 
 /// Listening sockets received from another process.
 #[derive(Debug, Default)]
-pub struct Offered(Vec<One>);
+pub struct Offered(Vec<OfferedSocket>);
 
 #[derive(Debug)]
-struct One {
+struct OfferedSocket {
     socket: Socket,
     address: SockAddr,
     interface: Vec<u8>,
 }
 
 impl Offered {
-    pub(super) fn new(sockets: impl Iterator<Item = (Socket, Label)>) -> Self {
-        let known = |(socket, label): (Socket, Label)| {
+    pub(super) fn new(sockets: impl Iterator<Item = (Socket, SocketMetadata)>) -> Self {
+        let known = |(socket, label): (Socket, SocketMetadata)| {
             let stream = socket.r#type().is_ok_and(|kind| kind == Type::STREAM);
             let address = socket.local_addr().ok().filter(|_| stream && label.namespace.is_empty())?;
-            Some(One { socket, address, interface: label.interface })
+            Some(OfferedSocket { socket, address, interface: label.interface })
         };
         Self(sockets.filter_map(known).collect())
     }
@@ -40,14 +40,16 @@ impl Offered {
 
     /// Returns the sockets that match a TCP `bind` line's address and options.
     pub(in super::super) fn inet(&self, spec: &BindSpec, address: SocketAddr) -> io::Result<Vec<Socket>> {
-        self.matching(|one| one.address.as_socket() == Some(address) && one.suits(&spec.options, address))
+        self.matching(|one| {
+            one.address.as_socket() == Some(address) && one.is_compatible(&spec.options, address)
+        })
     }
 
     /// Returns the sockets bound to `path`, or to the temporary path that was renamed to it.
     pub(in super::super) fn unix(&self, path: &str) -> io::Result<Vec<Socket>> {
         self.matching(|one| {
             let bound = one.address.as_pathname().and_then(|bound| bound.to_str());
-            bound.is_some_and(|bound| bound == path || is_beside(bound, path))
+            bound.is_some_and(|bound| bound == path || is_temporary_path(bound, path))
         })
     }
 
@@ -58,14 +60,14 @@ impl Offered {
 
     /// Returns duplicates of the matching sockets. The originals are kept because binding may fail
     /// elsewhere and be retried.
-    fn matching(&self, suits: impl Fn(&One) -> bool) -> io::Result<Vec<Socket>> {
+    fn matching(&self, suits: impl Fn(&OfferedSocket) -> bool) -> io::Result<Vec<Socket>> {
         self.0.iter().filter(|one| suits(one)).map(|one| one.socket.try_clone()).collect()
     }
 }
 
-impl One {
+impl OfferedSocket {
     /// Returns true if the options that cannot change after binding match the `bind` line.
-    fn suits(&self, options: &BindOptions, address: SocketAddr) -> bool {
+    fn is_compatible(&self, options: &BindOptions, address: SocketAddr) -> bool {
         let interface = options.interface.as_deref().unwrap_or_default().as_bytes();
         let transparent =
             address.is_ipv6() || self.socket.ip_transparent_v4().is_ok_and(|on| on == options.transparent);
@@ -76,7 +78,7 @@ impl One {
 }
 
 /// Returns true if `bound` has the form `<path>.<pid>.tmp`.
-fn is_beside(bound: &str, path: &str) -> bool {
+fn is_temporary_path(bound: &str, path: &str) -> bool {
     let middle = bound.strip_prefix(path).and_then(|rest| rest.strip_prefix('.')?.strip_suffix(".tmp"));
     middle.is_some_and(|pid| !pid.is_empty() && pid.bytes().all(|byte| byte.is_ascii_digit()))
 }
@@ -87,10 +89,10 @@ mod tests {
 
     #[test]
     fn temporary_paths_are_known() {
-        assert!(is_beside("/run/a.sock.17364.tmp", "/run/a.sock"));
-        assert!(!is_beside("/run/a.sock.x.tmp", "/run/a.sock"));
-        assert!(!is_beside("/run/a.sock..tmp", "/run/a.sock"));
-        assert!(!is_beside("/run/b.sock.1.tmp", "/run/a.sock"));
-        assert!(!is_beside("/run/a.sock", "/run/a.sock"));
+        assert!(is_temporary_path("/run/a.sock.17364.tmp", "/run/a.sock"));
+        assert!(!is_temporary_path("/run/a.sock.x.tmp", "/run/a.sock"));
+        assert!(!is_temporary_path("/run/a.sock..tmp", "/run/a.sock"));
+        assert!(!is_temporary_path("/run/b.sock.1.tmp", "/run/a.sock"));
+        assert!(!is_temporary_path("/run/a.sock", "/run/a.sock"));
     }
 }

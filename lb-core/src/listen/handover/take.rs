@@ -1,8 +1,8 @@
 //! The receiving side of the socket transfer.
 
 use super::offered::Offered;
-use super::wire::Label;
-use super::{ACKNOWLEDGED, BATCH, MOST};
+use super::wire::SocketMetadata;
+use super::{ACK, BATCH_SIZE, MAX_SOCKETS};
 use crate::sys;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use socket2::Socket;
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Read and write timeout on the connection to the old process.
-const PATIENCE: Duration = Duration::from_secs(1);
+const IO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fetches the listening sockets of a running process through a stats socket with
 /// `expose-fd listeners`.
@@ -22,45 +22,45 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Fails if the connection fails, the process refuses the request or its response is invalid.
 pub fn take(path: &Path) -> io::Result<Offered> {
     let mut stream = UnixStream::connect(path)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))?;
     stream.write_all(b"_getsocks\n")?;
     let mut count = [0; 4];
     stream.read_exact(&mut count)?;
-    let count = usize::try_from(i32::from_ne_bytes(count)).ok().filter(|count| *count <= MOST);
+    let count = usize::try_from(i32::from_ne_bytes(count)).ok().filter(|count| *count <= MAX_SOCKETS);
     let count = count.ok_or(io::ErrorKind::InvalidData)?;
-    let (mut sockets, mut labels, mut said) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut sockets, mut labels, mut buffer) = (Vec::new(), Vec::new(), Vec::new());
     while sockets.len() < count || labels.len() < count {
         let before = sockets.len();
-        receive(&stream, &mut said, &mut sockets)?;
-        let mut left = &said[..];
-        labels.extend(std::iter::from_fn(|| Label::read(&mut left)));
-        let read = said.len() - left.len();
-        said.drain(..read);
+        receive(&stream, &mut buffer, &mut sockets)?;
+        let mut left = &buffer[..];
+        labels.extend(std::iter::from_fn(|| SocketMetadata::read(&mut left)));
+        let read = buffer.len() - left.len();
+        buffer.drain(..read);
         if sockets.len() > before {
             // Ignore errors: the sender may close the connection after the last batch.
-            let _ = stream.write_all(&ACKNOWLEDGED);
+            let _ = stream.write_all(&ACK);
         }
     }
     Ok(Offered::new(sockets.into_iter().zip(labels)))
 }
 
 /// Receives one message, appending its bytes to the buffer and its descriptors to `sockets`.
-fn receive(stream: &UnixStream, said: &mut Vec<u8>, sockets: &mut Vec<Socket>) -> io::Result<()> {
+fn receive(stream: &UnixStream, buffer: &mut Vec<u8>, sockets: &mut Vec<Socket>) -> io::Result<()> {
     let mut bytes = [0; 16 * 1024];
     let mut parts = [IoSliceMut::new(&mut bytes)];
-    let mut space = nix::cmsg_space!([RawFd; BATCH]);
+    let mut space = nix::cmsg_space!([RawFd; BATCH_SIZE]);
     let flags = MsgFlags::MSG_CMSG_CLOEXEC;
     let message = recvmsg::<()>(stream.as_raw_fd(), &mut parts, Some(&mut space), flags)?;
     let length = message.bytes;
     for control in message.cmsgs()? {
         if let ControlMessageOwned::ScmRights(fds) = control {
-            sockets.extend(fds.into_iter().map(|fd| Socket::from(sys::own(fd))));
+            sockets.extend(fds.into_iter().map(|fd| Socket::from(sys::own_received_fd(fd))));
         }
     }
     if length == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    said.extend_from_slice(bytes.get(..length).unwrap_or_default());
+    buffer.extend_from_slice(bytes.get(..length).unwrap_or_default());
     Ok(())
 }

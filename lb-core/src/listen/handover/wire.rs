@@ -2,7 +2,7 @@
 
 /// Metadata of a transferred socket that the receiver cannot obtain from the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Label {
+pub(super) struct SocketMetadata {
     /// The network namespace, or empty for the process's own.
     pub(super) namespace: Vec<u8>,
     /// The interface to which the socket is bound, or empty for all interfaces.
@@ -12,7 +12,7 @@ pub(super) struct Label {
 /// The socket options field, which every version leaves as zero.
 const OPTIONS: [u8; 4] = [0; 4];
 
-impl Label {
+impl SocketMetadata {
     /// Appends the encoded metadata to `out`: two length-prefixed names, then the options field.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         for name in [&self.namespace, &self.interface] {
@@ -47,27 +47,27 @@ mod tests {
 
     /// The bytes were recorded from HAProxy 2.6.12 for two sockets, the second with `interface lo`.
     #[test]
-    fn labels_are_haproxys() {
+    fn encoding_matches_haproxy() {
         let bytes = b"\0\0\0\0\0\0\0\x02lo\0\0\0\0";
-        let lo = Label { interface: b"lo".to_vec(), ..Label::default() };
+        let lo = SocketMetadata { interface: b"lo".to_vec(), ..SocketMetadata::default() };
         let mut left = &bytes[..];
-        assert_eq!(Label::read(&mut left).unwrap(), Label::default());
-        assert_eq!(Label::read(&mut left).unwrap(), lo);
-        assert!(left.is_empty() && Label::read(&mut left).is_none());
+        assert_eq!(SocketMetadata::read(&mut left).unwrap(), SocketMetadata::default());
+        assert_eq!(SocketMetadata::read(&mut left).unwrap(), lo);
+        assert!(left.is_empty() && SocketMetadata::read(&mut left).is_none());
         let mut out = Vec::new();
-        Label::default().write(&mut out);
+        SocketMetadata::default().write(&mut out);
         lo.write(&mut out);
         assert_eq!(out, bytes);
     }
 
     #[test]
-    fn half_a_label_is_none() {
+    fn incomplete_record_is_not_consumed() {
         let whole = b"\x03net\x04eth0\0\0\0\0";
         for length in 0..whole.len() {
             let mut left = &whole[..length];
-            assert!(Label::read(&mut left).is_none());
+            assert!(SocketMetadata::read(&mut left).is_none());
             assert_eq!(left.len(), length);
         }
-        assert_eq!(Label::read(&mut &whole[..]).unwrap().namespace, b"net");
+        assert_eq!(SocketMetadata::read(&mut &whole[..]).unwrap().namespace, b"net");
     }
 }

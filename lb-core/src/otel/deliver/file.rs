@@ -2,7 +2,7 @@
 
 use super::Failure;
 use crate::otel::encode::encode;
-use crate::otel::outlet::Outlet;
+use crate::otel::export_config::ExportConfig;
 use crate::otel::setup::{Encoding, File};
 use crate::otel::span::Span;
 use jiff::Zoned;
@@ -11,25 +11,30 @@ use std::io::{self, Write};
 
 /// The current output file and its rotation number.
 #[derive(Debug, Default)]
-pub(super) struct Files {
+pub(super) struct RotatingFile {
     number: u64,
     /// File name with the date expanded but not the number, the bytes written, and the open file.
     open: Option<(String, u64, std::fs::File)>,
 }
 
-impl Files {
-    pub(super) fn write(&mut self, outlet: &Outlet, file: &File, spans: &[Span]) -> Result<(), Failure> {
+impl RotatingFile {
+    pub(super) fn write(
+        &mut self,
+        outlet: &ExportConfig,
+        file: &File,
+        spans: &[Span],
+    ) -> Result<(), Failure> {
         let mut line = encode(outlet, spans, Encoding::Json);
         line.push(b'\n');
         self.put(file, &line).map_err(|error| {
             self.open = None;
-            Failure::Unreached(error.to_string())
+            Failure::Unavailable(error.to_string())
         })
     }
 
     fn put(&mut self, file: &File, line: &[u8]) -> io::Result<()> {
         let path = file.path.to_string_lossy();
-        let now = if file.is_pattern { named(&path, &Zoned::now()) } else { path.into_owned() };
+        let now = if file.is_pattern { expand_date(&path, &Zoned::now()) } else { path.into_owned() };
         let length = line.len() as u64;
         let is_full = |written: u64| file.size > 0 && written > 0 && written + length > file.size;
         let is_new = match &self.open {
@@ -61,7 +66,7 @@ impl Files {
 }
 
 /// Expands the date placeholders in a file name pattern, leaving `%N` (the file number) in place.
-fn named(pattern: &str, now: &Zoned) -> String {
+fn expand_date(pattern: &str, now: &Zoned) -> String {
     let (mut name, mut letters) = (String::with_capacity(pattern.len() + 16), pattern.chars());
     while let Some(letter) = letters.next() {
         if letter != '%' {
@@ -91,16 +96,16 @@ mod tests {
     #[test]
     fn names_have_the_date() {
         let now: Zoned = "2026-02-03T04:05:06+00:00[+00:00]".parse().unwrap();
-        assert_eq!(named("a-%F.%H%M%S-%Y%m%d-%N", &now), "a-2026-02-03.040506-20260203-%N");
-        assert_eq!(named("a%%F%x%", &now), "a%F%x%");
+        assert_eq!(expand_date("a-%F.%H%M%S-%Y%m%d-%N", &now), "a-2026-02-03.040506-20260203-%N");
+        assert_eq!(expand_date("a%%F%x%", &now), "a%F%x%");
     }
 
     #[test]
-    fn a_full_file_gives_way_to_the_next() {
+    fn full_file_rotates_to_the_next() {
         let folder = std::env::temp_dir().join(format!("lb-otel-{}", fastrand::u64(..)));
         std::fs::create_dir(&folder).unwrap();
         let file = File { path: folder.join("t-%N"), is_pattern: true, size: 10, files: 2 };
-        let mut files = Files::default();
+        let mut files = RotatingFile::default();
         for line in [&b"12345\n"[..], b"123\n", b"abcdef\n", b"ABCDEF\n"] {
             files.put(&file, line).unwrap();
         }

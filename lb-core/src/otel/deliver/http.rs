@@ -3,7 +3,7 @@
 use super::Failure;
 use crate::http_client::{Request, Response};
 use crate::otel::encode::encode;
-use crate::otel::outlet::Outlet;
+use crate::otel::export_config::ExportConfig;
 use crate::otel::setup::{Encoding, Http};
 use crate::otel::span::Span;
 use flate2::{Compression, Crc, FlushCompress};
@@ -13,7 +13,7 @@ use serde_json::Value;
 const MAX_RESPONSE: usize = 4 << 20;
 
 /// Sends spans to a collector. Returns the number of spans that the collector rejected.
-pub(super) async fn send(outlet: &Outlet, http: &Http, spans: &[Span]) -> Result<u64, Failure> {
+pub(super) async fn send(outlet: &ExportConfig, http: &Http, spans: &[Span]) -> Result<u64, Failure> {
     let mut body = encode(outlet, spans, http.encoding);
     let mut headers: Vec<(&str, &str)> =
         http.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -32,13 +32,13 @@ pub(super) async fn send(outlet: &Outlet, http: &Http, spans: &[Span]) -> Result
     };
     let response = tokio::time::timeout(http.timeout, request.send(MAX_RESPONSE)).await;
     let response =
-        response.unwrap_or_else(|_| Err("no answer in time".into())).map_err(Failure::Unreached)?;
+        response.unwrap_or_else(|_| Err("no answer in time".into())).map_err(Failure::Unavailable)?;
     let why = format!("status {}", response.status);
     match (response.status, response.retry_after()) {
         (200..300, _) => Ok(rejected_spans(&response).unwrap_or(0)),
         // OTLP 1.9, "Retryable Response Codes".
         (429 | 502..=504, Some(delay)) => Err(Failure::Throttled(why, delay)),
-        (429 | 502..=504, None) => Err(Failure::Unreached(why)),
+        (429 | 502..=504, None) => Err(Failure::Unavailable(why)),
         _ => Err(Failure::Refused(why)),
     }
 }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_is_packed_as_gzip_is() {
+    fn gzip_output_is_well_formed() {
         for body in [Vec::new(), b"spans ".repeat(50_000), (0..200_000).map(|_| fastrand::u8(..)).collect()] {
             let packed = gzip(&body);
             let (head, rest) = packed.split_at(10);

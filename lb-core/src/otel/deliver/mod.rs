@@ -3,13 +3,13 @@
 mod file;
 mod http;
 
-use super::outlet::Outlet;
-use super::queue::End;
+use super::export_config::ExportConfig;
+use super::queue::SpanReceiver;
 use super::setup::Exporter;
 use super::span::Span;
 use crate::plan::Plan;
 use crate::process;
-use file::Files;
+use file::RotatingFile;
 use haproxy_cfg_parser::Severity;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// Initial and maximum delay between export retries.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 /// Time allowed for exporting the remaining spans at shutdown.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limit on the delay that a collector may request.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
@@ -30,7 +30,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 /// Reason why an export failed.
 enum Failure {
     /// The destination is unreachable or temporarily unavailable; the batch is retried.
-    Unreached(String),
+    Unavailable(String),
     /// The collector is overloaded and requests this delay before the next attempt.
     Throttled(String, Duration),
     /// The collector rejected the batch permanently.
@@ -40,12 +40,12 @@ enum Failure {
 /// The export tasks of all tracing filters.
 pub(crate) struct Tasks {
     running: Vec<JoinHandle<()>>,
-    ends: watch::Sender<bool>,
+    shutdown: watch::Sender<bool>,
 }
 
 impl Default for Tasks {
     fn default() -> Self {
-        Self { running: Vec::new(), ends: watch::Sender::new(false) }
+        Self { running: Vec::new(), shutdown: watch::Sender::new(false) }
     }
 }
 
@@ -55,8 +55,8 @@ impl Tasks {
     pub(crate) fn serve(&mut self, plan: &Plan) {
         self.running.retain(|task| !task.is_finished());
         for filter in filters(plan) {
-            if let Some((outlet, end)) = filter.outlet() {
-                let task = Task::new(outlet, end, self.ends.subscribe());
+            if let Some((outlet, end)) = filter.export() {
+                let task = Task::new(outlet, end, self.shutdown.subscribe());
                 self.running.push(crate::task::spawn_local(task.run()));
             }
         }
@@ -64,13 +64,13 @@ impl Tasks {
 
     /// Flushes the queued spans, within a short timeout.
     pub(crate) async fn finish(self) {
-        self.ends.send_replace(true);
+        self.shutdown.send_replace(true);
         let all = async {
             for task in self.running {
                 let _ = task.await;
             }
         };
-        let _ = timeout(LAST_WORDS, all).await;
+        let _ = timeout(SHUTDOWN_FLUSH_TIMEOUT, all).await;
     }
 
     /// Returns whether there are no export tasks.
@@ -93,38 +93,46 @@ pub(crate) fn is_needed(plan: &Plan) -> bool {
 }
 
 /// Waits for shutdown.
-async fn ended(ends: &mut watch::Receiver<bool>) {
+async fn wait_for_shutdown(ends: &mut watch::Receiver<bool>) {
     // An error means that the sender was dropped, which also signals shutdown.
     let _ = ends.wait_for(|ends| *ends).await;
 }
 
 struct Task {
-    outlet: Arc<Outlet>,
-    end: End,
-    ends: watch::Receiver<bool>,
-    files: Files,
+    outlet: Arc<ExportConfig>,
+    receiver: SpanReceiver,
+    shutdown: watch::Receiver<bool>,
+    files: RotatingFile,
     /// The spans being exported.
     batch: Vec<Span>,
     /// Whether the current export failure has been logged.
-    is_told: bool,
+    is_failure_logged: bool,
     /// Number of dropped spans already reported in the log.
-    known: u64,
+    reported_drops: u64,
 }
 
 impl Task {
-    fn new(outlet: Arc<Outlet>, end: End, ends: watch::Receiver<bool>) -> Self {
-        Self { outlet, end, ends, files: Files::default(), batch: Vec::new(), is_told: false, known: 0 }
+    fn new(outlet: Arc<ExportConfig>, receiver: SpanReceiver, shutdown: watch::Receiver<bool>) -> Self {
+        Self {
+            outlet,
+            receiver,
+            shutdown,
+            files: RotatingFile::default(),
+            batch: Vec::new(),
+            is_failure_logged: false,
+            reported_drops: 0,
+        }
     }
 
     async fn run(mut self) {
         loop {
             let is_last = tokio::select! {
-                () = self.end.bell.notified() => false,
+                () = self.receiver.wakeup.notified() => false,
                 () = sleep(self.outlet.pace.delay) => false,
-                () = ended(&mut self.ends) => true,
+                () = wait_for_shutdown(&mut self.shutdown) => true,
             };
             loop {
-                let is_over = self.gather();
+                let is_over = self.fill_batch();
                 let is_idle = self.batch.is_empty();
                 if !is_idle {
                     self.send().await;
@@ -144,9 +152,9 @@ impl Task {
 
     /// Fills the batch from the queue. Returns `true` if the filter was dropped and the queue is
     /// empty.
-    fn gather(&mut self) -> bool {
+    fn fill_batch(&mut self) -> bool {
         while self.batch.len() < self.outlet.pace.batch {
-            match self.end.spans.try_recv() {
+            match self.receiver.spans.try_recv() {
                 Ok(span) => self.batch.push(span),
                 Err(TryRecvError::Empty) => return false,
                 Err(TryRecvError::Disconnected) => return true,
@@ -157,7 +165,7 @@ impl Task {
 
     /// Exports the batch, retrying temporary failures. At shutdown, makes one last attempt.
     async fn send(&mut self) {
-        let (mut pause, mut is_last) = (PAUSE.0, false);
+        let (mut pause, mut is_last) = (RETRY_DELAY.0, false);
         loop {
             let sent = match &self.outlet.exporter {
                 Exporter::Http(http) => http::send(&self.outlet, http, &self.batch).await,
@@ -167,19 +175,19 @@ impl Task {
             match sent {
                 Ok(rejected) => {
                     let rejected = rejected.min(self.batch.len() as u64);
-                    self.end.counts.sent.fetch_add(self.batch.len() as u64 - rejected, Relaxed);
-                    self.end.counts.dropped.fetch_add(rejected, Relaxed);
-                    self.taken();
+                    self.receiver.counts.sent.fetch_add(self.batch.len() as u64 - rejected, Relaxed);
+                    self.receiver.counts.dropped.fetch_add(rejected, Relaxed);
+                    self.log_recovery();
                     break;
                 }
                 Err(Failure::Refused(why)) => {
-                    self.tell(&why);
-                    self.end.counts.dropped.fetch_add(self.batch.len() as u64, Relaxed);
+                    self.log_failure(&why);
+                    self.receiver.counts.dropped.fetch_add(self.batch.len() as u64, Relaxed);
                     break;
                 }
-                Err(Failure::Unreached(why)) => self.tell(&why),
+                Err(Failure::Unavailable(why)) => self.log_failure(&why),
                 Err(Failure::Throttled(why, requested)) => {
-                    self.tell(&why);
+                    self.log_failure(&why);
                     delay = requested.clamp(pause, MAX_RETRY_AFTER);
                 }
             }
@@ -188,33 +196,33 @@ impl Task {
             }
             is_last = tokio::select! {
                 () = sleep(delay) => false,
-                () = ended(&mut self.ends) => true,
+                () = wait_for_shutdown(&mut self.shutdown) => true,
             };
-            pause = PAUSE.1.min(pause * 2);
+            pause = RETRY_DELAY.1.min(pause * 2);
         }
         self.batch.clear();
     }
 
     /// Logs an export failure, once per outage.
-    fn tell(&mut self, why: &str) {
-        if !std::mem::replace(&mut self.is_told, true) {
-            let Outlet { id, pace, .. } = &*self.outlet;
+    fn log_failure(&mut self, why: &str) {
+        if !std::mem::replace(&mut self.is_failure_logged, true) {
+            let ExportConfig { id, pace, .. } = &*self.outlet;
             let (target, queue) = (self.outlet.target(), pace.queue);
             let text = format!(
                 "opentelemetry '{id}': spans do not reach {target}: {why}; {queue} of them can wait, others are dropped."
             );
-            process::tell(Severity::Warning, &text);
+            process::report(Severity::Warning, &text);
         }
     }
 
     /// Logs a recovery from export failures and the number of spans dropped.
-    fn taken(&mut self) {
-        let dropped = self.end.counts.dropped.load(Relaxed);
-        let lost = dropped - self.known;
-        if std::mem::take(&mut self.is_told) || lost > 0 {
-            self.known = dropped;
+    fn log_recovery(&mut self) {
+        let dropped = self.receiver.counts.dropped.load(Relaxed);
+        let lost = dropped - self.reported_drops;
+        if std::mem::take(&mut self.is_failure_logged) || lost > 0 {
+            self.reported_drops = dropped;
             let (id, target) = (&self.outlet.id, self.outlet.target());
-            process::tell(
+            process::report(
                 Severity::Notice,
                 &format!("opentelemetry '{id}': spans reach {target}; {lost} were dropped before."),
             );

@@ -1,6 +1,6 @@
 //! OTLP JSON encoding: ids are hexadecimal, and 64-bit integers are strings.
 
-use super::{Batch, KIND, code, resources};
+use super::{Batch, SPAN_KIND_SERVER, code, resources};
 use crate::otel::span::{Span, Value};
 use serde::Serialize;
 use std::borrow::Cow;
@@ -129,7 +129,7 @@ fn span_text<'a>(batch: &'a Batch<'_>, span: &'a Span) -> SpanText<'a> {
         parent_span_id: if span.parent == 0 { String::new() } else { format!("{:016x}", span.parent) },
         flags: u8::from(span.context.sampled),
         name: batch.name(span.name),
-        kind: KIND,
+        kind: SPAN_KIND_SERVER,
         start_time_unix_nano: span.began.to_string(),
         end_time_unix_nano: span.ended.to_string(),
         attributes: attributes(&span.attributes),

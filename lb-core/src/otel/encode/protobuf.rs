@@ -1,6 +1,6 @@
 //! OTLP protobuf encoding, with the field numbers of `opentelemetry/proto/trace/v1/trace.proto`.
 
-use super::{Batch, KIND, code, resources};
+use super::{Batch, SPAN_KIND_SERVER, code, resources};
 use crate::otel::names::Name;
 use crate::otel::span::{Span, Value};
 
@@ -9,7 +9,7 @@ use crate::otel::span::{Span, Value};
 struct Message(Vec<u8>);
 
 /// Protobuf wire types, stored in the low three bits of a field's tag.
-const NUMBER: u64 = 0;
+const VARINT: u64 = 0;
 const FIXED64: u64 = 1;
 const BYTES: u64 = 2;
 const FIXED32: u64 = 5;
@@ -30,7 +30,7 @@ impl Message {
     /// Writes a varint field, unless it has the default value 0.
     fn number(&mut self, field: u64, value: u64) {
         if value != 0 {
-            self.key(field, NUMBER);
+            self.key(field, VARINT);
             self.varint(value);
         }
     }
@@ -72,11 +72,11 @@ impl Message {
                 // A `oneof` member is written even if it is 0 or empty.
                 Value::Text(text) => any.bytes(1, String::from_utf8_lossy(text).as_bytes()),
                 Value::Bool(value) => {
-                    any.key(2, NUMBER);
+                    any.key(2, VARINT);
                     any.varint(u64::from(*value));
                 }
                 Value::Int(value) => {
-                    any.key(3, NUMBER);
+                    any.key(3, VARINT);
                     any.varint(value.cast_unsigned());
                 }
             });
@@ -116,7 +116,7 @@ fn write_span(message: &mut Message, batch: &Batch<'_>, span: &Span) {
         message.bytes(4, &span.parent.to_be_bytes());
     }
     message.text(5, batch.name(span.name).as_bytes());
-    message.number(6, u64::from(KIND));
+    message.number(6, u64::from(SPAN_KIND_SERVER));
     message.fixed64(7, span.began);
     message.fixed64(8, span.ended);
     message.attributes(9, batch, &span.attributes);

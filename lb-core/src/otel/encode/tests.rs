@@ -4,14 +4,14 @@
 use super::*;
 use crate::otel::names::Names;
 use crate::otel::propagation::Context;
-use crate::otel::setup::{Exporter, File, Pace};
+use crate::otel::setup::{BatchConfig, Exporter, File};
 use crate::otel::span::Value;
 use haproxy_cfg_parser::model::OtelSide;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Returns export settings and a span that uses every field.
-fn batch() -> (Outlet, Span) {
+fn batch() -> (ExportConfig, Span) {
     let names = Arc::new(Names::default());
     let context = Context {
         trace: 0xab,
@@ -22,19 +22,19 @@ fn batch() -> (Outlet, Span) {
         baggage: Vec::new(),
     };
     let mut span =
-        Span::new(names.number("request"), context, 0xef, OtelSide::Request, 1_700_000_000_000_000_000);
+        Span::new(names.intern("request"), context, 0xef, OtelSide::Request, 1_700_000_000_000_000_000);
     span.ended = span.began + 5;
-    span.attribute(names.number("method"), Value::Text(b"GET\xff".to_vec()));
-    span.attribute(names.number("length"), Value::Int(-1));
-    span.attribute(names.number("cached"), Value::Bool(false));
-    span.event(names.number("seen"), names.number("src"), b"::1".to_vec(), 7);
-    span.event(names.number("seen"), names.number("dst"), b"::2".to_vec(), 7);
+    span.attribute(names.intern("method"), Value::Text(b"GET\xff".to_vec()));
+    span.attribute(names.intern("length"), Value::Int(-1));
+    span.attribute(names.intern("cached"), Value::Bool(false));
+    span.event(names.intern("seen"), names.intern("src"), b"::1".to_vec(), 7);
+    span.event(names.intern("seen"), names.intern("dst"), b"::2".to_vec(), 7);
     span.link((1, 2));
-    span.describe(OtelStatus::Error, b"late".to_vec());
+    span.set_status(OtelStatus::Error, b"late".to_vec());
     let file = File { path: "x".into(), is_pattern: false, size: 0, files: 1 };
-    let pace = Pace { queue: 1, batch: 1, delay: Duration::ZERO };
+    let pace = BatchConfig { queue: 1, batch: 1, delay: Duration::ZERO };
     let resources = vec![("host".into(), "a".into())];
-    let outlet = Outlet {
+    let outlet = ExportConfig {
         id: "i".into(),
         names,
         scope: "edge".into(),
@@ -47,7 +47,7 @@ fn batch() -> (Outlet, Span) {
 }
 
 #[test]
-fn json_is_otlps() {
+fn json_encoding_matches_otlp() {
     let (outlet, span) = batch();
     let json: serde_json::Value = serde_json::from_slice(&encode(&outlet, &[span], Encoding::Json)).unwrap();
     let expected = serde_json::json!({"resourceSpans": [{
@@ -87,7 +87,7 @@ fn json_is_otlps() {
 /// The expected bytes were decoded with Python's `opentelemetry-proto` and match the JSON test's
 /// content.
 #[test]
-fn binary_is_as_it_was_checked() {
+fn protobuf_encoding_matches_verified_bytes() {
     let (outlet, span) = batch();
     let bytes = encode(&outlet, &[span], Encoding::Protobuf);
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -95,10 +95,10 @@ fn binary_is_as_it_was_checked() {
 }
 
 #[test]
-fn a_span_does_not_grow_without_end() {
+fn span_size_is_bounded() {
     let (outlet, mut span) = batch();
     for index in 0..3000 {
-        span.attribute(outlet.names.number(&format!("key {index}")), Value::Text(vec![b'x'; 100]));
+        span.attribute(outlet.names.intern(&format!("key {index}")), Value::Text(vec![b'x'; 100]));
         span.link((u128::from(index as u32), 1));
     }
     assert!(span.attributes.len() < 600 && span.links.len() < 600);

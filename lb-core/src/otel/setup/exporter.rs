@@ -1,6 +1,6 @@
 //! Exporter settings: the destination and encoding of spans.
 
-use super::{Fields, Findings, Node, Value};
+use super::{Fields, Node, SetupDiagnostics, Value};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ pub(crate) struct Http {
     /// Whether `compression: gzip` is set.
     pub(crate) gzip: bool,
     /// Whether to skip certificate verification (`ssl_insecure_skip_verify`).
-    pub(crate) trusts: bool,
+    pub(crate) skip_verify: bool,
     /// CA file (`ssl_ca_cert_path`); `None` uses the system's CAs.
-    pub(crate) authority: Option<String>,
+    pub(crate) ca_file: Option<String>,
 }
 
 /// OTLP encoding of exported spans.
@@ -52,14 +52,14 @@ pub(crate) struct File {
 
 /// `otlp_http` settings that tune the OpenTelemetry library's threads and connections, which lb
 /// ignores.
-const HTTP_INSIDE: &[&str] = &[
+const HTTP_IGNORED_KEYS: &[&str] = &[
     "thread_name",
     "background_thread_wait_for",
     "debug",
     "max_concurrent_requests",
     "max_requests_per_connection",
 ];
-const HTTP_UNBUILT: &[&str] = &[
+const HTTP_UNSUPPORTED_KEYS: &[&str] = &[
     "ssl_ca_cert_string",
     "ssl_client_key_path",
     "ssl_client_key_string",
@@ -72,14 +72,14 @@ const HTTP_UNBUILT: &[&str] = &[
 ];
 
 /// Parses the trace exporter. Returns `None` if its type is missing or unsupported.
-pub(super) fn read(node: &Node, findings: &mut Findings) -> Option<Exporter> {
+pub(super) fn read(node: &Node, findings: &mut SetupDiagnostics) -> Option<Exporter> {
     let mut fields = Fields::new(node, "the exporter", findings);
     let (kind, line) = fields.kind()?;
     let exporter = match kind {
         "otlp_http" => Exporter::Http(http(&mut fields)),
         "otlp_file" => {
-            fields.pass_over(&["thread_name", "flush_interval", "flush_count"]);
-            fields.refuse(&["alias_pattern"]);
+            fields.ignore(&["thread_name", "flush_interval", "flush_count"]);
+            fields.reject_unsupported(&["alias_pattern"]);
             let path = path(&mut fields, "file_pattern");
             let size = fields.number("file_size", 0, 0) as u64;
             let files = fields.number("rotate_size", 1, 1) as u64;
@@ -92,11 +92,11 @@ pub(super) fn read(node: &Node, findings: &mut Findings) -> Option<Exporter> {
             let text = format!(
                 "exporters of type '{kind}' are not supported by lb; it has 'otlp_http', 'otlp_file' and 'ostream'"
             );
-            fields.findings.wrong(line, text);
+            fields.findings.error(line, text);
             return None;
         }
         _ => {
-            fields.findings.wrong(line, format!("unknown type '{kind}' of an exporter"));
+            fields.findings.error(line, format!("unknown type '{kind}' of an exporter"));
             return None;
         }
     };
@@ -107,17 +107,17 @@ pub(super) fn read(node: &Node, findings: &mut Findings) -> Option<Exporter> {
 fn path(fields: &mut Fields<'_, '_>, name: &'static str) -> PathBuf {
     let path = fields.text(name);
     if path.is_none() {
-        fields.findings.wrong(fields.line, format!("the exporter has no '{name}'"));
+        fields.findings.error(fields.line, format!("the exporter has no '{name}'"));
     }
     path.map(|(path, _)| path.into()).unwrap_or_default()
 }
 
 fn http(fields: &mut Fields<'_, '_>) -> Http {
-    fields.pass_over(HTTP_INSIDE);
-    fields.refuse(HTTP_UNBUILT);
+    fields.ignore(HTTP_IGNORED_KEYS);
+    fields.reject_unsupported(HTTP_UNSUPPORTED_KEYS);
     let (url, line) = fields.text("endpoint").unwrap_or(("http://localhost:4318/v1/traces", 0));
     if !crate::http_client::is_url(url) {
-        fields.findings.wrong(line, format!("'endpoint' : '{url}' is no URL of http or https"));
+        fields.findings.error(line, format!("'endpoint' : '{url}' is no URL of http or https"));
     }
     let encoding = match fields.text("content_type") {
         None | Some(("json", _)) => Encoding::Json,
@@ -125,7 +125,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
         Some((other, line)) => {
             fields
                 .findings
-                .wrong(line, format!("'content_type' : '{other}' is neither 'json' nor 'protobuf'"));
+                .error(line, format!("'content_type' : '{other}' is neither 'json' nor 'protobuf'"));
             Encoding::Json
         }
     };
@@ -134,7 +134,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
     {
         let text =
             format!("'json_bytes_mapping' : lb writes ids as OTLP has them, by 'hexid', not '{mapping}'");
-        fields.findings.wrong(line, text);
+        fields.findings.error(line, text);
     }
     let gzip = match fields.text("compression") {
         None | Some(("none", _)) => false,
@@ -142,7 +142,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
         Some((other, line)) => {
             fields
                 .findings
-                .wrong(line, format!("'compression' : '{other}' is not supported by lb; it has 'gzip'"));
+                .error(line, format!("'compression' : '{other}' is not supported by lb; it has 'gzip'"));
             false
         }
     };
@@ -152,8 +152,8 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
         timeout: Duration::from_secs(fields.number("timeout", 10, 1) as u64),
         headers: headers(fields),
         gzip,
-        trusts: fields.flag("ssl_insecure_skip_verify"),
-        authority: fields.text("ssl_ca_cert_path").map(|(path, _)| path.to_owned()),
+        skip_verify: fields.flag("ssl_insecure_skip_verify"),
+        ca_file: fields.text("ssl_ca_cert_path").map(|(path, _)| path.to_owned()),
     }
 }
 
@@ -172,7 +172,7 @@ fn headers(fields: &mut Fields<'_, '_>) -> Vec<(String, String)> {
             }
             _ => fields
                 .findings
-                .wrong(*line, format!("'http_headers' : '{name}' is no header with one line of text")),
+                .error(*line, format!("'http_headers' : '{name}' is no header with one line of text")),
         }
     }
     headers

@@ -2,14 +2,14 @@
 //! `traces` signal refers to.
 
 mod exporter;
-mod tree;
+mod yaml;
 
 pub(crate) use exporter::{Encoding, Exporter, File, Http};
 
 use super::sampler::Sampler;
 use haproxy_cfg_parser::Severity;
 use std::time::Duration;
-use tree::{Node, Value};
+use yaml::{Node, Value};
 
 /// Tracing settings from the YAML file.
 #[derive(Debug)]
@@ -20,12 +20,12 @@ pub(crate) struct Setup {
     pub(crate) resources: Vec<(String, String)>,
     pub(crate) exporter: Exporter,
     pub(crate) sampler: Sampler,
-    pub(crate) pace: Pace,
+    pub(crate) batching: BatchConfig,
 }
 
 /// Batching settings of the span processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pace {
+pub(crate) struct BatchConfig {
     /// Maximum number of queued spans.
     pub(crate) queue: usize,
     /// Maximum number of spans per export.
@@ -34,26 +34,26 @@ pub(crate) struct Pace {
     pub(crate) delay: Duration,
 }
 
-impl Pace {
+impl BatchConfig {
     const BATCH: Self = Self { queue: 2048, batch: 512, delay: Duration::from_secs(5) };
     const SINGLE: Self = Self { batch: 1, ..Self::BATCH };
 }
 
 /// A diagnostic for the YAML file: severity, line number and message.
-pub(crate) type Finding = (Severity, u32, String);
+pub(crate) type SetupDiagnostic = (Severity, u32, String);
 
 /// Parses the YAML file and returns the settings with any diagnostics.
 ///
 /// # Errors
 /// The settings are `None` if the file is unusable; the diagnostics give the reasons.
-pub(crate) fn read(bytes: &[u8]) -> (Option<Setup>, Vec<Finding>) {
-    let mut findings = Findings::default();
+pub(crate) fn read(bytes: &[u8]) -> (Option<Setup>, Vec<SetupDiagnostic>) {
+    let mut findings = SetupDiagnostics::default();
     let root = match str::from_utf8(bytes) {
-        Ok(text) => tree::read(text).map_err(|(line, text)| findings.wrong(line, text)).ok(),
+        Ok(text) => yaml::read(text).map_err(|(line, text)| findings.error(line, text)).ok(),
         Err(error) => {
             let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
             let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-            findings.wrong(u32::try_from(line).unwrap_or(u32::MAX), "it is no UTF-8");
+            findings.error(u32::try_from(line).unwrap_or(u32::MAX), "it is no UTF-8");
             None
         }
     };
@@ -63,25 +63,25 @@ pub(crate) fn read(bytes: &[u8]) -> (Option<Setup>, Vec<Finding>) {
 }
 
 #[derive(Debug, Default)]
-struct Findings(Vec<Finding>);
+struct SetupDiagnostics(Vec<SetupDiagnostic>);
 
-impl Findings {
-    fn wrong(&mut self, line: u32, text: impl Into<String>) {
+impl SetupDiagnostics {
+    fn error(&mut self, line: u32, text: impl Into<String>) {
         self.0.push((Severity::Alert, line, text.into()));
     }
 
     /// Records a notice about a setting that has no effect in lb.
-    fn idle(&mut self, line: u32, text: impl Into<String>) {
+    fn notice(&mut self, line: u32, text: impl Into<String>) {
         self.0.push((Severity::Notice, line, text.into()));
     }
 }
 
 const SECTIONS: [&str; 6] = ["exporters", "samplers", "processors", "readers", "providers", "signals"];
 
-fn setup(root: &Node, findings: &mut Findings) -> Option<Setup> {
+fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
     for (key, line, _) in root.map(findings) {
         if !SECTIONS.contains(&key.as_str()) {
-            findings.wrong(*line, format!("unknown section '{key}'"));
+            findings.error(*line, format!("unknown section '{key}'"));
         }
     }
     let signals = root.section("signals", findings);
@@ -89,13 +89,13 @@ fn setup(root: &Node, findings: &mut Findings) -> Option<Setup> {
         match name.as_str() {
             "traces" => {}
             "metrics" | "logs" => {
-                findings.wrong(*line, format!("signal '{name}' is not supported by lb; it sends traces"))
+                findings.error(*line, format!("signal '{name}' is not supported by lb; it sends traces"))
             }
-            _ => findings.wrong(*line, format!("unknown signal '{name}'")),
+            _ => findings.error(*line, format!("unknown signal '{name}'")),
         }
     }
     let Some((_, line, traces)) = signals.iter().find(|(name, ..)| name == "traces") else {
-        findings.wrong(root.line, "there is no signal 'traces'");
+        findings.error(root.line, "there is no signal 'traces'");
         return None;
     };
     let mut fields = Fields::new(traces, "signal 'traces'", findings);
@@ -109,7 +109,7 @@ fn setup(root: &Node, findings: &mut Findings) -> Option<Setup> {
         {
             // Unreferenced samplers may be delegates of other samplers.
             if section != "samplers" {
-                findings.idle(
+                findings.notice(
                     *line,
                     format!("'{entry}' of '{section}' is named by no signal that lb sends, and ignored"),
                 );
@@ -118,44 +118,44 @@ fn setup(root: &Node, findings: &mut Findings) -> Option<Setup> {
         let (name, line) = name?;
         let found = entries.iter().find(|(entry, ..)| entry == name).map(|(.., node)| node);
         if found.is_none() {
-            findings.wrong(line, format!("'{name}' does not stand in '{section}'"));
+            findings.error(line, format!("'{name}' does not stand in '{section}'"));
         }
         Some((name, found))
     });
     if let Some((_, line, _)) = root.section("readers", findings).first() {
-        findings.idle(*line, "'readers' are for metrics, and ignored");
+        findings.notice(*line, "'readers' are for metrics, and ignored");
     }
     let [exporter, sampler, processor, provider] = &mut chosen;
     if exporter.is_none() {
-        findings.wrong(*line, "signal 'traces' names no exporter");
+        findings.error(*line, "signal 'traces' names no exporter");
     }
     let node = |entry: &Option<(&str, Option<&'_ Node>)>| entry.and_then(|(_, node)| node).cloned();
     let resources = node(provider).map(|provider| resources(&provider, findings)).unwrap_or_default();
-    let pace = node(processor).map_or(Pace::BATCH, |processor| pace(&processor, findings));
+    let batching = node(processor).map_or(BatchConfig::BATCH, |processor| pace(&processor, findings));
     let sampler = match sampler {
         Some((name, Some(_))) => sampler_of(name, root, 0, findings),
         _ => Sampler::On,
     };
     let exporter = exporter::read(&node(exporter)?, findings)?;
-    Some(Setup { scope, resources, exporter, sampler, pace })
+    Some(Setup { scope, resources, exporter, sampler, batching })
 }
 
 impl Node {
     /// Returns the entries of a map. For any other node, records an error and returns none.
-    fn map(&self, findings: &mut Findings) -> &[(String, u32, Node)] {
+    fn map(&self, findings: &mut SetupDiagnostics) -> &[(String, u32, Node)] {
         match &self.value {
             Value::Map(map) => map,
             // A YAML null counts as an empty map.
             Value::Text(text) if matches!(text.as_str(), "" | "~" | "null") => &[],
             _ => {
-                findings.wrong(self.line, "keys with values are expected here");
+                findings.error(self.line, "keys with values are expected here");
                 &[]
             }
         }
     }
 
     /// Returns the key-value pairs of a map, or of a list of single-key maps.
-    fn pairs(&self, findings: &mut Findings) -> Vec<&(String, u32, Node)> {
+    fn pairs(&self, findings: &mut SetupDiagnostics) -> Vec<&(String, u32, Node)> {
         match &self.value {
             Value::List(list) => list.iter().flat_map(|entry| entry.map(findings)).collect(),
             _ => self.map(findings).iter().collect(),
@@ -163,7 +163,7 @@ impl Node {
     }
 
     /// Returns the entries of a top-level section.
-    fn section(&self, name: &str, findings: &mut Findings) -> &[(String, u32, Node)] {
+    fn section(&self, name: &str, findings: &mut SetupDiagnostics) -> &[(String, u32, Node)] {
         let Value::Map(map) = &self.value else { return &[] };
         map.iter().find(|(key, ..)| key == name).map_or(&[], |(.., node)| node.map(findings))
     }
@@ -174,18 +174,18 @@ struct Fields<'a, 'f> {
     title: String,
     line: u32,
     entries: &'a [(String, u32, Node)],
-    asked: Vec<&'static str>,
-    findings: &'f mut Findings,
+    used_keys: Vec<&'static str>,
+    findings: &'f mut SetupDiagnostics,
 }
 
 impl<'a, 'f> Fields<'a, 'f> {
-    fn new(node: &'a Node, title: impl Into<String>, findings: &'f mut Findings) -> Self {
+    fn new(node: &'a Node, title: impl Into<String>, findings: &'f mut SetupDiagnostics) -> Self {
         let entries = node.map(findings);
-        Self { title: title.into(), line: node.line, entries, asked: Vec::new(), findings }
+        Self { title: title.into(), line: node.line, entries, used_keys: Vec::new(), findings }
     }
 
     fn node(&mut self, name: &'static str) -> Option<&'a Node> {
-        self.asked.push(name);
+        self.used_keys.push(name);
         self.entries.iter().find(|(key, ..)| key == name).map(|(.., node)| node)
     }
 
@@ -196,7 +196,7 @@ impl<'a, 'f> Fields<'a, 'f> {
             Value::Text(text) if text.is_empty() => None,
             Value::Text(text) => Some((text, node.line)),
             _ => {
-                self.findings.wrong(node.line, format!("'{name}' expects one value"));
+                self.findings.error(node.line, format!("'{name}' expects one value"));
                 None
             }
         }
@@ -208,7 +208,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         match text.parse() {
             Ok(number) if number >= least => number,
             _ => {
-                self.findings.wrong(line, format!("'{name}' : '{text}' is no number from {least} on"));
+                self.findings.error(line, format!("'{name}' : '{text}' is no number from {least} on"));
                 default
             }
         }
@@ -220,7 +220,7 @@ impl<'a, 'f> Fields<'a, 'f> {
             "true" | "yes" | "on" | "1" => true,
             "false" | "no" | "off" | "0" => false,
             _ => {
-                self.findings.wrong(line, format!("'{name}' : '{text}' is neither true nor false"));
+                self.findings.error(line, format!("'{name}' : '{text}' is neither true nor false"));
                 false
             }
         }
@@ -230,39 +230,40 @@ impl<'a, 'f> Fields<'a, 'f> {
     fn kind(&mut self) -> Option<(&'a str, u32)> {
         let kind = self.text("type");
         if kind.is_none() {
-            self.findings.wrong(self.line, format!("{} has no 'type'", self.title));
+            self.findings.error(self.line, format!("{} has no 'type'", self.title));
         }
         kind
     }
 
     /// Accepts, with a notice, settings that tune a library that lb does not use.
-    fn pass_over(&mut self, names: &[&'static str]) {
+    fn ignore(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line, _)) = self.entries.iter().find(|(key, ..)| key == name) {
-                self.asked.push(name);
-                self.findings.idle(*line, format!("'{name}' has no meaning for lb and is ignored"));
+                self.used_keys.push(name);
+                self.findings.notice(*line, format!("'{name}' has no meaning for lb and is ignored"));
             }
         }
     }
 
     /// Rejects unsupported settings that would change the exported data or its transport.
-    fn refuse(&mut self, names: &[&'static str]) {
+    fn reject_unsupported(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line)) = self.text(name) {
-                self.findings.wrong(line, format!("'{name}' is not supported by lb yet; leave it out"));
+                self.findings.error(line, format!("'{name}' is not supported by lb yet; leave it out"));
             }
         }
     }
 
     /// Reports every key that was not read as unknown.
     fn finish(self) {
-        for (key, line, _) in self.entries.iter().filter(|(key, ..)| !self.asked.contains(&key.as_str())) {
-            self.findings.wrong(*line, format!("unknown key '{key}' of {}", self.title));
+        for (key, line, _) in self.entries.iter().filter(|(key, ..)| !self.used_keys.contains(&key.as_str()))
+        {
+            self.findings.error(*line, format!("unknown key '{key}' of {}", self.title));
         }
     }
 }
 
-fn resources(provider: &Node, findings: &mut Findings) -> Vec<(String, String)> {
+fn resources(provider: &Node, findings: &mut SetupDiagnostics) -> Vec<(String, String)> {
     let mut fields = Fields::new(provider, "the provider", findings);
     let node = fields.node("resources").cloned();
     fields.finish();
@@ -271,30 +272,30 @@ fn resources(provider: &Node, findings: &mut Findings) -> Vec<(String, String)> 
     for (key, _, value) in node.pairs(findings) {
         match &value.value {
             Value::Text(text) => resources.push((key.clone(), text.clone())),
-            _ => findings.wrong(value.line, format!("resource '{key}' expects one value")),
+            _ => findings.error(value.line, format!("resource '{key}' expects one value")),
         }
     }
     resources
 }
 
-fn pace(processor: &Node, findings: &mut Findings) -> Pace {
+fn pace(processor: &Node, findings: &mut SetupDiagnostics) -> BatchConfig {
     let mut fields = Fields::new(processor, "the processor", findings);
-    let mut pace = Pace::BATCH;
+    let mut pace = BatchConfig::BATCH;
     match fields.kind() {
-        Some(("single", _)) => pace = Pace::SINGLE,
+        Some(("single", _)) => pace = BatchConfig::SINGLE,
         Some(("batch", _)) => {
-            fields.pass_over(&["thread_name"]);
+            fields.ignore(&["thread_name"]);
             pace.queue = fields.number("max_queue_size", pace.queue, 1);
             pace.batch =
                 fields.number("max_export_batch_size", pace.batch.min(pace.queue), 1).min(pace.queue);
             let delay = fields.number("schedule_delay", 5000, 1);
             pace.delay = Duration::from_millis(delay as u64);
-            if pace.queue > QUEUE {
-                let text = format!("'max_queue_size' : more than {QUEUE} spans cannot wait");
-                fields.findings.wrong(processor.line, text);
+            if pace.queue > MAX_QUEUE_SIZE {
+                let text = format!("'max_queue_size' : more than {MAX_QUEUE_SIZE} spans cannot wait");
+                fields.findings.error(processor.line, text);
             }
         }
-        Some((kind, line)) => fields.findings.wrong(line, format!("unknown type '{kind}' of a processor")),
+        Some((kind, line)) => fields.findings.error(line, format!("unknown type '{kind}' of a processor")),
         None => {}
     }
     fields.finish();
@@ -302,23 +303,23 @@ fn pace(processor: &Node, findings: &mut Findings) -> Pace {
 }
 
 /// Upper limit for `max_queue_size`.
-const QUEUE: usize = 1 << 20;
+const MAX_QUEUE_SIZE: usize = 1 << 20;
 
 /// Builds the sampler called `name`. A delegate may also be `always_on` or `always_off` directly.
-fn sampler_of(name: &str, root: &Node, depth: usize, findings: &mut Findings) -> Sampler {
+fn sampler_of(name: &str, root: &Node, depth: usize, findings: &mut SetupDiagnostics) -> Sampler {
     let entry = root.section("samplers", findings).iter().find(|(entry, ..)| entry == name);
     let Some((_, line, node)) = entry else {
         return match name {
             "always_on" => Sampler::On,
             "always_off" => Sampler::Off,
             _ => {
-                findings.wrong(root.line, format!("there is no sampler '{name}'"));
+                findings.error(root.line, format!("there is no sampler '{name}'"));
                 Sampler::On
             }
         };
     };
     if depth > 8 {
-        findings.wrong(*line, "samplers delegate to each other");
+        findings.error(*line, "samplers delegate to each other");
         return Sampler::On;
     }
     let mut fields = Fields::new(node, format!("sampler '{name}'"), findings);
@@ -329,14 +330,14 @@ fn sampler_of(name: &str, root: &Node, depth: usize, findings: &mut Findings) ->
         Some(("trace_id_ratio_based", line)) => match fields.text("ratio") {
             Some((text, line)) => match text.parse() {
                 Ok(ratio) if (0.0..=1.0).contains(&ratio) => sampler = Sampler::ratio(ratio),
-                _ => fields.findings.wrong(line, format!("'ratio' : '{text}' is no number from 0.0 to 1.0")),
+                _ => fields.findings.error(line, format!("'ratio' : '{text}' is no number from 0.0 to 1.0")),
             },
-            None => fields.findings.wrong(line, "a sampler of this type needs a 'ratio'"),
+            None => fields.findings.error(line, "a sampler of this type needs a 'ratio'"),
         },
         Some(("parent_based", _)) => {
             delegate = Some(fields.text("delegate").map_or("always_on", |(name, _)| name));
         }
-        Some((kind, line)) => fields.findings.wrong(line, format!("unknown type '{kind}' of a sampler")),
+        Some((kind, line)) => fields.findings.error(line, format!("unknown type '{kind}' of a sampler")),
         None => {}
     }
     fields.finish();

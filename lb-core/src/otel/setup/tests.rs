@@ -43,7 +43,7 @@ signals:
 "#;
 
 #[test]
-fn a_file_says_where_spans_go() {
+fn complete_file_is_parsed() {
     let (setup, findings) = read(WHOLE.as_bytes());
     let setup = setup.unwrap_or_else(|| panic!("{findings:?}"));
     let Exporter::Http(http) = &setup.exporter else { panic!("{setup:?}") };
@@ -56,14 +56,14 @@ fn a_file_says_where_spans_go() {
         (Duration::from_secs(3), &[("X-Tenant".into(), "shop 1".into())][..])
     );
     assert_eq!(setup.sampler, Sampler::Parent(Box::new(Sampler::ratio(0.25))));
-    assert_eq!(setup.pace, Pace { queue: 100, batch: 100, delay: Duration::from_millis(250) });
+    assert_eq!(setup.batching, BatchConfig { queue: 100, batch: 100, delay: Duration::from_millis(250) });
     assert_eq!((setup.scope.as_str(), setup.resources.len()), ("edge", 2));
     let told: Vec<_> = findings.iter().map(|(severity, line, _)| (*severity, *line)).collect();
     assert_eq!(told, [(Severity::Notice, 12), (Severity::Notice, 5)], "{findings:?}");
 }
 
 #[test]
-fn all_that_is_wrong_is_told_with_its_line() {
+fn every_error_is_reported_with_its_line() {
     let file = r#"exporters:
   a:
     type: otlp_http
@@ -107,7 +107,7 @@ extra: 1
 }
 
 #[test]
-fn exporters_that_lb_has_not_are_refused_by_name() {
+fn unsupported_exporters_are_rejected_by_name() {
     for kind in ["otlp_grpc", "zipkin", "elasticsearch", "memory", "nosuch"] {
         let file = format!("exporters:\n  a:\n    type: {kind}\nsignals:\n  traces:\n    exporters: a\n");
         let (setup, findings) = read(file.as_bytes());
@@ -117,7 +117,7 @@ fn exporters_that_lb_has_not_are_refused_by_name() {
 }
 
 #[test]
-fn samplers_may_not_run_in_circles() {
+fn sampler_delegation_cycles_are_rejected() {
     let file = "exporters:\n  a: { type: ostream, filename: x }\nsamplers:\n  b: { type: parent_based, delegate: b }\n\
                 signals:\n  traces: { exporters: a, samplers: b }\n";
     assert!(read(file.as_bytes()).1.iter().any(|(.., text)| text.contains("delegate to each other")));
@@ -126,7 +126,7 @@ fn samplers_may_not_run_in_circles() {
 proptest::proptest! {
     /// Parsing never panics on random YAML fragments or arbitrary text.
     #[test]
-    fn no_file_is_too_odd_to_be_judged(
+    fn parser_never_panics(
         pieces in proptest::collection::vec(
             proptest::sample::select(vec![
                 "exporters", "traces", "signals", "type", "a", ":", ": ", "- ", "\n", "\n  ", "\n    ", "\t", "{", "}", "[", "]", ",", "&a ",

@@ -1,7 +1,7 @@
 //! Runtime of a `peers` section: collects local table changes and maintains a session with each
 //! peer.
 
-mod greeting;
+mod handshake;
 mod session;
 
 use super::{Peer, Section};
@@ -19,55 +19,55 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// Minimum interval between batches of updates. An isolated change is sent immediately.
-const BATCH: Duration = Duration::from_millis(2);
+const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(2);
 /// Delay before reconnecting after a failed attempt.
-const PAUSE: Duration = Duration::from_secs(5);
+const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 /// Maximum duration of a handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for a peer to resync from before this process considers itself up to date.
-const LESSON: Duration = Duration::from_secs(5);
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections opened by both sides within this window count as simultaneous.
-const CROSSING: Duration = Duration::from_secs(2);
+const SIMULTANEOUS_OPEN_WINDOW: Duration = Duration::from_secs(2);
 /// Time for which a stopping process tries to reach its successor.
-const SUCCESSOR: Duration = Duration::from_secs(5);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of one connection attempt to the successor.
-const CALL: Duration = Duration::from_secs(1);
+const HANDOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay between connection attempts to the successor.
-const AGAIN: Duration = Duration::from_millis(100);
+const HANDOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of concurrent handshakes, in addition to two tasks per peer.
-const GREETINGS: usize = 64;
+const MAX_HANDSHAKES: usize = 64;
 
 /// Update log of one table: the latest change of each entry, ordered by update ID.
-struct Log {
+struct UpdateLog {
     table: Arc<Table>,
     /// Most recently assigned update ID.
     last: u64,
     entries: BTreeMap<u64, Arc<Entry>>,
     /// Current update ID of each entry, keyed by the entry's memory address.
-    numbers: HashMap<usize, u64>,
+    update_ids: HashMap<usize, u64>,
 }
 
-impl Log {
+impl UpdateLog {
     fn new(table: &Arc<Table>) -> Self {
-        Self { table: Arc::clone(table), last: 0, entries: BTreeMap::new(), numbers: HashMap::new() }
+        Self { table: Arc::clone(table), last: 0, entries: BTreeMap::new(), update_ids: HashMap::new() }
     }
 
     /// Moves the table's pending changes into the log. Returns whether there were any.
-    fn gather(&mut self) -> bool {
+    fn collect_changes(&mut self) -> bool {
         let changes = self.table.changes();
         let any = !changes.is_empty();
         for entry in changes {
             self.last += 1;
-            if let Some(before) = self.numbers.insert(Arc::as_ptr(&entry).addr(), self.last) {
+            if let Some(before) = self.update_ids.insert(Arc::as_ptr(&entry).addr(), self.last) {
                 self.entries.remove(&before);
             }
             self.entries.insert(self.last, entry);
         }
         if self.entries.len() > 2 * self.table.used() + 1024 {
             // Most logged entries have left the table, so prune them.
-            self.entries.retain(|_, entry| !entry.is_gone());
+            self.entries.retain(|_, entry| !entry.is_removed());
             let entries = &self.entries;
-            self.numbers.retain(|_, number| entries.contains_key(number));
+            self.update_ids.retain(|_, number| entries.contains_key(number));
         }
         any
     }
@@ -75,48 +75,48 @@ impl Log {
 
 /// Progress of this process's initial resync from its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lesson {
+enum Resync {
     /// Waiting since this instant for a peer to resync from.
     Wanted(Instant),
     /// Resyncing from the peer with this index.
     From(usize),
     /// The resync is complete.
-    Over,
+    Done,
 }
 
 /// State shared by all peer sessions of a section.
-struct Hub {
+struct SectionState {
     section: Arc<Section>,
-    logs: RefCell<Vec<Log>>,
-    lesson: Cell<Lesson>,
+    logs: RefCell<Vec<UpdateLog>>,
+    resync: Cell<Resync>,
     /// Shards that have been fully resynced, if the peers are sharded.
-    learned: RefCell<Vec<i32>>,
+    resynced: RefCell<Vec<i32>>,
     /// Peers that answered a resync request while not up to date themselves.
     partial: RefCell<Vec<usize>>,
     /// ID of the current session with each peer; 0 if there is none.
     sessions: RefCell<Vec<u64>>,
     /// Time at which this process opened its current outgoing session to each peer.
-    called: RefCell<HashMap<usize, Instant>>,
+    dialled_at: RefCell<HashMap<usize, Instant>>,
     /// Last update ID acknowledged by each peer, per table.
-    confirmed: RefCell<Vec<Vec<u64>>>,
+    acked: RefCell<Vec<Vec<u64>>>,
     next: Cell<u64>,
     /// Wakes the sessions when there are new updates or the shared state changes.
-    news: watch::Sender<()>,
+    wakeup: watch::Sender<()>,
 }
 
-impl Hub {
+impl SectionState {
     fn new(section: Arc<Section>) -> Self {
         let peers = section.peers.len();
         Self {
-            logs: RefCell::new(section.tables.iter().map(Log::new).collect()),
-            lesson: Cell::new(Lesson::Wanted(Instant::now())),
-            learned: RefCell::default(),
+            logs: RefCell::new(section.tables.iter().map(UpdateLog::new).collect()),
+            resync: Cell::new(Resync::Wanted(Instant::now())),
+            resynced: RefCell::default(),
             partial: RefCell::default(),
             sessions: RefCell::new(vec![0; peers]),
-            confirmed: RefCell::new(vec![vec![0; section.tables.len()]; peers]),
+            acked: RefCell::new(vec![vec![0; section.tables.len()]; peers]),
             next: Cell::new(1),
-            called: RefCell::default(),
-            news: watch::Sender::new(()),
+            dialled_at: RefCell::default(),
+            wakeup: watch::Sender::new(()),
             section,
         }
     }
@@ -135,35 +135,35 @@ impl Hub {
         if let Some(session) = self.sessions.borrow_mut().get_mut(peer) {
             *session = number;
         }
-        self.news.send_replace(());
+        self.wakeup.send_replace(());
         number
     }
 
     /// Returns whether the outgoing connection wins a simultaneous open. The connection from the
     /// peer whose name sorts first is kept.
-    fn keeps_own_call(&self, peer: usize) -> bool {
-        let called = self.called.borrow().get(&peer).copied();
-        let fresh = called.is_some_and(|called| called.elapsed() < CROSSING);
+    fn outgoing_wins(&self, peer: usize) -> bool {
+        let called = self.dialled_at.borrow().get(&peer).copied();
+        let fresh = called.is_some_and(|called| called.elapsed() < SIMULTANEOUS_OPEN_WINDOW);
         fresh && self.peer(peer).is_some_and(|peer| self.section.local < peer.name)
     }
 
     fn end(&self, peer: usize, number: u64) {
         if self.session_of(peer) == number {
-            self.called.borrow_mut().remove(&peer);
+            self.dialled_at.borrow_mut().remove(&peer);
             if let Some(session) = self.sessions.borrow_mut().get_mut(peer) {
                 *session = 0;
             }
-            if self.lesson.get() == Lesson::From(peer) {
-                self.lesson.set(Lesson::Wanted(Instant::now()));
+            if self.resync.get() == Resync::From(peer) {
+                self.resync.set(Resync::Wanted(Instant::now()));
             }
-            self.news.send_replace(());
+            self.wakeup.send_replace(());
         }
     }
 
     /// Returns whether the peer is still a useful source for a resync.
-    fn may_teach(&self, peer: usize) -> bool {
+    fn can_resync_from(&self, peer: usize) -> bool {
         !self.partial.borrow().contains(&peer)
-            && self.peer(peer).is_some_and(|peer| !self.learned.borrow().contains(&peer.shard))
+            && self.peer(peer).is_some_and(|peer| !self.resynced.borrow().contains(&peer.shard))
     }
 
     fn is_local(&self, peer: usize) -> bool {
@@ -171,41 +171,42 @@ impl Hub {
     }
 
     /// Records a partial resync and moves on to the next peer, if any is left.
-    fn learned_partly(&self, peer: usize) {
+    fn resynced_partly(&self, peer: usize) {
         self.partial.borrow_mut().push(peer);
-        let more = (0..self.section.peers.len()).any(|other| !self.is_local(other) && self.may_teach(other));
-        self.lesson.set(if more { Lesson::Wanted(Instant::now()) } else { Lesson::Over });
-        self.news.send_replace(());
+        let more =
+            (0..self.section.peers.len()).any(|other| !self.is_local(other) && self.can_resync_from(other));
+        self.resync.set(if more { Resync::Wanted(Instant::now()) } else { Resync::Done });
+        self.wakeup.send_replace(());
     }
 
     /// Records a complete resync from a peer. If that peer holds only one shard, the resync
     /// continues with the peers of other shards.
-    fn learned(&self, peer: usize) {
+    fn resynced(&self, peer: usize) {
         let shard = self.peer(peer).map_or(0, |peer| peer.shard);
-        self.learned.borrow_mut().push(shard);
+        self.resynced.borrow_mut().push(shard);
         let more = (0..self.section.peers.len())
-            .any(|other| self.peer(other).is_some_and(|peer| peer.shard != 0) && self.may_teach(other));
+            .any(|other| self.peer(other).is_some_and(|peer| peer.shard != 0) && self.can_resync_from(other));
         let wanted = shard != 0 && more;
-        self.lesson.set(if wanted { Lesson::Wanted(Instant::now()) } else { Lesson::Over });
+        self.resync.set(if wanted { Resync::Wanted(Instant::now()) } else { Resync::Done });
         if wanted {
-            self.news.send_replace(());
+            self.wakeup.send_replace(());
         }
     }
 
     /// Returns whether the resync has finished, or timed out with no peer available.
     fn is_up_to_date(&self) -> bool {
-        match self.lesson.get() {
-            Lesson::Over => true,
-            Lesson::Wanted(since) => since.elapsed() >= LESSON,
-            Lesson::From(_) => false,
+        match self.resync.get() {
+            Resync::Done => true,
+            Resync::Wanted(since) => since.elapsed() >= RESYNC_TIMEOUT,
+            Resync::From(_) => false,
         }
     }
 
     /// Runs a session with a peer until the connection ends.
-    async fn talk(&self, peer: usize, io: Io, rest: &[u8]) {
+    async fn run_session(&self, peer: usize, io: Io, rest: &[u8]) {
         let number = self.begin(peer);
         if let Some(peer) = self.peer(peer) {
-            peer.note(|state| {
+            peer.update_state(|state| {
                 (state.status, state.greeted) = ("ESTA", Some(Instant::now()));
                 state.connections += 1;
                 state.open += 1;
@@ -214,8 +215,8 @@ impl Hub {
         let end = Session::new(self, peer, number, io).run(rest).await;
         tracing::debug!(section = self.section.name, ?end, "a session with a peer ended");
         if let Some(peer) = self.peer(peer) {
-            peer.note(|state| {
-                state.errors += u32::from(end == session::End::Nonsense);
+            peer.update_state(|state| {
+                state.errors += u32::from(end == session::SessionEnd::Nonsense);
                 state.open = state.open.saturating_sub(1);
             });
         }
@@ -223,52 +224,52 @@ impl Hub {
     }
 
     /// Reconnects to a peer whenever there is no session with it.
-    async fn keep(self: Rc<Self>, index: usize) {
-        let mut told = false;
+    async fn reconnect_loop(self: Rc<Self>, index: usize) {
+        let mut failure_logged = false;
         loop {
-            let mut news = self.news.subscribe();
+            let mut wakeup = self.wakeup.subscribe();
             while self.session_of(index) != 0 {
                 // This only fails once the section, and with it this task, has been dropped.
-                let _ = news.changed().await;
+                let _ = wakeup.changed().await;
             }
             let Some(peer) = self.peer(index) else { return };
-            match greeting::call(&self.section, peer).await {
+            match handshake::connect(&self.section, peer).await {
                 Ok((io, rest)) => {
-                    if std::mem::take(&mut told) {
+                    if std::mem::take(&mut failure_logged) {
                         tracing::info!(peer = peer.name, "a peer is reached again");
                     }
                     // If the peer has connected in the meantime, both sides drop the same one of
                     // the two connections.
                     if self.session_of(index) == 0 || self.section.local < peer.name {
-                        self.called.borrow_mut().insert(index, Instant::now());
-                        self.talk(index, io, &rest).await;
+                        self.dialled_at.borrow_mut().insert(index, Instant::now());
+                        self.run_session(index, io, &rest).await;
                     }
                     // A random delay keeps two peers from connecting simultaneously again.
                     tokio::time::sleep(Duration::from_millis(50 + fastrand::u64(..2000))).await;
                 }
                 Err(reason) => {
-                    peer.note(|state| state.status = reason.status());
-                    if !std::mem::replace(&mut told, true) {
+                    peer.update_state(|state| state.status = reason.status());
+                    if !std::mem::replace(&mut failure_logged, true) {
                         tracing::warn!(peer = peer.name, %reason, "a peer is not reached");
                     }
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RECONNECT_DELAY).await;
                 }
             }
         }
     }
 
     /// Performs the handshake on an incoming connection and runs the session.
-    async fn welcome(self: Rc<Self>, socket: OwnedFd) {
-        match greeting::answer(&self.section, socket, |peer| self.keeps_own_call(peer)).await {
+    async fn accept(self: Rc<Self>, socket: OwnedFd) {
+        match handshake::accept(&self.section, socket, |peer| self.outgoing_wins(peer)).await {
             Ok((index, io, rest)) => {
                 if self.session_of(index) != 0
                     && let Some(peer) = self.peer(index)
                 {
-                    peer.note(|state| state.collisions += 1);
+                    peer.update_state(|state| state.collisions += 1);
                 }
-                self.talk(index, io, &rest).await;
+                self.run_session(index, io, &rest).await;
             }
-            Err(greeting::Reason::Refused(300)) => {}
+            Err(handshake::HandshakeError::Refused(300)) => {}
             Err(reason) => tracing::warn!(section = self.section.name, %reason, "a peer was turned away"),
         }
     }
@@ -278,33 +279,33 @@ impl Hub {
 async fn serve(section: Arc<Section>) {
     let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Some(mut incoming) = incoming else { return };
-    let mut bell = section.bell.clone();
-    let hub = Rc::new(Hub::new(Arc::clone(&section)));
+    let mut table_changed = section.table_changed.clone();
+    let hub = Rc::new(SectionState::new(Arc::clone(&section)));
     let mut tasks = JoinSet::new();
     let mut gathered = Instant::now();
     for (index, peer) in section.peers.iter().enumerate() {
         if peer.name != section.local && peer.address.is_some() {
-            tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).keep(index)));
+            tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).reconnect_loop(index)));
         }
     }
     loop {
         tokio::select! {
             Some(socket) = incoming.recv() => {
                 // Above the limit, the socket is closed immediately.
-                if tasks.len() < 2 * section.peers.len() + GREETINGS {
-                    tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).welcome(socket)));
+                if tasks.len() < 2 * section.peers.len() + MAX_HANDSHAKES {
+                    tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).accept(socket)));
                 }
             }
-            Ok(()) = bell.changed() => {
-                if gathered.elapsed() < BATCH {
-                    tokio::time::sleep_until((gathered + BATCH).into()).await;
+            Ok(()) = table_changed.changed() => {
+                if gathered.elapsed() < MIN_BATCH_INTERVAL {
+                    tokio::time::sleep_until((gathered + MIN_BATCH_INTERVAL).into()).await;
                 }
                 gathered = Instant::now();
-                bell.borrow_and_update();
+                table_changed.borrow_and_update();
                 let mut any = false;
-                hub.logs.borrow_mut().iter_mut().for_each(|log| any |= log.gather());
+                hub.logs.borrow_mut().iter_mut().for_each(|log| any |= log.collect_changes());
                 if any {
-                    hub.news.send_replace(());
+                    hub.wakeup.send_replace(());
                 }
             }
             Some(_) = tasks.join_next() => {}
@@ -314,27 +315,27 @@ async fn serve(section: Arc<Section>) {
 
 /// Pushes the table contents to the successor process, which listens on this process's former peer
 /// address. Returns early if the connection fails, because there is then no successor.
-pub(crate) async fn hand_on(section: Arc<Section>) {
+pub(crate) async fn push_to_successor(section: Arc<Section>) {
     let Some(index) = section.peers.iter().position(|peer| peer.name == section.local) else { return };
-    let hub = Hub::new(Arc::clone(&section));
-    hub.lesson.set(Lesson::Over);
+    let hub = SectionState::new(Arc::clone(&section));
+    hub.resync.set(Resync::Done);
     let Some(peer) = hub.peer(index).filter(|peer| peer.address.is_some()) else { return };
     let begun = Instant::now();
-    while begun.elapsed() < SUCCESSOR {
-        match tokio::time::timeout(CALL, greeting::call(&section, peer)).await {
+    while begun.elapsed() < HANDOVER_TIMEOUT {
+        match tokio::time::timeout(HANDOVER_CONNECT_TIMEOUT, handshake::connect(&section, peer)).await {
             Ok(Ok((io, rest))) => {
                 let number = hub.begin(index);
                 let end = Session::new(&hub, index, number, io).teaching().run(&rest).await;
                 tracing::debug!(section = section.name, ?end, "a session with the successor ended");
-                if end == session::End::Taught {
+                if end == session::SessionEnd::Taught {
                     return;
                 }
             }
-            Ok(Err(greeting::Reason::Connection(_))) => return,
+            Ok(Err(handshake::HandshakeError::Connection(_))) => return,
             // Retry: this process may have accepted its own connection while closing its listener.
             Ok(Err(_)) | Err(_) => {}
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(HANDOVER_RETRY_DELAY).await;
     }
 }
 

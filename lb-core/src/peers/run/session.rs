@@ -1,9 +1,9 @@
 //! Session between two peers, which exchange table updates. Each message has a class, a type and
 //! usually a length.
 
-use super::{Hub, Lesson};
+use super::{Resync, SectionState};
 use crate::net::{Buffer, Io};
-use crate::table::shared::{Definition, STRINGS, put, take, take_word};
+use crate::table::wire::{DICTIONARY_SIZE, Definition, put_varint, take_u32, take_varint};
 use crate::table::{Entry, Table};
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -12,39 +12,39 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 /// Idle time after which a heartbeat is sent.
-const HEARTBEAT: Duration = Duration::from_secs(3);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 /// Time without input after which a peer is considered dead.
-const SILENCE: Duration = Duration::from_secs(5);
+const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of bytes to buffer before sending a batch of messages.
-const BATCH: usize = 16_384;
+const BATCH_SIZE: usize = 16_384;
 /// Maximum size of a received message, in bytes.
-const LONGEST: usize = 65_536;
+const MAX_MESSAGE_LEN: usize = 65_536;
 
 /// Message classes.
-const CONTROL: u8 = 0;
-const ERROR: u8 = 1;
-const TABLES: u8 = 10;
+const CLASS_CONTROL: u8 = 0;
+const CLASS_ERROR: u8 = 1;
+const CLASS_STICK_TABLE: u8 = 10;
 
 /// Control message types.
-const ASK: u8 = 0;
-const FINISHED: u8 = 1;
-const PARTIAL: u8 = 2;
-const CONFIRMED: u8 = 3;
-const ALIVE: u8 = 4;
+const RESYNC_REQUEST: u8 = 0;
+const RESYNC_FINISHED: u8 = 1;
+const RESYNC_PARTIAL: u8 = 2;
+const RESYNC_CONFIRM: u8 = 3;
+const MSG_HEARTBEAT: u8 = 4;
 
 /// Stick table message types. Incremental updates omit the update ID, which is the previous one
 /// plus 1. Timed updates carry the entry's remaining lifetime.
 const UPDATE: u8 = 0x80;
-const NEXT_UPDATE: u8 = 0x81;
+const INCREMENTAL_UPDATE: u8 = 0x81;
 const DEFINE: u8 = 0x82;
 const SWITCH: u8 = 0x83;
-const CONFIRM: u8 = 0x84;
-const TIMED: u8 = 0x85;
-const NEXT_TIMED: u8 = 0x86;
+const UPDATE_ACK: u8 = 0x84;
+const TIMED_UPDATE: u8 = 0x85;
+const TIMED_INCREMENTAL_UPDATE: u8 = 0x86;
 
 /// Cause of a session's end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum SessionEnd {
     /// The connection was closed or failed.
     Lost,
     /// The peer sent nothing within the timeout.
@@ -58,26 +58,26 @@ pub(super) enum End {
 }
 
 /// A table as defined by the remote peer.
-struct Theirs {
+struct RemoteTable {
     definition: Definition,
     /// Local table with the same name.
     table: Arc<Table>,
     /// ID of the last update received.
     last: u32,
     /// Whether the last update still needs to be acknowledged.
-    owed: bool,
+    needs_ack: bool,
 }
 
 /// Progress of a full resync being sent to the peer.
 #[derive(Default)]
-struct Teaching {
+struct ResyncCursor {
     table: usize,
     part: usize,
     entries: std::vec::IntoIter<Arc<Entry>>,
 }
 
 pub(super) struct Session<'h> {
-    hub: &'h Hub,
+    hub: &'h SectionState,
     peer: usize,
     number: u64,
     io: Io,
@@ -89,81 +89,81 @@ pub(super) struct Session<'h> {
     /// Index of the table whose definition was sent last.
     defined: Option<usize>,
     /// ID of the last update sent, per table.
-    told: Vec<u64>,
-    teaching: Option<Teaching>,
+    last_sent: Vec<u64>,
+    teaching: Option<ResyncCursor>,
     /// Whether the session exists only to send a full resync.
-    only_teaches: bool,
+    resync_only: bool,
     /// Whether this side has requested a resync in this session.
-    has_asked: bool,
-    theirs: HashMap<u64, Theirs>,
+    resync_requested: bool,
+    remote_tables: HashMap<u64, RemoteTable>,
     current: Option<u64>,
-    strings: Box<[Option<Arc<str>>; STRINGS]>,
-    heard: Instant,
-    spoke: Instant,
+    strings: Box<[Option<Arc<str>>; DICTIONARY_SIZE]>,
+    last_received_at: Instant,
+    last_sent_at: Instant,
 }
 
 impl<'h> Session<'h> {
-    pub(super) fn new(hub: &'h Hub, peer: usize, number: u64, io: Io) -> Self {
+    pub(super) fn new(hub: &'h SectionState, peer: usize, number: u64, io: Io) -> Self {
         let now = Instant::now();
         Self {
             hub,
             peer,
             number,
             io,
-            input: Buffer::new(LONGEST),
-            out: Vec::with_capacity(BATCH),
+            input: Buffer::new(MAX_MESSAGE_LEN),
+            out: Vec::with_capacity(BATCH_SIZE),
             sent: 0,
             control: Vec::new(),
             defined: None,
-            told: hub.confirmed.borrow().get(peer).cloned().unwrap_or_default(),
+            last_sent: hub.acked.borrow().get(peer).cloned().unwrap_or_default(),
             teaching: None,
-            only_teaches: false,
-            has_asked: false,
-            theirs: HashMap::new(),
+            resync_only: false,
+            resync_requested: false,
+            remote_tables: HashMap::new(),
             current: None,
-            strings: Box::new([const { None }; STRINGS]),
-            heard: now,
-            spoke: now,
+            strings: Box::new([const { None }; DICTIONARY_SIZE]),
+            last_received_at: now,
+            last_sent_at: now,
         }
     }
 
     /// Makes the session end once the peer has confirmed a full resync.
     pub(super) fn teaching(mut self) -> Self {
-        self.only_teaches = true;
+        self.resync_only = true;
         self
     }
 
     /// Runs the session until the connection ends. `rest` holds bytes already read during the
     /// handshake.
-    pub(super) async fn run(mut self, rest: &[u8]) -> End {
+    pub(super) async fn run(mut self, rest: &[u8]) -> SessionEnd {
         self.input.fill(rest);
-        let mut news = self.hub.news.subscribe();
+        let mut wakeup = self.hub.wakeup.subscribe();
         loop {
-            if let Err(end) = self.listen() {
+            if let Err(end) = self.process_input() {
                 return end;
             }
             if self.hub.session_of(self.peer) != self.number {
-                return End::Replaced;
+                return SessionEnd::Replaced;
             }
-            self.ask();
+            self.request_resync();
             if self.sent == self.out.len() {
-                self.speak();
+                self.fill_output();
             }
             let idle = self.sent == self.out.len();
-            let due = (self.heard + SILENCE).min(self.spoke + HEARTBEAT);
+            let due = (self.last_received_at + PEER_TIMEOUT).min(self.last_sent_at + HEARTBEAT_INTERVAL);
             tokio::select! {
                 moved = poll_fn(|cx| self.poll(cx)) => if !moved {
-                    return End::Lost;
+                    return SessionEnd::Lost;
                 },
-                _ = news.changed(), if idle => {}
+                _ = wakeup.changed(), if idle => {}
                 () = tokio::time::sleep_until(due.into()) => {
-                    if self.heard.elapsed() >= SILENCE {
-                        return End::Silent;
+                    if self.last_received_at.elapsed() >= PEER_TIMEOUT {
+                        return SessionEnd::Silent;
                     }
                     if idle {
-                        self.control.extend([CONTROL, ALIVE]);
+                        self.control.extend([CLASS_CONTROL, MSG_HEARTBEAT]);
                     }
-                    self.spoke = Instant::now();
+                    self.last_sent_at = Instant::now();
                 }
             }
         }
@@ -178,7 +178,7 @@ impl<'h> Session<'h> {
         {
             let Ok(length @ 1..) = written else { return Poll::Ready(false) };
             self.sent += length;
-            self.spoke = Instant::now();
+            self.last_sent_at = Instant::now();
             moved = true;
         }
         if !self.input.is_full()
@@ -186,81 +186,81 @@ impl<'h> Session<'h> {
         {
             let Ok(length @ 1..) = read else { return Poll::Ready(false) };
             self.input.advance(length);
-            self.heard = Instant::now();
+            self.last_received_at = Instant::now();
             moved = true;
         }
         if moved { Poll::Ready(true) } else { Poll::Pending }
     }
 
     /// Requests a resync from this peer, unless one from another peer is in progress.
-    fn ask(&mut self) {
-        if self.only_teaches {
+    fn request_resync(&mut self) {
+        if self.resync_only {
             return;
         }
-        if let Lesson::Wanted(_) = self.hub.lesson.get()
-            && self.hub.may_teach(self.peer)
+        if let Resync::Wanted(_) = self.hub.resync.get()
+            && self.hub.can_resync_from(self.peer)
         {
-            self.hub.lesson.set(Lesson::From(self.peer));
-        } else if self.has_asked || !self.hub.is_local(self.peer) {
+            self.hub.resync.set(Resync::From(self.peer));
+        } else if self.resync_requested || !self.hub.is_local(self.peer) {
             // Always resync from the previous local process: it has entries that no other peer
             // received.
             return;
         }
-        self.has_asked = true;
-        self.control.extend([CONTROL, ASK]);
+        self.resync_requested = true;
+        self.control.extend([CLASS_CONTROL, RESYNC_REQUEST]);
     }
 
     /// Processes all complete messages in the input buffer.
-    fn listen(&mut self) -> Result<(), End> {
+    fn process_input(&mut self) -> Result<(), SessionEnd> {
         loop {
             let [class, kind, rest @ ..] = self.input.filled() else { return Ok(()) };
             let (class, kind) = (*class, *kind);
             if kind < UPDATE {
                 self.input.consume(2);
-                self.heed(class, kind)?;
+                self.handle_control(class, kind)?;
                 continue;
             }
             let mut body = rest;
-            let Some(length) = take(&mut body) else {
+            let Some(length) = take_varint(&mut body) else {
                 // A valid encoded length is shorter than 11 bytes.
-                return if rest.len() < 11 { Ok(()) } else { Err(End::Nonsense) };
+                return if rest.len() < 11 { Ok(()) } else { Err(SessionEnd::Nonsense) };
             };
             let length = usize::try_from(length).unwrap_or(usize::MAX);
             let head = self.input.len() - body.len();
-            if length > LONGEST - head {
-                return Err(End::Nonsense);
+            if length > MAX_MESSAGE_LEN - head {
+                return Err(SessionEnd::Nonsense);
             }
             let Some(body) = body.get(..length).map(<[u8]>::to_vec) else { return Ok(()) };
             self.input.consume(head + length);
-            if class == TABLES {
-                self.take_message(kind, &body).ok_or(End::Nonsense)?;
+            if class == CLASS_STICK_TABLE {
+                self.handle_table_message(kind, &body).ok_or(SessionEnd::Nonsense)?;
             }
         }
     }
 
     /// Handles a control or error message.
-    fn heed(&mut self, class: u8, kind: u8) -> Result<(), End> {
+    fn handle_control(&mut self, class: u8, kind: u8) -> Result<(), SessionEnd> {
         match (class, kind) {
-            (CONTROL, ASK) => self.teaching = Some(Teaching::default()),
-            (CONTROL, FINISHED | PARTIAL) => {
-                self.control.extend([CONTROL, CONFIRMED]);
-                if self.hub.lesson.get() == Lesson::From(self.peer) {
-                    if kind == FINISHED {
-                        self.hub.learned(self.peer);
+            (CLASS_CONTROL, RESYNC_REQUEST) => self.teaching = Some(ResyncCursor::default()),
+            (CLASS_CONTROL, RESYNC_FINISHED | RESYNC_PARTIAL) => {
+                self.control.extend([CLASS_CONTROL, RESYNC_CONFIRM]);
+                if self.hub.resync.get() == Resync::From(self.peer) {
+                    if kind == RESYNC_FINISHED {
+                        self.hub.resynced(self.peer);
                     } else {
-                        self.hub.learned_partly(self.peer);
+                        self.hub.resynced_partly(self.peer);
                     }
                 }
             }
-            (CONTROL, CONFIRMED) if self.only_teaches => return Err(End::Taught),
-            (ERROR, _) => return Err(End::Lost),
+            (CLASS_CONTROL, RESYNC_CONFIRM) if self.resync_only => return Err(SessionEnd::Taught),
+            (CLASS_ERROR, _) => return Err(SessionEnd::Lost),
             _ => {}
         }
         Ok(())
     }
 
     /// Handles a stick table message. Returns `None` if it is malformed.
-    fn take_message(&mut self, kind: u8, mut body: &[u8]) -> Option<()> {
+    fn handle_table_message(&mut self, kind: u8, mut body: &[u8]) -> Option<()> {
         let body = &mut body;
         match kind {
             DEFINE => {
@@ -276,28 +276,33 @@ impl<'h> Session<'h> {
                 };
                 // A table has only one remote ID at a time, which bounds the definitions by the
                 // number of tables.
-                self.theirs.retain(|id, one| *id == definition.id || !Arc::ptr_eq(&one.table, table));
+                self.remote_tables.retain(|id, one| *id == definition.id || !Arc::ptr_eq(&one.table, table));
                 let table = Arc::clone(table);
-                let (id, last) = (definition.id, self.theirs.get(&definition.id).map_or(0, |one| one.last));
-                self.theirs.insert(id, Theirs { definition, table, last, owed: false });
+                let (id, last) =
+                    (definition.id, self.remote_tables.get(&definition.id).map_or(0, |one| one.last));
+                self.remote_tables.insert(id, RemoteTable { definition, table, last, needs_ack: false });
                 self.current = Some(id);
             }
-            SWITCH => self.current = Some(take(body)?),
-            CONFIRM => {
-                let (id, number) = (usize::try_from(take(body)?).ok()?, take_word(body)?);
-                self.confirm(id.checked_sub(1)?, number);
+            SWITCH => self.current = Some(take_varint(body)?),
+            UPDATE_ACK => {
+                let (id, number) = (usize::try_from(take_varint(body)?).ok()?, take_u32(body)?);
+                self.record_ack(id.checked_sub(1)?, number);
             }
-            UPDATE | NEXT_UPDATE | TIMED | NEXT_TIMED => {
-                let Some(theirs) = self.current.and_then(|id| self.theirs.get_mut(&id)) else {
+            UPDATE | INCREMENTAL_UPDATE | TIMED_UPDATE | TIMED_INCREMENTAL_UPDATE => {
+                let Some(remote) = self.current.and_then(|id| self.remote_tables.get_mut(&id)) else {
                     return Some(());
                 };
-                theirs.last = match kind {
-                    UPDATE | TIMED => take_word(body)?,
-                    _ => theirs.last.wrapping_add(1),
+                remote.last = match kind {
+                    UPDATE | TIMED_UPDATE => take_u32(body)?,
+                    _ => remote.last.wrapping_add(1),
                 };
-                theirs.owed = true;
-                let left = if matches!(kind, TIMED | NEXT_TIMED) { Some(take_word(body)?) } else { None };
-                theirs.table.learn(&theirs.definition, left, body, &mut self.strings)?;
+                remote.needs_ack = true;
+                let left = if matches!(kind, TIMED_UPDATE | TIMED_INCREMENTAL_UPDATE) {
+                    Some(take_u32(body)?)
+                } else {
+                    None
+                };
+                remote.table.apply_peer_update(&remote.definition, left, body, &mut self.strings)?;
             }
             _ => {}
         }
@@ -306,62 +311,66 @@ impl<'h> Session<'h> {
 
     /// Records that the peer has acknowledged all updates up to `number`, the low 32 bits of an
     /// update ID.
-    fn confirm(&self, table: usize, number: u32) {
-        let Some(told) = self.told.get(table) else { return };
-        let behind = (*told as u32).wrapping_sub(number);
-        let mut confirmed = self.hub.confirmed.borrow_mut();
+    fn record_ack(&self, table: usize, number: u32) {
+        let Some(last_sent) = self.last_sent.get(table) else { return };
+        let behind = (*last_sent as u32).wrapping_sub(number);
+        let mut confirmed = self.hub.acked.borrow_mut();
         if let Some(place) = confirmed.get_mut(self.peer).and_then(|tables| tables.get_mut(table)) {
-            *place = (*place).max(told.saturating_sub(behind.into()));
+            *place = (*place).max(last_sent.saturating_sub(behind.into()));
         }
     }
 
     /// Fills the output buffer with the next batch of messages.
-    fn speak(&mut self) {
+    fn fill_output(&mut self) {
         self.out.clear();
         self.sent = 0;
         self.out.append(&mut self.control);
-        for (id, theirs) in self.theirs.iter_mut().filter(|(_, theirs)| theirs.owed) {
-            theirs.owed = false;
+        for (id, remote) in self.remote_tables.iter_mut().filter(|(_, remote)| remote.needs_ack) {
+            remote.needs_ack = false;
             let mut body = Vec::with_capacity(8);
-            put(&mut body, *id);
-            body.extend(theirs.last.to_be_bytes());
-            message(CONFIRM, &body, &mut self.out);
+            put_varint(&mut body, *id);
+            body.extend(remote.last.to_be_bytes());
+            message(UPDATE_ACK, &body, &mut self.out);
         }
         if let Some(teaching) = self.teaching.take() {
-            self.teach(teaching);
-        } else if !self.only_teaches {
-            self.tell();
+            self.write_resync(teaching);
+        } else if !self.resync_only {
+            self.write_updates();
         }
     }
 
     /// Writes the next batch of a full resync.
-    fn teach(&mut self, mut teaching: Teaching) {
-        while self.out.len() < BATCH {
+    fn write_resync(&mut self, mut teaching: ResyncCursor) {
+        while self.out.len() < BATCH_SIZE {
             let Some(table) = self.hub.section.tables.get(teaching.table).cloned() else {
-                let end = if self.hub.is_up_to_date() { FINISHED } else { PARTIAL };
-                self.out.extend([CONTROL, end]);
+                let end = if self.hub.is_up_to_date() { RESYNC_FINISHED } else { RESYNC_PARTIAL };
+                self.out.extend([CLASS_CONTROL, end]);
                 return;
             };
             let Some(entry) = teaching.entries.next() else {
-                match table.entries_of(teaching.part) {
+                match table.partition_entries(teaching.part) {
                     Some(entries) => {
                         if teaching.part == 0 {
                             // Changes made from now on are sent as regular updates after the
                             // resync.
                             let last = self.hub.logs.borrow().get(teaching.table).map_or(0, |log| log.last);
-                            self.told.iter_mut().skip(teaching.table).take(1).for_each(|told| *told = last);
+                            self.last_sent
+                                .iter_mut()
+                                .skip(teaching.table)
+                                .take(1)
+                                .for_each(|last_sent| *last_sent = last);
                         }
                         teaching.entries = entries.into_iter();
                         teaching.part += 1;
                     }
-                    None => teaching = Teaching { table: teaching.table + 1, ..Teaching::default() },
+                    None => teaching = ResyncCursor { table: teaching.table + 1, ..ResyncCursor::default() },
                 }
                 continue;
             };
-            if !self.is_told(&table, &entry) {
+            if !self.is_in_peer_shard(&table, &entry) {
                 continue;
             }
-            let number = self.told.get(teaching.table).copied().unwrap_or(0);
+            let number = self.last_sent.get(teaching.table).copied().unwrap_or(0);
             let left = table.left(&entry).map_or(0, |left| u32::try_from(left).unwrap_or(u32::MAX));
             self.write(teaching.table, &table, &entry, number, Some(left));
         }
@@ -369,29 +378,29 @@ impl<'h> Session<'h> {
     }
 
     /// Writes the updates that have not been sent to the peer yet.
-    fn tell(&mut self) {
+    fn write_updates(&mut self) {
         let hub = self.hub;
         for (index, log) in hub.logs.borrow().iter().enumerate() {
-            let told = self.told.get(index).copied().unwrap_or(0);
+            let last_sent = self.last_sent.get(index).copied().unwrap_or(0);
             if log.table.spec.recv_only {
                 continue;
             }
-            for (number, entry) in log.entries.range(told + 1..) {
-                if self.out.len() >= BATCH {
+            for (number, entry) in log.entries.range(last_sent + 1..) {
+                if self.out.len() >= BATCH_SIZE {
                     return;
                 }
-                if !entry.is_gone() && self.is_told(&log.table, entry) {
+                if !entry.is_removed() && self.is_in_peer_shard(&log.table, entry) {
                     self.write(index, &log.table, entry, *number, None);
                 }
-                if let Some(told) = self.told.get_mut(index) {
-                    *told = *number;
+                if let Some(last_sent) = self.last_sent.get_mut(index) {
+                    *last_sent = *number;
                 }
             }
         }
     }
 
     /// Returns whether the entry belongs to the peer's shard and must be sent to it.
-    fn is_told(&self, table: &Table, entry: &Entry) -> bool {
+    fn is_in_peer_shard(&self, table: &Table, entry: &Entry) -> bool {
         let shard = self.hub.peer(self.peer).map_or(0, |peer| peer.shard);
         shard == 0 || table.shard(entry) == shard
     }
@@ -400,19 +409,19 @@ impl<'h> Session<'h> {
         if self.defined != Some(index) {
             self.defined = Some(index);
             let mut body = Vec::new();
-            table.define(index as u64 + 1, &mut body);
+            table.encode_definition(index as u64 + 1, &mut body);
             message(DEFINE, &body, &mut self.out);
         }
         let mut body = Vec::with_capacity(64);
         body.extend((number as u32).to_be_bytes());
         body.extend(left.into_iter().flat_map(u32::to_be_bytes));
-        table.tell(entry, &mut body);
-        message(if left.is_some() { TIMED } else { UPDATE }, &body, &mut self.out);
+        table.encode_entry(entry, &mut body);
+        message(if left.is_some() { TIMED_UPDATE } else { UPDATE }, &body, &mut self.out);
     }
 }
 
 fn message(kind: u8, body: &[u8], out: &mut Vec<u8>) {
-    out.extend([TABLES, kind]);
-    put(out, body.len() as u64);
+    out.extend([CLASS_STICK_TABLE, kind]);
+    put_varint(out, body.len() as u64);
     out.extend_from_slice(body);
 }

@@ -1,13 +1,13 @@
 //! The `set-src`, `set-src-port`, `set-dst` and `set-dst-port` actions.
 
-use super::{Build, Built, Row, act, action};
+use super::{ActionBuilder, ActionSpec, BuildResult, act, action};
 use crate::exchange::Exchange;
 use crate::rule::{Kind, Verdict};
 use std::net::SocketAddr;
 
 const EARLY: &[Kind] = &[Kind::TcpConnection, Kind::TcpSession, Kind::TcpContent, Kind::HttpRequest];
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("set-src", EARLY, |build| address(build, End::Source)),
     action("set-src-port", EARLY, |build| port(build, End::Source)),
     action("set-dst", EARLY, |build| address(build, End::Destination)),
@@ -21,7 +21,7 @@ enum End {
     Destination,
 }
 
-fn address(build: &mut Build<'_, '_>, end: End) -> Built {
+fn address(build: &mut ActionBuilder<'_, '_>, end: End) -> BuildResult {
     act((build.expr(0)?, build.kind), move |(expr, kind), exchange| {
         if let Some(ip) = expr.eval(exchange).and_then(|sample| sample.to_ip()) {
             let port = end.of(exchange).map_or(0, |address| address.port());
@@ -31,7 +31,7 @@ fn address(build: &mut Build<'_, '_>, end: End) -> Built {
     })
 }
 
-fn port(build: &mut Build<'_, '_>, end: End) -> Built {
+fn port(build: &mut ActionBuilder<'_, '_>, end: End) -> BuildResult {
     act((build.expr(0)?, build.kind), move |(expr, kind), exchange| {
         let port = expr.eval(exchange).and_then(|sample| sample.to_int());
         if let (Some(port), Some(address)) = (port, end.of(exchange)) {

@@ -1,16 +1,16 @@
 //! The `attach-srv` action (reverse HTTP): turns an incoming connection into a connection to a
 //! server (HAProxy manual 4.3).
 
-use super::{Build, Built, Error, Row, act, action};
+use super::{ActionBuilder, ActionSpec, BuildResult, Error, act, action};
 use crate::connect::Attachment;
 use crate::rule::{Kind, Verdict};
 use crate::sample::Expr;
 use haproxy_cfg_parser::model::{ActionArg, Address};
 use std::sync::Arc;
 
-pub(super) const ROWS: &[Row] = &[action("attach-srv", &[Kind::TcpSession], attach)];
+pub(super) const ROWS: &[ActionSpec] = &[action("attach-srv", &[Kind::TcpSession], attach)];
 
-fn attach(build: &mut Build<'_, '_>) -> Built {
+fn attach(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let text = build.text(0)?;
     let wrong = |reason: String| Error::Text(format!("attach-srv rule{reason}"));
     let Some((backend, server)) = text.split_once('/') else {

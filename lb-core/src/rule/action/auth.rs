@@ -1,13 +1,13 @@
 //! The `auth` action, which requests HTTP basic authentication.
 
-use super::{REQUEST, Row, act, action};
+use super::{ActionSpec, REQUEST, act, action};
 use crate::rule::{Reply, Verdict, error_reply};
 use crate::table::Event;
 use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
-pub(super) const ROWS: &[Row] = &[action("auth", REQUEST, |build| {
+pub(super) const ROWS: &[ActionSpec] = &[action("auth", REQUEST, |build| {
     let realm = match build.keyed("realm") {
         Some(ActionArg::Str(realm)) => realm.clone(),
         _ => build.context.proxy.map(|proxy| proxy.name.clone()).unwrap_or_default(),

@@ -1,14 +1,14 @@
 //! The `capture` action, which stores a sample for logging.
 
-use super::{Build, Built, HTTP, Row, act, action};
+use super::{ActionBuilder, ActionSpec, BuildResult, HTTP, act, action};
 use crate::rule::{Kind, Verdict};
 
-pub(super) const ROWS: &[Row] =
+pub(super) const ROWS: &[ActionSpec] =
     &[action("capture", HTTP, capture), action("capture", &[Kind::TcpContent], capture)];
 
 /// Compiles `capture EXPR len N`, which uses its own slot, or `capture EXPR id N`, which uses a
 /// declared one.
-fn capture(build: &mut Build<'_, '_>) -> Built {
+fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let expr = build.expr(0)?;
     let response = build.kind.is_response();
     let (slot, length) = match (build.number("slot"), build.number("id")) {

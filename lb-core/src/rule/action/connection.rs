@@ -1,9 +1,9 @@
 //! The `expect-proxy` and `expect-netscaler-cip` actions.
 
-use super::{Row, act, action};
+use super::{ActionSpec, act, action};
 use crate::rule::{Kind, Verdict};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("expect-proxy", &[Kind::TcpConnection], |_| {
         act((), |(), exchange| {
             exchange.session.expects.proxy = true;

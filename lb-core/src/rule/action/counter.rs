@@ -1,7 +1,7 @@
 //! Sticky counter actions: `track-sc`, and updates to the general purpose counters and tags of
 //! tracked entries.
 
-use super::{ALL, Build, Built, Error, Row, act, action};
+use super::{ALL, ActionBuilder, ActionSpec, BuildResult, Error, act, action};
 use crate::exchange::Exchange;
 use crate::rule::{Kind, Verdict};
 use crate::sample::{Expr, Sample};
@@ -12,14 +12,14 @@ use std::sync::Arc;
 const TRACKING: &[Kind] =
     &[Kind::TcpConnection, Kind::TcpSession, Kind::TcpContent, Kind::HttpRequest, Kind::HttpResponse];
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("track-sc", TRACKING, track),
     action("sc-inc-gpc", ALL, |build| increment(build, (Data::Gpc, Data::GpcRate), true)),
     action("sc-inc-gpc0", ALL, |build| increment(build, (Data::Gpc0, Data::Gpc0Rate), false)),
     action("sc-inc-gpc1", ALL, |build| increment(build, (Data::Gpc1, Data::Gpc1Rate), false)),
     action("sc-add-gpc", ALL, |build| {
         let (cell, value) = (cell(build, true)?, Value::new(build, 2)?);
-        act((cell, value), |(cell, value): &(Cell, Value), exchange: &mut Exchange| {
+        act((cell, value), |(cell, value): &(CounterElement, Value), exchange: &mut Exchange| {
             if let Some(amount) = value.get(exchange) {
                 cell.add((Data::Gpc, Data::GpcRate), amount, exchange);
             }
@@ -32,12 +32,12 @@ pub(super) const ROWS: &[Row] = &[
 
 /// A sticky counter number and an array index within its tracked entry.
 #[derive(Clone, Copy)]
-struct Cell {
+struct CounterElement {
     index: u32,
     counter: usize,
 }
 
-fn cell(build: &Build<'_, '_>, is_array: bool) -> Result<Cell, Error> {
+fn cell(build: &ActionBuilder<'_, '_>, is_array: bool) -> Result<CounterElement, Error> {
     let number = |at: usize| match build.args.get(at) {
         Some(ActionArg::Int(number)) => {
             usize::try_from(*number).map_err(|_| Error::from("invalid stick table track ID"))
@@ -46,12 +46,14 @@ fn cell(build: &Build<'_, '_>, is_array: bool) -> Result<Cell, Error> {
     };
     match is_array {
         // Saturate: an oversized index is out of range for every array anyway.
-        true => Ok(Cell { index: u32::try_from(number(0)?).unwrap_or(u32::MAX), counter: number(1)? }),
-        false => Ok(Cell { index: 0, counter: number(0)? }),
+        true => {
+            Ok(CounterElement { index: u32::try_from(number(0)?).unwrap_or(u32::MAX), counter: number(1)? })
+        }
+        false => Ok(CounterElement { index: 0, counter: number(0)? }),
     }
 }
 
-impl Cell {
+impl CounterElement {
     fn add(self, (count, rate): (Data, Data), amount: u64, exchange: &Exchange) {
         if let Some(Tracker { table, entry }) = exchange.tracker(self.counter) {
             table.add(entry, rate, self.index, amount);
@@ -61,16 +63,19 @@ impl Cell {
     }
 }
 
-fn increment(build: &mut Build<'_, '_>, data: (Data, Data), is_array: bool) -> Built {
-    act((cell(build, is_array)?, data), |(cell, data): &(Cell, (Data, Data)), exchange: &mut Exchange| {
-        cell.add(*data, 1, exchange);
-        Verdict::Continue
-    })
+fn increment(build: &mut ActionBuilder<'_, '_>, data: (Data, Data), is_array: bool) -> BuildResult {
+    act(
+        (cell(build, is_array)?, data),
+        |(cell, data): &(CounterElement, (Data, Data)), exchange: &mut Exchange| {
+            cell.add(*data, 1, exchange);
+            Verdict::Continue
+        },
+    )
 }
 
-fn set(build: &mut Build<'_, '_>, data: Data, is_array: bool) -> Built {
+fn set(build: &mut ActionBuilder<'_, '_>, data: Data, is_array: bool) -> BuildResult {
     let data = (cell(build, is_array)?, Value::new(build, if is_array { 2 } else { 1 })?, data);
-    act(data, |(cell, value, data): &(Cell, Value, Data), exchange: &mut Exchange| {
+    act(data, |(cell, value, data): &(CounterElement, Value, Data), exchange: &mut Exchange| {
         if let Some(value) = value.get(exchange)
             && let Some(Tracker { table, entry }) = exchange.tracker(cell.counter)
         {
@@ -88,7 +93,7 @@ enum Value {
 }
 
 impl Value {
-    fn new(build: &mut Build<'_, '_>, at: usize) -> Result<Self, Error> {
+    fn new(build: &mut ActionBuilder<'_, '_>, at: usize) -> Result<Self, Error> {
         match build.args.get(at) {
             Some(ActionArg::Int(number)) => Ok(Self::Fixed(number.cast_unsigned())),
             _ => build.expr(at).map(Self::Computed),
@@ -104,7 +109,7 @@ impl Value {
 }
 
 /// Compiles `track-sc0 EXPR [table NAME]`.
-fn track(build: &mut Build<'_, '_>) -> Built {
+fn track(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let Some(ActionArg::Int(number)) = build.args.first() else {
         return Err("missing track-sc number".into());
     };
@@ -126,13 +131,13 @@ fn track(build: &mut Build<'_, '_>) -> Built {
         return Err(Error::Reported);
     }
     act((counter, expr, table, build.kind), |(counter, expr, table, kind), exchange| {
-        follow(*counter, expr, table, *kind, exchange);
+        start_tracking(*counter, expr, table, *kind, exchange);
         Verdict::Continue
     })
 }
 
 /// Starts tracking the key that the expression yields, unless the sticky counter is already in use.
-fn follow(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, exchange: &mut Exchange) {
+fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, exchange: &mut Exchange) {
     let of_session = matches!(kind, Kind::TcpConnection | Kind::TcpSession);
     let known = if of_session {
         exchange.session.tracked.as_ref().and_then(|tracked| tracked.get(counter))

@@ -1,6 +1,6 @@
 //! Flow control actions such as `allow`, `accept` and `reject`.
 
-use super::{HTTP, REQUEST, Row, act, action};
+use super::{ActionSpec, HTTP, REQUEST, act, action};
 use crate::rule::{Kind, Verdict};
 use haproxy_cfg_parser::model::ActionArg;
 
@@ -16,7 +16,7 @@ const DROPS: &[Kind] = &[
     Kind::HttpResponse,
 ];
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("allow", HTTP, |_| act((), |(), _| Verdict::Accept)),
     action("accept", STREAMS, |_| act((), |(), _| Verdict::Accept)),
     action("reject", REFUSALS, |_| act((), |(), _| Verdict::Reject)),

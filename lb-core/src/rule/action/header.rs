@@ -1,7 +1,9 @@
 //! The `set-header`, `add-header`, `del-header`, `replace-header`, `replace-value` and `set-status`
 //! actions.
 
-use super::{Build, Built, Error, HTTP, RESPONSES, Row, act, action, headers, with_text};
+use super::{
+    ActionBuilder, ActionSpec, BuildResult, Error, HTTP, RESPONSES, act, action, headers, with_text,
+};
 use crate::acl::{Matcher, Pattern};
 use crate::exchange::Exchange;
 use crate::http::{HeaderId, HeaderKey};
@@ -10,15 +12,15 @@ use crate::sample::Sample;
 use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("set-header", HTTP, |build| {
         act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
             with_text(format, exchange, |value, exchange| {
-                if !exchange.takes_room(*kind, key.name().len() + value.len()) {
-                    return exchange.without_room(*kind);
+                if !exchange.reserve_rewrite_space(*kind, key.name().len() + value.len()) {
+                    return exchange.rewrite_failed(*kind);
                 }
                 headers(*kind, exchange).set(key, value);
-                changed(*kind, key, exchange);
+                on_header_changed(*kind, key, exchange);
                 Verdict::Continue
             })
         })
@@ -26,11 +28,11 @@ pub(super) const ROWS: &[Row] = &[
     action("add-header", HTTP, |build| {
         act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
             with_text(format, exchange, |value, exchange| {
-                if !exchange.takes_room(*kind, key.name().len() + value.len()) {
-                    return exchange.without_room(*kind);
+                if !exchange.reserve_rewrite_space(*kind, key.name().len() + value.len()) {
+                    return exchange.rewrite_failed(*kind);
                 }
                 headers(*kind, exchange).append_key(key, value);
-                changed(*kind, key, exchange);
+                on_header_changed(*kind, key, exchange);
                 Verdict::Continue
             })
         })
@@ -52,7 +54,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-fn key(build: &Build<'_, '_>) -> Result<HeaderKey, Error> {
+fn key(build: &ActionBuilder<'_, '_>) -> Result<HeaderKey, Error> {
     let name = build.text(0)?;
     if name.is_empty() {
         Err("the header's name is empty".into())
@@ -62,7 +64,7 @@ fn key(build: &Build<'_, '_>) -> Result<HeaderKey, Error> {
 }
 
 /// Compiles `del-header NAME [-m METHOD]`.
-fn del_header(build: &mut Build<'_, '_>) -> Built {
+fn del_header(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let name = build.text(0)?;
     let method = match build.keyed("-m") {
         Some(ActionArg::Str(method)) if method != "str" => method.as_str(),
@@ -85,7 +87,7 @@ fn del_header(build: &mut Build<'_, '_>) -> Built {
 
 /// Compiles `replace-header NAME REGEX FORMAT` (per header line) or `replace-value` (per list
 /// element). On a match, the format with its capture groups replaces the entire line or element.
-fn replace(build: &mut Build<'_, '_>, values: bool) -> Built {
+fn replace(build: &mut ActionBuilder<'_, '_>, values: bool) -> BuildResult {
     let pattern = Pattern::new(build.text(1)?, false)?;
     let data = (key(build)?, pattern, build.format(2)?, build.kind, values);
     act(data, |(key, pattern, format, kind, values), exchange| {
@@ -101,14 +103,18 @@ fn replace(build: &mut Build<'_, '_>, values: bool) -> Built {
                 more += new.as_ref().map_or(0, |new| new.len().saturating_sub(line.len()));
                 new
             });
-            changed(kind, key, exchange);
-            if exchange.takes_room(kind, more) { Verdict::Continue } else { exchange.without_room(kind) }
+            on_header_changed(kind, key, exchange);
+            if exchange.reserve_rewrite_space(kind, more) {
+                Verdict::Continue
+            } else {
+                exchange.rewrite_failed(kind)
+            }
         })
     })
 }
 
 /// Keeps the request target consistent after the `Host` header was set, added or replaced.
-fn changed(kind: Kind, key: &HeaderKey, exchange: &mut Exchange) {
+fn on_header_changed(kind: Kind, key: &HeaderKey, exchange: &mut Exchange) {
     if key.id() == HeaderId::Host && !kind.is_response() {
         exchange.request.follow_host();
     }

@@ -1,7 +1,7 @@
 //! Per-exchange limits: `set-timeout`, `set-retries`, `set-priority-class` and
 //! `set-priority-offset`.
 
-use super::{Build, Built, Error, REQUEST, REQUEST_RESPONSE, Row, act, action};
+use super::{ActionBuilder, ActionSpec, BuildResult, Error, REQUEST, REQUEST_RESPONSE, act, action};
 use crate::exchange::{Exchange, Limits};
 use crate::rule::{Kind, Verdict};
 use crate::sample::Expr;
@@ -9,19 +9,19 @@ use crate::server::Priority;
 use haproxy_cfg_parser::model::ActionArg;
 use std::time::Duration;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("set-timeout", REQUEST_RESPONSE, set_timeout),
     action("set-retries", REQUEST, set_retries),
     action("set-retries", &[Kind::TcpContent], set_retries),
-    action("set-priority-class", QUEUED, |build| priority(build, set_class)),
-    action("set-priority-offset", QUEUED, |build| priority(build, set_offset)),
+    action("set-priority-class", BEFORE_QUEUE, |build| priority(build, set_class)),
+    action("set-priority-offset", BEFORE_QUEUE, |build| priority(build, set_offset)),
 ];
 
 /// Rulesets that run before a server is selected.
-const QUEUED: &[Kind] = &[Kind::TcpContent, Kind::HttpRequest];
+const BEFORE_QUEUE: &[Kind] = &[Kind::TcpContent, Kind::HttpRequest];
 /// Maximum magnitude of a priority class and offset, as in HAProxy.
-const MOST_CLASS: i64 = 0x7FF;
-const MOST_OFFSET: i64 = 0x7_FFFF;
+const MAX_PRIORITY_CLASS: i64 = 0x7FF;
+const MAX_PRIORITY_OFFSET: i64 = 0x7_FFFF;
 
 /// A constant or an expression that yields a number.
 pub(super) enum Number {
@@ -30,7 +30,7 @@ pub(super) enum Number {
 }
 
 impl Number {
-    pub(super) fn new(arg: Option<&ActionArg>, build: &mut Build<'_, '_>) -> Result<Self, Error> {
+    pub(super) fn new(arg: Option<&ActionArg>, build: &mut ActionBuilder<'_, '_>) -> Result<Self, Error> {
         match arg {
             Some(ActionArg::Time(millis)) => Ok(Self::Fixed(*millis)),
             Some(ActionArg::Int(number)) => {
@@ -53,7 +53,7 @@ impl Number {
 }
 
 /// Compiles `set-timeout NAME TIME|EXPR`. An expression yields milliseconds.
-fn set_timeout(build: &mut Build<'_, '_>) -> Built {
+fn set_timeout(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let Some(ActionArg::Keyed(name, Some(value))) = build.args.first() else {
         return Err("expects exactly 2 arguments".into());
     };
@@ -77,7 +77,7 @@ fn set_timeout(build: &mut Build<'_, '_>) -> Built {
 
 type SetPriority = fn(&mut Priority, i64);
 
-fn priority(build: &mut Build<'_, '_>, set: SetPriority) -> Built {
+fn priority(build: &mut ActionBuilder<'_, '_>, set: SetPriority) -> BuildResult {
     let Some(ActionArg::Expr(expr)) = build.args.first() else { return Err("expects an expression".into()) };
     let expr = Expr::compile(expr, build.context, build.place).ok_or(Error::Reported)?;
     act((expr, set), |(expr, set): &(Expr, SetPriority), exchange: &mut Exchange| {
@@ -89,14 +89,14 @@ fn priority(build: &mut Build<'_, '_>, set: SetPriority) -> Built {
 }
 
 fn set_class(priority: &mut Priority, number: i64) {
-    priority.class = number.clamp(-MOST_CLASS, MOST_CLASS) as i32;
+    priority.class = number.clamp(-MAX_PRIORITY_CLASS, MAX_PRIORITY_CLASS) as i32;
 }
 
 fn set_offset(priority: &mut Priority, number: i64) {
-    priority.offset = number.clamp(-MOST_OFFSET, MOST_OFFSET) as i32;
+    priority.offset = number.clamp(-MAX_PRIORITY_OFFSET, MAX_PRIORITY_OFFSET) as i32;
 }
 
-fn set_retries(build: &mut Build<'_, '_>) -> Built {
+fn set_retries(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let retries = Number::new(build.args.first(), build)?;
     act(retries, |retries, exchange| {
         if let Some(retries) = retries.get(exchange).and_then(|retries| u32::try_from(retries).ok()) {

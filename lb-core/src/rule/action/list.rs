@@ -1,7 +1,7 @@
 //! Actions that modify pattern lists: `set-map`, `del-map`, `add-acl` and `del-acl` (HAProxy manual
 //! 4.3).
 
-use super::{Build, Built, Error, HTTP, REQUEST_RESPONSE, Row, act, action};
+use super::{ActionBuilder, ActionSpec, BuildResult, Error, HTTP, REQUEST_RESPONSE, act, action};
 use crate::acl::{Reference, References};
 use crate::exchange::Exchange;
 use crate::log::Format;
@@ -9,7 +9,7 @@ use crate::rule::Verdict;
 use haproxy_cfg_parser::raw;
 use std::sync::{Arc, OnceLock};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("set-map", HTTP, |build| change(build, set)),
     action("del-map", HTTP, |build| change(build, delete)),
     action("add-acl", REQUEST_RESPONSE, |build| change(build, add)),
@@ -18,13 +18,13 @@ pub(super) const ROWS: &[Row] = &[
 
 /// A pattern list resolved on first use, because the expressions that load it may be compiled after
 /// the rule.
-struct List {
+struct LazyList {
     name: String,
     all: Arc<References>,
     found: OnceLock<Option<Arc<Reference>>>,
 }
 
-impl List {
+impl LazyList {
     fn get(&self) -> Option<&Arc<Reference>> {
         self.found.get_or_init(|| self.all.find(&self.name)).as_ref()
     }
@@ -32,8 +32,8 @@ impl List {
 
 type Change = fn(&Reference, &str, Option<&str>);
 
-fn change(build: &mut Build<'_, '_>, change: Change) -> Built {
-    let list = List {
+fn change(build: &mut ActionBuilder<'_, '_>, change: Change) -> BuildResult {
+    let list = LazyList {
         name: build.text(0)?.to_owned(),
         all: Arc::clone(&build.context.references),
         found: OnceLock::new(),
@@ -43,7 +43,7 @@ fn change(build: &mut Build<'_, '_>, change: Change) -> Built {
     let data = (list, build.plain_format(1)?, value?, change);
     act(
         data,
-        |(list, key, value, change): &(List, Format, Option<Format>, Change), exchange: &mut Exchange| {
+        |(list, key, value, change): &(LazyList, Format, Option<Format>, Change), exchange: &mut Exchange| {
             let key = key.text(exchange);
             let value = value.as_ref().map(|value| value.text(exchange));
             // If no expression uses the list, changing it would have no effect.

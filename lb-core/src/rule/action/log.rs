@@ -1,13 +1,13 @@
 //! The `set-log-level` action.
 
-use super::{Row, act, action};
+use super::{ActionSpec, act, action};
 use crate::log::LEVELS;
 use crate::rule::{Kind, Verdict};
 
 const KINDS: &[Kind] =
     &[Kind::TcpContent, Kind::TcpResponse, Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterResponse];
 
-pub(super) const ROWS: &[Row] = &[action("set-log-level", KINDS, |build| {
+pub(super) const ROWS: &[ActionSpec] = &[action("set-log-level", KINDS, |build| {
     let text = build.text(0)?;
     let level = match text {
         "silent" => None,

@@ -26,6 +26,8 @@ mod variable;
 mod wait;
 
 use super::ruleset::{Kind, Verdict};
+#[doc(hidden)]
+pub use crate::compat::rule_action::*;
 use crate::exchange::Exchange;
 use crate::http::Headers;
 use crate::log::{Format, Style};
@@ -62,18 +64,18 @@ impl From<&str> for Error {
     }
 }
 
-type Built = Result<Box<dyn Action>, Error>;
+type BuildResult = Result<Box<dyn Action>, Error>;
 
 /// Definition of an implemented action.
-pub struct Row {
+pub struct ActionSpec {
     /// Action name, without the ruleset keyword.
     pub name: &'static str,
     /// Rulesets in which this definition applies.
     pub kinds: &'static [Kind],
-    pub(super) build: fn(&mut Build<'_, '_>) -> Built,
+    pub(super) build: fn(&mut ActionBuilder<'_, '_>) -> BuildResult,
 }
 
-const FAMILIES: &[&[Row]] = &[
+const FAMILIES: &[&[ActionSpec]] = &[
     address::ROWS,
     attach::ROWS,
     auth::ROWS,
@@ -100,27 +102,32 @@ const FAMILIES: &[&[Row]] = &[
 ];
 
 /// Iterates over all implemented actions.
-pub fn rows() -> impl Iterator<Item = &'static Row> {
+pub fn rows() -> impl Iterator<Item = &'static ActionSpec> {
     FAMILIES.iter().copied().flatten()
 }
 
 /// Name prefixes of the actions that modify neither the message nor the addresses of the exchange
 /// or session.
-const HARMLESS: &[&str] = &["capture", "sc-", "set-log-level", "set-var", "track-sc", "unset-var"];
+const SAMPLE_PRESERVING_PREFIXES: &[&str] =
+    &["capture", "sc-", "set-log-level", "set-var", "track-sc", "unset-var"];
 
 /// Returns whether the action leaves the results of conditions on the message unchanged.
-pub(super) fn is_harmless(name: &str) -> bool {
-    HARMLESS.iter().any(|beginning| name.starts_with(beginning))
+pub(super) fn preserves_samples(name: &str) -> bool {
+    SAMPLE_PRESERVING_PREFIXES.iter().any(|beginning| name.starts_with(beginning))
 }
 
 /// Finds an action by name and ruleset. The linear search only runs while loading the
 /// configuration.
-pub fn row(name: &str, kind: Kind) -> Option<&'static Row> {
+pub fn row(name: &str, kind: Kind) -> Option<&'static ActionSpec> {
     rows().find(|row| row.name == name && row.kinds.contains(&kind))
 }
 
-const fn action(name: &'static str, kinds: &'static [Kind], build: fn(&mut Build<'_, '_>) -> Built) -> Row {
-    Row { name, kinds, build }
+const fn action(
+    name: &'static str,
+    kinds: &'static [Kind],
+    build: fn(&mut ActionBuilder<'_, '_>) -> BuildResult,
+) -> ActionSpec {
+    ActionSpec { name, kinds, build }
 }
 
 const REQUEST: &[Kind] = &[Kind::HttpRequest];
@@ -130,14 +137,14 @@ const HTTP: &[Kind] = &[Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterRe
 const ALL: &[Kind] = &Kind::ALL;
 
 /// Arguments and context for compiling an action.
-pub(super) struct Build<'b, 'c> {
+pub(super) struct ActionBuilder<'b, 'c> {
     pub(super) args: &'b [ActionArg],
     pub(super) kind: Kind,
     pub(super) place: Place,
     pub(super) context: &'b mut Context<'c>,
 }
 
-impl<'b> Build<'b, '_> {
+impl<'b> ActionBuilder<'b, '_> {
     fn text(&self, index: usize) -> Result<&'b str, Error> {
         match self.args.get(index) {
             Some(ActionArg::Str(text) | ActionArg::Regex(text)) => Ok(text),
@@ -209,7 +216,7 @@ impl<'b> Build<'b, '_> {
 }
 
 /// Creates an action from precompiled data and a function that runs it.
-fn act<T, F>(data: T, run: F) -> Built
+fn act<T, F>(data: T, run: F) -> BuildResult
 where
     T: Send + Sync + 'static,
     F: Fn(&T, &mut Exchange) -> Verdict + Send + Sync + 'static,

@@ -1,39 +1,39 @@
 //! The `normalize-uri` action (HAProxy manual 4.2; RFC 3986 6.2.2).
 
-use super::{Build, Built, REQUEST, Row, act, action};
+use super::{ActionBuilder, ActionSpec, BuildResult, REQUEST, act, action};
 use crate::exchange::{Cause, Exchange, Phase};
 use crate::rule::{Reply, Verdict, error_reply};
 use std::borrow::Cow;
 
-pub(super) const ROWS: &[Row] = &[action("normalize-uri", REQUEST, normalize)];
+pub(super) const ROWS: &[ActionSpec] = &[action("normalize-uri", REQUEST, normalize)];
 
 /// Function that normalises part of a request target. The flag is the `strict` or `full` option.
-type Normalizer = for<'a> fn(&'a [u8], bool) -> Result<Cow<'a, [u8]>, Broken>;
+type Normalizer = for<'a> fn(&'a [u8], bool) -> Result<Cow<'a, [u8]>, InvalidEscape>;
 
 /// Error in `strict` mode: a percent sign is not followed by two hexadecimal digits.
 #[derive(Debug, PartialEq, Eq)]
-struct Broken;
+struct InvalidEscape;
 
 /// Part of the request target that a normaliser operates on.
 #[derive(Clone, Copy)]
-enum Part {
+enum TargetPart {
     Whole,
     Path,
     Query,
 }
 
-fn normalize(build: &mut Build<'_, '_>) -> Built {
-    let (part, normalizer): (Part, Normalizer) = match build.text(0)? {
-        "fragment-encode" => (Part::Whole, |text, _| Ok(encode_fragment(text))),
+fn normalize(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
+    let (part, normalizer): (TargetPart, Normalizer) = match build.text(0)? {
+        "fragment-encode" => (TargetPart::Whole, |text, _| Ok(encode_fragment(text))),
         "fragment-strip" => {
-            (Part::Whole, |text, _| Ok(text.split(|byte| *byte == b'#').next().unwrap_or(text).into()))
+            (TargetPart::Whole, |text, _| Ok(text.split(|byte| *byte == b'#').next().unwrap_or(text).into()))
         }
-        "path-merge-slashes" => (Part::Path, |text, _| Ok(merge_slashes(text).into())),
-        "path-strip-dot" => (Part::Path, |text, _| Ok(strip_dot(text).into())),
-        "path-strip-dotdot" => (Part::Path, |text, full| Ok(strip_dotdot(text, full).into())),
-        "percent-decode-unreserved" => (Part::Whole, |text, strict| percent(text, strict, decoded)),
-        "percent-to-uppercase" => (Part::Whole, |text, strict| percent(text, strict, upper)),
-        "query-sort-by-name" => (Part::Query, |text, _| Ok(sort(text).into())),
+        "path-merge-slashes" => (TargetPart::Path, |text, _| Ok(merge_slashes(text).into())),
+        "path-strip-dot" => (TargetPart::Path, |text, _| Ok(strip_dot(text).into())),
+        "path-strip-dotdot" => (TargetPart::Path, |text, full| Ok(strip_dotdot(text, full).into())),
+        "percent-decode-unreserved" => (TargetPart::Whole, |text, strict| percent(text, strict, decoded)),
+        "percent-to-uppercase" => (TargetPart::Whole, |text, strict| percent(text, strict, upper)),
+        "query-sort-by-name" => (TargetPart::Query, |text, _| Ok(sort(text).into())),
         other => return Err(format!("unknown normalizer '{other}'").into()),
     };
     let option = build.has("strict") || build.has("full");
@@ -41,7 +41,7 @@ fn normalize(build: &mut Build<'_, '_>) -> Built {
         match apply(exchange.request.path_and_query(), *part, *normalizer, *option) {
             Ok(Some(new)) => exchange.request.set_path_and_query(&new),
             Ok(None) => {}
-            Err(Broken) => return refuse(exchange),
+            Err(InvalidEscape) => return refuse(exchange),
         }
         Verdict::Continue
     })
@@ -58,14 +58,19 @@ fn refuse(exchange: &mut Exchange) -> Verdict {
 }
 
 /// Returns the normalised path and query, or `None` if nothing changes.
-fn apply(whole: &[u8], part: Part, normalizer: Normalizer, option: bool) -> Result<Option<Vec<u8>>, Broken> {
+fn apply(
+    whole: &[u8],
+    part: TargetPart,
+    normalizer: Normalizer,
+    option: bool,
+) -> Result<Option<Vec<u8>>, InvalidEscape> {
     let mark = memchr::memchr(b'?', whole);
     let (path, query) = whole.split_at(mark.unwrap_or(whole.len()));
     let new = match (part, query.split_first()) {
-        (Part::Whole, _) => normalizer(whole, option)?.into_owned(),
-        (Part::Path, _) => [&*normalizer(path, option)?, query].concat(),
-        (Part::Query, None) => return Ok(None),
-        (Part::Query, Some((mark, query))) => [path, &[*mark], &*normalizer(query, option)?].concat(),
+        (TargetPart::Whole, _) => normalizer(whole, option)?.into_owned(),
+        (TargetPart::Path, _) => [&*normalizer(path, option)?, query].concat(),
+        (TargetPart::Query, None) => return Ok(None),
+        (TargetPart::Query, Some((mark, query))) => [path, &[*mark], &*normalizer(query, option)?].concat(),
     };
     Ok((new != whole).then_some(new))
 }
@@ -133,7 +138,7 @@ fn percent(
     text: &[u8],
     strict: bool,
     change: fn([u8; 2], u8) -> Option<Vec<u8>>,
-) -> Result<Cow<'_, [u8]>, Broken> {
+) -> Result<Cow<'_, [u8]>, InvalidEscape> {
     if !text.contains(&b'%') {
         return Ok(text.into());
     }
@@ -155,7 +160,7 @@ fn percent(
                 }
                 rest = &rest[2..];
             }
-            None if strict => return Err(Broken),
+            None if strict => return Err(InvalidEscape),
             None => out.push(b'%'),
         }
     }
@@ -183,7 +188,7 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(part: Part, normalizer: Normalizer, option: bool, cases: &[(&str, &str)]) {
+    fn check(part: TargetPart, normalizer: Normalizer, option: bool, cases: &[(&str, &str)]) {
         for (target, normal) in cases {
             let found = apply(target.as_bytes(), part, normalizer, option);
             let found = found.map(|new| new.unwrap_or_else(|| target.as_bytes().to_vec()));
@@ -194,13 +199,13 @@ mod tests {
     #[test]
     fn paths() {
         check(
-            Part::Path,
+            TargetPart::Path,
             |text, _| Ok(merge_slashes(text).into()),
             false,
             &[("//", "/"), ("/foo//bar?a//b", "/foo/bar?a//b"), ("///a///", "/a/")],
         );
         check(
-            Part::Path,
+            TargetPart::Path,
             |text, _| Ok(strip_dot(text).into()),
             false,
             &[
@@ -213,7 +218,7 @@ mod tests {
         );
         let dotdot: Normalizer = |text, full| Ok(strip_dotdot(text, full).into());
         check(
-            Part::Path,
+            TargetPart::Path,
             dotdot,
             false,
             &[
@@ -226,14 +231,14 @@ mod tests {
                 ("/foo/bar/..", "/foo/"),
             ],
         );
-        check(Part::Path, dotdot, true, &[("/../bar/", "/bar/"), ("/bar/../../", "/"), ("/..", "/")]);
+        check(TargetPart::Path, dotdot, true, &[("/../bar/", "/bar/"), ("/bar/../../", "/"), ("/..", "/")]);
     }
 
     #[test]
     fn escapes() {
         let decode: Normalizer = |text, strict| percent(text, strict, decoded);
         check(
-            Part::Whole,
+            TargetPart::Whole,
             decode,
             false,
             &[
@@ -243,17 +248,17 @@ mod tests {
                 ("/%ZZ", "/%ZZ"),
             ],
         );
-        assert_eq!(apply(b"/%ZZ", Part::Whole, decode, true), Err(Broken));
-        assert_eq!(apply(b"/%%36", Part::Whole, decode, true), Err(Broken));
+        assert_eq!(apply(b"/%ZZ", TargetPart::Whole, decode, true), Err(InvalidEscape));
+        assert_eq!(apply(b"/%%36", TargetPart::Whole, decode, true), Err(InvalidEscape));
         let uppercase: Normalizer = |text, strict| percent(text, strict, upper);
-        check(Part::Whole, uppercase, false, &[("/%6f", "/%6F"), ("/%zz", "/%zz"), ("/a%", "/a%")]);
-        assert_eq!(apply(b"/%6", Part::Whole, uppercase, true), Err(Broken));
+        check(TargetPart::Whole, uppercase, false, &[("/%6f", "/%6F"), ("/%zz", "/%zz"), ("/a%", "/a%")]);
+        assert_eq!(apply(b"/%6", TargetPart::Whole, uppercase, true), Err(InvalidEscape));
     }
 
     #[test]
     fn queries_and_fragments() {
         check(
-            Part::Query,
+            TargetPart::Query,
             |text, _| Ok(sort(text).into()),
             false,
             &[
@@ -263,6 +268,6 @@ mod tests {
                 ("/x", "/x"),
             ],
         );
-        check(Part::Whole, |text, _| Ok(encode_fragment(text)), false, &[("/#foo", "/%23foo")]);
+        check(TargetPart::Whole, |text, _| Ok(encode_fragment(text)), false, &[("/#foo", "/%23foo")]);
     }
 }

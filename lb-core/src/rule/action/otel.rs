@@ -1,12 +1,12 @@
 //! The `otel-group` action, which runs a group of scopes of a `filter opentelemetry`.
 
-use super::{Error, Row, act, action};
+use super::{ActionSpec, Error, act, action};
 use crate::rule::{Kind, Verdict};
 
 const KINDS: &[Kind] =
     &[Kind::TcpContent, Kind::TcpResponse, Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterResponse];
 
-pub(super) const ROWS: &[Row] = &[action("otel-group", KINDS, |build| {
+pub(super) const ROWS: &[ActionSpec] = &[action("otel-group", KINDS, |build| {
     let (id, group) = (build.text(0)?, build.text(1)?);
     let filter = build.context.filters.iter().find(|filter| filter.id == id).cloned();
     let line = build.context.proxy.and_then(|proxy| proxy.otel.iter().find(|line| line.id == id));

@@ -5,7 +5,7 @@
 //! exists.
 
 use super::limit::Number;
-use super::{Row, act, action};
+use super::{ActionSpec, act, action};
 use crate::exchange::Exchange;
 use crate::net::Marking;
 use crate::rule::{Kind, Verdict};
@@ -22,7 +22,7 @@ const KINDS: &[Kind] = &[
 /// Rulesets that run before the server connection is opened.
 const REQUEST: &[Kind] = &[Kind::TcpContent, Kind::HttpRequest];
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("set-mark", KINDS, |build| marks(build, client, set_mark)),
     action("set-fc-mark", KINDS, |build| marks(build, client, set_mark)),
     action("set-tos", KINDS, |build| marks(build, client, set_tos)),
@@ -38,7 +38,7 @@ pub(super) const ROWS: &[Row] = &[
 type Side = fn(&mut Exchange) -> &mut Marking;
 type Set = fn(&mut Marking, u64);
 
-fn marks(build: &mut super::Build<'_, '_>, side: Side, set: Set) -> super::Built {
+fn marks(build: &mut super::ActionBuilder<'_, '_>, side: Side, set: Set) -> super::BuildResult {
     let number = Number::new(build.args.first(), build)?;
     act((number, side, set), |(number, side, set): &(Number, Side, Set), exchange: &mut Exchange| {
         if let Some(number) = number.get(exchange) {

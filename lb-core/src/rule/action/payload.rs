@@ -1,6 +1,6 @@
 //! Responses of the `return`, `deny` and `tarpit` actions.
 
-use super::{Build, Error};
+use super::{ActionBuilder, Error};
 use crate::exchange::Exchange;
 use crate::log::Format;
 use crate::rule::replies::section;
@@ -37,22 +37,23 @@ enum Body {
 
 impl Payload {
     /// Compiles the response of `deny` or `tarpit`: the error page of the default status or of a
-    /// lone `deny_status`. Other arguments are handled as in [`Self::answer`].
-    pub(super) fn refusal(build: &mut Build<'_, '_>, usual: u16) -> Result<Self, Error> {
+    /// lone `deny_status`. Other arguments are handled as in [`Self::for_return`].
+    pub(super) fn for_deny(build: &mut ActionBuilder<'_, '_>, default_status: u16) -> Result<Self, Error> {
         match (build.args, build.number("deny_status")) {
-            ([], _) => Ok(Self::Page(usual)),
+            ([], _) => Ok(Self::Page(default_status)),
             ([_], Some(status)) => page(status),
-            _ => Self::build(build, usual),
+            _ => Self::build(build, default_status),
         }
     }
 
     /// Compiles the response of `return`, whose status defaults to 200.
-    pub(in crate::rule) fn answer(build: &mut Build<'_, '_>) -> Result<Self, Error> {
+    pub(in crate::rule) fn for_return(build: &mut ActionBuilder<'_, '_>) -> Result<Self, Error> {
         Self::build(build, 200)
     }
 
-    fn build(build: &mut Build<'_, '_>, usual: u16) -> Result<Self, Error> {
-        let status = build.number("status").or_else(|| build.number("deny_status")).unwrap_or(usual.into());
+    fn build(build: &mut ActionBuilder<'_, '_>, default_status: u16) -> Result<Self, Error> {
+        let status =
+            build.number("status").or_else(|| build.number("deny_status")).unwrap_or(default_status.into());
         if build.has("default-errorfiles") {
             return page(status);
         }
@@ -86,7 +87,7 @@ impl Payload {
         };
         let computed = Computed { status, headers, content_type, body };
         let fixed = computed.headers.is_empty() && !matches!(computed.body, Body::Format(_));
-        Ok(if fixed { Self::Fixed(Arc::new(computed.make(None))) } else { Self::Computed(computed) })
+        Ok(if fixed { Self::Fixed(Arc::new(computed.render(None))) } else { Self::Computed(computed) })
     }
 
     /// Returns the response for an exchange.
@@ -94,7 +95,7 @@ impl Payload {
         match self {
             Self::Page(status) => error_reply(exchange, *status),
             Self::Fixed(message) => message.clone(),
-            Self::Computed(computed) => Arc::new(computed.make(Some(exchange))),
+            Self::Computed(computed) => Arc::new(computed.render(Some(exchange))),
         }
     }
 }
@@ -109,7 +110,7 @@ fn page(status: i64) -> Result<Payload, Error> {
 }
 
 impl Computed {
-    fn make(&self, exchange: Option<&Exchange>) -> Message {
+    fn render(&self, exchange: Option<&Exchange>) -> Message {
         let text = |format: &Format| exchange.map(|exchange| format.text(exchange)).unwrap_or_default();
         let mut message = Message::new(self.status);
         for (name, value) in &self.headers {

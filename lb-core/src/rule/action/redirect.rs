@@ -1,6 +1,6 @@
 //! The `redirect` action.
 
-use super::{Build, Built, Error, REQUEST_RESPONSE, Row, act, action, with_text};
+use super::{ActionBuilder, ActionSpec, BuildResult, Error, REQUEST_RESPONSE, act, action, with_text};
 use crate::exchange::Exchange;
 use crate::log::Format;
 use crate::rule::{Kind, Message, Reply, Verdict};
@@ -8,7 +8,7 @@ use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
-pub(super) const ROWS: &[Row] = &[action("redirect", REQUEST_RESPONSE, redirect)];
+pub(super) const ROWS: &[ActionSpec] = &[action("redirect", REQUEST_RESPONSE, redirect)];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Target {
@@ -33,7 +33,7 @@ enum Cookie {
     Computed(Format),
 }
 
-fn redirect(build: &mut Build<'_, '_>) -> Built {
+fn redirect(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let targets = [("location", Target::Location), ("prefix", Target::Prefix), ("scheme", Target::Scheme)];
     let found = targets.into_iter().find_map(|(key, target)| Some((target, build.keyed(key)?)));
     let Some((target, ActionArg::Format(format))) = found else {

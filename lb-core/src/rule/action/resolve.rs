@@ -1,6 +1,6 @@
 //! The `do-resolve` action, which stores the result of a DNS lookup in a variable.
 
-use super::{Build, Error, Row, act, action};
+use super::{ActionBuilder, ActionSpec, Error, act, action};
 use crate::exchange::Lookup;
 use crate::resolve;
 use crate::rule::{Kind, Verdict, Wait};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 const REQUESTS: &[Kind] = &[Kind::HttpRequest, Kind::TcpContent];
 
-pub(super) const ROWS: &[Row] = &[action("do-resolve", REQUESTS, |build| {
+pub(super) const ROWS: &[ActionSpec] = &[action("do-resolve", REQUESTS, |build| {
     if build.context.proxy.is_some_and(|proxy| proxy.mode != Mode::Http) {
         return Err("it waits for name servers in 'mode http' only so far".into());
     }
@@ -28,7 +28,7 @@ pub(super) const ROWS: &[Row] = &[action("do-resolve", REQUESTS, |build| {
     })
 })];
 
-fn section(build: &Build<'_, '_>) -> Result<Arc<resolve::Resolvers>, Error> {
+fn section(build: &ActionBuilder<'_, '_>) -> Result<Arc<resolve::Resolvers>, Error> {
     let name = build.text(1)?;
     let known = build.context.resolvers.iter().find(|section| section.config.name == name);
     known.cloned().ok_or_else(|| Error::Text(format!("unable to find resolvers section '{name}'")))

@@ -1,10 +1,10 @@
 //! The `use-service` action, which passes the request to a built-in service.
 
-use super::{Error, REQUEST, Row, act, action};
+use super::{ActionSpec, Error, REQUEST, act, action};
 use crate::rule::Verdict;
 use crate::service::Choice;
 
-pub(super) const ROWS: &[Row] = &[action("use-service", REQUEST, |build| {
+pub(super) const ROWS: &[ActionSpec] = &[action("use-service", REQUEST, |build| {
     let service = match build.text(0)? {
         "prometheus-exporter" => Choice::Exporter,
         name => return Err(Error::Text(format!("the service '{name}' is not supported by lb yet"))),

@@ -1,13 +1,13 @@
 //! Actions that rewrite the request line: `set-method`, `set-uri`, `set-path`, `set-pathq`,
 //! `set-query`, `replace-path`, `replace-pathq` and `replace-uri`.
 
-use super::{Build, Built, REQUEST, Row, act, action, with_text};
+use super::{ActionBuilder, ActionSpec, BuildResult, REQUEST, act, action, with_text};
 use crate::acl::Pattern;
 use crate::exchange::Exchange;
 use crate::http::Request;
 use crate::rule::{Kind, Verdict};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("set-method", REQUEST, |build| {
         set(build, |request, text| {
             if !text.is_empty() {
@@ -32,16 +32,20 @@ pub(super) const ROWS: &[Row] = &[
     action("replace-uri", REQUEST, |build| replace(build, Request::target, Request::set_uri)),
 ];
 
-fn set(build: &mut Build<'_, '_>, apply: fn(&mut Request, &[u8])) -> Built {
+fn set(build: &mut ActionBuilder<'_, '_>, apply: fn(&mut Request, &[u8])) -> BuildResult {
     act((build.format(0)?, apply), |(format, apply), exchange| {
         with_text(format, exchange, |text, exchange| apply(&mut exchange.request, text));
-        judge(exchange)
+        check_rewrite_space(exchange)
     })
 }
 
 /// Compiles a `replace-*` action: if the regex matches, the format with its capture groups replaces
 /// the whole part.
-fn replace(build: &mut Build<'_, '_>, part: fn(&Request) -> &[u8], apply: fn(&mut Request, &[u8])) -> Built {
+fn replace(
+    build: &mut ActionBuilder<'_, '_>,
+    part: fn(&Request) -> &[u8],
+    apply: fn(&mut Request, &[u8]),
+) -> BuildResult {
     let pattern = Pattern::new(build.text(0)?, false)?;
     act((pattern, build.format(1)?, part, apply), |(pattern, format, part, apply), exchange| {
         with_text(format, exchange, |with, exchange: &mut Exchange| {
@@ -49,17 +53,17 @@ fn replace(build: &mut Build<'_, '_>, part: fn(&Request) -> &[u8], apply: fn(&mu
                 apply(&mut exchange.request, &new);
             }
         });
-        judge(exchange)
+        check_rewrite_space(exchange)
     })
 }
 
 /// Checks that the rewritten target fits in the space reserved for rewrites.
-fn judge(exchange: &mut Exchange) -> Verdict {
+fn check_rewrite_space(exchange: &mut Exchange) -> Verdict {
     let length = exchange.request.target().len();
-    if exchange.takes_room(Kind::HttpRequest, length) {
+    if exchange.reserve_rewrite_space(Kind::HttpRequest, length) {
         Verdict::Continue
     } else {
-        exchange.without_room(Kind::HttpRequest)
+        exchange.rewrite_failed(Kind::HttpRequest)
     }
 }
 

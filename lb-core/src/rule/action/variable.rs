@@ -1,12 +1,12 @@
 //! The `set-var`, `set-var-fmt` and `unset-var` actions.
 
-use super::{ALL, Build, Error, Row, act, action};
+use super::{ALL, ActionBuilder, ActionSpec, Error, act, action};
 use crate::exchange::Exchange;
 use crate::rule::Verdict;
 use crate::sample::{Conditions, Sample, VarKey};
 use haproxy_cfg_parser::model::ActionArg;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ActionSpec] = &[
     action("set-var", ALL, |build| {
         act(
             (build.var(0)?, build.expr(1)?, conditions(build, build.var(0)?)?),
@@ -37,7 +37,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-fn conditions(build: &Build<'_, '_>, key: VarKey) -> Result<Conditions, Error> {
+fn conditions(build: &ActionBuilder<'_, '_>, key: VarKey) -> Result<Conditions, Error> {
     let names = build.args.iter().filter_map(|arg| match arg {
         ActionArg::Keyed(name, None) => Some(*name),
         _ => None,

@@ -1,16 +1,16 @@
 //! The `pause` and `wait-for-body` actions, which suspend the ruleset.
 
-use super::{Build, Built, Error, REQUEST_RESPONSE, Row, act, action};
+use super::{ActionBuilder, ActionSpec, BuildResult, Error, REQUEST_RESPONSE, act, action};
 use crate::rule::{Verdict, Wait};
 use crate::sample::Expr;
 use haproxy_cfg_parser::model::ActionArg;
 use std::time::Duration;
 
-pub(super) const ROWS: &[Row] =
+pub(super) const ROWS: &[ActionSpec] =
     &[action("pause", REQUEST_RESPONSE, pause), action("wait-for-body", REQUEST_RESPONSE, wait_for_body)];
 
 /// Compiles `pause TIME|EXPR`. An expression yields milliseconds.
-fn pause(build: &mut Build<'_, '_>) -> Built {
+fn pause(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     match build.args.first() {
         Some(ActionArg::Time(millis)) => {
             act(Duration::from_millis(*millis), |time, _| Verdict::Wait(Wait::Pause(*time)))
@@ -30,7 +30,7 @@ fn pause(build: &mut Build<'_, '_>) -> Built {
 }
 
 /// Compiles `wait-for-body time TIME [at-least BYTES]`.
-fn wait_for_body(build: &mut Build<'_, '_>) -> Built {
+fn wait_for_body(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let time = build.number("time").and_then(|millis| u64::try_from(millis).ok());
     let time = Duration::from_millis(time.ok_or("missing argument for 'time'")?);
     let at_least = build.number("at-least").and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0);

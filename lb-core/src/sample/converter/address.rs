@@ -1,12 +1,12 @@
 //! The `ipmask` converter.
 
-use super::{Row, convert, with};
-use crate::acl::carried;
+use super::{ConverterSpec, convert, with};
+use crate::acl::embedded_ipv4;
 use crate::sample::fetch::Args;
 use crate::sample::{Sample, Type};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-pub(super) const ROWS: &[Row] = &[convert("ipmask", Type::Ip, Type::Ip, |args, _| {
+pub(super) const ROWS: &[ConverterSpec] = &[convert("ipmask", Type::Ip, Type::Ip, |args, _| {
     let v4 = mask(args, 0, 32)?.ok_or("missing mask")?;
     // Without an IPv6 mask, an IPv6 address yields no value unless it embeds an IPv4 address.
     let v6 = mask(args, 1, 128)?;
@@ -14,7 +14,7 @@ pub(super) const ROWS: &[Row] = &[convert("ipmask", Type::Ip, Type::Ip, |args, _
         let ip = input.to_ip()?;
         let carried = match ip {
             IpAddr::V4(address) => Some(address),
-            IpAddr::V6(address) => carried(address),
+            IpAddr::V6(address) => embedded_ipv4(address),
         };
         Some(Sample::Ip(match (carried, ip) {
             (Some(address), _) => Ipv4Addr::from(u32::from(address) & (*v4 as u32)).into(),

@@ -1,12 +1,12 @@
 //! The `bytes` converter, which extracts a range of bytes.
 
 use super::text::slice;
-use super::{Row, convert, with};
+use super::{ConverterSpec, convert, with};
 use crate::sample::fetch::Args;
 use crate::sample::{Sample, Type, VarKey};
 use std::borrow::Cow;
 
-pub(super) const ROWS: &[Row] = &[convert("bytes", Type::Bin, Type::Bin, |args, _| {
+pub(super) const ROWS: &[ConverterSpec] = &[convert("bytes", Type::Bin, Type::Bin, |args, _| {
     let (start, length) = (number(args, 0)?.ok_or("missing offset")?, number(args, 1)?);
     if matches!(start, Number::Fixed(..0)) {
         return Err("expects a non-negative integer".into());

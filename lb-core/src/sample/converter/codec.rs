@@ -1,6 +1,6 @@
 //! Converters for base64, hexadecimal and other text encodings of bytes.
 
-use super::{Args, Built, Row, convert, plain, with};
+use super::{Args, Built, ConverterSpec, convert, plain, with};
 use crate::sample::value::hex;
 use crate::sample::{Sample, Type};
 use base64::alphabet;
@@ -19,7 +19,7 @@ pub(super) const BASE64_URL: GeneralPurpose = GeneralPurpose::new(
 
 const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("base64", Type::Bin, Type::Str, |_, _| {
         plain(|input| Some(Sample::owned(BASE64.encode(input.into_bytes()).into_bytes())))
     }),
@@ -73,13 +73,13 @@ pub(super) const ROWS: &[Row] = &[
 
 /// Compiles a converter like `be2dec(separator[,size[,truncate]])`, which prints fixed-size chunks
 /// joined by a separator.
-fn chunks(args: &Args<'_>, most: usize, print: fn(&[u8], &mut Vec<u8>)) -> Built {
+fn chunks(args: &Args<'_>, max_size: usize, print: fn(&[u8], &mut Vec<u8>)) -> Built {
     let separator = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
     // Without a chunk size, `be2hex` prints the input as one chunk.
-    let whole = if most == usize::MAX { i64::MAX } else { 0 };
+    let whole = if max_size == usize::MAX { i64::MAX } else { 0 };
     let given = args.int(1)?.unwrap_or(whole);
-    let size = usize::try_from(given).ok().filter(|size| (1..=most).contains(size));
-    let size = size.ok_or_else(|| match most {
+    let size = usize::try_from(given).ok().filter(|size| (1..=max_size).contains(size));
+    let size = size.ok_or_else(|| match max_size {
         usize::MAX => format!("chunk_size needs to be positive ({given})"),
         _ => format!("chunk_size out of [1..8] range ({given})"),
     })?;

@@ -1,13 +1,13 @@
 //! Converters that format Unix timestamps given in seconds, milliseconds or microseconds.
 
-use super::{Args, Built, Row, convert, with};
+use super::{Args, Built, ConverterSpec, convert, with};
 use crate::log::date::zone;
 use crate::sample::{Sample, Type};
 use jiff::Timestamp;
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("http_date", Type::Int, Type::Str, http_date),
     convert("ltime", Type::Int, Type::Str, |args, _| formatted(args, 1, true)),
     convert("utime", Type::Int, Type::Str, |args, _| formatted(args, 1, false)),
@@ -40,7 +40,7 @@ fn http_date(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
 }
 
 /// A segment of a date format.
-enum Piece {
+enum Segment {
     /// A format for `strftime(3)`.
     Date(String),
     /// Number of fractional digits to print for `%N`, at most nine.
@@ -50,12 +50,12 @@ enum Piece {
 /// Compiles `ltime(format[,offset])` and its variants: `strftime(3)` in the C locale, plus `%N` for
 /// the fraction of millisecond and microsecond inputs. The offset is in the input's unit.
 fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
-    let pieces = pieces(args.required(0)?, unit > 1, local);
+    let pieces = parse_format(args.required(0)?, unit > 1, local);
     let offset = args.int(1)?.unwrap_or(0);
     let zone = if local { zone().clone() } else { TimeZone::UTC };
     let sample = Timestamp::UNIX_EPOCH.to_zoned(zone.clone());
     for piece in &pieces {
-        if let Piece::Date(format) = piece {
+        if let Segment::Date(format) = piece {
             strtime::format(format, &sample).map_err(|error| format!("bad date format: {error}"))?;
         }
     }
@@ -65,8 +65,8 @@ fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
         let mut out = String::new();
         for piece in pieces {
             match piece {
-                Piece::Date(format) => out.push_str(&strtime::format(format, &time).ok()?),
-                Piece::Fraction(digits) => {
+                Segment::Date(format) => out.push_str(&strtime::format(format, &time).ok()?),
+                Segment::Fraction(digits) => {
                     let nanoseconds = value.rem_euclid(unit) * (1_000_000_000 / unit);
                     out.push_str(format!("{nanoseconds:09}").get(..*digits)?);
                 }
@@ -78,7 +78,7 @@ fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
 
 /// Parses a date format. Unknown directives are kept literally, and locale-dependent ones are
 /// expanded for the C locale.
-fn pieces(format: &str, fraction: bool, local: bool) -> Vec<Piece> {
+fn parse_format(format: &str, fraction: bool, local: bool) -> Vec<Segment> {
     let mut pieces = Vec::new();
     let mut date = String::new();
     let mut rest = format;
@@ -101,7 +101,7 @@ fn pieces(format: &str, fraction: bool, local: bool) -> Vec<Piece> {
         match letter {
             'N' if fraction && name.len() == after.len() && flags.trim_start_matches('0').is_empty() => {
                 let digits = if directive.starts_with('N') { 9 } else { width.parse().unwrap_or(0) };
-                pieces.extend([Piece::Date(std::mem::take(&mut date)), Piece::Fraction(digits.min(9))]);
+                pieces.extend([Segment::Date(std::mem::take(&mut date)), Segment::Fraction(digits.min(9))]);
             }
             'c' => date.push_str("%a %b %e %H:%M:%S %Y"),
             'x' => date.push_str("%m/%d/%y"),
@@ -122,6 +122,6 @@ fn pieces(format: &str, fraction: bool, local: bool) -> Vec<Piece> {
         }
     }
     date.push_str(rest);
-    pieces.push(Piece::Date(date));
+    pieces.push(Segment::Date(date));
     pieces
 }

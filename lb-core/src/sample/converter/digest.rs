@@ -1,7 +1,7 @@
 //! Converters for cryptographic digests and HMACs.
 
 use super::codec::BASE64;
-use super::{Args, Row, convert, plain, with};
+use super::{Args, ConverterSpec, convert, plain, with};
 use crate::sample::{Sample, Type};
 use base64::Engine as _;
 use hmac::{Hmac, Mac};
@@ -9,7 +9,7 @@ use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("sha1", Type::Bin, Type::Bin, |_, _| plain(|input| digest::<Sha1>(&input.into_bytes()))),
     convert("sha2", Type::Bin, Type::Bin, |args, _| match args.int(0)?.unwrap_or(256) {
         224 => plain(|input| digest::<Sha224>(&input.into_bytes())),

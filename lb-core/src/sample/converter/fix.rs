@@ -1,15 +1,15 @@
 //! Converters for FIX (Financial Information eXchange) messages: sequences of `TAG=VALUE` fields,
 //! each terminated by SOH (0x01).
 
-use super::{Row, convert, with};
+use super::{ConverterSpec, convert, with};
 use crate::exchange::Exchange;
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("fix_is_valid", Type::Bin, Type::Bool, |_, _| {
         with((), |(), input, exchange| match is_valid(&input.into_bytes()) {
-            Some(valid) => verdict(valid, exchange),
-            None => unfinished(exchange),
+            Some(valid) => final_result(valid, exchange),
+            None => need_more_data(exchange),
         })
     }),
     convert("fix_tag_value", Type::Bin, Type::Bin, |args, _| {
@@ -17,13 +17,13 @@ pub(super) const ROWS: &[Row] = &[
         let tag = tag(name).ok_or_else(|| format!("Unknown FIX tag name '{name}'"))?;
         with(tag, |tag, input, exchange| match value(&input.into_bytes(), *tag) {
             Ok(value) => value.map(|value| Sample::Bin(value.to_vec().into())),
-            Err(Unfinished) => unfinished(exchange),
+            Err(Unfinished) => need_more_data(exchange),
         })
     }),
 ];
 
 /// Returns a final boolean result, so that rules do not wait for more data.
-pub(super) fn verdict(valid: bool, exchange: &Exchange) -> Option<Sample<'_>> {
+pub(super) fn final_result(valid: bool, exchange: &Exchange) -> Option<Sample<'_>> {
     if let Some(peeked) = &exchange.peeked {
         peeked.take_unsettled();
     }
@@ -31,7 +31,7 @@ pub(super) fn verdict(valid: bool, exchange: &Exchange) -> Option<Sample<'_>> {
 }
 
 /// Returns no value and signals that more data may produce one.
-pub(super) fn unfinished(exchange: &Exchange) -> Option<Sample<'_>> {
+pub(super) fn need_more_data(exchange: &Exchange) -> Option<Sample<'_>> {
     if let Some(peeked) = &exchange.peeked {
         peeked.unsettle();
     }
@@ -39,22 +39,22 @@ pub(super) fn unfinished(exchange: &Exchange) -> Option<Sample<'_>> {
 }
 
 /// Field delimiter (SOH).
-const END: u8 = 1;
+const SOH: u8 = 1;
 /// Tags whose position in a message is fixed.
-const BEGIN: u64 = 8;
-const LENGTH: u64 = 9;
-const KIND: u64 = 35;
-const SUM: u64 = 10;
+const TAG_BEGIN_STRING: u64 = 8;
+const TAG_BODY_LENGTH: u64 = 9;
+const TAG_MSG_TYPE: u64 = 35;
+const TAG_CHECKSUM: u64 = 10;
 
 /// Parses a tag given as a number or as one of the names that HAProxy supports.
 fn tag(name: &str) -> Option<u64> {
     const NAMES: [(&str, u64); 6] = [
-        ("BeginString", BEGIN),
-        ("BodyLength", LENGTH),
-        ("MsgType", KIND),
+        ("BeginString", TAG_BEGIN_STRING),
+        ("BodyLength", TAG_BODY_LENGTH),
+        ("MsgType", TAG_MSG_TYPE),
         ("SenderCompID", 49),
         ("TargetCompID", 56),
-        ("CheckSum", SUM),
+        ("CheckSum", TAG_CHECKSUM),
     ];
     let named = NAMES.iter().find(|known| known.0.eq_ignore_ascii_case(name)).map(|known| known.1);
     named.or_else(|| number(name.as_bytes())).filter(|tag| *tag > 0)
@@ -78,7 +78,7 @@ type Field<'a> = (u64, &'a [u8], usize);
 
 /// Parses the next field. Returns `Ok(None)` if it is malformed.
 fn field(text: &[u8]) -> Result<Option<Field<'_>>, Unfinished> {
-    let end = memchr::memchr(END, text).ok_or(Unfinished)?;
+    let end = memchr::memchr(SOH, text).ok_or(Unfinished)?;
     let whole = text.get(..end).unwrap_or_default();
     let Some(split) = memchr::memchr(b'=', whole) else { return Ok(None) };
     let (name, value) = (whole.get(..split).unwrap_or_default(), whole.get(split + 1..).unwrap_or_default());
@@ -97,12 +97,12 @@ fn value(mut text: &[u8], tag: u64) -> Result<Option<&[u8]>, Unfinished> {
 }
 
 /// Minimum length of a FIX message, in bytes.
-const SHORTEST: usize = 26;
+const MIN_MESSAGE_LEN: usize = 26;
 
 /// Validates a message from its first field to its checksum, ignoring trailing data. Returns `None`
 /// if it is incomplete.
 fn is_valid(text: &[u8]) -> Option<bool> {
-    if text.len() < SHORTEST {
+    if text.len() < MIN_MESSAGE_LEN {
         return None;
     }
     let (mut at, mut body, mut length) = (0, 0, None);
@@ -113,14 +113,14 @@ fn is_valid(text: &[u8]) -> Option<bool> {
         let fits = match place {
             0 => {
                 let versions = [&b"FIX.4.0"[..], b"FIX.4.1", b"FIX.4.2", b"FIX.4.3", b"FIX.4.4", b"FIXT.1.1"];
-                tag == BEGIN && versions.contains(&value)
+                tag == TAG_BEGIN_STRING && versions.contains(&value)
             }
             1 => {
                 (body, length) = (at + size, number(value));
-                tag == LENGTH && length.is_some()
+                tag == TAG_BODY_LENGTH && length.is_some()
             }
-            2 => tag == KIND,
-            _ if tag == SUM => {
+            2 => tag == TAG_MSG_TYPE,
+            _ if tag == TAG_CHECKSUM => {
                 let sum =
                     text.get(..at).unwrap_or_default().iter().fold(0_u8, |sum, byte| sum.wrapping_add(*byte));
                 let named = number(value).filter(|_| value.len() == 3);
@@ -144,7 +144,7 @@ mod tests {
 
     /// The expected results were recorded from HAProxy 3.2.26. `|` represents the field delimiter.
     #[test]
-    fn messages_are_judged_as_haproxy_judges_them() {
+    fn validation_matches_haproxy() {
         for (text, valid) in [
             ("8=FIX.4.2|9=11|35=A|58=hi|10=091|", Some(true)),
             ("8=FIX.4.2|9=11|35=A|58=hi|10=091|x", Some(true)),
@@ -182,8 +182,8 @@ mod tests {
         let text = text.as_bytes();
         assert_eq!(value(text, tag("beginstring").unwrap()), Ok(Some(&b"FIX.4.2"[..])));
         assert_eq!(value(text, tag("58").unwrap()), Ok(Some(&b"1"[..])));
-        assert_eq!(value(text, SUM), Ok(None));
-        assert_eq!(value(b"8=FIX", BEGIN), Err(Unfinished));
+        assert_eq!(value(text, TAG_CHECKSUM), Ok(None));
+        assert_eq!(value(b"8=FIX", TAG_BEGIN_STRING), Err(Unfinished));
         for name in ["Foo", "", "0", "-1", "8x"] {
             assert_eq!(tag(name), None, "{name}");
         }
@@ -191,7 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes(bytes in proptest::collection::vec(prop_oneof![Just(1_u8), Just(b'='), b'0'..=b'9', any::<u8>()], 0..99)) {
+        fn arbitrary_input_does_not_panic(bytes in proptest::collection::vec(prop_oneof![Just(1_u8), Just(b'='), b'0'..=b'9', any::<u8>()], 0..99)) {
             let _ = (is_valid(&bytes), value(&bytes, 35));
             let _ = is_valid(&[&b"8=FIX.4.2\x019=5\x0135=A\x01"[..], &bytes].concat());
         }

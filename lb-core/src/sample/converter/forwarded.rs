@@ -1,13 +1,13 @@
 //! The `rfc7239_*` converters for the `Forwarded` header and its node identifiers (HAProxy manual
 //! 7.3.1).
 
-use super::{Row, convert, plain, with};
+use super::{ConverterSpec, convert, plain, with};
 use crate::forwarded::grammar::{Element, Name, Port, element, node};
 use crate::forwarded::{write_address, write_hidden};
 use crate::sample::{Sample, Type};
 use std::borrow::Cow;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("rfc7239_is_valid", Type::Str, Type::Bool, |_, _| {
         plain(|input| Some(Sample::Bool(element(&input.into_bytes()).is_some())))
     }),

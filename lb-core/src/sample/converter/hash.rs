@@ -1,16 +1,16 @@
 //! Non-cryptographic hash converters. The results match HAProxy's exactly, because server selection
 //! depends on them.
 
-use super::{Args, Built, Row, convert, with};
+use super::{Args, Built, ConverterSpec, convert, with};
 pub use crate::net::checksum::{crc32, crc32c};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
-    convert("sdbm", Type::Bin, Type::Int, |args, _| placed(args, sdbm)),
-    convert("djb2", Type::Bin, Type::Int, |args, _| placed(args, djb2)),
-    convert("wt6", Type::Bin, Type::Int, |args, _| placed(args, wt6)),
-    convert("crc32", Type::Bin, Type::Int, |args, _| placed(args, crc32)),
-    convert("crc32c", Type::Bin, Type::Int, |args, _| placed(args, crc32c)),
+pub(super) const ROWS: &[ConverterSpec] = &[
+    convert("sdbm", Type::Bin, Type::Int, |args, _| hash32(args, sdbm)),
+    convert("djb2", Type::Bin, Type::Int, |args, _| hash32(args, djb2)),
+    convert("wt6", Type::Bin, Type::Int, |args, _| hash32(args, wt6)),
+    convert("crc32", Type::Bin, Type::Int, |args, _| hash32(args, crc32)),
+    convert("crc32c", Type::Bin, Type::Int, |args, _| hash32(args, crc32c)),
     convert("xxh32", Type::Bin, Type::Int, |args, _| {
         let seed = args.int(0)?.unwrap_or(0) as u32;
         with(seed, |seed, input, _| Some(Sample::int(xxhash_rust::xxh32::xxh32(&input.into_bytes(), *seed))))
@@ -31,7 +31,7 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 /// Compiles a 32-bit hash converter, whose optional argument enables the avalanche step.
-fn placed(args: &Args<'_>, hash: fn(&[u8]) -> u32) -> Built {
+fn hash32(args: &Args<'_>, hash: fn(&[u8]) -> u32) -> Built {
     let spread = args.int(0)?.unwrap_or(0) != 0;
     with((hash, spread), |(hash, spread), input, _| {
         let value = hash(&input.into_bytes());
@@ -83,7 +83,7 @@ mod tests {
 
     /// The expected values were recorded from HAProxy 2.6.12.
     #[test]
-    fn numbers_are_haproxys() {
+    fn hashes_match_haproxy() {
         let text = b"abcdef";
         assert_eq!((sdbm(text), avalanche(sdbm(text))), (2_534_611_139, 2_932_316_953));
         assert_eq!((djb2(text), avalanche(djb2(text))), (4_048_079_738, 2_185_610_598));

@@ -1,10 +1,10 @@
 //! Arithmetic and logical converters for integers. Overflow saturates.
 
-use super::{Args, Built, Row, convert, plain, with};
+use super::{Args, Built, ConverterSpec, convert, plain, with};
 use crate::sample::{Sample, Type, VarKey};
 use haproxy_cfg_parser::raw;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     binary("add", |args, _| operation(args, i64::saturating_add)),
     binary("sub", |args, _| operation(args, i64::saturating_sub)),
     binary("mul", |args, _| operation(args, i64::saturating_mul)),
@@ -30,7 +30,10 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-const fn binary(name: &'static str, build: fn(&Args<'_>, &mut crate::plan::Context<'_>) -> Built) -> Row {
+const fn binary(
+    name: &'static str,
+    build: fn(&Args<'_>, &mut crate::plan::Context<'_>) -> Built,
+) -> ConverterSpec {
     convert(name, Type::Int, Type::Int, build)
 }
 

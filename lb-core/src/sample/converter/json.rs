@@ -1,15 +1,15 @@
 //! The `json` converter, which escapes text for a JSON string (HAProxy manual 7.3.1).
 
-use super::{Row, convert, with};
+use super::{ConverterSpec, convert, with};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[convert("json", Type::Str, Type::Str, |args, _| {
+pub(super) const ROWS: &[ConverterSpec] = &[convert("json", Type::Str, Type::Str, |args, _| {
     let reading = match args.text(0) {
-        None | Some("" | "ascii") => Reading::Latin1,
-        Some("utf8") => Reading::Utf8(Wrong::Fails),
-        Some("utf8s") => Reading::Utf8(Wrong::Skipped),
-        Some("utf8p") => Reading::Utf8(Wrong::Fails),
-        Some("utf8ps") => Reading::Utf8(Wrong::Skipped),
+        None | Some("" | "ascii") => InputEncoding::Latin1,
+        Some("utf8") => InputEncoding::Utf8(OnInvalid::Fail),
+        Some("utf8s") => InputEncoding::Utf8(OnInvalid::Skip),
+        Some("utf8p") => InputEncoding::Utf8(OnInvalid::Fail),
+        Some("utf8ps") => InputEncoding::Utf8(OnInvalid::Skip),
         Some(other) => {
             return Err(format!(
                 "unexpected input code type '{other}'; use ascii, utf8, utf8s, utf8p or utf8ps"
@@ -21,27 +21,27 @@ pub(super) const ROWS: &[Row] = &[convert("json", Type::Str, Type::Str, |args, _
 
 /// Character encoding of the input.
 #[derive(Clone, Copy)]
-enum Reading {
+enum InputEncoding {
     /// Each byte is one character.
     Latin1,
     /// UTF-8, with a policy for invalid bytes.
-    Utf8(Wrong),
+    Utf8(OnInvalid),
 }
 
 #[derive(Clone, Copy)]
-enum Wrong {
-    Fails,
-    Skipped,
+enum OnInvalid {
+    Fail,
+    Skip,
 }
 
-fn escape(text: &[u8], reading: Reading) -> Option<Vec<u8>> {
+fn escape(text: &[u8], encoding: InputEncoding) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
-    match reading {
-        Reading::Latin1 => text.iter().for_each(|byte| push(char::from(*byte), &mut out)),
-        Reading::Utf8(wrong) => {
+    match encoding {
+        InputEncoding::Latin1 => text.iter().for_each(|byte| push(char::from(*byte), &mut out)),
+        InputEncoding::Utf8(on_invalid) => {
             for chunk in text.utf8_chunks() {
                 chunk.valid().chars().for_each(|character| push(character, &mut out));
-                if !chunk.invalid().is_empty() && !matches!(wrong, Wrong::Skipped) {
+                if !chunk.invalid().is_empty() && !matches!(on_invalid, OnInvalid::Skip) {
                     return None;
                 }
             }

@@ -3,10 +3,10 @@
 //!
 //! The document is scanned instead of fully parsed, so values are still found in a truncated body.
 
-use super::{Args, Row, convert, with};
+use super::{Args, ConverterSpec, convert, with};
 use crate::sample::{Sample, Type, parse_int, printf};
 
-pub(super) const ROWS: &[Row] = &[convert("json_query", Type::Str, Type::Any, |args, _| {
+pub(super) const ROWS: &[ConverterSpec] = &[convert("json_query", Type::Str, Type::Any, |args, _| {
     let query = Query::new(args, 0)?.ok_or("the path is missing")?;
     with(query, |query, input, _| query.run(&input.into_bytes()))
 })];
@@ -45,7 +45,7 @@ impl Query {
                 Step::Index(index) => at.enter_array(*index)?,
             }
         }
-        at.space();
+        at.skip_whitespace();
         match at.0.first()? {
             b'"' => at.string().map(Sample::owned),
             b'[' => {
@@ -59,7 +59,7 @@ impl Query {
                 let text = at.0;
                 let number = at.number()?;
                 if !self.integer {
-                    return Some(Sample::owned(printf::general(number)));
+                    return Some(Sample::owned(printf::format_g(number)));
                 }
                 // Take the integer part, if it is in the range that all JSON parsers represent
                 // exactly (RFC 8259 6).
@@ -107,18 +107,18 @@ fn steps(path: &str) -> Option<Vec<Step>> {
 }
 
 /// Maximum nesting depth of JSON values.
-const DEPTH: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// The unread remainder of a JSON document.
 struct Cursor<'a>(&'a [u8]);
 
 impl Cursor<'_> {
-    fn space(&mut self) {
+    fn skip_whitespace(&mut self) {
         self.0 = self.0.trim_ascii_start();
     }
 
     fn eat(&mut self, byte: u8) -> Option<()> {
-        self.space();
+        self.skip_whitespace();
         self.0 = self.0.strip_prefix(&[byte])?;
         Some(())
     }
@@ -132,7 +132,7 @@ impl Cursor<'_> {
     fn enter_object(&mut self, key: &[u8]) -> Option<()> {
         self.eat(b'{')?;
         loop {
-            self.space();
+            self.skip_whitespace();
             let found = self.string()?;
             self.eat(b':')?;
             if found == key {
@@ -155,14 +155,14 @@ impl Cursor<'_> {
 
     /// Skips one JSON value.
     fn skip(&mut self, depth: usize) -> Option<()> {
-        self.space();
+        self.skip_whitespace();
         match self.0.first()? {
             b'"' => self.string().map(|_| ()),
-            b'{' | b'[' if depth >= DEPTH => None,
+            b'{' | b'[' if depth >= MAX_DEPTH => None,
             b'{' => {
                 self.eat(b'{')?;
                 self.items(b'}', |cursor| {
-                    cursor.space();
+                    cursor.skip_whitespace();
                     cursor.string()?;
                     cursor.eat(b':')?;
                     cursor.skip(depth + 1)
@@ -223,7 +223,7 @@ impl Cursor<'_> {
                 b'f' => out.push(12),
                 b'u' => {
                     // Reject NUL, which some consumers would treat as the end of the string.
-                    let character = self.unit().filter(|character| *character != '\0')?;
+                    let character = self.unicode_escape().filter(|character| *character != '\0')?;
                     out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                 }
                 b'"' | b'\\' | b'/' => out.push(*kind),
@@ -233,7 +233,7 @@ impl Cursor<'_> {
     }
 
     /// Decodes the digits after `\u`, including the second escape of a surrogate pair.
-    fn unit(&mut self) -> Option<char> {
+    fn unicode_escape(&mut self) -> Option<char> {
         let first = self.hex4()?;
         let mut units = vec![first];
         if (0xd800..0xdc00).contains(&first) {
@@ -261,13 +261,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_may_hold_dots_and_strings_escapes() {
+    fn escapes_in_keys_and_strings_are_decoded() {
         assert_eq!(query(r"$.k\.y", r#"{"k":{"y":1},"k.y":"dot"}"#), Some(Sample::str(b"dot")));
         assert_eq!(query("$.s", r#"{"s":"\u00e9\ud83d\ude00\n"}"#), Some(Sample::str("é😀\n".as_bytes())));
     }
 
     #[test]
-    fn arrays_come_as_text_and_broken_documents_as_nothing() {
+    fn arrays_yield_text_and_malformed_documents_nothing() {
         assert_eq!(query("$.a", r#"{"a":[1, {"b":[]}] }"#), Some(Sample::str(br#"[1, {"b":[]}]"#)));
         for broken in ["", "{", r#"{"a""#, r#"{"a":[1"#, r#"{"b":tru,"a":1}"#, r#"{"a":{}}"#] {
             assert_eq!(query("$.a", broken), None, "{broken}");

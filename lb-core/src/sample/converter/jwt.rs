@@ -6,16 +6,16 @@ mod key;
 use super::codec::BASE64_URL;
 use super::json_query::Query;
 use super::secret::Secret;
-use super::{Args, Built, Row, convert, with};
+use super::{Args, Built, ConverterSpec, convert, with};
 use crate::exchange::Exchange;
 use crate::plan::Context;
 use crate::sample::{Sample, Type, VarKey};
 use base64::Engine as _;
-use encrypted::Opener;
+use encrypted::DecryptionKey;
 use key::{Algorithm, Key};
 use std::sync::Arc;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("jwt_header_query", Type::Bin, Type::Any, |args, _| part(args, 0)),
     convert("jwt_payload_query", Type::Bin, Type::Any, |args, _| part(args, 1)),
     convert("jwt_verify", Type::Bin, Type::Int, verify),
@@ -23,36 +23,36 @@ pub(super) const ROWS: &[Row] = &[
     convert("jwt_decrypt_secret", Type::Bin, Type::Bin, |args, _| {
         let secret = Secret::read(args, 0, "secret")?;
         with(secret, |secret, input, exchange| {
-            open(&Opener::Secret(secret.bytes(exchange)?.into_owned()), input)
+            decrypt(&DecryptionKey::Secret(secret.bytes(exchange)?.into_owned()), input)
         })
     }),
     convert("jwt_decrypt_jwk", Type::Bin, Type::Bin, |args, _| {
         let text = args.required(0)?;
         if let Some(key) = VarKey::parse(text) {
             return with(key, |key, input, exchange| {
-                open(&Opener::from_jwk(&exchange.var(*key)?.into_bytes())?, input)
+                decrypt(&DecryptionKey::from_jwk(&exchange.var(*key)?.into_bytes())?, input)
             });
         }
-        let opener =
-            Opener::from_jwk(text.as_bytes()).ok_or("expects a JSON Web Key of type 'oct', 'RSA' or 'EC'")?;
-        with(opener, |opener, input, _| open(opener, input))
+        let opener = DecryptionKey::from_jwk(text.as_bytes())
+            .ok_or("expects a JSON Web Key of type 'oct', 'RSA' or 'EC'")?;
+        with(opener, |opener, input, _| decrypt(opener, input))
     }),
     convert("jwt_decrypt_cert", Type::Bin, Type::Bin, |args, context| {
-        let name = Name::read(args, 0)?;
+        let name = CertificateName::read(args, 0)?;
         with((name, Arc::clone(&context.store)), |(name, store), input, exchange| {
-            open(&Opener::Private(store.for_tokens(&name.text(exchange)?)?.key.clone()), input)
+            decrypt(&DecryptionKey::Private(store.for_jwt(&name.text(exchange)?)?.key.clone()), input)
         })
     }),
 ];
 
-fn open(opener: &Opener, token: Sample<'_>) -> Option<Sample<'static>> {
-    opener.open(&token.into_bytes()).map(|content| Sample::Bin(content.into()))
+fn decrypt(opener: &DecryptionKey, token: Sample<'_>) -> Option<Sample<'static>> {
+    opener.decrypt(&token.into_bytes()).map(|content| Sample::Bin(content.into()))
 }
 
 /// A certificate name, or a variable that holds one.
-type Name = Given<String>;
+type CertificateName = Operand<String>;
 
-impl Name {
+impl CertificateName {
     fn read(args: &Args<'_>, index: usize) -> Result<Self, String> {
         let text = args.required(index)?;
         Ok(VarKey::parse(text).map_or_else(|| Self::Fixed(text.to_owned()), Self::Variable))
@@ -85,24 +85,24 @@ fn part(args: &Args<'_>, index: usize) -> Built {
 }
 
 /// An argument that is either a constant or read from a variable.
-enum Given<T> {
+enum Operand<T> {
     Fixed(T),
     Variable(VarKey),
 }
 
 /// Parses the first argument as an algorithm name or a variable that holds one.
-fn algorithm(args: &Args<'_>) -> Result<Given<Algorithm>, String> {
+fn algorithm(args: &Args<'_>) -> Result<Operand<Algorithm>, String> {
     let name = args.required(0)?;
     match (Algorithm::of(name.as_bytes()), VarKey::parse(name)) {
-        (Some(algorithm), _) => Ok(Given::Fixed(algorithm)),
-        (None, Some(key)) => Ok(Given::Variable(key)),
+        (Some(algorithm), _) => Ok(Operand::Fixed(algorithm)),
+        (None, Some(key)) => Ok(Operand::Variable(key)),
         (None, None) => Err(format!(
             "unknown JWT algorithm '{name}'; use 'HS256', 'RS256', 'ES256' and the like, 'none', or a variable"
         )),
     }
 }
 
-impl Given<Algorithm> {
+impl Operand<Algorithm> {
     /// Resolves the algorithm, or returns the converter's error code for an unknown one.
     fn of(&self, exchange: &Exchange) -> Option<Result<Algorithm, i64>> {
         let variable = match self {
@@ -119,13 +119,13 @@ impl Given<Algorithm> {
 
 /// Compiles `jwt_verify_cert(alg,cert)`. The certificate must be enabled for tokens with `jwt on`.
 fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
-    let given = (algorithm(args)?, Name::read(args, 1)?, Arc::clone(&context.store));
+    let given = (algorithm(args)?, CertificateName::read(args, 1)?, Arc::clone(&context.store));
     with(given, |(algorithm, name, store), input, exchange| {
         let algorithm = match algorithm.of(exchange)? {
             Ok(algorithm) => algorithm,
-            Err(answer) => return Some(Sample::Int(answer)),
+            Err(code) => return Some(Sample::Int(code)),
         };
-        let key = store.for_tokens(&name.text(exchange)?).and_then(|pair| Key::of(&pair.certificate));
+        let key = store.for_jwt(&name.text(exchange)?).and_then(|pair| Key::of(&pair.certificate));
         // Only public-key algorithms are allowed: a certificate is no HMAC secret, and `none` is
         // trivially forged.
         let key = key.filter(|_| algorithm.needs_file());
@@ -138,23 +138,23 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let algorithm = algorithm(args)?;
     let text = args.required(1)?;
     let key = match (VarKey::parse(text), &algorithm) {
-        (Some(key), _) => Given::Variable(key),
-        (None, Given::Fixed(algorithm)) if !algorithm.needs_file() => {
-            Given::Fixed(Key::secret(text.as_bytes()))
+        (Some(key), _) => Operand::Variable(key),
+        (None, Operand::Fixed(algorithm)) if !algorithm.needs_file() => {
+            Operand::Fixed(Key::secret(text.as_bytes()))
         }
-        (None, Given::Fixed(_)) => Given::Fixed(Key::read(text, context)?),
+        (None, Operand::Fixed(_)) => Operand::Fixed(Key::read(text, context)?),
         // The algorithm is only known at run time, so the text may be a secret or a file name.
-        (None, Given::Variable(_)) => Given::Fixed(Key::either(text, context)),
+        (None, Operand::Variable(_)) => Operand::Fixed(Key::secret_or_file(text, context)),
     };
     with((algorithm, key), |(algorithm, key), input, exchange| {
         let algorithm = match algorithm.of(exchange)? {
             Ok(algorithm) => algorithm,
-            Err(answer) => return Some(Sample::Int(answer)),
+            Err(code) => return Some(Sample::Int(code)),
         };
         let secret;
         let key = match key {
-            Given::Fixed(key) => key,
-            Given::Variable(variable) => {
+            Operand::Fixed(key) => key,
+            Operand::Variable(variable) => {
                 secret = Key::secret(&exchange.var(*variable)?.into_bytes());
                 &secret
             }

@@ -1,10 +1,10 @@
 //! The `language` converter, which negotiates a language from `Accept-Language` (HAProxy manual
 //! 7.3.1; RFC 9110 12.5.4).
 
-use super::{Row, convert, with};
+use super::{ConverterSpec, convert, with};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[convert("language", Type::Str, Type::Str, |args, _| {
+pub(super) const ROWS: &[ConverterSpec] = &[convert("language", Type::Str, Type::Str, |args, _| {
     let known: Vec<Vec<u8>> = args.required(0)?.split(';').map(|one| one.as_bytes().to_vec()).collect();
     let default = args.text(1).filter(|text| !text.is_empty()).map(|text| text.as_bytes().to_vec());
     with((known, default), |(known, default), input, _| {

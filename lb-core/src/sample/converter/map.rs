@@ -3,7 +3,7 @@
 //! In `map_<match>[_<type>](file[,default])`, `<match>` is an ACL match method and `<type>` is the
 //! output type.
 
-use super::{Args, Built, Output, Row, with};
+use super::{Args, Built, ConverterSpec, Output, with};
 use crate::acl::{Map, MapView};
 use crate::plan::Context;
 use crate::sample::{Sample, Type};
@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 type Build = fn(&Args<'_>, &mut Context<'_>) -> Built;
 
-const fn map(name: &'static str, input: Type, output: Type, build: Build) -> Row {
-    Row { name, input, output: Output::Is(output), build }
+const fn map(name: &'static str, input: Type, output: Type, build: Build) -> ConverterSpec {
+    ConverterSpec { name, input, output: Output::Is(output), build }
 }
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     map("map", Type::Str, Type::Str, |args, context| build(args, context, "str", Type::Str)),
     map("map_str", Type::Str, Type::Str, |args, context| build(args, context, "str", Type::Str)),
     map("map_str_int", Type::Str, Type::Int, |args, context| build(args, context, "str", Type::Int)),

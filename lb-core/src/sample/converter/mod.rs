@@ -3,12 +3,12 @@
 
 mod address;
 mod aes;
+mod backend;
 mod bytes;
 mod certificate;
 pub(super) mod codec;
 mod date;
 mod digest;
-mod farm;
 mod fix;
 mod forwarded;
 pub mod hash;
@@ -28,6 +28,8 @@ mod variable;
 
 use super::fetch::Args;
 use super::{Sample, Type};
+#[doc(hidden)]
+pub use crate::compat::sample_converter::*;
 use crate::exchange::Exchange;
 use crate::plan::Context;
 
@@ -51,7 +53,7 @@ pub enum Output {
 }
 
 /// Definition of an implemented converter.
-pub struct Row {
+pub struct ConverterSpec {
     /// Canonical converter name.
     pub name: &'static str,
     /// Type to which the input sample is cast.
@@ -62,7 +64,7 @@ pub struct Row {
     pub build: fn(&Args<'_>, &mut Context<'_>) -> Built,
 }
 
-const FAMILIES: &[&[Row]] = &[
+const FAMILIES: &[&[ConverterSpec]] = &[
     address::ROWS,
     aes::ROWS,
     bytes::ROWS,
@@ -70,7 +72,7 @@ const FAMILIES: &[&[Row]] = &[
     codec::ROWS,
     date::ROWS,
     digest::ROWS,
-    farm::ROWS,
+    backend::ROWS,
     fix::ROWS,
     forwarded::ROWS,
     hash::ROWS,
@@ -91,12 +93,12 @@ const FAMILIES: &[&[Row]] = &[
 ];
 
 /// Iterates over all implemented converters.
-pub fn rows() -> impl Iterator<Item = &'static Row> {
+pub fn rows() -> impl Iterator<Item = &'static ConverterSpec> {
     FAMILIES.iter().copied().flatten()
 }
 
 /// Finds a converter by name. The linear search only runs while loading the configuration.
-pub fn row(name: &str) -> Option<&'static Row> {
+pub fn row(name: &str) -> Option<&'static ConverterSpec> {
     rows().find(|row| row.name == name)
 }
 
@@ -106,8 +108,8 @@ const fn convert(
     input: Type,
     output: Type,
     build: fn(&Args<'_>, &mut Context<'_>) -> Built,
-) -> Row {
-    Row { name, input, output: Output::Is(output), build }
+) -> ConverterSpec {
+    ConverterSpec { name, input, output: Output::Is(output), build }
 }
 
 /// Creates a converter from precompiled arguments and a conversion function.

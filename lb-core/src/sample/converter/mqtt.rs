@@ -1,15 +1,15 @@
 //! Converters for the CONNECT and CONNACK packets of MQTT 3.1, 3.1.1 and 5.0.
 
-use super::fix::{unfinished, verdict};
-use super::{Row, convert, with};
+use super::fix::{final_result, need_more_data};
+use super::{ConverterSpec, convert, with};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("mqtt_is_valid", Type::Bin, Type::Bool, |_, _| {
         with((), |(), input, exchange| match packet(&input.into_bytes()) {
-            Ok(_) => verdict(true, exchange),
-            Err(Broken::Wrong) => verdict(false, exchange),
-            Err(Broken::Short) => unfinished(exchange),
+            Ok(_) => final_result(true, exchange),
+            Err(ParseError::Invalid) => final_result(false, exchange),
+            Err(ParseError::Incomplete) => need_more_data(exchange),
         })
     }),
     convert("mqtt_field_value", Type::Bin, Type::Str, |args, _| {
@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[
                 Value::Number(number) => Sample::owned(number.to_string().into_bytes()),
                 Value::Text(text) => Sample::owned(text.to_vec()),
             }),
-            Err(Broken::Short) => unfinished(exchange),
+            Err(ParseError::Incomplete) => need_more_data(exchange),
             _ => None,
         })
     }),
@@ -63,7 +63,7 @@ const FIELDS: [(&str, u8, Field); 10] = [
 ];
 
 /// Packet type names, starting at type 1.
-const KINDS: [&str; 15] = [
+const PACKET_TYPES: [&str; 15] = [
     "connect",
     "connack",
     "publish",
@@ -83,7 +83,7 @@ const KINDS: [&str; 15] = [
 
 fn kind(name: &str) -> Option<u8> {
     (1..=15)
-        .zip(KINDS)
+        .zip(PACKET_TYPES)
         .find(|(number, known)| known.eq_ignore_ascii_case(name) || number.to_string() == name)
         .map(|found| found.0)
 }
@@ -94,8 +94,8 @@ fn field(kind: u8, name: &str) -> Option<Field> {
         .find(|row| (row.1 == kind || (row.1 == 0 && kind <= CONNACK)) && row.0.eq_ignore_ascii_case(name));
     let property = || {
         let rows = PROPERTIES.iter().filter(|row| {
-            row.packets.contains(&Place::of_head(kind))
-                || (kind == CONNECT && row.packets.contains(&Place::Will))
+            row.packets.contains(&PropertyScope::of_head(kind))
+                || (kind == CONNECT && row.packets.contains(&PropertyScope::Will))
         });
         { rows }.find(|row| row.id.to_string() == name).map(|row| Field::Property(row.id))
     };
@@ -104,14 +104,14 @@ fn field(kind: u8, name: &str) -> Option<Field> {
 
 /// Part of a packet in which a property may appear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum PropertyScope {
     Connect,
     Will,
     Connack,
     Nowhere,
 }
 
-impl Place {
+impl PropertyScope {
     fn of_head(kind: u8) -> Self {
         match kind {
             CONNECT => Self::Connect,
@@ -123,9 +123,9 @@ impl Place {
 
 /// Data type of a property value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum PropertyType {
     /// One byte that must be 0 or 1.
-    Switch,
+    Bool,
     /// A two-byte integer.
     Short,
     /// A non-zero two-byte integer.
@@ -142,43 +142,43 @@ enum Form {
 
 struct Property {
     id: u8,
-    form: Form,
-    packets: &'static [Place],
+    form: PropertyType,
+    packets: &'static [PropertyScope],
 }
 
-const fn row(id: u8, form: Form, packets: &'static [Place]) -> Property {
+const fn row(id: u8, form: PropertyType, packets: &'static [PropertyScope]) -> Property {
     Property { id, form, packets }
 }
 
-use Place::{Connack, Connect, Will};
+use PropertyScope::{Connack, Connect, Will};
 
 /// MQTT 5.0 properties (section 2.2.2.2 of the specification).
 const PROPERTIES: &[Property] = &[
-    row(1, Form::Switch, &[Will]),
-    row(2, Form::Long, &[Will]),
-    row(3, Form::Text, &[Will]),
-    row(8, Form::Text, &[Will]),
-    row(9, Form::Text, &[Will]),
-    row(17, Form::Long, &[Connect, Connack]),
-    row(18, Form::Text, &[Connack]),
-    row(19, Form::Short, &[Connack]),
-    row(21, Form::Text, &[Connect, Connack]),
-    row(22, Form::Text, &[Connect, Connack]),
-    row(23, Form::Switch, &[Connect]),
-    row(24, Form::Long, &[Will]),
-    row(25, Form::Switch, &[Connect]),
-    row(26, Form::Text, &[Connack]),
-    row(28, Form::Text, &[Connack]),
-    row(31, Form::Text, &[Connack]),
-    row(33, Form::ShortAbove0, &[Connect, Connack]),
-    row(34, Form::Short, &[Connect, Connack]),
-    row(36, Form::Switch, &[Connack]),
-    row(37, Form::Switch, &[Connack]),
-    row(38, Form::Pair, &[Connect, Will, Connack]),
-    row(39, Form::LongAbove0, &[Connect, Connack]),
-    row(40, Form::Switch, &[Connack]),
-    row(41, Form::Switch, &[Connack]),
-    row(42, Form::Switch, &[Connack]),
+    row(1, PropertyType::Bool, &[Will]),
+    row(2, PropertyType::Long, &[Will]),
+    row(3, PropertyType::Text, &[Will]),
+    row(8, PropertyType::Text, &[Will]),
+    row(9, PropertyType::Text, &[Will]),
+    row(17, PropertyType::Long, &[Connect, Connack]),
+    row(18, PropertyType::Text, &[Connack]),
+    row(19, PropertyType::Short, &[Connack]),
+    row(21, PropertyType::Text, &[Connect, Connack]),
+    row(22, PropertyType::Text, &[Connect, Connack]),
+    row(23, PropertyType::Bool, &[Connect]),
+    row(24, PropertyType::Long, &[Will]),
+    row(25, PropertyType::Bool, &[Connect]),
+    row(26, PropertyType::Text, &[Connack]),
+    row(28, PropertyType::Text, &[Connack]),
+    row(31, PropertyType::Text, &[Connack]),
+    row(33, PropertyType::ShortAbove0, &[Connect, Connack]),
+    row(34, PropertyType::Short, &[Connect, Connack]),
+    row(36, PropertyType::Bool, &[Connack]),
+    row(37, PropertyType::Bool, &[Connack]),
+    row(38, PropertyType::Pair, &[Connect, Will, Connack]),
+    row(39, PropertyType::LongAbove0, &[Connect, Connack]),
+    row(40, PropertyType::Bool, &[Connack]),
+    row(41, PropertyType::Bool, &[Connack]),
+    row(42, PropertyType::Bool, &[Connack]),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,11 +189,11 @@ enum Value<'a> {
 
 /// Error from parsing an MQTT packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Broken {
+enum ParseError {
     /// The data is not a valid CONNECT or CONNACK packet.
-    Wrong,
+    Invalid,
     /// The packet is truncated; more data may arrive.
-    Short,
+    Incomplete,
 }
 
 /// A parsed packet: its type and its fields in wire order.
@@ -218,7 +218,7 @@ impl<'a> Packet<'a> {
     }
 
     /// Parses a property list. As in HAProxy, absent numeric properties read as 0.
-    fn properties(&mut self, reader: &mut Reader<'a>, place: Place) -> Option<()> {
+    fn properties(&mut self, reader: &mut Reader<'a>, place: PropertyScope) -> Option<()> {
         let length = reader.length()?;
         let mut reader = Reader(reader.take(length)?);
         let first = self.fields.len();
@@ -226,13 +226,15 @@ impl<'a> Packet<'a> {
             let id = reader.byte()?;
             let row = PROPERTIES.iter().find(|row| row.id == id && row.packets.contains(&place))?;
             let value = match row.form {
-                Form::Switch => Value::Number(u32::from(reader.byte().filter(|value| *value < 2)?)),
-                Form::Short => Value::Number(u32::from(reader.short()?)),
-                Form::ShortAbove0 => Value::Number(u32::from(reader.short().filter(|value| *value > 0)?)),
-                Form::Long => Value::Number(reader.long()?),
-                Form::LongAbove0 => Value::Number(reader.long().filter(|value| *value > 0)?),
-                Form::Text => Value::Text(reader.text()?),
-                Form::Pair => {
+                PropertyType::Bool => Value::Number(u32::from(reader.byte().filter(|value| *value < 2)?)),
+                PropertyType::Short => Value::Number(u32::from(reader.short()?)),
+                PropertyType::ShortAbove0 => {
+                    Value::Number(u32::from(reader.short().filter(|value| *value > 0)?))
+                }
+                PropertyType::Long => Value::Number(reader.long()?),
+                PropertyType::LongAbove0 => Value::Number(reader.long().filter(|value| *value > 0)?),
+                PropertyType::Text => Value::Text(reader.text()?),
+                PropertyType::Pair => {
                     reader.text()?;
                     reader.text()?;
                     continue;
@@ -245,7 +247,7 @@ impl<'a> Packet<'a> {
             self.fields.push((field, value));
         }
         for row in PROPERTIES.iter().filter(|row| row.packets.contains(&place)) {
-            let is_number = !matches!(row.form, Form::Text | Form::Pair);
+            let is_number = !matches!(row.form, PropertyType::Text | PropertyType::Pair);
             if is_number && self.value(Field::Property(row.id)).is_none() {
                 self.number(Field::Property(row.id), 0_u8);
             }
@@ -298,18 +300,18 @@ impl<'a> Reader<'a> {
 
 /// Parses the packet at the start of `bytes`. Unlike HAProxy, lb does not treat data after a short
 /// CONNACK as part of it.
-fn packet(bytes: &[u8]) -> Result<Packet<'_>, Broken> {
+fn packet(bytes: &[u8]) -> Result<Packet<'_>, ParseError> {
     let mut reader = Reader(bytes);
-    let first = reader.byte().filter(|_| bytes.len() > 1).ok_or(Broken::Short)?;
-    let length = reader.length().ok_or(Broken::Wrong)?;
+    let first = reader.byte().filter(|_| bytes.len() > 1).ok_or(ParseError::Incomplete)?;
+    let length = reader.length().ok_or(ParseError::Invalid)?;
     let packet = Packet { kind: first >> 4, fields: Vec::new() };
     // The fixed header flags of CONNECT and CONNACK must be zero.
     if !matches!(packet.kind, CONNECT | CONNACK) || first & 0xf != 0 {
-        return Err(Broken::Wrong);
+        return Err(ParseError::Invalid);
     }
-    let body = Reader(reader.take(length).ok_or(Broken::Short)?);
+    let body = Reader(reader.take(length).ok_or(ParseError::Incomplete)?);
     let read = if packet.kind == CONNECT { connect(packet, body) } else { connack(packet, body) };
-    read.ok_or(Broken::Wrong)
+    read.ok_or(ParseError::Invalid)
 }
 
 fn connect<'a>(mut packet: Packet<'a>, mut reader: Reader<'a>) -> Option<Packet<'a>> {
@@ -438,7 +440,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes(mut bytes in proptest::collection::vec(prop_oneof![0..9_u8, any::<u8>()], 0..99), ack: bool) {
+        fn arbitrary_input_does_not_panic(mut bytes in proptest::collection::vec(prop_oneof![0..9_u8, any::<u8>()], 0..99), ack: bool) {
             let _ = packet(&bytes);
             let start = if ack { &b"\x20\x30\0\0"[..] } else { b"\x10\x30\0\x04MQTT\x05\x06\0\0" };
             bytes.splice(0..0, start.iter().copied());

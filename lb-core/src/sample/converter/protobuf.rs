@@ -1,10 +1,10 @@
 //! The `protobuf` and `ungrpc` converters, which extract fields from Protocol Buffers messages
 //! (HAProxy manual 7.3.1).
 
-use super::{Args, Built, Row, convert, with};
+use super::{Args, Built, ConverterSpec, convert, with};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("protobuf", Type::Bin, Type::Bin, |args, _| {
         with(Field::new(args)?, |field, input, _| field.find(&input.into_bytes()))
     }),
@@ -33,17 +33,17 @@ fn ungrpc(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
 /// A path of field numbers and the optional type of the final field.
 struct Field {
     path: Vec<u64>,
-    kind: Option<Kind>,
+    kind: Option<ScalarType>,
 }
 
 /// Wire type of a scalar field and its conversion to an integer.
 #[derive(Clone, Copy)]
-struct Kind {
+struct ScalarType {
     wire: u64,
     number: fn(u64) -> i64,
 }
 
-impl Kind {
+impl ScalarType {
     #[rustfmt::skip]
     fn of(name: &str) -> Option<Self> {
         let (wire, number): (u64, fn(u64) -> i64) = match name {
@@ -83,7 +83,7 @@ impl Field {
         let path = path.map_err(|_| format!("'{text}' is no field number; write it as '1' or '1.2'"))?;
         let kind = match args.text(1).filter(|name| !name.is_empty()) {
             None => None,
-            Some(name) => Some(Kind::of(name).ok_or(format!("Wrong protocol buffer type '{name}'"))?),
+            Some(name) => Some(ScalarType::of(name).ok_or(format!("Wrong protocol buffer type '{name}'"))?),
         };
         Ok(Self { path, kind })
     }
@@ -97,8 +97,8 @@ impl Field {
         let found = value(message, *last, self.kind.map(|kind| kind.wire))?;
         Some(match self.kind {
             None => Sample::Bin(found.to_vec().into()),
-            Some(Kind { wire: VARINT, number }) => Sample::Int(number(varint(found)?.0)),
-            Some(Kind { number, .. }) => {
+            Some(ScalarType { wire: VARINT, number }) => Sample::Int(number(varint(found)?.0)),
+            Some(ScalarType { number, .. }) => {
                 Sample::Int(number(found.iter().rev().fold(0, |raw, byte| raw << 8 | u64::from(*byte))))
             }
         })

@@ -1,68 +1,68 @@
 //! Converters that look up their input in a stick table, such as `in_table` and
 //! `table_http_req_rate` (HAProxy manual 7.3.1).
 
-use super::{Built, Output, Row, with};
+use super::{Built, ConverterSpec, Output, with};
 use crate::plan::Context;
 use crate::sample::fetch::Args;
-use crate::sample::fetch::counter::{Ask, element, table};
+use crate::sample::fetch::counter::{EntryOp, element, table};
 use crate::sample::{Sample, Type};
 use crate::table::{Data, Entry, Table, of_sample};
 use std::sync::Arc;
 
 /// Defines converters of the form `table_NAME(table)`.
 macro_rules! rows {
-    ($($name:literal $ask:expr),+ $(,)?) => {
-        &[$(row(concat!("table_", $name), Type::Int, |args, context| ask(args, context, false, $ask)),)+]
+    ($($name:literal $operation:expr),+ $(,)?) => {
+        &[$(row(concat!("table_", $name), Type::Int, |args, context| counter_converter(args, context, false, $operation)),)+]
     };
 }
 
 /// Defines converters of the form `table_NAME(element,table)`.
 macro_rules! arrays {
-    ($($name:literal $ask:expr),+ $(,)?) => {
-        &[$(row(concat!("table_", $name), Type::Int, |args, context| ask(args, context, true, $ask)),)+]
+    ($($name:literal $operation:expr),+ $(,)?) => {
+        &[$(row(concat!("table_", $name), Type::Int, |args, context| counter_converter(args, context, true, $operation)),)+]
     };
 }
 
-pub(super) const ROWS: &[Row] = rows![
-    "bytes_in_rate" Ask::Read(Data::BytesInRate),
-    "bytes_out_rate" Ask::Read(Data::BytesOutRate),
-    "clr_gpc0" Ask::Clear(Data::Gpc0),
-    "clr_gpc1" Ask::Clear(Data::Gpc1),
-    "conn_cnt" Ask::Read(Data::ConnCnt),
-    "conn_cur" Ask::Read(Data::ConnCur),
-    "conn_rate" Ask::Read(Data::ConnRate),
-    "glitch_cnt" Ask::Read(Data::GlitchCnt),
-    "glitch_rate" Ask::Read(Data::GlitchRate),
-    "gpc0" Ask::Read(Data::Gpc0),
-    "gpc0_rate" Ask::Read(Data::Gpc0Rate),
-    "gpc1" Ask::Read(Data::Gpc1),
-    "gpc1_rate" Ask::Read(Data::Gpc1Rate),
-    "gpt0" Ask::Read(Data::Gpt0),
-    "http_err_cnt" Ask::Read(Data::HttpErrCnt),
-    "http_err_rate" Ask::Read(Data::HttpErrRate),
-    "http_fail_cnt" Ask::Read(Data::HttpFailCnt),
-    "http_fail_rate" Ask::Read(Data::HttpFailRate),
-    "http_req_cnt" Ask::Read(Data::HttpReqCnt),
-    "http_req_rate" Ask::Read(Data::HttpReqRate),
-    "inc_gpc0" Ask::Increment(Data::Gpc0, Data::Gpc0Rate),
-    "inc_gpc1" Ask::Increment(Data::Gpc1, Data::Gpc1Rate),
-    "kbytes_in" Ask::Kilobytes(Data::BytesInCnt),
-    "kbytes_out" Ask::Kilobytes(Data::BytesOutCnt),
-    "server_id" Ask::Read(Data::ServerId),
-    "sess_cnt" Ask::Read(Data::SessCnt),
-    "sess_rate" Ask::Read(Data::SessRate),
-    "trackers" Ask::Trackers,
+pub(super) const ROWS: &[ConverterSpec] = rows![
+    "bytes_in_rate" EntryOp::Read(Data::BytesInRate),
+    "bytes_out_rate" EntryOp::Read(Data::BytesOutRate),
+    "clr_gpc0" EntryOp::Clear(Data::Gpc0),
+    "clr_gpc1" EntryOp::Clear(Data::Gpc1),
+    "conn_cnt" EntryOp::Read(Data::ConnCnt),
+    "conn_cur" EntryOp::Read(Data::ConnCur),
+    "conn_rate" EntryOp::Read(Data::ConnRate),
+    "glitch_cnt" EntryOp::Read(Data::GlitchCnt),
+    "glitch_rate" EntryOp::Read(Data::GlitchRate),
+    "gpc0" EntryOp::Read(Data::Gpc0),
+    "gpc0_rate" EntryOp::Read(Data::Gpc0Rate),
+    "gpc1" EntryOp::Read(Data::Gpc1),
+    "gpc1_rate" EntryOp::Read(Data::Gpc1Rate),
+    "gpt0" EntryOp::Read(Data::Gpt0),
+    "http_err_cnt" EntryOp::Read(Data::HttpErrCnt),
+    "http_err_rate" EntryOp::Read(Data::HttpErrRate),
+    "http_fail_cnt" EntryOp::Read(Data::HttpFailCnt),
+    "http_fail_rate" EntryOp::Read(Data::HttpFailRate),
+    "http_req_cnt" EntryOp::Read(Data::HttpReqCnt),
+    "http_req_rate" EntryOp::Read(Data::HttpReqRate),
+    "inc_gpc0" EntryOp::Increment(Data::Gpc0, Data::Gpc0Rate),
+    "inc_gpc1" EntryOp::Increment(Data::Gpc1, Data::Gpc1Rate),
+    "kbytes_in" EntryOp::Kilobytes(Data::BytesInCnt),
+    "kbytes_out" EntryOp::Kilobytes(Data::BytesOutCnt),
+    "server_id" EntryOp::Read(Data::ServerId),
+    "sess_cnt" EntryOp::Read(Data::SessCnt),
+    "sess_rate" EntryOp::Read(Data::SessRate),
+    "trackers" EntryOp::Trackers,
 ];
 
-pub(super) const ARRAYS: &[Row] = arrays![
-    "clr_gpc" Ask::Clear(Data::Gpc),
-    "gpc" Ask::Read(Data::Gpc),
-    "gpc_rate" Ask::Read(Data::GpcRate),
-    "gpt" Ask::Read(Data::Gpt),
-    "inc_gpc" Ask::Increment(Data::Gpc, Data::GpcRate),
+pub(super) const ARRAYS: &[ConverterSpec] = arrays![
+    "clr_gpc" EntryOp::Clear(Data::Gpc),
+    "gpc" EntryOp::Read(Data::Gpc),
+    "gpc_rate" EntryOp::Read(Data::GpcRate),
+    "gpt" EntryOp::Read(Data::Gpt),
+    "inc_gpc" EntryOp::Increment(Data::Gpc, Data::GpcRate),
 ];
 
-pub(super) const OTHERS: &[Row] = &[
+pub(super) const OTHERS: &[ConverterSpec] = &[
     row("in_table", Type::Bool, |args, context| {
         with(named(args, 0, context)?, |table, input, _| Some(Sample::Bool(find(table, input).is_some())))
     }),
@@ -75,8 +75,12 @@ pub(super) const OTHERS: &[Row] = &[
     }),
 ];
 
-const fn row(name: &'static str, output: Type, build: fn(&Args<'_>, &mut Context<'_>) -> Built) -> Row {
-    Row { name, input: Type::Any, output: Output::Is(output), build }
+const fn row(
+    name: &'static str,
+    output: Type,
+    build: fn(&Args<'_>, &mut Context<'_>) -> Built,
+) -> ConverterSpec {
+    ConverterSpec { name, input: Type::Any, output: Output::Is(output), build }
 }
 
 fn named(args: &Args<'_>, index: usize, context: &Context<'_>) -> Result<Arc<Table>, String> {
@@ -90,7 +94,7 @@ fn find(table: &Table, input: Sample<'_>) -> Option<Arc<Entry>> {
     table.find(&of_sample(&table.spec, input)?)
 }
 
-fn ask(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: Ask) -> Built {
+fn counter_converter(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: EntryOp) -> Built {
     let index = if is_array { element(args)? } else { 0 };
     let table = named(args, usize::from(is_array), context)?;
     with((table, index, ask), |(table, index, ask), input, _| {
@@ -99,7 +103,7 @@ fn ask(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: Ask) -> 
         let entry = key.and_then(|key| if ask.creates() { table.enter(&key) } else { table.find(&key) });
         let value = match entry {
             None => Some(0),
-            Some(entry) => ask.of(table, Some(&entry), *index),
+            Some(entry) => ask.apply(table, Some(&entry), *index),
         };
         value.map(Sample::Int)
     })

@@ -1,15 +1,15 @@
 //! String converters: case, trimming, fields, words and regex substitution.
 
-use super::{Args, Built, Row, convert, plain, with};
+use super::{Args, Built, ConverterSpec, convert, plain, with};
 use crate::acl::Pattern;
 use crate::sample::{Sample, Type, VarKey};
 use haproxy_cfg_parser::raw;
 use std::borrow::Cow;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("lower", Type::Str, Type::Str, |_, _| {
         plain(|input| {
-            Some(Sample::Str(change(
+            Some(Sample::Str(convert_case(
                 input.into_bytes(),
                 u8::is_ascii_uppercase,
                 <[u8]>::make_ascii_lowercase,
@@ -18,7 +18,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
     convert("upper", Type::Str, Type::Str, |_, _| {
         plain(|input| {
-            Some(Sample::Str(change(
+            Some(Sample::Str(convert_case(
                 input.into_bytes(),
                 u8::is_ascii_lowercase,
                 <[u8]>::make_ascii_uppercase,
@@ -52,8 +52,8 @@ pub(super) const ROWS: &[Row] = &[
     convert("reverse", Type::Str, Type::Str, |_, _| {
         plain(|input| Some(Sample::owned(input.into_bytes().iter().rev().copied().collect())))
     }),
-    convert("field", Type::Str, Type::Str, |args, _| Built::Ok(Box::new(Pieces::new(args, false)?))),
-    convert("word", Type::Str, Type::Str, |args, _| Built::Ok(Box::new(Pieces::new(args, true)?))),
+    convert("field", Type::Str, Type::Str, |args, _| Built::Ok(Box::new(FieldSelector::new(args, false)?))),
+    convert("word", Type::Str, Type::Str, |args, _| Built::Ok(Box::new(FieldSelector::new(args, true)?))),
     convert("strcmp", Type::Str, Type::Int, |args, _| {
         with(variable(args)?, |key, input, exchange| {
             let (left, right) = (input.into_bytes(), exchange.var(*key)?.cast(Type::Str)?.into_bytes());
@@ -107,7 +107,7 @@ pub(super) const ROWS: &[Row] = &[
             let text = input.into_bytes();
             let end = host_end(&text);
             let host = slice(text, 0, end);
-            Some(Sample::Str(change(host, u8::is_ascii_uppercase, <[u8]>::make_ascii_lowercase)))
+            Some(Sample::Str(convert_case(host, u8::is_ascii_uppercase, <[u8]>::make_ascii_lowercase)))
         })
     }),
     convert("port_only", Type::Str, Type::Int, |_, _| {
@@ -124,7 +124,7 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 /// Converts the case of the text, copying it only if a byte changes.
-fn change<'a>(text: Cow<'a, [u8]>, needed: fn(&u8) -> bool, apply: fn(&mut [u8])) -> Cow<'a, [u8]> {
+fn convert_case<'a>(text: Cow<'a, [u8]>, needed: fn(&u8) -> bool, apply: fn(&mut [u8])) -> Cow<'a, [u8]> {
     if !text.iter().any(needed) {
         return text;
     }
@@ -167,7 +167,7 @@ fn host_end(text: &[u8]) -> usize {
 
 /// The `field` and `word` converters. They extract `count` delimited fields (0 for all) from a
 /// 1-based index, which counts from the end if negative.
-struct Pieces {
+struct FieldSelector {
     index: i64,
     delimiters: Vec<u8>,
     count: usize,
@@ -175,7 +175,7 @@ struct Pieces {
     skip_empty: bool,
 }
 
-impl Pieces {
+impl FieldSelector {
     fn new(args: &Args<'_>, skip_empty: bool) -> Result<Self, String> {
         let index = args.int(0)?.filter(|index| *index != 0).ok_or("the index must not be 0")?;
         let count = args.int(2)?.unwrap_or(1);
@@ -210,7 +210,7 @@ impl Pieces {
     }
 }
 
-impl super::Converter for Pieces {
+impl super::Converter for FieldSelector {
     fn apply<'a>(&'a self, input: Sample<'a>, _: &'a crate::exchange::Exchange) -> Option<Sample<'a>> {
         let text = input.into_bytes();
         let (start, end) = self.range(&text)?;

@@ -1,11 +1,11 @@
 //! Converters for percent-encoding (RFC 3986 2.1) and query parameters.
 
-use super::{Row, convert, with};
+use super::{ConverterSpec, convert, with};
 use crate::sample::{Sample, Type};
 use haproxy_cfg_parser::raw;
 use std::borrow::Cow;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[ConverterSpec] = &[
     convert("url_dec", Type::Str, Type::Str, |args, _| {
         // In form data and query strings, `+` decodes to a space.
         with(args.int(0)?.unwrap_or(0) != 0, |form, input, _| {

@@ -1,10 +1,10 @@
 //! The `set-var` and `unset-var` converters, which pass their input through (HAProxy manual 7.3.1).
 
-use super::{Output, Row, with};
+use super::{ConverterSpec, Output, with};
 use crate::sample::{Conditions, Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
-    Row {
+pub(super) const ROWS: &[ConverterSpec] = &[
+    ConverterSpec {
         name: "set-var",
         input: Type::Any,
         output: Output::Same,
@@ -23,7 +23,7 @@ pub(super) const ROWS: &[Row] = &[
             })
         },
     },
-    Row {
+    ConverterSpec {
         name: "unset-var",
         input: Type::Any,
         output: Output::Same,

@@ -1,11 +1,11 @@
 //! Fetches for the addresses of the client and server connections (HAProxy manual 7.3.3).
 
-use super::{Row, fetch, plain};
+use super::{FetchSpec, fetch, plain};
 use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("src", Type::Ip, Client, |_, _| plain(|exchange| ip(exchange.src()))),
     fetch("src_port", Type::Int, Client, |_, _| plain(|exchange| port(exchange.src()))),
     fetch("src_is_local", Type::Bool, Client, |_, _| plain(|exchange| local(exchange.src()))),

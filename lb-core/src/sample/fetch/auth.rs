@@ -1,10 +1,10 @@
 //! Fetches for HTTP authentication and userlists, such as `http_auth` (HAProxy manual 3.4, 7.3.6).
 
-mod known;
 mod password;
+mod password_cache;
 
 use super::header::element_end;
-use super::{Built, Fetch, Row, fetch, plain, with};
+use super::{Built, Fetch, FetchSpec, fetch, plain, with};
 use crate::exchange::Exchange;
 use crate::http::HeaderId;
 use crate::sample::Needs::Request;
@@ -16,7 +16,7 @@ use haproxy_cfg_parser::raw;
 use password::Password;
 use std::collections::HashMap;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("http_auth", Type::Bool, Request, |args, context| {
         let users = Users::compile(args.userlist(0, context)?)?;
         // Yield no value without credentials, so that neither `-m found` nor the `not` converter
@@ -111,14 +111,14 @@ impl Users {
     }
 
     /// Returns the user that the request's credentials authenticate.
-    fn of(&self, exchange: &Exchange) -> Option<(Vec<u8>, &Entry)> {
+    fn authenticate(&self, exchange: &Exchange) -> Option<(Vec<u8>, &Entry)> {
         let (user, password) = basic(exchange)?;
         let entry = self.find(&user, &password)?;
         Some((user, entry))
     }
 
     fn find(&self, user: &[u8], password: &[u8]) -> Option<&Entry> {
-        self.users.get(user).filter(|entry| entry.password.is(password))
+        self.users.get(user).filter(|entry| entry.password.verify(password))
     }
 }
 
@@ -128,10 +128,10 @@ struct Group(Users);
 
 impl Fetch for Group {
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
-        self.0.of(exchange).map(|(user, _)| Sample::owned(user))
+        self.0.authenticate(exchange).map(|(user, _)| Sample::owned(user))
     }
 
     fn groups<'a>(&'a self, exchange: &Exchange) -> &'a [String] {
-        self.0.of(exchange).map_or(&[], |(_, entry)| &entry.groups)
+        self.0.authenticate(exchange).map_or(&[], |(_, entry)| &entry.groups)
     }
 }

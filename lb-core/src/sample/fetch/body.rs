@@ -1,13 +1,13 @@
 //! Fetches for the buffered part of the request body, such as `req.body` (HAProxy manual 7.3.6).
 
 use super::url::params;
-use super::{Row, fetch, plain, with};
+use super::{FetchSpec, fetch, plain, with};
 use crate::http::message::Framing;
 use crate::sample::Needs::RequestBody;
 use crate::sample::{Sample, Type, parse_int};
 use haproxy_cfg_parser::raw;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("req.body", Type::Bin, RequestBody, |_, _| {
         plain(|exchange| Some(Sample::Bin(exchange.request_body.as_slice().into())))
     }),

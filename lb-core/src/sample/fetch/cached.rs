@@ -1,12 +1,12 @@
 //! The `res.cache_hit` and `res.cache_name` fetches.
 
-use super::{Row, fetch, plain};
+use super::{FetchSpec, fetch, plain};
 use crate::cache::Hit;
 use crate::exchange::Exchange;
 use crate::sample::Needs::Response;
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.cache_hit", Type::Bool, Response, |_, _| {
         plain(|exchange| Some(Sample::Bool(is_hit(exchange))))
     }),

@@ -1,12 +1,12 @@
 //! The `capture.*` fetches, which read captured parts of the request and response (HAProxy manual
 //! 7.3.6, 7.3.7).
 
-use super::{Args, Row, fetch, plain, with};
+use super::{Args, FetchSpec, fetch, plain, with};
 use crate::http::message::path_start;
 use crate::sample::Needs::{Kept, RequestHistory, ResponseHistory};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("capture.req.hdr", Type::Str, RequestHistory, |args, _| {
         with(slot(args)?, |slot, exchange| exchange.request_captures.get(*slot)?.as_deref().map(Sample::str))
     }),

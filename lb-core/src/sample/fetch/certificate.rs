@@ -2,7 +2,7 @@
 //! (HAProxy manual 7.3.4).
 
 use super::tls::{client, number, server};
-use super::{Args, Built, Row, fetch, plain, with};
+use super::{Args, Built, FetchSpec, fetch, plain, with};
 use crate::exchange::Exchange;
 use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
@@ -10,7 +10,7 @@ use crate::tls::certificate;
 use openssl::x509::X509;
 
 /// Function that selects one of an exchange's certificates.
-type Of = fn(&Exchange) -> Option<&X509>;
+type SelectCertificate = fn(&Exchange) -> Option<&X509>;
 
 /// Defines the fetches common to all certificates, under the given name prefix.
 macro_rules! certificate {
@@ -26,11 +26,17 @@ macro_rules! certificate {
             fetch(concat!($prefix, "_sha1"), Type::Bin, $needs, |_, _| bytes($of, certificate::sha1)),
             fetch(concat!($prefix, "_der"), Type::Bin, $needs, |_, _| bytes($of, certificate::der)),
             fetch(concat!($prefix, "_notbefore"), Type::Str, $needs, |_, _| {
-                said($of, certificate::not_before)
+                string_field($of, certificate::not_before)
             }),
-            fetch(concat!($prefix, "_notafter"), Type::Str, $needs, |_, _| said($of, certificate::not_after)),
-            fetch(concat!($prefix, "_sig_alg"), Type::Str, $needs, |_, _| said($of, certificate::signed_by)),
-            fetch(concat!($prefix, "_key_alg"), Type::Str, $needs, |_, _| said($of, certificate::key)),
+            fetch(concat!($prefix, "_notafter"), Type::Str, $needs, |_, _| {
+                string_field($of, certificate::not_after)
+            }),
+            fetch(concat!($prefix, "_sig_alg"), Type::Str, $needs, |_, _| {
+                string_field($of, certificate::signature_algorithm)
+            }),
+            fetch(concat!($prefix, "_key_alg"), Type::Str, $needs, |_, _| {
+                string_field($of, certificate::key)
+            }),
             fetch(concat!($prefix, "_version"), Type::Int, $needs, |_, _| {
                 plain(|exchange| Some(Sample::int(certificate::version($of(exchange)?))))
             }),
@@ -38,21 +44,25 @@ macro_rules! certificate {
     };
 }
 
-pub(super) const OF_CLIENT: &[Row] = certificate!("ssl_c", Client, of_client);
-pub(super) const OWN: &[Row] = certificate!("ssl_f", Client, own);
-pub(super) const OF_SERVER: &[Row] = certificate!("ssl_s", Server, of_server);
+pub(super) const OF_CLIENT: &[FetchSpec] = certificate!("ssl_c", Client, of_client);
+pub(super) const OF_FRONTEND: &[FetchSpec] = certificate!("ssl_f", Client, of_frontend);
+pub(super) const OF_SERVER: &[FetchSpec] = certificate!("ssl_s", Server, of_server);
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("ssl_c_used", Type::Bool, Client, |_, _| {
         plain(|exchange| Some(Sample::Bool(client(exchange)?.peer.is_some())))
     }),
     fetch("ssl_c_verify", Type::Int, Client, |_, _| number(client, |facts| facts.verified.into())),
-    fetch("ssl_c_err", Type::Int, Client, |_, _| number(client, |facts| facts.blamed.certificate.into())),
-    fetch("ssl_c_ca_err", Type::Int, Client, |_, _| number(client, |facts| facts.blamed.authority.into())),
-    fetch("ssl_c_ca_err_depth", Type::Int, Client, |_, _| number(client, |facts| facts.blamed.depth.into())),
+    fetch("ssl_c_err", Type::Int, Client, |_, _| {
+        number(client, |facts| facts.verify_errors.certificate.into())
+    }),
+    fetch("ssl_c_ca_err", Type::Int, Client, |_, _| number(client, |facts| facts.verify_errors.ca.into())),
+    fetch("ssl_c_ca_err_depth", Type::Int, Client, |_, _| {
+        number(client, |facts| facts.verify_errors.depth.into())
+    }),
     fetch("ssl_c_san", Type::Str, Client, |_, _| {
-        said(of_client, |certificate| {
-            Some(certificate::alternatives(certificate)).filter(|names| !names.is_empty())
+        string_field(of_client, |certificate| {
+            Some(certificate::subject_alt_names(certificate)).filter(|names| !names.is_empty())
         })
     }),
     fetch("ssl_c_r_dn", Type::Str, Client, |args, _| name(args, root, certificate::Side::Subject)),
@@ -64,7 +74,7 @@ fn of_client(exchange: &Exchange) -> Option<&X509> {
     client(exchange)?.peer.as_ref()
 }
 
-fn own(exchange: &Exchange) -> Option<&X509> {
+fn of_frontend(exchange: &Exchange) -> Option<&X509> {
     client(exchange)?.own.as_ref()
 }
 
@@ -83,17 +93,17 @@ fn chain(certificates: &[X509]) -> Option<Sample<'static>> {
     (!all.is_empty()).then(|| Sample::Bin(all.into()))
 }
 
-fn bytes(of: Of, read: fn(&X509) -> Option<Vec<u8>>) -> Built {
+fn bytes(of: SelectCertificate, read: fn(&X509) -> Option<Vec<u8>>) -> Built {
     plain(move |exchange| Some(Sample::Bin(read(of(exchange)?)?.into())))
 }
 
-fn said(of: Of, read: fn(&X509) -> Option<String>) -> Built {
+fn string_field(of: SelectCertificate, read: fn(&X509) -> Option<String>) -> Built {
     plain(move |exchange| Some(Sample::Str(read(of(exchange)?)?.into_bytes().into())))
 }
 
 /// Compiles a fetch for a distinguished name or one of its attributes, as in `ssl_c_s_dn(cn)`.
-fn name(args: &Args<'_>, of: Of, side: certificate::Side) -> Built {
-    let wanted = certificate::Wanted::new(args.text(0), args.int(1)?, args.text(2))?;
+fn name(args: &Args<'_>, of: SelectCertificate, side: certificate::Side) -> Built {
+    let wanted = certificate::DnSelector::new(args.text(0), args.int(1)?, args.text(2))?;
     with(wanted, move |wanted, exchange| {
         let text = wanted.read(of(exchange)?, side)?;
         Some(Sample::Str(text.into_bytes().into()))

@@ -1,6 +1,6 @@
 //! Fetches for the client connection, its frontend and its listener (HAProxy manual 7.3.3).
 
-use super::{Built, Row, fetch, plain};
+use super::{Built, FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::http::Version;
 use crate::proxy_protocol::tlv;
@@ -8,7 +8,7 @@ use crate::sample::Needs::Client;
 use crate::sample::{Sample, Type};
 use haproxy_cfg_parser::model::Place;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("fe_name", Type::Str, Client, |_, _| {
         plain(|exchange| Some(Sample::str(exchange.frontend.name.as_bytes())))
     }),
@@ -81,9 +81,9 @@ pub(super) const ROWS: &[Row] = &[
     fetch("fc_rcvd_proxy", Type::Bool, Client, |_, _| {
         plain(|exchange| Some(Sample::Bool(exchange.session.proxied.is_some())))
     }),
-    fetch("fc_pp_authority", Type::Str, Client, |_, _| value_of(tlv::AUTHORITY)),
-    fetch("fc_pp_unique_id", Type::Str, Client, |_, _| value_of(tlv::UNIQUE_ID)),
-    fetch("fc_pp_tlv", Type::Str, Client, |args, _| value_of(kind(args.required(0)?)?)),
+    fetch("fc_pp_authority", Type::Str, Client, |_, _| tlv_fetch(tlv::AUTHORITY)),
+    fetch("fc_pp_unique_id", Type::Str, Client, |_, _| tlv_fetch(tlv::UNIQUE_ID)),
+    fetch("fc_pp_tlv", Type::Str, Client, |args, _| tlv_fetch(parse_tlv_type(args.required(0)?)?)),
 ];
 
 /// Returns the location of the last rule that ended a ruleset, for the exchange or else for its
@@ -93,12 +93,12 @@ fn last_rule(exchange: &Exchange) -> Option<&Place> {
 }
 
 /// Compiles a fetch for a TLV of the PROXY protocol header.
-fn value_of(kind: u8) -> Built {
+fn tlv_fetch(kind: u8) -> Built {
     plain(move |exchange| exchange.session.proxied.as_ref()?.tlv(kind).map(Sample::str))
 }
 
 /// Parses a TLV type given as a number or by HAProxy's name for it.
-fn kind(text: &str) -> Result<u8, String> {
+fn parse_tlv_type(text: &str) -> Result<u8, String> {
     let number = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(digits) => u8::from_str_radix(digits, 16).ok(),
         None => text.parse().ok(),

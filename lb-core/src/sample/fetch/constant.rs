@@ -1,6 +1,6 @@
 //! Fetches for constants and process-wide values (HAProxy manual 7.3.1).
 
-use super::{Row, constant, fetch, never, plain};
+use super::{FetchSpec, constant, fetch, never, plain};
 use crate::process;
 use crate::sample::Needs::Nothing;
 use crate::sample::{Sample, Type};
@@ -8,7 +8,7 @@ use haproxy_cfg_parser::raw;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("always_true", Type::Bool, Nothing, |_, _| constant(Sample::Bool(true))),
     fetch("always_false", Type::Bool, Nothing, |_, _| constant(Sample::Bool(false))),
     fetch("str", Type::Str, Nothing, |args, _| {

@@ -1,14 +1,14 @@
 //! Cookie fetches such as `req.cook` and `res.cook` (HAProxy manual 7.3.6).
 
 use super::header::{Side, side_at};
-use super::{Args, Built, Fetch, Row, fetch, with};
+use super::{Args, Built, Fetch, FetchSpec, fetch, with};
 use crate::exchange::Exchange;
 use crate::http::HeaderId;
 use crate::sample::Needs::{Message, Request, Response};
 use crate::sample::{Sample, Type, parse_int};
 use haproxy_cfg_parser::raw;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("cook", Type::Str, Request, |args, _| values(args, Side::Request, text)),
     fetch("req.cook", Type::Str, Request, |args, _| values(args, Side::Request, text)),
     fetch("res.cook", Type::Str, Response, |args, _| values(args, Side::Response, text)),
@@ -70,14 +70,14 @@ impl Fetch for Values {
     }
 
     fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
-        let mut offered = false;
+        let mut any_value = false;
         for value in self.matching(exchange) {
-            offered = true;
+            any_value = true;
             if test((self.convert)(value)) {
                 return Some(true);
             }
         }
-        offered.then_some(false)
+        any_value.then_some(false)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Fetches that read stick table entries, by sticky counter (`sc_*`) or by source address (`src_*`)
 //! (HAProxy manual 7.3.3).
 
-use super::{Args, Built, Row, fetch, with};
+use super::{Args, Built, FetchSpec, fetch, with};
 use crate::exchange::Exchange;
 use crate::plan::Context;
 use crate::sample::Needs::Nothing;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Operation that a fetch or converter performs on a stick table entry.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::sample) enum Ask {
+pub(in crate::sample) enum EntryOp {
     /// Reads a stored value.
     Read(Data),
     /// Reads a byte count, divided by 1,024.
@@ -26,7 +26,7 @@ pub(in crate::sample) enum Ask {
     Trackers,
 }
 
-impl Ask {
+impl EntryOp {
     /// Returns whether the operation creates a missing entry.
     pub(in crate::sample) fn creates(self) -> bool {
         matches!(self, Self::Increment(..) | Self::Clear(_) | Self::Connect)
@@ -34,7 +34,12 @@ impl Ask {
 
     /// Performs the operation, on element `index` for an array. Returns `None` if the table does
     /// not store the data type, and 0 if there is no entry.
-    pub(in crate::sample) fn of(self, table: &Table, entry: Option<&Arc<Entry>>, index: u32) -> Option<i64> {
+    pub(in crate::sample) fn apply(
+        self,
+        table: &Table,
+        entry: Option<&Arc<Entry>>,
+        index: u32,
+    ) -> Option<i64> {
         let value = match (self, entry) {
             (_, None) => 0,
             // `server_id` is a signed 32-bit value.
@@ -85,47 +90,47 @@ macro_rules! arrays {
     };
 }
 
-pub(super) const ROWS: &[Row] = rows![
-    "bytes_in_rate" Ask::Read(Data::BytesInRate),
-    "bytes_out_rate" Ask::Read(Data::BytesOutRate),
-    "clr_gpc0" Ask::Clear(Data::Gpc0),
-    "clr_gpc1" Ask::Clear(Data::Gpc1),
-    "conn_cnt" Ask::Read(Data::ConnCnt),
-    "conn_cur" Ask::Read(Data::ConnCur),
-    "conn_rate" Ask::Read(Data::ConnRate),
-    "glitch_cnt" Ask::Read(Data::GlitchCnt),
-    "glitch_rate" Ask::Read(Data::GlitchRate),
-    "get_gpc0" Ask::Read(Data::Gpc0),
-    "get_gpc1" Ask::Read(Data::Gpc1),
-    "get_gpt0" Ask::Read(Data::Gpt0),
-    "gpc0_rate" Ask::Read(Data::Gpc0Rate),
-    "gpc1_rate" Ask::Read(Data::Gpc1Rate),
-    "http_err_cnt" Ask::Read(Data::HttpErrCnt),
-    "http_err_rate" Ask::Read(Data::HttpErrRate),
-    "http_fail_cnt" Ask::Read(Data::HttpFailCnt),
-    "http_fail_rate" Ask::Read(Data::HttpFailRate),
-    "http_req_cnt" Ask::Read(Data::HttpReqCnt),
-    "http_req_rate" Ask::Read(Data::HttpReqRate),
-    "inc_gpc0" Ask::Increment(Data::Gpc0, Data::Gpc0Rate),
-    "inc_gpc1" Ask::Increment(Data::Gpc1, Data::Gpc1Rate),
-    "kbytes_in" Ask::Kilobytes(Data::BytesInCnt),
-    "kbytes_out" Ask::Kilobytes(Data::BytesOutCnt),
-    "sess_cnt" Ask::Read(Data::SessCnt),
-    "sess_rate" Ask::Read(Data::SessRate),
+pub(super) const ROWS: &[FetchSpec] = rows![
+    "bytes_in_rate" EntryOp::Read(Data::BytesInRate),
+    "bytes_out_rate" EntryOp::Read(Data::BytesOutRate),
+    "clr_gpc0" EntryOp::Clear(Data::Gpc0),
+    "clr_gpc1" EntryOp::Clear(Data::Gpc1),
+    "conn_cnt" EntryOp::Read(Data::ConnCnt),
+    "conn_cur" EntryOp::Read(Data::ConnCur),
+    "conn_rate" EntryOp::Read(Data::ConnRate),
+    "glitch_cnt" EntryOp::Read(Data::GlitchCnt),
+    "glitch_rate" EntryOp::Read(Data::GlitchRate),
+    "get_gpc0" EntryOp::Read(Data::Gpc0),
+    "get_gpc1" EntryOp::Read(Data::Gpc1),
+    "get_gpt0" EntryOp::Read(Data::Gpt0),
+    "gpc0_rate" EntryOp::Read(Data::Gpc0Rate),
+    "gpc1_rate" EntryOp::Read(Data::Gpc1Rate),
+    "http_err_cnt" EntryOp::Read(Data::HttpErrCnt),
+    "http_err_rate" EntryOp::Read(Data::HttpErrRate),
+    "http_fail_cnt" EntryOp::Read(Data::HttpFailCnt),
+    "http_fail_rate" EntryOp::Read(Data::HttpFailRate),
+    "http_req_cnt" EntryOp::Read(Data::HttpReqCnt),
+    "http_req_rate" EntryOp::Read(Data::HttpReqRate),
+    "inc_gpc0" EntryOp::Increment(Data::Gpc0, Data::Gpc0Rate),
+    "inc_gpc1" EntryOp::Increment(Data::Gpc1, Data::Gpc1Rate),
+    "kbytes_in" EntryOp::Kilobytes(Data::BytesInCnt),
+    "kbytes_out" EntryOp::Kilobytes(Data::BytesOutCnt),
+    "sess_cnt" EntryOp::Read(Data::SessCnt),
+    "sess_rate" EntryOp::Read(Data::SessRate),
 ];
 
-pub(super) const ARRAYS: &[Row] = arrays![
-    "clr_gpc" Ask::Clear(Data::Gpc),
-    "get_gpc" Ask::Read(Data::Gpc),
-    "get_gpt" Ask::Read(Data::Gpt),
-    "gpc_rate" Ask::Read(Data::GpcRate),
-    "inc_gpc" Ask::Increment(Data::Gpc, Data::GpcRate),
+pub(super) const ARRAYS: &[FetchSpec] = arrays![
+    "clr_gpc" EntryOp::Clear(Data::Gpc),
+    "get_gpc" EntryOp::Read(Data::Gpc),
+    "get_gpt" EntryOp::Read(Data::Gpt),
+    "gpc_rate" EntryOp::Read(Data::GpcRate),
+    "inc_gpc" EntryOp::Increment(Data::Gpc, Data::GpcRate),
 ];
 
-pub(super) const OTHERS: &[Row] = &[
+pub(super) const OTHERS: &[FetchSpec] = &[
     // HAProxy has this fetch only for sticky counter 1.
     fetch("sc1_clr_gpc", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (1, element(args)?, 1), Ask::Clear(Data::Gpc))
+        tracked(args, context, (1, element(args)?, 1), EntryOp::Clear(Data::Gpc))
     }),
     fetch("sc_key", Type::Any, Nothing, |args, _| key(number(args, 0)?)),
     fetch("sc0_key", Type::Any, Nothing, |_, _| key(0)),
@@ -137,15 +142,15 @@ pub(super) const OTHERS: &[Row] = &[
     fetch("sc0_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, (0, 0))),
     fetch("sc1_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, (1, 0))),
     fetch("sc2_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, (2, 0))),
-    fetch("sc_trackers", Type::Int, Nothing, |args, context| counter(args, context, 0, Ask::Trackers)),
+    fetch("sc_trackers", Type::Int, Nothing, |args, context| counter(args, context, 0, EntryOp::Trackers)),
     fetch("sc0_trackers", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (0, 0, 0), Ask::Trackers)
+        tracked(args, context, (0, 0, 0), EntryOp::Trackers)
     }),
     fetch("sc1_trackers", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (1, 0, 0), Ask::Trackers)
+        tracked(args, context, (1, 0, 0), EntryOp::Trackers)
     }),
     fetch("sc2_trackers", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (2, 0, 0), Ask::Trackers)
+        tracked(args, context, (2, 0, 0), EntryOp::Trackers)
     }),
     fetch("table_cnt", Type::Int, Nothing, |args, context| {
         of_table(args, context, |table| i64::try_from(table.used()).unwrap_or(i64::MAX))
@@ -157,7 +162,7 @@ pub(super) const OTHERS: &[Row] = &[
         })
     }),
     fetch("src_updt_conn_cnt", Type::Int, Nothing, |args, context| {
-        source(args, context, false, Ask::Connect)
+        source(args, context, false, EntryOp::Connect)
     }),
 ];
 
@@ -191,9 +196,9 @@ pub(in crate::sample) fn table(
 }
 
 /// Compiles `sc_NAME([element,]counter[,table])`. `at` is the position of the counter argument.
-fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, ask: Ask) -> Built {
+fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, op: EntryOp) -> Built {
     let index = if at == 0 { 0 } else { element(args)? };
-    tracked(args, context, (number(args, at)?, index, at + 1), ask)
+    tracked(args, context, (number(args, at)?, index, at + 1), op)
 }
 
 /// Compiles a fetch on the entry that a sticky counter tracks, or on the same key in the table
@@ -202,37 +207,37 @@ fn tracked(
     args: &Args<'_>,
     context: &mut Context<'_>,
     (number, index, named): (usize, u32, usize),
-    ask: Ask,
+    op: EntryOp,
 ) -> Built {
     let table = table(args, named, context)?;
-    with((table, number, index, ask), |(table, number, index, ask), exchange| {
+    with((table, number, index, op), |(table, number, index, op), exchange| {
         let tracker = exchange.tracker(*number)?;
         let value = match table {
             Some(table) if !Arc::ptr_eq(table, &tracker.table) => {
-                let entry = alike(table, &tracker.table).then(|| table.find(&tracker.entry.key))?;
-                ask.of(table, entry.as_ref(), *index)
+                let entry = same_key_type(table, &tracker.table).then(|| table.find(&tracker.entry.key))?;
+                op.apply(table, entry.as_ref(), *index)
             }
-            _ => ask.of(&tracker.table, Some(&tracker.entry), *index),
+            _ => op.apply(&tracker.table, Some(&tracker.entry), *index),
         };
         value.map(Sample::Int)
     })
 }
 
 /// Returns whether two tables have the same key type and length.
-fn alike(one: &Table, other: &Table) -> bool {
+fn same_key_type(one: &Table, other: &Table) -> bool {
     (one.spec.key, one.spec.length) == (other.spec.key, other.spec.length)
 }
 
 /// Compiles a fetch on the entry for the client's source address.
-fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: Ask) -> Built {
+fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, op: EntryOp) -> Built {
     let index = if is_array { element(args)? } else { 0 };
     let named = table(args, usize::from(is_array), context)?;
     let own = context.proxy.and_then(|proxy| context.tables.get(&proxy.name));
     let table = named.or(own).ok_or("unable to find the section's own table")?;
-    with((table, index, ask), |(table, index, ask), exchange: &Exchange| {
+    with((table, index, op), |(table, index, op), exchange: &Exchange| {
         let key = of_sample(&table.spec, Sample::Ip(exchange.src()?.ip()))?;
-        let entry = if ask.creates() { table.enter(&key) } else { table.find(&key) };
-        ask.of(table, entry.as_ref(), *index).map(Sample::Int)
+        let entry = if op.creates() { table.enter(&key) } else { table.find(&key) };
+        op.apply(table, entry.as_ref(), *index).map(Sample::Int)
     })
 }
 
@@ -254,7 +259,7 @@ fn is_tracked(args: &Args<'_>, context: &mut Context<'_>, (number, named): (usiz
     let table = table(args, named, context)?;
     with((table, number), |(table, number), exchange| {
         let there = exchange.tracker(*number).is_some_and(|tracker| match table {
-            Some(table) => alike(table, &tracker.table) && table.find(&tracker.entry.key).is_some(),
+            Some(table) => same_key_type(table, &tracker.table) && table.find(&tracker.entry.key).is_some(),
             None => true,
         });
         Some(Sample::Bool(there))

@@ -1,6 +1,6 @@
 //! Fetches for request and response headers (HAProxy manual 7.3.6, 7.3.7).
 
-use super::{Args, Built, Fetch, Row, fetch, never, pick, with};
+use super::{Args, Built, Fetch, FetchSpec, fetch, never, pick, with};
 use crate::exchange::Exchange;
 use crate::http::{HeaderKey, Headers};
 use crate::sample::Needs::{Message, Request, Response};
@@ -11,7 +11,7 @@ use memchr::memchr;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("hdr", Type::Str, Message, |args, _| values(args, side(args), Split::Elements, text)),
     fetch("req.hdr", Type::Str, Request, |args, _| values(args, Side::Request, Split::Elements, text)),
     fetch("res.hdr", Type::Str, Response, |args, _| values(args, Side::Response, Split::Elements, text)),
@@ -122,13 +122,13 @@ fn values(args: &Args<'_>, side: Side, split: Split, convert: Convert) -> Built 
 
 impl Values {
     #[inline]
-    fn pieces<'a>(&'a self, exchange: &'a Exchange) -> Pieces<'a, impl Iterator<Item = &'a [u8]>> {
+    fn pieces<'a>(&'a self, exchange: &'a Exchange) -> ValueIter<'a, impl Iterator<Item = &'a [u8]>> {
         let headers = self.side.headers(exchange);
         let lines = match &self.key {
             Some(key) => either(Some(headers.values(key)), None),
             None => either(None, Some(headers.iter().map(|(_, value)| value))),
         };
-        Pieces { lines, rest: None, split: self.split }
+        ValueIter { lines, rest: None, split: self.split }
     }
 }
 
@@ -141,13 +141,13 @@ fn either<'a>(
 
 /// Iterator over header lines or their list elements. Empty elements are kept, because HAProxy
 /// counts them.
-struct Pieces<'a, I> {
+struct ValueIter<'a, I> {
     lines: I,
     rest: Option<&'a [u8]>,
     split: Split,
 }
 
-impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for Pieces<'a, I> {
+impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for ValueIter<'a, I> {
     type Item = &'a [u8];
 
     #[inline]
@@ -194,14 +194,14 @@ impl Fetch for Values {
         if self.occurrence != 0 {
             return self.eval(exchange).map(test);
         }
-        let mut offered = false;
+        let mut any_value = false;
         for sample in self.pieces(exchange).filter_map(self.convert) {
-            offered = true;
+            any_value = true;
             if test(sample) {
                 return Some(true);
             }
         }
-        offered.then_some(false)
+        any_value.then_some(false)
     }
 }
 

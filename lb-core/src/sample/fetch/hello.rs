@@ -2,13 +2,13 @@
 //! 7.3.5; RFC 8446 4.1.2).
 
 use super::payload::peeked;
-use super::{Built, Row, fetch, plain};
+use super::{Built, FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::sample::Needs::{RequestBytes, ResponseBytes};
 use crate::sample::{Sample, Type};
 use crate::tls_hello::{self, ClientHello, Short};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("req.ssl_hello_type", Type::Int, RequestBytes, |_, _| hello_type(false)),
     fetch("req_ssl_hello_type", Type::Int, RequestBytes, |_, _| hello_type(false)),
     fetch("res.ssl_hello_type", Type::Int, ResponseBytes, |_, _| hello_type(true)),

@@ -1,13 +1,13 @@
 //! Fetches for the kernel's `TCP_INFO` of the client connection, such as `fc_rtt` (HAProxy manual
 //! 7.3.3).
 
-use super::{Args, Built, Row, fetch, with};
+use super::{Args, Built, FetchSpec, fetch, with};
 use crate::exchange::Exchange;
 use crate::sample::Needs::Client;
 use crate::sample::{Sample, Type};
 use crate::sys;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("fc_rtt", Type::Int, Client, |args, _| time(args, |info| info.tcpi_rtt)),
     fetch("fc_rttvar", Type::Int, Client, |args, _| time(args, |info| info.tcpi_rttvar)),
     fetch("fc_unacked", Type::Int, Client, |_, _| count(|info| info.tcpi_unacked)),
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Row] = &[
 type Field = fn(&libc::tcp_info) -> u32;
 
 /// Returns whether the named fetch needs `TCP_INFO`.
-pub(crate) fn asks_kernel(name: &str) -> bool {
+pub(crate) fn needs_tcp_info(name: &str) -> bool {
     ROWS.iter().any(|row| row.name == name)
 }
 

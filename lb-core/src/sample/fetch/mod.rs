@@ -12,13 +12,13 @@ mod client;
 mod constant;
 mod cookie;
 pub(super) mod counter;
-pub(super) mod farm;
 mod header;
 mod hello;
 mod kernel;
-mod named;
+mod named_acl;
 mod payload;
 mod proxy;
+pub(super) mod proxy_state;
 mod random;
 mod rdp;
 mod request;
@@ -32,12 +32,14 @@ mod tls;
 mod url;
 mod variable;
 
+#[doc(hidden)]
+pub use crate::compat::sample_fetch::*;
 pub use args::Args;
 pub(crate) use auth::basic as basic_credentials;
 pub(crate) use capture::word;
 pub(crate) use constant::unhex;
 pub use header::HeaderAddress;
-pub(crate) use kernel::asks_kernel;
+pub(crate) use kernel::needs_tcp_info;
 pub(crate) use random::uuid4;
 
 use super::{Needs, Sample, Type};
@@ -65,7 +67,7 @@ pub trait Fetch: Send + Sync {
 pub type Built = Result<Box<dyn Fetch>, String>;
 
 /// Definition of an implemented sample fetch.
-pub struct Row {
+pub struct FetchSpec {
     /// Canonical fetch name.
     pub name: &'static str,
     /// Type of the resulting sample.
@@ -77,7 +79,7 @@ pub struct Row {
 }
 
 /// All fetch definitions, grouped by family.
-const FAMILIES: &[&[Row]] = &[
+const FAMILIES: &[&[FetchSpec]] = &[
     address::ROWS,
     auth::ROWS,
     body::ROWS,
@@ -85,7 +87,7 @@ const FAMILIES: &[&[Row]] = &[
     capture::ROWS,
     certificate::OF_CLIENT,
     certificate::OF_SERVER,
-    certificate::OWN,
+    certificate::OF_FRONTEND,
     certificate::ROWS,
     client::ROWS,
     constant::ROWS,
@@ -93,11 +95,11 @@ const FAMILIES: &[&[Row]] = &[
     counter::ARRAYS,
     counter::OTHERS,
     counter::ROWS,
-    farm::ROWS,
+    proxy_state::ROWS,
     header::ROWS,
     hello::ROWS,
     kernel::ROWS,
-    named::ROWS,
+    named_acl::ROWS,
     payload::ROWS,
     proxy::ROWS,
     random::ROWS,
@@ -119,12 +121,12 @@ const FAMILIES: &[&[Row]] = &[
 ];
 
 /// Iterates over all implemented fetches.
-pub fn rows() -> impl Iterator<Item = &'static Row> {
+pub fn rows() -> impl Iterator<Item = &'static FetchSpec> {
     FAMILIES.iter().copied().flatten()
 }
 
 /// Finds a fetch by name. The linear search only runs while loading the configuration.
-pub fn row(name: &str) -> Option<&'static Row> {
+pub fn row(name: &str) -> Option<&'static FetchSpec> {
     rows().find(|row| row.name == name)
 }
 
@@ -134,8 +136,8 @@ const fn fetch(
     output: Type,
     needs: Needs,
     build: fn(&Args<'_>, &mut Context<'_>) -> Built,
-) -> Row {
-    Row { name, output, needs, build }
+) -> FetchSpec {
+    FetchSpec { name, output, needs, build }
 }
 
 struct With<T, F> {
@@ -199,7 +201,7 @@ pub(super) fn never() -> Box<dyn Fetch> {
 
 /// Wraps an HTTP request fetch for `mode tcp`, so that it yields no value if the client's data is
 /// not HTTP.
-pub(super) fn of_http(inner: Box<dyn Fetch>) -> Box<dyn Fetch> {
+pub(super) fn require_http(inner: Box<dyn Fetch>) -> Box<dyn Fetch> {
     struct OfHttp(Box<dyn Fetch>);
     fn is_http(exchange: &Exchange) -> bool {
         exchange.peeked.as_ref().is_none_or(|peeked| peeked.is_http())

@@ -1,6 +1,6 @@
 //! Fetches for raw data that has been received but not yet forwarded (HAProxy manual 7.3.5).
 
-use super::{Args, Built, Row, fetch, plain, with};
+use super::{Args, Built, FetchSpec, fetch, plain, with};
 use crate::exchange::Exchange;
 use crate::exchange::Peeked;
 use crate::http::message::Framing;
@@ -8,7 +8,7 @@ use crate::net::Buffer;
 use crate::sample::Needs::{Bytes, RequestBytes, ResponseBytes};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("req.len", Type::Int, RequestBytes, |_, _| plain(request_length)),
     fetch("req_len", Type::Int, RequestBytes, |_, _| plain(request_length)),
     fetch("res.len", Type::Int, ResponseBytes, |_, _| {
@@ -20,9 +20,9 @@ pub(super) const ROWS: &[Row] = &[
     fetch("payload", Type::Bin, Bytes, |args, _| slice(args, args.place.is_response())),
     fetch("req.payload", Type::Bin, RequestBytes, |args, _| slice(args, false)),
     fetch("res.payload", Type::Bin, ResponseBytes, |args, _| slice(args, true)),
-    fetch("payload_lv", Type::Bin, Bytes, |args, _| counted(args, args.place.is_response())),
-    fetch("req.payload_lv", Type::Bin, RequestBytes, |args, _| counted(args, false)),
-    fetch("res.payload_lv", Type::Bin, ResponseBytes, |args, _| counted(args, true)),
+    fetch("payload_lv", Type::Bin, Bytes, |args, _| length_prefixed(args, args.place.is_response())),
+    fetch("req.payload_lv", Type::Bin, RequestBytes, |args, _| length_prefixed(args, false)),
+    fetch("res.payload_lv", Type::Bin, ResponseBytes, |args, _| length_prefixed(args, true)),
 ];
 
 /// Returns the request or response inspection buffer, or `None` if the exchange holds a parsed HTTP
@@ -65,7 +65,7 @@ fn slice(args: &Args<'_>, response: bool) -> Built {
 }
 
 /// Compiles `payload_lv(OFFSET,SIZE[,OFFSET2])`, which extracts a length-prefixed block.
-fn counted(args: &Args<'_>, response: bool) -> Built {
+fn length_prefixed(args: &Args<'_>, response: bool) -> Built {
     let offset = number(args, 0)?;
     let size = number(args, 1)?;
     if !(1..=8).contains(&size) {

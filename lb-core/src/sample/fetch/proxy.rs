@@ -1,12 +1,12 @@
 //! Fetches for the backend and server selected for the exchange (HAProxy manual 7.3.3, 7.3.4).
 
-use super::{Row, fetch, plain};
+use super::{FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::proxy::millis;
 use crate::sample::Needs::{Backend as NeedsBackend, Server as NeedsServer};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("be_name", Type::Str, NeedsBackend, |_, _| {
         plain(|exchange| {
             let name = exchange.backend.as_ref().map_or(&exchange.frontend.name, |backend| &backend.name);

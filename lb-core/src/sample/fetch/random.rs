@@ -1,11 +1,11 @@
 //! The `rand` and `uuid` fetches (HAProxy manual 7.3.2).
 
-use super::{Row, fetch, plain, with};
+use super::{FetchSpec, fetch, plain, with};
 use crate::sample::Needs::Nothing;
 use crate::sample::{Sample, Type};
 use std::time::SystemTime;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("rand", Type::Int, Nothing, |args, _| {
         let range = args.int(0)?.map(|range| u32::try_from(range).unwrap_or(0)).filter(|range| *range > 0);
         with(range, |range, _| {

@@ -2,12 +2,12 @@
 //! `rdp_cookie`).
 
 use super::payload::peeked;
-use super::{Args, Built, Row, fetch, with};
+use super::{Args, Built, FetchSpec, fetch, with};
 use crate::rdp::{self, Cookie};
 use crate::sample::Needs::RequestBytes;
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("rdp_cookie", Type::Str, RequestBytes, |args, _| value(args)),
     fetch("req.rdp_cookie", Type::Str, RequestBytes, |args, _| value(args)),
     fetch("rdp_cookie_cnt", Type::Int, RequestBytes, |args, _| count(args)),

@@ -1,11 +1,11 @@
 //! Fetches for the request line and request IDs (HAProxy manual 7.3.6).
 
-use super::{Row, constant, fetch, plain};
+use super::{FetchSpec, constant, fetch, plain};
 use crate::http::Version;
 use crate::sample::Needs::{Client, Nothing, RequestLine};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("method", Type::Method, RequestLine, |_, _| {
         plain(|exchange| Some(Sample::Method(exchange.request.method, exchange.request.method_text().into())))
     }),

@@ -1,10 +1,10 @@
 //! Fetches for the response status line and the outcome of an exchange (HAProxy manual 7.3.7).
 
-use super::{Row, fetch, plain};
+use super::{FetchSpec, fetch, plain};
 use crate::sample::Needs::{Client, End, ResponseHistory};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("status", Type::Int, ResponseHistory, |_, _| {
         plain(|exchange| (exchange.response.status != 0).then(|| Sample::int(exchange.response.status)))
     }),

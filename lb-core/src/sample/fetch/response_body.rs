@@ -1,11 +1,11 @@
 //! Fetches for the buffered part of the response body, such as `res.body` (HAProxy manual 7.3.6).
 
-use super::{Row, fetch, plain};
+use super::{FetchSpec, fetch, plain};
 use crate::http::message::Framing;
 use crate::sample::Needs::Response;
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.body", Type::Bin, Response, |_, _| {
         plain(|exchange| Some(Sample::Bin(exchange.response_body.as_slice().into())))
     }),

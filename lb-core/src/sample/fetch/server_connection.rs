@@ -1,12 +1,12 @@
 //! Fetches for the server connection, such as `bc_rtt` (HAProxy manual 7.3.3).
 
-use super::{Args, Built, Row, fetch, plain, with};
+use super::{Args, Built, FetchSpec, fetch, plain, with};
 use crate::exchange::{Exchange, ServerConnection};
 use crate::net::Fault;
 use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("bc_rtt", Type::Int, Client, |args, _| time(args, |connection| connection.rtt)),
     fetch("bc_rttvar", Type::Int, Client, |args, _| time(args, |connection| connection.rtt_variance)),
     fetch("bc_reused", Type::Bool, Server, |_, _| {

@@ -5,30 +5,30 @@
 //! (`tune.ssl.capture-buffer-size`, `tune.ssl.keylog`).
 
 use super::tls::{client, server};
-use super::{Args, Built, Row, fetch, plain, with};
+use super::{Args, Built, FetchSpec, fetch, plain, with};
 use crate::exchange::Exchange;
 use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
-use crate::tls::{Facts, Hello, Told, hex};
+use crate::tls::{CapturedData, CapturedHello, SessionInfo, hex};
 
 /// Function that selects the client or server TLS session of an exchange.
-type Session = fn(&Exchange) -> Option<&Facts>;
+type Session = fn(&Exchange) -> Option<&SessionInfo>;
 
 /// Defines the fetches common to the client and server sides, under the given name prefix.
 macro_rules! session {
     ($prefix:literal, $needs:ident, $session:path) => {
         &[
             fetch(concat!($prefix, "_client_random"), Type::Bin, $needs, |_, _| {
-                bytes($session, |told| &told.client_random)
+                bytes($session, |captured_data| &captured_data.client_random)
             }),
             fetch(concat!($prefix, "_server_random"), Type::Bin, $needs, |_, _| {
-                bytes($session, |told| &told.server_random)
+                bytes($session, |captured_data| &captured_data.server_random)
             }),
             fetch(concat!($prefix, "_session_key"), Type::Bin, $needs, |_, _| {
-                bytes($session, |told| &told.master_key)
+                bytes($session, |captured_data| &captured_data.master_key)
             }),
             fetch(concat!($prefix, "_unique_id"), Type::Bin, $needs, |_, _| {
-                bytes($session, |told| &told.unique)
+                bytes($session, |captured_data| &captured_data.tls_unique)
             }),
             fetch(concat!($prefix, "_client_early_traffic_secret"), Type::Str, $needs, |_, _| {
                 secret($session, "CLIENT_EARLY_TRAFFIC_SECRET")
@@ -55,12 +55,14 @@ macro_rules! session {
     };
 }
 
-pub(super) const CLIENT: &[Row] = session!("ssl_fc", Client, client);
-pub(super) const SERVER: &[Row] = session!("ssl_bc", Server, server);
+pub(super) const CLIENT: &[FetchSpec] = session!("ssl_fc", Client, client);
+pub(super) const SERVER: &[FetchSpec] = session!("ssl_bc", Server, server);
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("ssl_fc_crtname", Type::Str, Client, |_, _| {
-        plain(|exchange| Some(Sample::str(client(exchange)?.told.as_ref()?.certificate.as_ref()?.as_bytes())))
+        plain(|exchange| {
+            Some(Sample::str(client(exchange)?.captured.as_ref()?.certificate.as_ref()?.as_bytes()))
+        })
     }),
     fetch("ssl_fc_protocol_hello_id", Type::Int, Client, |_, _| {
         plain(|exchange| Some(Sample::Int(hello(exchange)?.version.into())))
@@ -91,13 +93,13 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 /// Returns the ClientHello of the client's session, if it was captured.
-fn hello(exchange: &Exchange) -> Option<&Hello> {
-    client(exchange)?.told.as_ref()?.hello.as_ref()
+fn hello(exchange: &Exchange) -> Option<&CapturedHello> {
+    client(exchange)?.captured.as_ref()?.hello.as_ref()
 }
 
-fn bytes(session: Session, of: fn(&Told) -> &Vec<u8>) -> Built {
+fn bytes(session: Session, of: fn(&CapturedData) -> &Vec<u8>) -> Built {
     plain(move |exchange| {
-        let bytes = of(session(exchange)?.told.as_ref()?);
+        let bytes = of(session(exchange)?.captured.as_ref()?);
         (!bytes.is_empty()).then(|| Sample::Bin(bytes.as_slice().into()))
     })
 }
@@ -105,7 +107,7 @@ fn bytes(session: Session, of: fn(&Told) -> &Vec<u8>) -> Built {
 /// Compiles a fetch for the TLS secret with this key log label.
 fn secret(session: Session, name: &'static str) -> Built {
     plain(move |exchange| {
-        let secrets = &session(exchange)?.told.as_ref()?.secrets;
+        let secrets = &session(exchange)?.captured.as_ref()?.secrets;
         let (_, secret) = secrets.iter().find(|(known, _)| known == name)?;
         Some(Sample::str(secret.as_bytes()))
     })
@@ -113,7 +115,7 @@ fn secret(session: Session, name: &'static str) -> Built {
 
 /// Compiles a fetch for a list of 16-bit values in the ClientHello. An argument of 1 removes GREASE
 /// values.
-fn list(args: &Args<'_>, of: fn(&Hello) -> &Vec<u8>) -> Built {
+fn list(args: &Args<'_>, of: fn(&CapturedHello) -> &Vec<u8>) -> Built {
     with(args.int(0)? == Some(1), move |strict, exchange| {
         Some(Sample::Bin(without_grease(of(hello(exchange)?), *strict).into()))
     })
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_without_meaning_are_left_out() {
+    fn grease_values_are_removed() {
         let list = b"\x0a\x0a\x13\x01\xfa\xfa\x0a\x1a";
         assert_eq!(without_grease(list, true), b"\x13\x01\x0a\x1a");
         assert_eq!(without_grease(list, false), list);

@@ -1,13 +1,13 @@
 //! Fetches for the stream counts and protocol glitches of HTTP/2 connections, such as `fc_glitches`
 //! (HAProxy manual 7.3.3). An HTTP/1 connection counts as one stream.
 
-use super::{Built, Row, fetch, plain};
+use super::{Built, FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::http::h2::{Connection, Shared};
 use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("fc_glitches", Type::Int, Client, |_, _| of_client(None, Connection::glitches)),
     fetch("fc_nb_streams", Type::Int, Client, |_, _| of_client(Some(1), Connection::streams)),
     fetch("fc_settings_streams_limit", Type::Int, Client, |_, _| {

@@ -1,13 +1,13 @@
 //! Fetches for dates and timers (HAProxy manual 7.3.2, 8.4).
 
-use super::{Args, Built, Row, fetch, plain, with};
+use super::{Args, Built, FetchSpec, fetch, plain, with};
 use crate::exchange::Exchange;
 use crate::log::Timers;
 use crate::sample::Needs::{Client, End, Nothing, RequestHistory, ResponseHistory};
 use crate::sample::{Sample, Type};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("date", Type::Int, Nothing, |args, _| {
         let offset = args.int(0)?.unwrap_or(0);
         with((offset, unit(args, 1)?), |(offset, unit), _| {
@@ -17,9 +17,11 @@ pub(super) const ROWS: &[Row] = &[
     fetch("date_us", Type::Int, Nothing, |_, _| {
         plain(|_| Some(Sample::Int(micros(SystemTime::now()) % 1_000_000)))
     }),
-    fetch("accept_date", Type::Int, Client, |args, _| moment(args, |exchange| exchange.session.accepted_at)),
+    fetch("accept_date", Type::Int, Client, |args, _| {
+        timestamp(args, |exchange| exchange.session.accepted_at)
+    }),
     fetch("request_date", Type::Int, RequestHistory, |args, _| {
-        moment(args, |exchange| exchange.times.began_at + exchange.times.idle)
+        timestamp(args, |exchange| exchange.times.began_at + exchange.times.idle)
     }),
     // Always 0: the time spent on the PROXY header and TLS handshake is not measured.
     fetch("fc.timer.handshake", Type::Int, Client, |_, _| super::constant(Sample::Int(0))),
@@ -50,7 +52,7 @@ fn unit(args: &Args<'_>, index: usize) -> Result<i64, String> {
 }
 
 /// Compiles a fetch for the wall-clock time of an event in the exchange.
-fn moment(args: &Args<'_>, read: fn(&Exchange) -> SystemTime) -> Built {
+fn timestamp(args: &Args<'_>, read: fn(&Exchange) -> SystemTime) -> Built {
     with((unit(args, 0)?, read), |(unit, read), exchange| Some(Sample::Int(micros(read(exchange)) / unit)))
 }
 

@@ -1,13 +1,13 @@
 //! Fetches for the client (`ssl_fc*`) and server (`ssl_bc*`) TLS sessions (HAProxy manual 7.3.4).
 
-use super::{Built, Row, fetch, plain};
+use super::{Built, FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
-use crate::tls::{Facts, LibraryError};
+use crate::tls::{LibraryError, SessionInfo};
 
 /// Function that selects the client or server TLS session of an exchange.
-type Session = fn(&Exchange) -> Option<&Facts>;
+type Session = fn(&Exchange) -> Option<&SessionInfo>;
 
 /// Defines the fetches common to the client and server sides, under the given name prefix.
 macro_rules! session {
@@ -50,10 +50,10 @@ macro_rules! session {
     };
 }
 
-pub(super) const CLIENT: &[Row] = session!("ssl_fc", Client, client);
-pub(super) const SERVER: &[Row] = session!("ssl_bc", Server, server);
+pub(super) const CLIENT: &[FetchSpec] = session!("ssl_fc", Client, client);
+pub(super) const SERVER: &[FetchSpec] = session!("ssl_bc", Server, server);
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("ssl_fc_has_sni", Type::Bool, Client, |_, _| {
         plain(|exchange| {
             Some(Sample::Bool(client(exchange).is_some_and(|facts| facts.server_name.is_some())))
@@ -95,19 +95,19 @@ fn server_error(exchange: &Exchange) -> Option<Option<&LibraryError>> {
 }
 
 /// Returns the TLS session of the client connection.
-pub(super) fn client(exchange: &Exchange) -> Option<&Facts> {
+pub(super) fn client(exchange: &Exchange) -> Option<&SessionInfo> {
     exchange.session.tls.as_deref()
 }
 
 /// Returns the TLS session of the server connection.
-pub(super) fn server(exchange: &Exchange) -> Option<&Facts> {
+pub(super) fn server(exchange: &Exchange) -> Option<&SessionInfo> {
     exchange.server_connection.tls.as_deref()
 }
 
-fn text(session: Session, of: fn(&Facts) -> Option<&str>) -> Built {
+fn text(session: Session, of: fn(&SessionInfo) -> Option<&str>) -> Built {
     plain(move |exchange| of(session(exchange)?).map(|text| Sample::str(text.as_bytes())))
 }
 
-pub(super) fn number(session: Session, of: fn(&Facts) -> i64) -> Built {
+pub(super) fn number(session: Session, of: fn(&SessionInfo) -> i64) -> Built {
     plain(move |exchange| Some(Sample::Int(of(session(exchange)?))))
 }

@@ -1,7 +1,7 @@
 //! Fetches for the request target, such as `path`, `url`, `base` and `url_param` (HAProxy manual
 //! 7.3.6).
 
-use super::{Built, Fetch, Row, fetch, plain};
+use super::{Built, Fetch, FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::sample::Needs::Request;
 use crate::sample::converter::hash;
@@ -11,7 +11,7 @@ use haproxy_cfg_parser::raw;
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-pub(super) const ROWS: &[Row] = &[
+pub(super) const ROWS: &[FetchSpec] = &[
     fetch("path", Type::Str, Request, |_, _| plain(|exchange| path(exchange).map(Sample::str))),
     fetch("pathq", Type::Str, Request, |_, _| {
         plain(|exchange| some(exchange.request.path_and_query()).map(Sample::str))
@@ -87,7 +87,7 @@ fn url_address(exchange: &Exchange) -> Option<(IpAddr, i64)> {
     let target = exchange.request.target();
     let colon = memchr::memchr(b':', target)?;
     let (scheme, rest) = target.split_at(colon);
-    let usual = match scheme {
+    let default_port = match scheme {
         scheme if scheme.eq_ignore_ascii_case(b"http") => 80,
         scheme if scheme.eq_ignore_ascii_case(b"https") => 443,
         _ => return None,
@@ -96,7 +96,7 @@ fn url_address(exchange: &Exchange) -> Option<(IpAddr, i64)> {
     let authority = rest.get(..memchr::memchr2(b'/', b'?', rest).unwrap_or(rest.len()))?;
     let (host, port) = match memchr::memrchr(b':', authority) {
         Some(colon) => (authority.get(..colon)?, authority.get(colon + 1..).map_or(0, parse_int)),
-        None => (authority, usual),
+        None => (authority, default_port),
     };
     cast_address(host).filter(IpAddr::is_ipv4).map(|ip| (ip, port))
 }
@@ -148,14 +148,14 @@ impl Fetch for Param {
     }
 
     fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
-        let mut offered = false;
+        let mut any_value = false;
         for value in self.values(exchange) {
-            offered = true;
+            any_value = true;
             if test(self.sample(value)) {
                 return Some(true);
             }
         }
-        offered.then_some(false)
+        any_value.then_some(false)
     }
 }
 

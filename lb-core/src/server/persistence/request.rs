@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 static COOKIE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"cookie"));
 
 /// Maximum time in seconds that a cookie may be dated in the future before it counts as expired.
-const TOLERANCE: u64 = 86400;
+const MAX_CLOCK_SKEW: u64 = 86400;
 
 /// Finds the server named by a request's cookie, and removes the cookie or its prefix if the mode
 /// requires it.
@@ -42,9 +42,9 @@ pub fn from_request(
                 find(own, servers, &mut found, decided, even_down);
             }
             match cookie.mode {
-                Some(CookieMode::Insert) if cookie.indirect => Kept::Nothing,
-                Some(CookieMode::Prefix) if own.len() < value.len() => Kept::From(own.len() + 1),
-                _ => Kept::All,
+                Some(CookieMode::Insert) if cookie.indirect => Forward::Nothing,
+                Some(CookieMode::Prefix) if own.len() < value.len() => Forward::From(own.len() + 1),
+                _ => Forward::All,
             }
         });
         emptied |= edited.as_ref().is_some_and(Vec::is_empty);
@@ -73,7 +73,7 @@ fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'
     });
     found.first = parts.next().map_or(0, date::read);
     let passed = |since: u64, limit: Option<u64>| {
-        since > 0 && limit.is_some_and(|limit| now > since + limit || since > now + TOLERANCE)
+        since > 0 && limit.is_some_and(|limit| now > since + limit || since > now + MAX_CLOCK_SKEW)
     };
     let flag = if passed(found.first, cookie.maxlife) {
         b'O'
@@ -106,7 +106,7 @@ fn find(own: &[u8], servers: &[Arc<Server>], found: &mut Found, decided: bool, e
 }
 
 /// The part of a cookie that is forwarded to the server.
-enum Kept {
+enum Forward {
     All,
     /// The value from this offset on.
     From(usize),
@@ -115,7 +115,7 @@ enum Kept {
 
 /// Edits each cookie called `name` in a `Cookie` header as `decide` directs. Returns the new header
 /// if it changed; it is empty if only attributes (`$Path`) remain.
-fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Kept) -> Option<Vec<u8>> {
+fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Forward) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let (mut changed, mut gap, mut anything) = (false, false, false);
     let mut rest = header;
@@ -129,9 +129,9 @@ fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Kept) -> Op
         };
         let kept = match value {
             Some(value) if before == name => match decide(value) {
-                Kept::Nothing => None,
-                Kept::All => Some(value),
-                Kept::From(start) => {
+                Forward::Nothing => None,
+                Forward::All => Some(value),
+                Forward::From(start) => {
                     changed = true;
                     Some(value.get(start..).unwrap_or_default())
                 }

@@ -25,7 +25,7 @@ pub fn on_response(
     response: &mut Response,
     now: u64,
 ) -> u8 {
-    let passed = treat_servers_own(cookie, server, direct, response);
+    let passed = process_server_cookie(cookie, server, direct, response);
     if cookie.mode.is_none() && !cookie.indirect {
         return b'-';
     }
@@ -53,7 +53,7 @@ fn needs_refresh(cookie: &Cookie, found: &Found, now: u64) -> bool {
 
 /// Deletes, rewrites, prefixes or passes the persistence cookie set by the server, depending on the
 /// mode.
-fn treat_servers_own(cookie: &Cookie, server: &Server, direct: bool, response: &mut Response) -> u8 {
+fn process_server_cookie(cookie: &Cookie, server: &Server, direct: bool, response: &mut Response) -> u8 {
     let name = cookie.name.as_bytes();
     let mut flag = b'N';
     if response.headers.first_of(HeaderId::SetCookie).is_none() {

@@ -117,7 +117,7 @@ fn cookies_are_handled_as_haproxy_does() {
 }
 
 #[test]
-fn a_server_without_a_cookie_takes_the_clients_away() {
+fn server_without_a_cookie_expires_the_client_cookie() {
     let servers = testing::servers(&[1], |_| {});
     let mut response = Response::default();
     let flag = on_response(
@@ -135,7 +135,7 @@ fn a_server_without_a_cookie_takes_the_clients_away() {
 }
 
 #[test]
-fn dates_survive() {
+fn dates_round_trip() {
     let mut text = Vec::new();
     date::write(1_795_459_069, &mut text);
     assert_eq!((&*text, date::read(&text)), (&b"awSIA"[..], 1_795_459_072));

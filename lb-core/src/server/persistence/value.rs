@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_haproxys() {
+    fn dynamic_value_matches_haproxy() {
         let address = SocketAddr::new([127, 0, 0, 1].into(), 27902);
         assert_eq!(dynamic("secret", address), "eb239131686132db");
     }

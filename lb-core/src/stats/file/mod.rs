@@ -12,7 +12,7 @@ use crate::plan::{Plan, guid};
 use crate::proxy::{ProxyCounters, ProxyStats, Rate};
 use crate::server::Server;
 use crate::thread::{Counter, PerThread};
-use read::{Fault, Side};
+use read::{FileSection, ParseError};
 use std::collections::HashMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -114,10 +114,10 @@ static COLUMNS: &[Column] = &[
 ];
 
 impl Column {
-    fn of(&self, side: Side) -> Option<Source> {
+    fn of(&self, side: FileSection) -> Option<Source> {
         match side {
-            Side::Front => self.front,
-            Side::Back => self.back,
+            FileSection::Front => self.front,
+            FileSection::Back => self.back,
         }
     }
 }
@@ -182,7 +182,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    fn print(&self, guid: &str, side: Side, out: &mut String) {
+    fn print(&self, guid: &str, side: FileSection, out: &mut String) {
         out.push_str(guid);
         out.push(',');
         for source in COLUMNS.iter().filter_map(|column| column.of(side)) {
@@ -202,37 +202,37 @@ pub(crate) fn dump(plan: &Plan) -> String {
         let side = plan.config.proxies.iter().filter(|proxy| is_side(&proxy.kind));
         side.filter_map(|proxy| Some((proxy.name.as_str(), guid::of_proxy(proxy)?))).collect()
     };
-    header("#fe", Side::Front, &mut out);
+    header("#fe", FileSection::Front, &mut out);
     let fronts = guids(|kind| kind.is_frontend());
     for frontend in &plan.frontends {
         if let Some(guid) = fronts.get(frontend.name.as_str()) {
-            Subject::Proxy(&frontend.stats).print(guid, Side::Front, &mut out);
+            Subject::Proxy(&frontend.stats).print(guid, FileSection::Front, &mut out);
         }
         for listener in frontend.listeners.iter().filter_map(Weak::upgrade) {
             if let (Some(guid), Some(stats)) = (&listener.guid, &listener.stats) {
-                Subject::Proxy(stats).print(guid, Side::Front, &mut out);
+                Subject::Proxy(stats).print(guid, FileSection::Front, &mut out);
             }
         }
     }
     out.push('\n');
-    header("#be", Side::Back, &mut out);
+    header("#be", FileSection::Back, &mut out);
     let backs = guids(|kind| kind.is_backend());
     for backend in plan.backends.load().iter() {
         for server in backend.servers.load().iter() {
             if let Some(guid) = guid::of_server(&server.config) {
-                Subject::Server(server).print(guid, Side::Back, &mut out);
+                Subject::Server(server).print(guid, FileSection::Back, &mut out);
             }
         }
         // A backend added at runtime keeps its own section, which holds its GUID.
         let added = backend.section.as_deref().and_then(guid::of_proxy);
         if let Some(guid) = added.or_else(|| backs.get(backend.name.as_str()).copied()) {
-            Subject::Proxy(&backend.stats).print(guid, Side::Back, &mut out);
+            Subject::Proxy(&backend.stats).print(guid, FileSection::Back, &mut out);
         }
     }
     out
 }
 
-fn header(name: &str, side: Side, out: &mut String) {
+fn header(name: &str, side: FileSection, out: &mut String) {
     let _ = write!(out, "{name} guid,");
     for column in COLUMNS.iter().filter(|column| column.of(side).is_some()) {
         let _ = write!(out, "{},", column.name);
@@ -242,7 +242,7 @@ fn header(name: &str, side: Side, out: &mut String) {
 
 /// The counters that belong to one GUID.
 #[derive(Default)]
-struct Named {
+struct GuidTarget {
     is_proxy: bool,
     is_listener: bool,
     /// The counters of a frontend, or of a listener with `option socket-stats`.
@@ -253,8 +253,8 @@ struct Named {
 
 /// Indexes all objects by GUID. Counters carried over from the previous plan are left out, so that
 /// they are not overwritten.
-fn named(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, Named> {
-    let mut named: HashMap<String, Named> = HashMap::new();
+fn targets_by_guid(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, GuidTarget> {
+    let mut named: HashMap<String, GuidTarget> = HashMap::new();
     let runs: HashMap<&str, ()> = previous
         .into_iter()
         .flat_map(|plan| &plan.frontends)
@@ -283,11 +283,11 @@ fn named(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, Named> {
         if let Some(guid) = &listener.guid {
             let entry = named.entry(guid.clone()).or_default();
             entry.is_listener = true;
-            let goes_on = |stats: &Arc<ProxyStats>| {
+            let is_carried_over = |stats: &Arc<ProxyStats>| {
                 let known = previous.into_iter().flat_map(|plan| &plan.binds);
                 { known }.any(|spec| spec.listener.stats.as_ref().is_some_and(|one| Arc::ptr_eq(one, stats)))
             };
-            entry.front = listener.stats.clone().filter(|stats| !goes_on(stats));
+            entry.front = listener.stats.clone().filter(|stats| !is_carried_over(stats));
         }
     }
     named
@@ -297,16 +297,16 @@ fn named(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, Named> {
 /// invalid lines.
 pub(crate) fn preload(plan: &Plan, previous: Option<&Plan>, path: &str, text: &str) -> Vec<String> {
     let (rows, mut faults) = read::read(text);
-    let named = named(plan, previous);
+    let named = targets_by_guid(plan, previous);
     for row in &rows {
         let Some(named) = named.get(row.guid) else { continue };
         let subject = match row.side {
-            Side::Front => named.front.as_deref().map(Subject::Proxy),
-            Side::Back => {
+            FileSection::Front => named.front.as_deref().map(Subject::Proxy),
+            FileSection::Back => {
                 named.back.as_deref().map(Subject::Proxy).or(named.server.as_deref().map(Subject::Server))
             }
         };
-        let fits = named.is_proxy || named.is_listener == (row.side == Side::Front);
+        let fits = named.is_proxy || named.is_listener == (row.side == FileSection::Front);
         match subject {
             Some(subject) => {
                 for (name, value) in &row.values {
@@ -316,18 +316,20 @@ pub(crate) fn preload(plan: &Plan, previous: Option<&Plan>, path: &str, text: &s
                     }
                 }
             }
-            None if !fits => faults.push(Fault::Line(row.number)),
+            None if !fits => faults.push(ParseError::Line(row.number)),
             None => {}
         }
     }
     faults.sort_by_key(|fault| match fault {
-        Fault::Form => 0,
-        Fault::Header(number) | Fault::Line(number) => *number,
+        ParseError::Form => 0,
+        ParseError::Header(number) | ParseError::Line(number) => *number,
     });
     let text = |fault| match fault {
-        Fault::Form => format!("config: Invalid stats-file format in file '{path}'."),
-        Fault::Header(line) => format!("config: Ignored stats-file header line '{line}' in file '{path}'."),
-        Fault::Line(line) => format!("config: Ignored stats-file line {line} in file '{path}'."),
+        ParseError::Form => format!("config: Invalid stats-file format in file '{path}'."),
+        ParseError::Header(line) => {
+            format!("config: Ignored stats-file header line '{line}' in file '{path}'.")
+        }
+        ParseError::Line(line) => format!("config: Ignored stats-file line {line} in file '{path}'."),
     };
     faults.into_iter().map(text).collect()
 }

@@ -4,7 +4,7 @@ use crate::plan::guid;
 
 /// One of the two sections of a stats file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum FileSection {
     /// The `#fe` section, for frontends and listeners.
     Front,
     /// The `#be` section, for backends and servers.
@@ -13,10 +13,10 @@ pub(super) enum Side {
 
 /// A parsed data line of the stats file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Row<'a> {
+pub(super) struct Record<'a> {
     /// The one-based line number.
     pub(super) number: usize,
-    pub(super) side: Side,
+    pub(super) side: FileSection,
     pub(super) guid: &'a str,
     /// Pairs of column name and value.
     pub(super) values: Vec<(&'a str, u64)>,
@@ -24,7 +24,7 @@ pub(super) struct Row<'a> {
 
 /// An error in a stats file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fault {
+pub(super) enum ParseError {
     /// The input is not a stats file and is ignored entirely.
     Form,
     /// An invalid section header, with its line number.
@@ -34,9 +34,9 @@ pub(super) enum Fault {
 }
 
 /// Parses a stats file into records and errors.
-pub(super) fn read(text: &str) -> (Vec<Row<'_>>, Vec<Fault>) {
+pub(super) fn read(text: &str) -> (Vec<Record<'_>>, Vec<ParseError>) {
     let (mut rows, mut faults) = (Vec::new(), Vec::new());
-    let mut part: Option<(Side, Vec<&str>)> = None;
+    let mut part: Option<(FileSection, Vec<&str>)> = None;
     let mut known = false;
     for (number, line) in text.lines().enumerate().map(|(at, line)| (at + 1, line.trim())) {
         if line.is_empty() || line.starts_with("//") {
@@ -46,19 +46,19 @@ pub(super) fn read(text: &str) -> (Vec<Row<'_>>, Vec<Fault>) {
             part = match header(line) {
                 Ok(part) => part,
                 Err(()) if known => {
-                    faults.push(Fault::Header(number));
+                    faults.push(ParseError::Header(number));
                     None
                 }
-                Err(()) => return (rows, vec![Fault::Form]),
+                Err(()) => return (rows, vec![ParseError::Form]),
             };
             known = true;
         } else if let Some((side, columns)) = &part {
             match row(number, *side, columns, line) {
                 Some(row) => rows.push(row),
-                None => faults.push(Fault::Line(number)),
+                None => faults.push(ParseError::Line(number)),
             }
         } else if !known {
-            return (rows, vec![Fault::Form]);
+            return (rows, vec![ParseError::Form]);
         }
     }
     (rows, faults)
@@ -66,21 +66,21 @@ pub(super) fn read(text: &str) -> (Vec<Row<'_>>, Vec<Fault>) {
 
 /// Parses a header such as `#fe guid,<column>,<column>,`. Returns `None` for an unknown section.
 #[allow(clippy::type_complexity)]
-fn header(line: &str) -> Result<Option<(Side, Vec<&str>)>, ()> {
+fn header(line: &str) -> Result<Option<(FileSection, Vec<&str>)>, ()> {
     let (name, columns) = line.split_once(' ').filter(|(name, _)| name.len() > 1).ok_or(())?;
     let mut columns = columns.strip_suffix(',').ok_or(())?.split(',');
     let first = columns.next();
     let side = match name {
-        "#fe" => Side::Front,
-        "#be" => Side::Back,
+        "#fe" => FileSection::Front,
+        "#be" => FileSection::Back,
         _ => return Ok(None),
     };
     if first == Some("guid") { Ok(Some((side, columns.collect()))) } else { Err(()) }
 }
 
-fn row<'a>(number: usize, side: Side, columns: &[&'a str], line: &'a str) -> Option<Row<'a>> {
+fn row<'a>(number: usize, side: FileSection, columns: &[&'a str], line: &'a str) -> Option<Record<'a>> {
     let (guid, values) = line.split_once(',').unwrap_or((line, ""));
-    if guid.is_empty() || guid::fault(guid).is_some() {
+    if guid.is_empty() || guid::validation_error(guid).is_some() {
         return None;
     }
     // Skip values that are not numbers.
@@ -89,7 +89,7 @@ fn row<'a>(number: usize, side: Side, columns: &[&'a str], line: &'a str) -> Opt
         Some(text).filter(digits).and_then(|text| text.parse().ok()).map(|number| (*column, number))
     };
     let values = columns.iter().zip(values.split(',')).filter_map(value).collect();
-    Some(Row { number, side, guid, values })
+    Some(Record { number, side, guid, values })
 }
 
 #[cfg(test)]
@@ -97,24 +97,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_go_by_the_columns_of_their_part() {
+    fn values_follow_the_columns_of_their_section() {
         let text = "// made by hand\n\n#fe guid,stot,new,bin,\na,1,2,3,\n#xx guid,stot,\nb,9,\n#be guid,bin,\nb,x,\nc,18446744073709551615,7,\nd\n";
-        let row = |number, side, guid, values| Row { number, side, guid, values };
+        let row = |number, side, guid, values| Record { number, side, guid, values };
         let rows = vec![
-            row(4, Side::Front, "a", vec![("stot", 1), ("new", 2), ("bin", 3)]),
-            row(8, Side::Back, "b", vec![]),
-            row(9, Side::Back, "c", vec![("bin", u64::MAX)]),
-            row(10, Side::Back, "d", vec![]),
+            row(4, FileSection::Front, "a", vec![("stot", 1), ("new", 2), ("bin", 3)]),
+            row(8, FileSection::Back, "b", vec![]),
+            row(9, FileSection::Back, "c", vec![("bin", u64::MAX)]),
+            row(10, FileSection::Back, "d", vec![]),
         ];
         assert_eq!(read(text), (rows, vec![]));
     }
 
     #[test]
-    fn what_is_wrong_is_left_out_and_no_such_file_is_not_read() {
+    fn invalid_lines_are_skipped_and_invalid_files_rejected() {
         for text in ["a,1,\n", "#fe\n", "#fe guid,stot\n", "#fe stot,\n", "# guid,\n", "\u{7f}ELF"] {
-            assert_eq!(read(text), (vec![], vec![Fault::Form]), "{text}");
+            assert_eq!(read(text), (vec![], vec![ParseError::Form]), "{text}");
         }
         let (rows, faults) = read("#fe guid,stot,\n/,1,\na,1,\n#be x,\nb,1,\n");
-        assert_eq!((rows.len(), faults), (1, vec![Fault::Line(2), Fault::Header(4)]));
+        assert_eq!((rows.len(), faults), (1, vec![ParseError::Line(2), ParseError::Header(4)]));
     }
 }

@@ -15,7 +15,7 @@ fn server(plan: &Plan) -> Arc<Server> {
 }
 
 #[test]
-fn what_is_dumped_is_preloaded() {
+fn dumped_counters_are_preloaded() {
     let old = plan(TEXT, None);
     let counters = old.frontends[0].stats.counters.mine();
     counters.sess_tot.add(3);
@@ -58,7 +58,7 @@ fn what_is_dumped_is_preloaded() {
 }
 
 #[test]
-fn a_reload_goes_on_with_what_it_has() {
+fn reload_keeps_existing_counters() {
     let old = plan(TEXT, None);
     server(&old).counters.mine().sess_tot.add(4);
     let new = plan(&format!("{TEXT}backend new\n guid gn\n"), Some(&old));
@@ -70,7 +70,7 @@ fn a_reload_goes_on_with_what_it_has() {
 }
 
 #[test]
-fn rows_of_the_other_part_are_told() {
+fn rows_in_the_wrong_section_are_reported() {
     let plan = plan(TEXT, None);
     let file = "#fe guid,stot,\ngs,1,\ngb,1,\ngl-0,1,\nunknown,1,\n#be guid,stot,\ngl-0,1,\n#be\n";
     assert_eq!(
@@ -86,7 +86,7 @@ fn rows_of_the_other_part_are_told() {
 
 /// The expected values match HAProxy 3.2.26 with the same configuration.
 #[test]
-fn listeners_that_count_go_by_their_prefix() {
+fn listener_counters_are_keyed_by_guid_prefix() {
     let text = "frontend f\n bind 127.0.0.1:80 guid-prefix p\nfrontend g\n option socket-stats\n \
                 bind 127.0.0.1:81,127.0.0.1:82 guid-prefix q name a maxconn 7\n bind 127.0.0.1:83\n";
     let new = plan(text, None);
@@ -96,7 +96,7 @@ fn listeners_that_count_go_by_their_prefix() {
         .iter()
         .map(|name| super::super::column::named(name).unwrap())
         .collect();
-    let rows = super::super::row::rows(&new, super::super::row::Only { kinds: 8, ..Default::default() });
+    let rows = super::super::row::rows(&new, super::super::row::RowFilter { kinds: 8, ..Default::default() });
     let shown: Vec<String> = rows
         .iter()
         .map(|row| {

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 /// The display format of a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum CellFormat {
     /// A number with thousands separators.
     Number,
     /// A limit, shown as a dash if there is none.
@@ -30,7 +30,7 @@ pub(super) struct Group {
 /// A column of the HTML table.
 pub(super) struct Cell {
     pub(super) title: &'static str,
-    pub(super) kind: Kind,
+    pub(super) kind: CellFormat,
     pub(super) column: &'static Column,
     pub(super) details: Vec<Detail>,
 }
@@ -42,13 +42,13 @@ pub(super) struct Detail {
     pub(super) columns: Vec<&'static Column>,
 }
 
-type Line = (&'static str, &'static [&'static str]);
-type Draft = (&'static str, &'static str, Kind, &'static [Line]);
+type DetailSpec = (&'static str, &'static [&'static str]);
+type CellSpec = (&'static str, &'static str, CellFormat, &'static [DetailSpec]);
 
-use Kind::{Age, Duration, Limit, Mark, Number, Text};
+use CellFormat::{Age, Duration, Limit, Mark, Number, Text};
 
 #[rustfmt::skip]
-const DRAFTS: &[(&str, &[Draft])] = &[
+const GROUP_SPECS: &[(&str, &[CellSpec])] = &[
     ("Queue", &[
         ("Cur", "qcur", Number, &[]),
         ("Max", "qmax", Number, &[]),
@@ -97,19 +97,19 @@ const DRAFTS: &[(&str, &[Draft])] = &[
     ]),
 ];
 
-const RATES: &[Line] = &[
+const RATES: &[DetailSpec] = &[
     ("Connections a second", &["conn_rate"]),
     ("Sessions a second", &["rate"]),
     ("Requests a second", &["req_rate"]),
 ];
 
-const MAX_RATES: &[Line] = &[
+const MAX_RATES: &[DetailSpec] = &[
     ("Connections in a second", &["conn_rate_max"]),
     ("Sessions in a second", &["rate_max"]),
     ("Requests in a second", &["req_rate_max"]),
 ];
 
-const CONNECTIONS: &[Line] = &[
+const CONNECTIONS: &[DetailSpec] = &[
     ("Connections in use", &["used_conn_cur"]),
     ("Connections idle", &["srv_icur"]),
     ("of these safe to reuse", &["safe_conn_cur"]),
@@ -118,7 +118,7 @@ const CONNECTIONS: &[Line] = &[
     ("Limit of idle connections", &["src_ilim"]),
 ];
 
-const TOTALS: &[Line] = &[
+const TOTALS: &[DetailSpec] = &[
     ("Connections", &["conn_tot"]),
     ("Sessions", &["stot"]),
     ("New connections", &["connect"]),
@@ -142,13 +142,13 @@ const TOTALS: &[Line] = &[
     ("Total time, mean / longest ms", &["ttime", "ttime_max"]),
 ];
 
-const COMPRESSION: &[Line] = &[
+const COMPRESSION: &[DetailSpec] = &[
     ("Given to compression", &["comp_in"]),
     ("Made of it", &["comp_out"]),
     ("Not compressed", &["comp_byp"]),
 ];
 
-const CHECK: &[Line] = &[
+const CHECK: &[DetailSpec] = &[
     ("Health check", &["check_desc"]),
     ("It said", &["last_chk"]),
     ("Status code", &["check_code"]),
@@ -158,7 +158,7 @@ const CHECK: &[Line] = &[
 ];
 
 /// Tooltip lines for a row's name (`stats show-legends`).
-const LEGENDS: &[Line] = &[
+const LEGENDS: &[DetailSpec] = &[
     ("Mode", &["mode"]),
     ("Id", &["iid", "sid"]),
     ("Address", &["addr"]),
@@ -167,24 +167,24 @@ const LEGENDS: &[Line] = &[
     ("Follows", &["tracked"]),
 ];
 
-fn details(lines: &[Line]) -> Vec<Detail> {
+fn details(lines: &[DetailSpec]) -> Vec<Detail> {
     let columns = |names: &&[&str]| names.iter().filter_map(|name| named(name)).collect();
     lines.iter().map(|(text, names)| Detail { text, columns: columns(names) }).collect()
 }
 
 /// All column groups in HAProxy's order.
 pub(super) static GROUPS: LazyLock<Vec<Group>> = LazyLock::new(|| {
-    let cell = |(title, name, kind, lines): &Draft| {
+    let cell = |(title, name, kind, lines): &CellSpec| {
         named(name).map(|column| Cell { title, kind: *kind, column, details: details(lines) })
     };
-    DRAFTS
+    GROUP_SPECS
         .iter()
         .map(|(title, cells)| Group { title, cells: cells.iter().filter_map(cell).collect() })
         .collect()
 });
 
 /// The tooltip of a row's name.
-pub(super) static OF_NAME: LazyLock<Vec<Detail>> = LazyLock::new(|| details(LEGENDS));
+pub(super) static NAME_DETAILS: LazyLock<Vec<Detail>> = LazyLock::new(|| details(LEGENDS));
 
 /// Returns the `lastchg` column, the time since the last state change.
 pub(super) fn since() -> Option<&'static Column> {
@@ -209,8 +209,8 @@ pub(super) fn of_last_check() -> [Option<&'static Column>; 2] {
 #[cfg(test)]
 pub(super) fn names() -> Vec<&'static str> {
     let of_lines =
-        |lines: &[Line]| lines.iter().flat_map(|(_, names)| names.iter().copied()).collect::<Vec<_>>();
-    let cells = DRAFTS.iter().flat_map(|(_, cells)| cells.iter());
+        |lines: &[DetailSpec]| lines.iter().flat_map(|(_, names)| names.iter().copied()).collect::<Vec<_>>();
+    let cells = GROUP_SPECS.iter().flat_map(|(_, cells)| cells.iter());
     let mut names: Vec<_> = cells.clone().map(|(_, name, ..)| *name).collect();
     names.extend(cells.flat_map(|(.., lines)| of_lines(lines)));
     names.extend(of_lines(LEGENDS));

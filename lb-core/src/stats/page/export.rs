@@ -1,14 +1,14 @@
 //! Machine-readable exports of the statistics page: CSV, typed and JSON.
 
-use super::view::{Form, View};
-use super::{Page, Present};
+use super::view::{OutputFormat, View};
+use super::{Page, RenderContext};
 use crate::service::Pieces;
 use crate::stats::{Style, stream_stat};
 use std::sync::Arc;
 
 /// Returns the rows that `page` shows in the machine-readable form that `view` selects.
-pub(super) fn export(page: &Arc<Page>, view: View, present: &Present) -> Box<dyn Pieces> {
-    let (typed, json) = (view.form == Form::Typed, view.form == Form::Json);
+pub(super) fn export(page: &Arc<Page>, view: View, present: &RenderContext) -> Box<dyn Pieces> {
+    let (typed, json) = (view.form == OutputFormat::Typed, view.form == OutputFormat::Json);
     let style = Style { typed, json, private: page.legends, ..Style::default() };
     let page = Arc::clone(page);
     stream_stat(Arc::clone(&present.plan), style, move |row| page.shows(&view, row))

@@ -14,24 +14,24 @@ use std::sync::Arc;
 pub(super) enum Outcome {
     Done,
     Nothing,
-    Wrong,
+    Invalid,
     TooLong,
-    Part,
+    Partial,
     Denied,
 }
 
 impl Outcome {
     pub(super) const ALL: [Self; 6] =
-        [Self::Done, Self::Nothing, Self::Wrong, Self::TooLong, Self::Part, Self::Denied];
+        [Self::Done, Self::Nothing, Self::Invalid, Self::TooLong, Self::Partial, Self::Denied];
 
     /// Returns the status code used in the redirect URL, as in `;st=DONE`.
     pub(super) fn code(self) -> &'static str {
         match self {
             Self::Done => "DONE",
             Self::Nothing => "NONE",
-            Self::Wrong => "ERRP",
+            Self::Invalid => "ERRP",
             Self::TooLong => "EXCD",
-            Self::Part => "PART",
+            Self::Partial => "PART",
             Self::Denied => "DENY",
         }
     }
@@ -41,11 +41,11 @@ impl Outcome {
         match self {
             Self::Done => "Done: the servers were changed.",
             Self::Nothing => "Nothing was changed.",
-            Self::Wrong => {
+            Self::Invalid => {
                 "Nothing was changed: the action, the backend or the servers are not known, or the change was refused."
             }
             Self::TooLong => "Nothing was changed: the request is too long. Choose fewer servers at a time.",
-            Self::Part => "Some servers were changed; others are not known.",
+            Self::Partial => "Some servers were changed; others are not known.",
             Self::Denied => "Denied: servers cannot be changed here.",
         }
     }
@@ -56,29 +56,37 @@ pub(super) struct Action {
     pub(super) value: &'static str,
     pub(super) text: &'static str,
     /// Returns true if the action applies to a server. Other servers are left unchanged.
-    concerns: fn(&Server) -> bool,
-    act: Act,
+    applies_to: fn(&Server) -> bool,
+    act: Effect,
 }
 
 #[derive(Clone, Copy)]
-enum Act {
+enum Effect {
     Change(fn(String, String) -> Change),
     /// Terminates the server's sessions.
-    End,
+    KillSessions,
 }
 
 const fn action(value: &'static str, text: &'static str, change: fn(String, String) -> Change) -> Action {
-    Action { value, text, concerns: |_| true, act: Act::Change(change) }
+    Action { value, text, applies_to: |_| true, act: Effect::Change(change) }
 }
 
 /// Defines an action that only applies to servers with health checks.
-const fn of_checks(value: &'static str, text: &'static str, change: fn(String, String) -> Change) -> Action {
-    Action { value, text, concerns: |server| server.check.is_some(), act: Act::Change(change) }
+const fn check_action(
+    value: &'static str,
+    text: &'static str,
+    change: fn(String, String) -> Change,
+) -> Action {
+    Action { value, text, applies_to: |server| server.check.is_some(), act: Effect::Change(change) }
 }
 
 /// Defines an action that only applies to servers with an agent check.
-const fn of_agents(value: &'static str, text: &'static str, change: fn(String, String) -> Change) -> Action {
-    Action { value, text, concerns: |server| server.agent.is_some(), act: Act::Change(change) }
+const fn agent_action(
+    value: &'static str,
+    text: &'static str,
+    change: fn(String, String) -> Change,
+) -> Action {
+    Action { value, text, applies_to: |server| server.agent.is_some(), act: Effect::Change(change) }
 }
 
 fn state(backend: String, server: String, state: ServerState) -> Change {
@@ -102,24 +110,24 @@ pub(super) static ACTIONS: &[Action] = &[
     action("ready", "Set state to READY", |b, s| state(b, s, ServerState::Ready)),
     action("drain", "Set state to DRAIN", |b, s| state(b, s, ServerState::Drain)),
     action("maint", "Set state to MAINT", |b, s| state(b, s, ServerState::Maint)),
-    of_checks("dhlth", "Health: disable checks", |b, s| checks(b, s, false, false)),
-    of_checks("ehlth", "Health: enable checks", |b, s| checks(b, s, false, true)),
+    check_action("dhlth", "Health: disable checks", |b, s| checks(b, s, false, false)),
+    check_action("ehlth", "Health: enable checks", |b, s| checks(b, s, false, true)),
     action("hrunn", "Health: force UP", |b, s| health(b, s, Operational::Running)),
     action("hnolb", "Health: force NOLB", |b, s| health(b, s, Operational::Stopping)),
     action("hdown", "Health: force DOWN", |b, s| health(b, s, Operational::Stopped)),
-    of_agents("dagent", "Agent: disable checks", |b, s| checks(b, s, true, false)),
-    of_agents("eagent", "Agent: enable checks", |b, s| checks(b, s, true, true)),
-    of_agents("arunn", "Agent: force UP", |b, s| agent(b, s, true)),
-    of_agents("adown", "Agent: force DOWN", |b, s| agent(b, s, false)),
-    Action { value: "shutdown", text: "Kill Sessions", concerns: |_| true, act: Act::End },
+    agent_action("dagent", "Agent: disable checks", |b, s| checks(b, s, true, false)),
+    agent_action("eagent", "Agent: enable checks", |b, s| checks(b, s, true, true)),
+    agent_action("arunn", "Agent: force UP", |b, s| agent(b, s, true)),
+    agent_action("adown", "Agent: force DOWN", |b, s| agent(b, s, false)),
+    Action { value: "shutdown", text: "Kill Sessions", applies_to: |_| true, act: Effect::KillSessions },
 ];
 
 /// HAProxy's legacy action names and their current equivalents.
-const FORMER: &[(&str, &str)] = &[("stop", "maint"), ("start", "ready")];
+const LEGACY_ACTIONS: &[(&str, &str)] = &[("stop", "maint"), ("start", "ready")];
 
 /// A parsed form submission.
 #[derive(Debug)]
-pub(super) struct Order {
+pub(super) struct Submission {
     /// The result to report if all changes succeed.
     pub(super) outcome: Outcome,
     pub(super) changes: Vec<Change>,
@@ -127,14 +135,14 @@ pub(super) struct Order {
     pub(super) end: Vec<Arc<Server>>,
 }
 
-impl Order {
+impl Submission {
     fn none(outcome: Outcome) -> Self {
         Self { outcome, changes: Vec::new(), end: Vec::new() }
     }
 }
 
 /// Parses a submitted form. `in_scope` returns true for the backends that the page may modify.
-pub(super) fn read(body: &[u8], plan: &Plan, in_scope: impl Fn(&str) -> bool) -> Order {
+pub(super) fn read(body: &[u8], plan: &Plan, in_scope: impl Fn(&str) -> bool) -> Submission {
     let (mut backend, mut action, mut servers) = (String::new(), None, Vec::new());
     for field in body.split(|byte| *byte == b'&') {
         let mut halves = field.splitn(2, |byte| *byte == b'=').map(decode_field);
@@ -146,29 +154,31 @@ pub(super) fn read(body: &[u8], plan: &Plan, in_scope: impl Fn(&str) -> bool) ->
             _ => {}
         }
     }
-    let Some(action) = action.filter(|_| !servers.is_empty()) else { return Order::none(Outcome::Nothing) };
-    let action = FORMER.iter().find(|(old, _)| *old == action).map_or(&*action, |(_, new)| new);
+    let Some(action) = action.filter(|_| !servers.is_empty()) else {
+        return Submission::none(Outcome::Nothing);
+    };
+    let action = LEGACY_ACTIONS.iter().find(|(old, _)| *old == action).map_or(&*action, |(_, new)| new);
     let action = ACTIONS.iter().find(|known| known.value == action);
     let backend = find(plan, &backend).filter(|backend| in_scope(&backend.name));
-    let Some(backend) = backend else { return Order::none(Outcome::Denied) };
-    let Some(action) = action else { return Order::none(Outcome::Wrong) };
+    let Some(backend) = backend else { return Submission::none(Outcome::Denied) };
+    let Some(action) = action else { return Submission::none(Outcome::Invalid) };
     let mut known: Vec<_> = servers.iter().filter_map(|name| backend.servers.find(name)).collect();
     if known.is_empty() {
-        return Order::none(Outcome::Wrong);
+        return Submission::none(Outcome::Invalid);
     }
-    known.retain(|server| (action.concerns)(server));
+    known.retain(|server| (action.applies_to)(server));
     let outcome = match known.len() {
         0 => Outcome::Nothing,
-        count if count < servers.len() => Outcome::Part,
+        count if count < servers.len() => Outcome::Partial,
         _ => Outcome::Done,
     };
     match action.act {
-        Act::Change(change) => {
+        Effect::Change(change) => {
             let changes =
                 known.iter().map(|server| change(backend.name.clone(), server.name.clone())).collect();
-            Order { outcome, changes, end: Vec::new() }
+            Submission { outcome, changes, end: Vec::new() }
         }
-        Act::End => Order { outcome, changes: Vec::new(), end: known },
+        Effect::KillSessions => Submission { outcome, changes: Vec::new(), end: known },
     }
 }
 
@@ -183,7 +193,7 @@ fn find(plan: &Plan, name: &str) -> Option<Arc<Backend>> {
 
 /// Returns true if browser headers show that the form was submitted from another site (CSRF).
 /// Clients that send none of these headers are allowed.
-pub(super) fn is_foreign(request: &Request) -> bool {
+pub(super) fn is_cross_site(request: &Request) -> bool {
     let [site, origin, referer] = [&b"sec-fetch-site"[..], b"origin", b"referer"].map(HeaderKey::new);
     if let Some(site) = request.headers.values(&site).next() {
         return !matches!(site, b"same-origin" | b"none");

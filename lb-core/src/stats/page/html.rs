@@ -1,11 +1,11 @@
 //! Renders the statistics page as HTML in chunks: a header, then one table per proxy.
 
-use super::cells::Kind;
+use super::cells::CellFormat;
 use super::form::Outcome;
 use super::panel;
-use super::table::{Table, shown};
+use super::table::{Table, format_value};
 use super::view::View;
-use super::{Page, Present};
+use super::{Page, RenderContext};
 use crate::extension::Extension;
 use crate::plan::Plan;
 use crate::service::{PIECE, Pieces};
@@ -31,7 +31,7 @@ pub(super) struct Html {
 }
 
 impl Html {
-    pub(super) fn new(page: &Arc<Page>, view: View, admin: bool, present: &Present) -> Self {
+    pub(super) fn new(page: &Arc<Page>, view: View, admin: bool, present: &RenderContext) -> Self {
         Self {
             page: Arc::clone(page),
             view,
@@ -115,7 +115,7 @@ static LINKS: &[Link] = &[
 const PID: &str = "Pid";
 
 /// The process information shown on the page, as pairs of label and `show info` field.
-const FACTS: &[(&str, &str)] = &[
+const PROCESS_FIELDS: &[(&str, &str)] = &[
     ("Process", PID),
     ("Threads", "Nbthread"),
     ("Uptime", "Uptime"),
@@ -168,7 +168,7 @@ impl Html {
             let _ = write!(out, ": {}", escaped(text));
         }
         out.push_str("</p></header>\n<div class=\"top\">");
-        self.process_facts(out);
+        self.process_info(out);
         out.push_str(LEGEND);
         self.links(out);
         out.push_str("</div>\n");
@@ -180,15 +180,15 @@ impl Html {
     }
 
     /// Writes the general process information section.
-    fn process_facts(&self, out: &mut String) {
+    fn process_info(&self, out: &mut String) {
         let source = Source { plan: &self.plan, process: &self.process };
         out.push_str("<section><h2>General process information</h2><dl>");
-        for (text, name) in FACTS {
+        for (text, name) in PROCESS_FIELDS {
             if let Some(field) = FIELDS.iter().find(|field| field.name == *name) {
                 let value = (field.read)(&source);
                 if value != Value::None {
-                    let kind = if *name == PID { Kind::Text } else { Kind::Number };
-                    let _ = write!(out, "<dt>{text}<dd>{}", shown(&value, kind));
+                    let kind = if *name == PID { CellFormat::Text } else { CellFormat::Number };
+                    let _ = write!(out, "<dt>{text}<dd>{}", format_value(&value, kind));
                 }
             }
         }
@@ -232,7 +232,7 @@ impl Html {
         let text = outcome.map_or("Unexpected result.", Outcome::text);
         let class = match outcome {
             Some(Outcome::Done) => "good",
-            Some(Outcome::Nothing | Outcome::Part) => "fair",
+            Some(Outcome::Nothing | Outcome::Partial) => "fair",
             _ => "bad",
         };
         let address = self.page.uri.clone() + &self.view.suffix();

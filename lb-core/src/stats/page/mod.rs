@@ -11,22 +11,22 @@ mod view;
 
 pub use crate::proxy::{DEFAULT_REALM, DEFAULT_URI, Page};
 
-use crate::admin::{self, By, Change, PATIENCE};
+use crate::admin::{self, COMMIT_TIMEOUT, Change, Requester};
 use crate::exchange::Exchange;
 use crate::http::message::{Method, Request};
 use crate::plan::Plan;
 use crate::rule::Message;
 use crate::service::{Answer, Service};
-use crate::stats::{Only, Row};
-use form::{Order, Outcome};
+use crate::stats::{Row, RowFilter};
+use form::{Outcome, Submission};
 use std::sync::Arc;
 use std::time::Instant;
-use view::{Form, View};
+use view::{OutputFormat, View};
 
 impl Page {
     /// Returns true if `row` is within the page's `stats scope` and matches the request's filters.
     fn shows(&self, view: &View, row: &Row<'_>) -> bool {
-        let only = Only { up: view.up, no_maint: view.no_maint, ..Only::default() };
+        let only = RowFilter { up: view.up, no_maint: view.no_maint, ..RowFilter::default() };
         self.has_in_scope(row.proxy()) && view.is_in_scope(row.proxy()) && only.wants(row)
     }
 
@@ -40,7 +40,7 @@ impl Page {
     }
 
     /// Builds the 303 redirect back to the page, with the result of a form submission in the URL.
-    fn see_page(&self, view: &View, outcome: Outcome) -> Message {
+    fn redirect_to_page(&self, view: &View, outcome: Outcome) -> Message {
         let location = format!("{};st={}{}", self.uri, outcome.code(), view.suffix());
         Message::new(303)
             .header("cache-control", "no-cache")
@@ -51,7 +51,7 @@ impl Page {
 }
 
 /// The state used to render one page.
-struct Present {
+struct RenderContext {
     /// The plan that was active when the request arrived.
     plan: Arc<Plan>,
     /// The runtime API context, for process information and applying changes.
@@ -59,12 +59,12 @@ struct Present {
 }
 
 /// The service that renders a proxy's statistics page.
-pub(crate) struct Show {
+pub(crate) struct PageService {
     pub(crate) page: Arc<Page>,
     pub(crate) admin: Arc<admin::Context>,
 }
 
-impl Service for Show {
+impl Service for PageService {
     fn is_ruled(&self) -> bool {
         false
     }
@@ -78,71 +78,71 @@ impl Service for Show {
     }
 
     fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer {
-        let present = Present { plan: self.admin.stage.plan(), admin: Arc::clone(&self.admin) };
-        self.page.answer(exchange, body, &present)
+        let render = RenderContext { plan: self.admin.stage.plan(), admin: Arc::clone(&self.admin) };
+        self.page.answer(exchange, body, &render)
     }
 }
 
 impl Page {
-    fn answer(self: &Arc<Self>, exchange: &Exchange, body: Option<&[u8]>, present: &Present) -> Answer {
+    fn answer(self: &Arc<Self>, exchange: &Exchange, body: Option<&[u8]>, render: &RenderContext) -> Answer {
         let request = &exchange.request;
         let view = self.view(request);
         let admin = self.is_admin(exchange);
         if request.method == Method::Post {
             let outcome = match body {
-                _ if !admin || form::is_foreign(request) => Outcome::Denied,
+                _ if !admin || form::is_cross_site(request) => Outcome::Denied,
                 None => Outcome::TooLong,
                 Some(body) => {
                     let in_scope = |name: &str| self.has_in_scope(name);
-                    let Order { outcome, changes, end } = form::read(body, &present.plan, in_scope);
+                    let Submission { outcome, changes, end } = form::read(body, &render.plan, in_scope);
                     if !end.is_empty() {
                         // The traffic threads terminate the sessions; the response does not wait
                         // for them.
-                        drop(present.admin.end_sessions(&end));
+                        drop(render.admin.end_sessions(&end));
                     }
                     if !changes.is_empty() {
-                        let failed = self.see_page(&view, Outcome::Wrong);
-                        let done = self.see_page(&view, outcome);
-                        let (admin, by) = (Arc::clone(&present.admin), by(exchange));
+                        let failed = self.redirect_to_page(&view, Outcome::Invalid);
+                        let done = self.redirect_to_page(&view, outcome);
+                        let (admin, by) = (Arc::clone(&render.admin), requester(exchange));
                         return Answer::Later(Box::pin(async move {
-                            if make(changes, &admin, &by).await { done } else { failed }
+                            if apply_changes(changes, &admin, &by).await { done } else { failed }
                         }));
                     }
                     outcome
                 }
             };
-            return Answer::Message(self.see_page(&view, outcome));
+            return Answer::Message(self.redirect_to_page(&view, outcome));
         }
         let content_type = match view.form {
-            Form::Html => "text/html",
-            Form::Json => "application/json",
-            Form::Csv | Form::Typed => "text/plain",
+            OutputFormat::Html => "text/html",
+            OutputFormat::Json => "application/json",
+            OutputFormat::Csv | OutputFormat::Typed => "text/plain",
         };
         let mut head =
             Message::new(200).header("cache-control", "no-cache").header("content-type", content_type);
         if let Some(seconds) = self.refresh.filter(|_| !view.norefresh) {
             head = head.header("refresh", seconds.to_string());
         }
-        if admin && view.form == Form::Html {
+        if admin && view.form == OutputFormat::Html {
             // Prevent clickjacking of the admin buttons.
             head = head.header("x-frame-options", "SAMEORIGIN");
         }
         match view.form {
-            Form::Html => Answer::Pieces(head, Box::new(html::Html::new(self, view, admin, present))),
-            _ => Answer::Pieces(head, export::export(self, view, present)),
+            OutputFormat::Html => Answer::Pieces(head, Box::new(html::Html::new(self, view, admin, render))),
+            _ => Answer::Pieces(head, export::export(self, view, render)),
         }
     }
 }
 
 /// Identifies the HTTP client that requests changes.
-fn by(exchange: &Exchange) -> By {
+fn requester(exchange: &Exchange) -> Requester {
     let peer = exchange.session.src.map_or_else(String::new, |client| client.to_string());
-    By { socket: format!("statistics of {}", exchange.frontend.name), peer }
+    Requester { socket: format!("statistics of {}", exchange.frontend.name), peer }
 }
 
 /// Applies as many of the changes as possible. Returns false if any failed.
-async fn make(changes: Vec<Change>, admin: &admin::Context, by: &By) -> bool {
-    let limit = || Instant::now() + PATIENCE;
+async fn apply_changes(changes: Vec<Change>, admin: &admin::Context, by: &Requester) -> bool {
+    let limit = || Instant::now() + COMMIT_TIMEOUT;
     let is_stale = admin.authority.catch_up(limit()).await.is_err();
     let mut all = true;
     for change in changes {

@@ -1,7 +1,7 @@
 //! Renders the sections that an extension adds to the statistics page.
 
 use super::html::escaped;
-use crate::extension::{Look, Panel};
+use crate::extension::{Panel, RowStatus};
 use std::fmt::Write;
 
 /// Writes a panel as an HTML table.
@@ -13,11 +13,11 @@ pub(super) fn write(panel: &Panel, out: &mut String) {
         let _ = write!(out, "<th class=\"group\">{}", escaped(name));
     }
     out.push_str("<tbody>");
-    for (look, cells) in &panel.rows {
-        let class = match look {
-            Look::Good => "up",
-            Look::Bad => "down",
-            Look::Unknown => "nocheck",
+    for (status, cells) in &panel.rows {
+        let class = match status {
+            RowStatus::Good => "up",
+            RowStatus::Bad => "down",
+            RowStatus::Unknown => "nocheck",
         };
         let _ = write!(out, "<tr class=\"{class}\">");
         for (index, cell) in cells.iter().enumerate() {
@@ -33,12 +33,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_it_says_is_text() {
+    fn panel_text_is_escaped() {
         let panel = Panel {
             title: "cluster <a>".into(),
             summary: "term 1".into(),
             head: vec!["node"],
-            rows: vec![(Look::Bad, vec!["\"x\"".into()])],
+            rows: vec![(RowStatus::Bad, vec!["\"x\"".into()])],
         };
         let mut out = String::new();
         write(&panel, &mut out);

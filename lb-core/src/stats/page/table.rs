@@ -1,6 +1,6 @@
 //! Renders a proxy's HTML table: its title, headers, rows and admin form.
 
-use super::cells::{self, Detail, GROUPS, Kind, OF_NAME};
+use super::cells::{self, CellFormat, Detail, GROUPS, NAME_DETAILS};
 use super::form::ACTIONS;
 use super::html::escaped;
 use crate::plan::Plan;
@@ -85,20 +85,22 @@ impl Table {
         let status = cells::status().map_or(Value::None, |column| column.read(row));
         let _ =
             write!(out, "<th scope=\"row\" id=\"{anchor}\" data-state=\"{}\">", escaped(&status.text(false)));
-        let details: &[Detail] = if self.legends { &OF_NAME } else { &[] };
+        let details: &[Detail] = if self.legends { &NAME_DETAILS } else { &[] };
         with_details(&format!("<a href=\"#{anchor}\">{name}</a>"), details, row, out);
         for (index, group) in GROUPS.iter().enumerate() {
             for (at, cell) in group.cells.iter().enumerate() {
                 let value = cell.column.read(row);
                 let text = match (cell.kind, row) {
-                    (Kind::Mark, Row::Server(..)) if value == Value::U32(1) => "Y".into(),
-                    (Kind::Mark, Row::Server(..)) => "-".into(),
-                    (Kind::Text, _) if cell.column.name == "status" => state(row, &value).into(),
-                    (Kind::Text, _) if cell.column.name == "check_status" => last_check(row, &value).into(),
-                    (kind, _) => shown(&value, kind),
+                    (CellFormat::Mark, Row::Server(..)) if value == Value::U32(1) => "Y".into(),
+                    (CellFormat::Mark, Row::Server(..)) => "-".into(),
+                    (CellFormat::Text, _) if cell.column.name == "status" => state(row, &value).into(),
+                    (CellFormat::Text, _) if cell.column.name == "check_status" => {
+                        last_check(row, &value).into()
+                    }
+                    (kind, _) => format_value(&value, kind),
                 };
                 let begins = if at == 0 && index > 0 { " b" } else { "" };
-                let is_text = if cell.kind == Kind::Text { " t" } else { "" };
+                let is_text = if cell.kind == CellFormat::Text { " t" } else { "" };
                 match format!("{begins}{is_text}").trim() {
                     "" => out.push_str("<td>"),
                     class => {
@@ -181,14 +183,14 @@ fn colour(server: &Server) -> &'static str {
 
 /// Formats the status, prefixed with the time since the last change where applicable.
 fn state(row: &Row<'_>, status: &Value) -> String {
-    let status = shown(status, Kind::Text);
+    let status = format_value(status, CellFormat::Text);
     match row {
         Row::Server(_, server) if colour(server) == "nocheck" => status.into_owned(),
         _ => {
             let age = cells::since().map_or(Value::None, |column| column.read(row));
             match age {
                 Value::None => status.into_owned(),
-                age => format!("{} {status}", shown(&age, Kind::Duration)),
+                age => format!("{} {status}", format_value(&age, CellFormat::Duration)),
             }
         }
     }
@@ -196,13 +198,13 @@ fn state(row: &Row<'_>, status: &Value) -> String {
 
 /// Formats the last check's result and duration, such as `L7OK/200 in 1ms`.
 fn last_check(row: &Row<'_>, status: &Value) -> String {
-    let mut text = shown(status, Kind::Text).into_owned();
+    let mut text = format_value(status, CellFormat::Text).into_owned();
     let [code, duration] = cells::of_last_check();
     for (column, before, after) in [(code, "/", ""), (duration, " in ", "ms")] {
         let value = column.map_or(Value::None, |column| column.read(row));
         if value != Value::None && *status != Value::None {
             text.push_str(before);
-            text.push_str(&shown(&value, Kind::Text));
+            text.push_str(&format_value(&value, CellFormat::Text));
             text.push_str(after);
         }
     }
@@ -221,7 +223,7 @@ fn with_details(text: &str, details: &[Detail], row: &Row<'_>, out: &mut String)
         if values.iter().all(|value| *value == Value::None) {
             continue;
         }
-        let values: Vec<_> = values.iter().map(|value| shown(value, Kind::Number)).collect();
+        let values: Vec<_> = values.iter().map(|value| format_value(value, CellFormat::Number)).collect();
         let _ = write!(out, "<dt>{}<dd>{}", detail.text, values.join(" / "));
     }
     if out.len() == empty {
@@ -239,19 +241,19 @@ fn modules(row: &Row<'_>, out: &mut String) {
     let Some(first) = filled.next() else { return };
     out.push_str("<span class=\"tip\" tabindex=\"0\">\u{2026}<span role=\"tooltip\"><dl>");
     for (column, value) in std::iter::once(first).chain(filled) {
-        let _ = write!(out, "<dt>{}<dd>{}", escaped(column.doc), shown(&value, Kind::Number));
+        let _ = write!(out, "<dt>{}<dd>{}", escaped(column.doc), format_value(&value, CellFormat::Number));
     }
     out.push_str("</dl></span></span>");
 }
 
 /// Formats a value as human-readable HTML.
-pub(super) fn shown(value: &Value, kind: Kind) -> Cow<'_, str> {
+pub(super) fn format_value(value: &Value, kind: CellFormat) -> Cow<'_, str> {
     let number = match value {
         Value::U32(number) => u64::from(*number),
         Value::U64(number) => *number,
         Value::S32(number) if *number >= 0 => u64::from(number.unsigned_abs()),
         Value::S32(_) => return "-".into(),
-        Value::None if kind == Kind::Limit => return "-".into(),
+        Value::None if kind == CellFormat::Limit => return "-".into(),
         other => {
             return match other.text(false) {
                 Cow::Borrowed(text) => escaped(text),
@@ -260,9 +262,9 @@ pub(super) fn shown(value: &Value, kind: Kind) -> Cow<'_, str> {
         }
     };
     match kind {
-        Kind::Text => number.to_string().into(),
-        Kind::Limit if number == 0 => "-".into(),
-        Kind::Age | Kind::Duration => duration(number).into(),
+        CellFormat::Text => number.to_string().into(),
+        CellFormat::Limit if number == 0 => "-".into(),
+        CellFormat::Age | CellFormat::Duration => duration(number).into(),
         _ => grouped(number).into(),
     }
 }
@@ -291,12 +293,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_its_digits_in_groups() {
+    fn digits_are_grouped_in_thousands() {
         for (number, text) in
             [(0, "0"), (999, "999"), (1000, "1<i>000</i>"), (12_034_567, "12<i>034</i><i>567</i>")]
         {
             assert_eq!(grouped(number), text);
         }
-        assert_eq!(shown(&Value::U32(31_337), Kind::Text), "31337");
+        assert_eq!(format_value(&Value::U32(31_337), CellFormat::Text), "31337");
     }
 }

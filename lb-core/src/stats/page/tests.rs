@@ -5,22 +5,28 @@ use crate::admin::ServerState;
 use crate::stats::{column, tests::plan};
 
 #[test]
-fn addresses_say_what_is_asked_for() {
+fn url_options_are_parsed() {
     let view = View::parse(";csv;norefresh;up;no-maint;scope=we%<b;st=DONEXX");
     let scope = "web".to_owned();
-    let expected =
-        View { form: Form::Csv, up: true, no_maint: true, norefresh: true, scope, status: "DONE".into() };
+    let expected = View {
+        form: OutputFormat::Csv,
+        up: true,
+        no_maint: true,
+        norefresh: true,
+        scope,
+        status: "DONE".into(),
+    };
     assert_eq!(view, expected);
     assert_eq!(view.suffix(), ";up;no-maint;norefresh;scope=web");
-    assert_eq!(View::parse("?x;json").form, Form::Json);
+    assert_eq!(View::parse("?x;json").form, OutputFormat::Json);
     assert_eq!(View::parse("=&scope=A"), View { scope: "A".into(), ..View::default() });
     assert!(View::parse("?scope=E").is_in_scope("be") && !View::parse("?scope=E").is_in_scope("x"));
-    assert_eq!(View::parse("/csv").form, Form::Html);
+    assert_eq!(View::parse("/csv").form, OutputFormat::Html);
 }
 
 /// The form bodies and their results were recorded from HAProxy 2.6.12.
 #[test]
-fn forms_come_to_what_haproxy_makes_of_them() {
+fn form_results_match_haproxy() {
     for (body, code, changes) in [
         ("s=s1&action=drain&b=be", "DONE", 1),
         ("action=drain&s=s1&b=be&x=y", "DONE", 1),
@@ -55,12 +61,12 @@ fn forms_come_to_what_haproxy_makes_of_them() {
 }
 
 #[test]
-fn forms_of_other_sites_are_known_by_their_headers() {
+fn cross_site_forms_are_detected() {
     let foreign = |headers: &[(&str, &str)]| {
         let mut request = Request::default();
         request.headers.append(b"host", b"lb:8404");
         headers.iter().for_each(|(name, value)| request.headers.append(name.as_bytes(), value.as_bytes()));
-        form::is_foreign(&request)
+        form::is_cross_site(&request)
     };
     assert!(!foreign(&[]));
     assert!(!foreign(&[("origin", "http://lb:8404")]));
@@ -78,7 +84,7 @@ fn all_names_are_columns() {
 }
 
 #[test]
-fn text_cannot_leave_its_place() {
+fn html_is_escaped() {
     assert_eq!(html::escaped("<a href=\"x\" b='y'>&"), "&lt;a href=&quot;x&quot; b=&#39;y&#39;&gt;&amp;");
     assert_eq!(html::escaped("plain"), "plain");
 }

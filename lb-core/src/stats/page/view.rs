@@ -2,7 +2,7 @@
 
 /// The output format of the page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum OutputFormat {
     #[default]
     Html,
     Csv,
@@ -13,7 +13,7 @@ pub(super) enum Form {
 /// The display options of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct View {
-    pub(super) form: Form,
+    pub(super) form: OutputFormat,
     /// Whether servers that are down are hidden.
     pub(super) up: bool,
     /// Whether servers in maintenance are hidden.
@@ -27,7 +27,7 @@ pub(super) struct View {
 }
 
 /// Maximum length of the scope filter; the rest is ignored.
-const LONGEST_SCOPE: usize = 20;
+const MAX_SCOPE_LEN: usize = 20;
 
 impl View {
     /// Parses the part of the request target after `stats uri`. Unknown options are ignored, as in
@@ -37,14 +37,14 @@ impl View {
         for part in rest.split([';', '?', '&']) {
             match part.split_once('=') {
                 Some(("scope", text)) => {
-                    view.scope = text.chars().filter(|c| is_name(*c)).take(LONGEST_SCOPE).collect();
+                    view.scope = text.chars().filter(|c| is_name(*c)).take(MAX_SCOPE_LEN).collect();
                 }
                 Some(("st", text)) => view.status = text.chars().take(4).collect(),
                 Some(_) => {}
                 None => match part {
-                    "csv" => view.form = Form::Csv,
-                    "typed" => view.form = Form::Typed,
-                    "json" => view.form = Form::Json,
+                    "csv" => view.form = OutputFormat::Csv,
+                    "typed" => view.form = OutputFormat::Typed,
+                    "json" => view.form = OutputFormat::Json,
                     "up" => view.up = true,
                     "no-maint" => view.no_maint = true,
                     "norefresh" => view.norefresh = true,

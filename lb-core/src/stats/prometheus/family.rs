@@ -3,12 +3,12 @@
 use super::latency::LATENCIES;
 use super::metric::{self, Form, Metric, Missing};
 use super::query::{Query, Scope};
-use crate::permit::Entrance;
+use crate::lease::FrontendState;
 use crate::plan::Plan;
 use crate::proxy::{Frontend, Listener};
 use crate::server::{Operational, Server, admin};
-use crate::stats::resolvers::{NUMBERS, Number, nameservers};
-use crate::stats::{FIELDS, Only, Process, Row, Value, Walk, column};
+use crate::stats::resolvers::{COUNTERS, NameserverCounter, nameservers};
+use crate::stats::{FIELDS, Process, Row, RowFilter, Value, Walk, column};
 use crate::table::Table;
 use prometheus::proto;
 use std::sync::Arc;
@@ -26,21 +26,21 @@ pub(super) struct Source {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Family {
     /// A process metric, usually a field of `show info`.
-    Process(&'static metric::Fact),
+    Process(&'static metric::ProcessMetric),
     /// A column of `show stat`.
     Column(Scope, &'static Metric),
     /// A latency histogram, by its index in `LATENCIES`.
     Latency(Scope, usize),
     /// A per-nameserver counter.
-    Nameserver(&'static Number),
+    Nameserver(&'static NameserverCounter),
     /// A per-stick-table gauge.
-    Table(&'static OfTable),
+    Table(&'static TableMetric),
 }
 
 /// A stick table metric: its name, help text and reader.
-pub(super) type OfTable = (&'static str, &'static str, fn(&Table) -> u64);
+pub(super) type TableMetric = (&'static str, &'static str, fn(&Table) -> u64);
 
-const TABLES: &[OfTable] = &[
+const TABLES: &[TableMetric] = &[
     ("size", "Stick table size.", |table| table.spec.size),
     ("used", "Number of entries used in this stick table.", |table| table.used() as u64),
 ];
@@ -48,7 +48,7 @@ const TABLES: &[OfTable] = &[
 /// Iterates over all families: HAProxy's first, then lb's own.
 pub(super) fn all() -> impl Iterator<Item = Family> + Send {
     let scopes = [Scope::Frontend, Scope::Listener, Scope::Backend, Scope::Server];
-    let process = metric::FACTS.iter().map(Family::Process);
+    let process = metric::PROCESS_METRICS.iter().map(Family::Process);
     let columns = scopes.into_iter().flat_map(|scope| {
         let of_scope = metric::METRICS.iter().filter(move |metric| metric.scopes & scope as u8 != 0);
         of_scope.map(move |metric| Family::Column(scope, metric))
@@ -57,7 +57,7 @@ pub(super) fn all() -> impl Iterator<Item = Family> + Send {
         .into_iter()
         .flat_map(|scope| (0..LATENCIES.len()).map(move |index| Family::Latency(scope, index)));
     let tables = TABLES.iter().map(Family::Table);
-    process.chain(columns).chain(tables).chain(NUMBERS.iter().map(Family::Nameserver)).chain(latencies)
+    process.chain(columns).chain(tables).chain(COUNTERS.iter().map(Family::Nameserver)).chain(latencies)
 }
 
 impl Family {
@@ -117,13 +117,13 @@ impl Family {
     }
 
     /// Creates a collector that reads this family from `source`.
-    pub(super) fn with(self, source: &Arc<Source>) -> Collected {
-        Collected { family: self, source: Arc::clone(source), walk: None }
+    pub(super) fn collector(self, source: &Arc<Source>) -> FamilyCollector {
+        FamilyCollector { family: self, source: Arc::clone(source), walk: None }
     }
 }
 
 /// Collects the samples of one family in batches.
-pub(super) struct Collected {
+pub(super) struct FamilyCollector {
     family: Family,
     source: Arc<Source>,
     /// Position in the rows; `None` before the first batch and after the last.
@@ -133,7 +133,7 @@ pub(super) struct Collected {
 /// Rows visited per batch.
 const BATCH_ROWS: usize = 256;
 
-impl Collected {
+impl FamilyCollector {
     /// Returns the next samples, if there are any, and whether another batch follows.
     pub(super) fn next_batch(&mut self) -> (Option<proto::MetricFamily>, bool) {
         let family = self.family;
@@ -176,7 +176,7 @@ impl Collected {
     /// Applies `read` to the next rows of a scope and adds the labels that identify each row.
     fn rows(&mut self, scope: Scope, read: impl Fn(&Row<'_>, &mut Vec<Sample>)) -> Vec<Sample> {
         let Source { plan, query, .. } = &*self.source;
-        let only = Only { no_maint: query.no_maint, ..Only::default() };
+        let only = RowFilter { no_maint: query.no_maint, ..RowFilter::default() };
         let mut walk = self.walk.take().unwrap_or_else(|| Walk::new(plan));
         let mut samples = Vec::new();
         for _ in 0..BATCH_ROWS {
@@ -344,9 +344,9 @@ fn states(row: &Row<'_>, into: &mut Vec<Sample>) {
 
 fn listener_state(frontend: &Frontend, listener: &Listener) -> &'static str {
     match frontend.gate.get() {
-        Entrance::Paused | Entrance::Shut => "WAITING",
-        Entrance::Open if listener.connections.is_full() => "FULL",
-        Entrance::Open => "OPEN",
+        FrontendState::Paused | FrontendState::Shut => "WAITING",
+        FrontendState::Open if listener.connections.is_full() => "FULL",
+        FrontendState::Open => "OPEN",
     }
 }
 
@@ -376,26 +376,28 @@ impl Latencies<'_> {
     }
 }
 
-impl metric::Fact {
+impl metric::ProcessMetric {
     fn help(&self) -> &'static str {
         match self.source {
-            metric::From::Field(name) => {
+            metric::ValueSource::Field(name) => {
                 FIELDS.iter().find(|field| field.name == name).map_or(name, |field| field.doc)
             }
-            metric::From::Label(_, doc, _) => doc,
-            metric::From::Zero(doc) => doc,
+            metric::ValueSource::Label(_, doc, _) => doc,
+            metric::ValueSource::Zero(doc) => doc,
         }
     }
 
     fn metric(&self, source: &Source) -> Option<Sample> {
         match self.source {
-            metric::From::Field(name) => {
+            metric::ValueSource::Field(name) => {
                 let from = crate::stats::Source { plan: &source.plan, process: &source.process };
                 let field = FIELDS.iter().find(|field| field.name == name)?;
                 Some(number(Vec::new(), as_number(&(field.read)(&from)).unwrap_or(0.0)))
             }
-            metric::From::Label(name, _, text) => Some(number(vec![label(name, text(&source.process))], 1.0)),
-            metric::From::Zero(_) => Some(number(Vec::new(), 0.0)),
+            metric::ValueSource::Label(name, _, text) => {
+                Some(number(vec![label(name, text(&source.process))], 1.0))
+            }
+            metric::ValueSource::Zero(_) => Some(number(Vec::new(), 0.0)),
         }
     }
 }

@@ -176,16 +176,16 @@ pub(super) static METRICS: &[Metric] = &[
 
 /// A process-level metric.
 #[derive(Debug)]
-pub(super) struct Fact {
+pub(super) struct ProcessMetric {
     /// The metric name without the `haproxy_process_` prefix.
     pub(super) name: &'static str,
     pub(super) counter: bool,
-    pub(super) source: From,
+    pub(super) source: ValueSource,
 }
 
 /// The source of a process metric's value.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum From {
+pub(super) enum ValueSource {
     /// A field of `show info`, exported as 0 if it is empty.
     Field(&'static str),
     /// An info metric with value 1: the label name, the help text and the reader of the label's
@@ -195,23 +195,23 @@ pub(super) enum From {
     Zero(&'static str),
 }
 
-const fn level(name: &'static str, field: &'static str) -> Fact {
-    Fact { name, counter: false, source: From::Field(field) }
+const fn level(name: &'static str, field: &'static str) -> ProcessMetric {
+    ProcessMetric { name, counter: false, source: ValueSource::Field(field) }
 }
 
-const fn total(name: &'static str, field: &'static str) -> Fact {
-    Fact { name, counter: true, source: From::Field(field) }
+const fn total(name: &'static str, field: &'static str) -> ProcessMetric {
+    ProcessMetric { name, counter: true, source: ValueSource::Field(field) }
 }
 
-const fn zero(name: &'static str, counter: bool, doc: &'static str) -> Fact {
-    Fact { name, counter, source: From::Zero(doc) }
+const fn zero(name: &'static str, counter: bool, doc: &'static str) -> ProcessMetric {
+    ProcessMetric { name, counter, source: ValueSource::Zero(doc) }
 }
 
 /// All process-level metrics.
 #[rustfmt::skip]
-pub(super) static FACTS: &[Fact] = &[
-    Fact { name: "node", counter: false, source: From::Label("node", "Name of the node", |process| &process.node) },
-    Fact { name: "build_info", counter: false, source: From::Label("version", "The exact version", |process| &process.version) },
+pub(super) static PROCESS_METRICS: &[ProcessMetric] = &[
+    ProcessMetric { name: "node", counter: false, source: ValueSource::Label("node", "Name of the node", |process| &process.node) },
+    ProcessMetric { name: "build_info", counter: false, source: ValueSource::Label("version", "The exact version", |process| &process.version) },
     level("nbthread", "Nbthread"),
     level("nbproc", "Nbproc"),
     level("relative_process_id", "Process_num"),

@@ -4,7 +4,7 @@
 //! The `prometheus` crate encodes each family in batches of rows, so neither memory use nor the
 //! delay to other connections grows with the number of servers.
 
-mod added;
+mod extension;
 mod family;
 mod latency;
 mod metric;
@@ -16,7 +16,7 @@ use crate::admin;
 use crate::exchange::Exchange;
 use crate::rule::{Message, error_reply};
 use crate::service::{Answer, PIECE, Pieces, Service};
-use family::{Collected, Family, Source};
+use family::{Family, FamilyCollector, Source};
 use prometheus::TextEncoder;
 use prometheus::proto::MetricFamily;
 use query::Query;
@@ -50,7 +50,7 @@ impl Service for Exporter {
             query,
         });
         let metrics = self.admin.extension.metrics.as_ref().map(|metrics| metrics()).unwrap_or_default();
-        let added = added::families(metrics, &source.query);
+        let added = extension::families(metrics, &source.query);
         Answer::Pieces(
             head,
             Box::new(Scrape { source, families: family::all(), current: None, has_header: false, added }),
@@ -62,7 +62,7 @@ impl Service for Exporter {
 struct Scrape<I> {
     source: Arc<Source>,
     families: I,
-    current: Option<Collected>,
+    current: Option<FamilyCollector>,
     /// Whether the `# HELP` and `# TYPE` lines of the current family have been sent.
     has_header: bool,
     /// The extension's metric families, which are written last.
@@ -91,7 +91,7 @@ impl<I: Iterator<Item = Family>> Scrape<I> {
     fn write_batch(&mut self, out: &mut String) -> bool {
         let start = out.len();
         let Some(current) = &mut self.current else {
-            self.current = self.families.next().map(|family| family.with(&self.source));
+            self.current = self.families.next().map(|family| family.collector(&self.source));
             self.has_header = false;
             if self.current.is_none() {
                 let _ = TextEncoder::new().encode_utf8(&self.added, out);

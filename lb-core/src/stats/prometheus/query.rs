@@ -63,8 +63,8 @@ impl Query {
                 "metrics" => {
                     for word in decode_field(value.as_bytes()).split(',').filter(|word| !word.is_empty()) {
                         match word.strip_prefix('-') {
-                            Some(name) => query.without.push(full(name)),
-                            None => query.only.push(full(word.trim_start_matches('+'))),
+                            Some(name) => query.without.push(with_prefix(name)),
+                            None => query.only.push(with_prefix(word.trim_start_matches('+'))),
                         }
                     }
                 }
@@ -86,7 +86,7 @@ impl Query {
 }
 
 /// Adds the `haproxy_` prefix to a metric name that has no prefix.
-fn full(name: &str) -> String {
+fn with_prefix(name: &str) -> String {
     if name.starts_with("haproxy_") || name.starts_with("lb_") {
         name.to_owned()
     } else {

@@ -45,7 +45,7 @@ fn is_unused(name: &str) -> bool {
 }
 
 #[test]
-fn names_and_types_are_haproxys() {
+fn names_and_types_match_haproxy() {
     let text = scrape("");
     let ours = types(&text);
     let theirs = include_str!("testdata/names.txt").lines().filter_map(|line| line.split_once(' '));
@@ -64,7 +64,7 @@ fn names_and_types_are_haproxys() {
 }
 
 #[test]
-fn dashboards_find_what_they_ask_for() {
+fn dashboard_metrics_exist() {
     let text = scrape("");
     let ours = types(&text);
     for name in include_str!("testdata/dashboard.txt").lines() {
@@ -93,8 +93,8 @@ fn sources_exist() {
     for metric in metric::METRICS {
         assert!(COLUMNS.iter().any(|column| column.name == metric.column), "{}", metric.name);
     }
-    for fact in metric::FACTS {
-        if let metric::From::Field(name) = fact.source {
+    for fact in metric::PROCESS_METRICS {
+        if let metric::ValueSource::Field(name) = fact.source {
             assert!(FIELDS.iter().any(|field| field.name == name), "{name}");
         }
     }
@@ -110,7 +110,7 @@ fn sources_exist() {
 }
 
 #[test]
-fn labels_and_values_are_haproxys() {
+fn labels_and_values_match_haproxy() {
     let text = scrape("");
     for line in [
         "haproxy_server_status{proxy=\"be\",server=\"s1\",state=\"UP\"} 1",
@@ -132,7 +132,7 @@ fn labels_and_values_are_haproxys() {
 }
 
 #[test]
-fn queries_choose() {
+fn query_filters_metrics() {
     assert!(Query::parse("scope=foo").is_none() && Query::parse("scope").is_none());
     assert_eq!(scrape("scope="), "");
     // No listener in this plan has `option socket-stats`.

@@ -5,8 +5,8 @@
 //! anything changes.
 
 use super::super::ocsp;
-use super::super::pair::{self, Draft, Pair, Part};
-use super::{Drafts, Files, Known, Store, lock};
+use super::super::pair::{self, CertificateDraft, CertifiedKey, CompanionFile};
+use super::{Files, Store, StoredCertificate, Transactions, lock};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use openssl::ocsp::OcspResponse;
@@ -79,79 +79,79 @@ impl Kind {
     }
 }
 
-pub(super) type Said = Result<String, String>;
+pub(super) type EditResult = Result<String, String>;
 
 impl Store {
-    /// Applies an edit and returns the response text. With `really` unset, performs a dry run.
+    /// Applies an edit and returns the response text. With `apply` unset, performs a dry run.
     ///
     /// # Errors
     /// Returns HAProxy's error message if the edit cannot be applied.
-    pub fn edit(&self, edit: &Edit, really: bool) -> Said {
+    pub fn edit(&self, edit: &Edit, apply: bool) -> EditResult {
         match edit {
-            Edit::New(kind, name) => self.create(*kind, name, really),
-            Edit::Set(Kind::Certificate, name, text, _) => self.set_certificate(name, &text.0, really),
-            Edit::Set(kind, name, text, adds) => self.set_others(*kind, name, &text.0, (*adds, really)),
+            Edit::New(kind, name) => self.create(*kind, name, apply),
+            Edit::Set(Kind::Certificate, name, text, _) => self.set_certificate(name, &text.0, apply),
+            Edit::Set(kind, name, text, adds) => self.set_ca_or_crl(*kind, name, &text.0, (*adds, apply)),
             Edit::Commit(kind, name) => {
-                self.commit(*kind, name, really).map_err(|why| format!("{why}\nCan't commit {name}!"))
+                self.commit(*kind, name, apply).map_err(|why| format!("{why}\nCan't commit {name}!"))
             }
-            Edit::Abort(kind, name) => self.abort(*kind, name, really),
-            Edit::Delete(kind, name) => self.delete(*kind, name, really),
+            Edit::Abort(kind, name) => self.abort(*kind, name, apply),
+            Edit::Delete(kind, name) => self.delete(*kind, name, apply),
             Edit::Enlist(list, line) => {
-                self.enlist(list, line, really).map_err(|(start, why)| format!("{start}{why}"))
+                self.add_to_list(list, line, apply).map_err(|(start, why)| format!("{start}{why}"))
             }
-            Edit::Strike(list, certificate) => {
-                self.strike(list, certificate, really).map_err(|why| format!("Can't delete the entry: {why}"))
-            }
-            Edit::Replace(name, text) => self.replace(name, &text.0, really),
-            Edit::Vouch(response) => self.vouch(response, really),
-            Edit::Ticket(name, key) => self.turn_ticket_keys(name, &key.0, really),
+            Edit::Strike(list, certificate) => self
+                .remove_from_list(list, certificate, apply)
+                .map_err(|why| format!("Can't delete the entry: {why}")),
+            Edit::Replace(name, text) => self.replace(name, &text.0, apply),
+            Edit::Vouch(response) => self.set_ocsp_response(response, apply),
+            Edit::Ticket(name, key) => self.rotate_ticket_keys(name, &key.0, apply),
         }
     }
 
-    fn create(&self, kind: Kind, name: &str, really: bool) -> Said {
+    fn create(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
         let mut files = self.files();
         let name: Arc<str> = name.into();
         if files.has(kind, &name) {
             let title = if kind == Kind::Certificate { "Certificate" } else { kind.title() };
             return Err(format!("{title} '{name}' already exists!"));
         }
-        let said = match kind {
+        let message = match kind {
             Kind::Certificate => format!("New empty certificate store '{name}'!"),
             _ => format!("New {} created '{name}'!", kind.title()),
         };
-        if really {
+        if apply {
             match kind {
-                Kind::Certificate => drop(files.certificates.insert(name, Known::Empty)),
-                Kind::Authorities => drop(files.authorities.insert(name, Arc::default())),
-                Kind::Revoked => drop(files.revoked.insert(name, Arc::default())),
+                Kind::Certificate => drop(files.certificates.insert(name, StoredCertificate::Empty)),
+                Kind::Authorities => drop(files.ca_files.insert(name, Arc::default())),
+                Kind::Revoked => drop(files.crls.insert(name, Arc::default())),
             }
         }
-        Ok(said)
+        Ok(message)
     }
 
     /// Splits `name` into a known certificate and an optional companion file extension.
-    fn part_of(&self, name: &str) -> Option<(String, Option<Part>)> {
+    fn part_of(&self, name: &str) -> Option<(String, Option<CompanionFile>)> {
         let files = self.files();
         if files.certificates.contains_key(name) {
             return Some((name.to_owned(), None));
         }
         let (stem, end) = name.rsplit_once('.')?;
-        let part = Part::ALL.iter().find(|(known, _)| *known == end).map(|(_, part)| *part)?;
+        let part = CompanionFile::ALL.iter().find(|(known, _)| *known == end).map(|(_, part)| *part)?;
         let with_end = format!("{stem}.crt");
         let known = |name: &str| files.certificates.contains_key(name).then(|| name.to_owned());
-        let found = known(stem).or_else(|| known(&with_end).filter(|_| self.defaults.drops_end))?;
+        let found = known(stem).or_else(|| known(&with_end).filter(|_| self.defaults.deletes_extension))?;
         Some((found, Some(part)))
     }
 
-    fn set_certificate(&self, word: &str, text: &str, really: bool) -> Said {
+    fn set_certificate(&self, word: &str, text: &str, apply: bool) -> EditResult {
         let failed = |why: &str| format!("{why}\nCan't update {word}!");
-        let mut drafts = lock(&self.drafts);
+        let mut drafts = lock(&self.transactions);
         let ongoing = drafts.certificate.as_ref().map(|(name, _)| name.clone());
         let found = self.part_of(word);
         if let Some(ongoing) = &ongoing
             && found.as_ref().is_none_or(|(name, _)| name != ongoing)
         {
-            return Err(failed(&other(ongoing, word)));
+            return Err(failed(&transaction_conflict(ongoing, word)));
         }
         let (name, part) = found.ok_or_else(|| Kind::Certificate.not_there(word))?;
         let mut draft = match &drafts.certificate {
@@ -160,33 +160,33 @@ impl Store {
         };
         match part {
             None => {
-                let read = Draft::read(text.as_bytes(), &name);
+                let read = CertificateDraft::read(text.as_bytes(), &name);
                 let read = read.map_err(|why| failed(&format!("{why}\nCan't load the payload")))?;
-                draft = Draft { files: draft.files, ..read };
+                draft = CertificateDraft { files: draft.files, ..read };
             }
             Some(part) => {
                 let content = match part {
-                    Part::Ocsp => decode(text),
+                    CompanionFile::Ocsp => decode(text),
                     _ => Some(text.as_bytes().to_vec()),
                 };
-                if !content.is_some_and(|content| draft.take(part, &content)) {
+                if !content.is_some_and(|content| draft.add_companion(part, &content)) {
                     return Err(failed("Can't load the payload"));
                 }
             }
         }
-        if really {
+        if apply {
             drafts.certificate = Some((name.clone(), draft));
         }
         let done = if ongoing.is_some() { "updated" } else { "created" };
         Ok(format!("Transaction {done} for certificate {name}!"))
     }
 
-    fn set_others(&self, kind: Kind, name: &str, text: &str, (adds, really): (bool, bool)) -> Said {
+    fn set_ca_or_crl(&self, kind: Kind, name: &str, text: &str, (adds, apply): (bool, bool)) -> EditResult {
         let failed = |why: &str| format!("{why}\nCan't update {name}!");
-        let mut drafts = lock(&self.drafts);
+        let mut drafts = lock(&self.transactions);
         let ongoing = drafts.name(kind).map(str::to_owned);
         if let Some(ongoing) = ongoing.as_ref().filter(|ongoing| *ongoing != name) {
-            return Err(failed(&other(ongoing, name)));
+            return Err(failed(&transaction_conflict(ongoing, name)));
         }
         let files = self.files();
         if !files.has(kind, name) {
@@ -196,18 +196,18 @@ impl Store {
         if kind == Kind::Authorities {
             let read = pair::certificates(text.as_bytes()).ok().filter(|read| !read.is_empty());
             let read = read.ok_or_else(invalid)?;
-            let before = match &drafts.authorities {
+            let before = match &drafts.ca_file {
                 _ if !adds => Vec::new(),
                 Some((_, draft)) => draft.clone(),
-                None => files.authorities.get(name).map(|known| known.to_vec()).unwrap_or_default(),
+                None => files.ca_files.get(name).map(|known| known.to_vec()).unwrap_or_default(),
             };
-            if really {
-                drafts.authorities = Some((name.to_owned(), [before, read].concat()));
+            if apply {
+                drafts.ca_file = Some((name.to_owned(), [before, read].concat()));
             }
         } else {
-            let read = super::super::authorities::lists(text.as_bytes()).ok_or_else(invalid)?;
-            if really {
-                drafts.revoked = Some((name.to_owned(), Arc::new(read)));
+            let read = super::super::ca::parse_crls(text.as_bytes()).ok_or_else(invalid)?;
+            if apply {
+                drafts.crl = Some((name.to_owned(), Arc::new(read)));
             }
         }
         let done = if ongoing.is_some() { "updated" } else { "created" };
@@ -215,11 +215,11 @@ impl Store {
         Ok(format!("transaction {done} for {title} {name}!"))
     }
 
-    fn commit(&self, kind: Kind, name: &str, really: bool) -> Said {
-        let mut drafts = lock(&self.drafts);
+    fn commit(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
+        let mut drafts = lock(&self.transactions);
         match drafts.name(kind) {
             None => return Err("No ongoing transaction! !".into()),
-            Some(ongoing) if ongoing != name => return Err(other(ongoing, name)),
+            Some(ongoing) if ongoing != name => return Err(transaction_conflict(ongoing, name)),
             Some(_) => {}
         }
         let mut files = self.files().clone();
@@ -233,47 +233,50 @@ impl Store {
                         "The transaction must contain at least a certificate and a private key!".into()
                     );
                 }
-                let (pair, said) = draft.finish(name)?;
-                remark = said;
-                if self.updates.wants(name) {
-                    pair.await_response();
+                let (pair, message) = draft.finish(name)?;
+                remark = message;
+                if self.updates.is_enabled(name) {
+                    pair.enable_stapling();
                 }
-                files.certificates.insert(path, Known::Good(Arc::new(pair)));
+                files.certificates.insert(path, StoredCertificate::Valid(Arc::new(pair)));
             }
             Kind::Authorities => {
-                let draft = drafts.authorities.as_ref().map(|(_, draft)| draft.clone());
-                files.authorities.insert(path, Arc::new(draft.unwrap_or_default()));
+                let draft = drafts.ca_file.as_ref().map(|(_, draft)| draft.clone());
+                files.ca_files.insert(path, Arc::new(draft.unwrap_or_default()));
             }
             Kind::Revoked => {
-                let draft = drafts.revoked.as_ref().map(|(_, draft)| Arc::clone(draft));
-                files.revoked.insert(path, draft.unwrap_or_default());
+                let draft = drafts.crl.as_ref().map(|(_, draft)| Arc::clone(draft));
+                files.crls.insert(path, draft.unwrap_or_default());
             }
         }
         let uses = self.uses(kind, name);
         let remark = remark.map(|remark| format!("{remark}\n")).unwrap_or_default();
-        let said = format!("Committing {name}{}\n{remark}Success!", ".".repeat(uses));
-        if really {
+        let message = format!("Committing {name}{}\n{remark}Success!", ".".repeat(uses));
+        if apply {
             self.renew(files, kind, name)?;
             drafts.end(kind);
             self.plan_updates();
         }
-        Ok(said)
+        Ok(message)
     }
 
-    fn replace(&self, name: &str, text: &str, really: bool) -> Said {
+    fn replace(&self, name: &str, text: &str, apply: bool) -> EditResult {
         let mut files = self.files().clone();
         let before = files.pair(name).map(|pair| pair.parts.files.clone());
-        let draft = Draft { files: before.unwrap_or_default(), ..Draft::read(text.as_bytes(), name)? };
+        let draft = CertificateDraft {
+            files: before.unwrap_or_default(),
+            ..CertificateDraft::read(text.as_bytes(), name)?
+        };
         let (pair, _) = draft.finish(name)?;
-        files.certificates.insert(name.into(), Known::Good(Arc::new(pair)));
-        if really {
+        files.certificates.insert(name.into(), StoredCertificate::Valid(Arc::new(pair)));
+        if apply {
             self.renew(files, Kind::Certificate, name)?;
         }
         Ok(String::new())
     }
 
-    fn abort(&self, kind: Kind, name: &str, really: bool) -> Said {
-        let mut drafts = lock(&self.drafts);
+    fn abort(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
+        let mut drafts = lock(&self.transactions);
         match drafts.name(kind) {
             None => return Err("No ongoing transaction!".into()),
             Some(ongoing) if ongoing != name => {
@@ -283,13 +286,13 @@ impl Store {
             }
             Some(_) => {}
         }
-        if really {
+        if apply {
             drafts.end(kind);
         }
         Ok(format!("Transaction aborted for certificate '{name}'!"))
     }
 
-    pub(super) fn delete(&self, kind: Kind, name: &str, really: bool) -> Said {
+    pub(super) fn delete(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
         let title = kind.title();
         let refuse = |why: &str| Err(format!("Can't remove the {title}: {title} '{name}' {why}!"));
         let is_used = self.uses(kind, name) > 0;
@@ -303,28 +306,28 @@ impl Store {
         if is_used || kind == Kind::Certificate && is_listed(&files) {
             return refuse("in use, can't be deleted");
         }
-        if really {
+        if apply {
             match kind {
                 Kind::Certificate => drop(files.certificates.remove(name)),
-                Kind::Authorities => drop(files.authorities.remove(name)),
-                Kind::Revoked => drop(files.revoked.remove(name)),
+                Kind::Authorities => drop(files.ca_files.remove(name)),
+                Kind::Revoked => drop(files.crls.remove(name)),
             }
         }
         let title = if kind == Kind::Certificate { "Certificate" } else { title };
         Ok(format!("{title} '{name}' deleted!"))
     }
 
-    fn vouch(&self, response: &[u8], really: bool) -> Said {
+    fn set_ocsp_response(&self, response: &[u8], apply: bool) -> EditResult {
         OcspResponse::from_der(response).map_err(|_| "Unable to parse OCSP response.")?;
         let mut why = "OCSP single response: Certificate ID does not match any certificate or issuer";
         let mut found = false;
         let files = self.files();
-        for pair in files.certificates.values().filter_map(Known::pair) {
-            let Some(id) = pair.ocsp_id.get().and_then(|_| pair.identity()) else { continue };
+        for pair in files.certificates.values().filter_map(StoredCertificate::pair) {
+            let Some(id) = pair.ocsp_id.get().and_then(|_| pair.ocsp_cert_id()) else { continue };
             match ocsp::check(response, &id) {
                 Ok(()) => {
                     found = true;
-                    if really {
+                    if apply {
                         pair.set_ocsp(response.to_vec());
                     }
                 }
@@ -344,36 +347,36 @@ impl Files {
     pub(super) fn has(&self, kind: Kind, name: &str) -> bool {
         match kind {
             Kind::Certificate => self.certificates.contains_key(name),
-            Kind::Authorities => self.authorities.contains_key(name),
-            Kind::Revoked => self.revoked.contains_key(name),
+            Kind::Authorities => self.ca_files.contains_key(name),
+            Kind::Revoked => self.crls.contains_key(name),
         }
     }
 
-    pub(super) fn pair(&self, name: &str) -> Option<&Arc<Pair>> {
+    pub(super) fn pair(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
         self.certificates.get(name)?.pair()
     }
 }
 
-impl Drafts {
+impl Transactions {
     /// Returns the file name of the ongoing transaction of this kind.
     pub(super) fn name(&self, kind: Kind) -> Option<&str> {
         match kind {
             Kind::Certificate => self.certificate.as_ref().map(|(name, _)| name.as_str()),
-            Kind::Authorities => self.authorities.as_ref().map(|(name, _)| name.as_str()),
-            Kind::Revoked => self.revoked.as_ref().map(|(name, _)| name.as_str()),
+            Kind::Authorities => self.ca_file.as_ref().map(|(name, _)| name.as_str()),
+            Kind::Revoked => self.crl.as_ref().map(|(name, _)| name.as_str()),
         }
     }
 
     fn end(&mut self, kind: Kind) {
         match kind {
             Kind::Certificate => self.certificate = None,
-            Kind::Authorities => self.authorities = None,
-            Kind::Revoked => self.revoked = None,
+            Kind::Authorities => self.ca_file = None,
+            Kind::Revoked => self.crl = None,
         }
     }
 }
 
-fn other(ongoing: &str, name: &str) -> String {
+fn transaction_conflict(ongoing: &str, name: &str) -> String {
     format!("The ongoing transaction is about '{ongoing}' but you are trying to set '{name}'")
 }
 

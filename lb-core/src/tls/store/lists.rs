@@ -1,15 +1,20 @@
 //! Runtime changes to crt-lists (management guide 9.3 "add ssl crt-list", "del ssl crt-list").
 
-use super::super::endpoint::{Endpoint, Line};
-use super::super::list::Item;
-use super::super::table::Table;
-use super::edit::{Kind, Said};
-use super::{Known, Store};
+use super::super::endpoint::{BindLine, Endpoint};
+use super::super::list::CrtListEntry;
+use super::super::table::CertificateTable;
+use super::edit::{EditResult, Kind};
+use super::{Store, StoredCertificate};
 use std::sync::Arc;
 
 impl Store {
     /// Adds a line to a crt-list. An error consists of a message prefix and the reason.
-    pub(super) fn enlist(&self, path: &str, text: &str, really: bool) -> Result<String, (String, String)> {
+    pub(super) fn add_to_list(
+        &self,
+        path: &str,
+        text: &str,
+        apply: bool,
+    ) -> Result<String, (String, String)> {
         let refuse = |why: String| ("Can't edit the crt-list: ".to_owned(), why);
         let mut files = self.files().clone();
         let path = path.trim_end_matches('/');
@@ -20,19 +25,19 @@ impl Store {
         if lines.next().is_some() {
             return Err(refuse("only one line of payload is supported!".into()));
         }
-        let item =
-            Item::read(line, list.lines + 1).map_err(|why| refuse(format!("parsing [CLI:1]: {why}")))?;
+        let item = CrtListEntry::read(line, list.lines + 1)
+            .map_err(|why| refuse(format!("parsing [CLI:1]: {why}")))?;
         let mut item = item.ok_or_else(|| {
             refuse("'add ssl crtlist' should contain the certificate name in the payload".into())
         })?;
         if !files.certificates.contains_key(item.certificate.as_str()) {
             // As in configuration files, the name may be relative to `crt-base`.
-            item.certificate = self.defaults.certificate(&item.certificate);
+            item.certificate = self.defaults.certificate_path(&item.certificate);
         }
         let name = item.certificate.clone();
         match files.certificates.get(name.as_str()) {
             None => return Err(refuse(format!("certificate '{name}' does not exist!"))),
-            Some(Known::Good(_)) => {}
+            Some(StoredCertificate::Valid(_)) => {}
             Some(_) => return Err(refuse(format!("certificate '{name}' is empty!"))),
         }
         if let Some((option, _)) = item.options.iter().find(|_| !item.files().is_empty()) {
@@ -43,19 +48,21 @@ impl Store {
         for (option, file) in
             item.options.iter().filter(|(name, _)| matches!(*name, "ca-file" | "ca-verify-file" | "crl-file"))
         {
-            let path = self.defaults.authorities(file);
+            let path = self.defaults.ca_path(file);
             let kind = if *option == "crl-file" { Kind::Revoked } else { Kind::Authorities };
             if !files.has(kind, &path) {
                 return Err(refuse(format!("'{option}' : unable to load {path}")));
             }
         }
-        if list.is_folder && !(item.options.is_empty() && item.names.is_empty()) {
+        if list.is_directory && !(item.options.is_empty() && item.names.is_empty()) {
             let why =
                 "this is a directory, SSL configuration, crt-store keywords and filters are not allowed";
             return Err(refuse(why.into()));
         }
-        if really {
-            self.updates.want(&name, item.updates(), self.defaults.updates_ocsp, false).map_err(refuse)?;
+        if apply {
+            self.updates
+                .register(&name, item.ocsp_update(), self.defaults.updates_ocsp, false)
+                .map_err(refuse)?;
         }
         let changed = Arc::make_mut(&mut list);
         changed.lines += 1;
@@ -63,15 +70,15 @@ impl Store {
         files.lists.insert(path.into(), list);
         let uses = self.endpoints().iter().filter(|endpoint| endpoint.line.has_list(path)).count();
         let begun = format!("Inserting certificate '{name}' in crt-list '{path}'{}\n", ".".repeat(uses));
-        let done = self.relist(files, path, really);
+        let done = self.rebuild_list_users(files, path, apply);
         done.map_err(|why| (begun.clone(), format!("{why}\nFailed!")))?;
-        if really {
+        if apply {
             self.plan_updates();
         }
         Ok(begun + "Success!")
     }
 
-    pub(super) fn strike(&self, path: &str, word: &str, really: bool) -> Said {
+    pub(super) fn remove_from_list(&self, path: &str, word: &str, apply: bool) -> EditResult {
         let mut files = self.files().clone();
         let path = path.trim_end_matches('/');
         let numbered =
@@ -81,7 +88,7 @@ impl Store {
         let mut list = list.ok_or_else(|| format!("crt-list '{path}' does not exist!"))?;
         match files.certificates.get(name) {
             None => return Err(format!("certificate '{name}' does not exist!")),
-            Some(Known::Good(_)) => {}
+            Some(StoredCertificate::Valid(_)) => {}
             Some(_) => return Err(format!("certificate '{name}' is empty!")),
         }
         let of_name = list.items.iter().filter(|item| item.certificate == name);
@@ -105,11 +112,14 @@ impl Store {
                 ));
             }
         };
-        let shows_it_first = |table: &Table| {
-            table.shown.iter().any(|shown| shown.is_first && &*shown.name == name && shown.line == Some(line))
+        let shows_it_first = |table: &CertificateTable| {
+            table
+                .certificates
+                .iter()
+                .any(|shown| shown.is_first && &*shown.name == name && shown.line == Some(line))
         };
         let defaults = self.endpoints();
-        let is_strict = |line: &Line| line.settings.strict.unwrap_or_default();
+        let is_strict = |line: &BindLine| line.settings.strict.unwrap_or_default();
         let shows_it = |one: &&Arc<Endpoint>| {
             one.line.has_list(path) && !is_strict(&one.line) && shows_it_first(&one.table())
         };
@@ -123,8 +133,8 @@ impl Store {
         }
         Arc::make_mut(&mut list).items.retain(|item| item.certificate != name || item.line != line);
         files.lists.insert(path.into(), list);
-        self.relist(files, path, really)?;
-        if really && self.uses(Kind::Certificate, name) == 0 {
+        self.rebuild_list_users(files, path, apply)?;
+        if apply && self.uses(Kind::Certificate, name) == 0 {
             self.updates.forget(name);
         }
         Ok(format!("Entry '{name}' deleted in crtlist '{path}'!"))

@@ -4,27 +4,27 @@
 //! `bind` and `server` lines are compiled from the store, so a runtime change can rebuild them
 //! without reading any file.
 
-mod copies;
 mod edit;
 mod lists;
 mod load;
 mod renew;
+mod replication;
 mod show;
 mod tickets;
 
-pub use copies::{Content, FileCopy};
 pub(crate) use edit::decode;
 pub use edit::{Edit, Kind, Secret};
-pub(crate) use load::{Found, hosts};
+pub(crate) use load::{CrtTarget, hosts};
+pub use replication::{Content, FileCopy};
 
 use super::connector::Connector;
 use super::context::parameters;
 use super::endpoint::Endpoint;
-use super::list::List;
-use super::made::Cache;
-use super::pair::{Draft, Pair};
+use super::generate::Cache;
+use super::list::CrtList;
+use super::pair::{CertificateDraft, CertifiedKey};
 use super::settings::Defaults;
-use super::tickets::{Keys, Lines};
+use super::tickets::{DerivedKeys, TicketKeys};
 use super::updates::Updates;
 use haproxy_cfg_parser::model::{Config, Place};
 use haproxy_cfg_parser::{Severity, World};
@@ -40,23 +40,23 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 pub struct Store {
     pub(crate) defaults: Defaults,
     files: Mutex<Files>,
-    drafts: Mutex<Drafts>,
+    transactions: Mutex<Transactions>,
     endpoints: Mutex<Vec<Weak<Endpoint>>>,
     connectors: Mutex<Vec<Weak<Connector>>>,
     parameters: OnceLock<Arc<Dh<Params>>>,
     /// Session ticket key files, in the order in which they were loaded.
-    tickets: Mutex<Vec<Arc<Keys>>>,
+    tickets: Mutex<Vec<Arc<TicketKeys>>>,
     /// Session ticket keys of `bind` lines without a key file.
-    pub(crate) lines: Lines,
+    pub(crate) derived_ticket_keys: DerivedKeys,
     /// Hashes of the files' on-disk content, by replication key.
-    origins: Mutex<HashMap<String, u64>>,
+    file_hashes: Mutex<HashMap<String, u64>>,
     /// Cache of certificates generated for clients.
-    pub(crate) made: Arc<Cache>,
+    pub(crate) generated: Arc<Cache>,
     pub(crate) updates: Updates,
     /// Signals that a certificate, CA file or CRL has been replaced at run time.
     pub(crate) changed: tokio::sync::watch::Sender<()>,
     /// Names of the certificates whose keys JWT converters may use (`jwt on`).
-    for_tokens: Mutex<BTreeSet<String>>,
+    for_jwt: Mutex<BTreeSet<String>>,
     /// Pending warnings and notices from loading files.
     remarks: Mutex<Vec<(Severity, String)>>,
 }
@@ -69,13 +69,13 @@ impl fmt::Debug for Store {
 
 impl Store {
     /// Allows JWT converters to use a certificate's key.
-    fn lend_to_tokens(&self, name: &str) {
-        lock(&self.for_tokens).insert(name.to_owned());
+    fn allow_jwt(&self, name: &str) {
+        lock(&self.for_jwt).insert(name.to_owned());
     }
 
     /// Returns the certificate `name` if JWT converters may use it.
-    pub(crate) fn for_tokens(&self, name: &str) -> Option<Arc<Pair>> {
-        let may = lock(&self.for_tokens).contains(name);
+    pub(crate) fn for_jwt(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        let may = lock(&self.for_jwt).contains(name);
         may.then(|| self.files().certificates.get(name)?.pair().cloned()).flatten()
     }
 }
@@ -83,26 +83,26 @@ impl Store {
 /// The contents of the loaded files, by name.
 #[derive(Clone, Default)]
 pub(crate) struct Files {
-    pub(crate) certificates: BTreeMap<Arc<str>, Known>,
-    pub(crate) authorities: BTreeMap<Arc<str>, Arc<Vec<X509>>>,
-    pub(crate) revoked: BTreeMap<Arc<str>, Arc<Vec<X509Crl>>>,
-    pub(crate) lists: BTreeMap<Arc<str>, Arc<List>>,
+    pub(crate) certificates: BTreeMap<Arc<str>, StoredCertificate>,
+    pub(crate) ca_files: BTreeMap<Arc<str>, Arc<Vec<X509>>>,
+    pub(crate) crls: BTreeMap<Arc<str>, Arc<Vec<X509Crl>>>,
+    pub(crate) lists: BTreeMap<Arc<str>, Arc<CrtList>>,
 }
 
 /// State of a named certificate in the store.
 #[derive(Clone)]
-pub(crate) enum Known {
+pub(crate) enum StoredCertificate {
     /// Created through the runtime API and not yet filled.
     Empty,
-    Good(Arc<Pair>),
+    Valid(Arc<CertifiedKey>),
     /// Unusable, for the given reason. Any line that refers to it is rejected.
-    Wrong(String),
+    Invalid(String),
 }
 
-impl Known {
-    pub(crate) fn pair(&self) -> Option<&Arc<Pair>> {
+impl StoredCertificate {
+    pub(crate) fn pair(&self) -> Option<&Arc<CertifiedKey>> {
         match self {
-            Self::Good(pair) => Some(pair),
+            Self::Valid(pair) => Some(pair),
             _ => None,
         }
     }
@@ -110,10 +110,10 @@ impl Known {
 
 /// Uncommitted runtime API transactions, at most one per kind of file.
 #[derive(Default)]
-struct Drafts {
-    certificate: Option<(String, Draft)>,
-    authorities: Option<(String, Vec<X509>)>,
-    revoked: Option<(String, Arc<Vec<X509Crl>>)>,
+struct Transactions {
+    certificate: Option<(String, CertificateDraft)>,
+    ca_file: Option<(String, Vec<X509>)>,
+    crl: Option<(String, Arc<Vec<X509Crl>>)>,
 }
 
 /// Returns the certificates named on `bind` lines, each with the location of its first use.
@@ -123,7 +123,7 @@ fn used(config: &Config, defaults: &Defaults) -> HashMap<String, Place> {
     {
         let named = line.options.others.iter().filter(|(name, _)| matches!(*name, "crt" | "default-crt"));
         for word in named.flat_map(|(_, words)| words) {
-            used.entry(defaults.certificate(word)).or_insert_with(|| line.place.clone());
+            used.entry(defaults.certificate_path(word)).or_insert_with(|| line.place.clone());
         }
     }
     used
@@ -142,10 +142,10 @@ impl Store {
     /// their locations.
     pub(crate) fn new(config: &Config, world: &dyn World) -> (Self, Vec<(Option<Place>, String)>) {
         let defaults = Defaults::of(config);
-        let made = Arc::new(Cache::new(defaults.made));
-        let mut store = Self { defaults, made, ..Self::default() };
+        let generated = Arc::new(Cache::new(defaults.generated_cache_size));
+        let mut store = Self { defaults, generated, ..Self::default() };
         let mut wrong = Vec::new();
-        if let Some(folder) = store.defaults.issuers_folder.clone()
+        if let Some(folder) = store.defaults.issuers_chain_path.clone()
             && let Err(why) = store.defaults.issuers.read(&folder, world)
         {
             wrong
@@ -180,12 +180,12 @@ impl Store {
     }
 
     /// Registers a `bind` line to be rebuilt when its files change.
-    pub(crate) fn follow(&self, endpoint: &Arc<Endpoint>) {
+    pub(crate) fn register_endpoint(&self, endpoint: &Arc<Endpoint>) {
         lock(&self.endpoints).push(Arc::downgrade(endpoint));
     }
 
     /// Registers a server to be rebuilt when its files change, and prunes dropped ones.
-    pub(crate) fn follow_server(&self, connector: &Arc<Connector>) {
+    pub(crate) fn register_connector(&self, connector: &Arc<Connector>) {
         let mut known = lock(&self.connectors);
         if known.len() == known.capacity() {
             known.retain(|one| one.strong_count() > 0);
@@ -194,7 +194,7 @@ impl Store {
     }
 
     /// Unregisters a deleted server, which open connections may still keep alive.
-    pub(crate) fn forget_server(&self, connector: &Arc<Connector>) {
+    pub(crate) fn unregister_connector(&self, connector: &Arc<Connector>) {
         lock(&self.connectors).retain(|known| !std::ptr::eq(known.as_ptr(), Arc::as_ptr(connector)));
     }
 
@@ -206,14 +206,14 @@ impl Store {
         lock(&self.connectors).iter().filter_map(Weak::upgrade).collect()
     }
 
-    pub(crate) fn certificate(&self, name: &str) -> Option<Arc<Pair>> {
+    pub(crate) fn certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
         self.files().pair(name).cloned()
     }
 
     /// Keeps the previous configuration's ACME certificate instead of the one loaded from its file.
     pub(crate) fn inherit(&self, previous: &Self, name: &str) {
         if let Some(known) = previous.certificate(name) {
-            self.files().certificates.insert(name.into(), Known::Good(known));
+            self.files().certificates.insert(name.into(), StoredCertificate::Valid(known));
         }
     }
 

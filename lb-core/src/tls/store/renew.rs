@@ -2,23 +2,28 @@
 
 use super::super::connector::Connector;
 use super::super::settings::Defaults;
-use super::super::table::{Shown, Table};
+use super::super::table::{CertificateTable, ServedCertificate};
 use super::{Files, Kind, Store};
 
 /// Deferred actions that install the rebuilt tables and contexts.
-type Tables = Vec<Box<dyn FnOnce()>>;
+type PendingInstalls = Vec<Box<dyn FnOnce()>>;
 
 impl Store {
     /// Returns how many times `bind` and `server` lines use a file.
     pub(super) fn uses(&self, kind: Kind, name: &str) -> usize {
         let endpoints = self.endpoints();
         let shown = endpoints.iter().map(|endpoint| {
-            endpoint.table().shown.iter().filter(|shown| shown.uses(kind, name, &self.defaults)).count()
+            endpoint
+                .table()
+                .certificates
+                .iter()
+                .filter(|shown| shown.uses(kind, name, &self.defaults))
+                .count()
         });
         let servers = self.connectors();
         let servers = servers.iter().map(|connector| match kind {
-            Kind::Certificate => connector.shows(name),
-            _ => usize::from(connector.trusts(name, &self.defaults)),
+            Kind::Certificate => connector.certificate_uses(name),
+            _ => usize::from(connector.uses_trust_file(name, &self.defaults)),
         });
         shown.sum::<usize>() + servers.sum::<usize>()
     }
@@ -26,20 +31,22 @@ impl Store {
     /// Installs `files` and rebuilds the lines that use the changed file. If any rebuild fails,
     /// nothing changes.
     pub(super) fn renew(&self, files: Files, kind: Kind, name: &str) -> Result<(), String> {
-        let mut changes: Tables = Vec::new();
-        let uses = |table: &Table| table.shown.iter().any(|shown| shown.uses(kind, name, &self.defaults));
+        let mut changes: PendingInstalls = Vec::new();
+        let uses = |table: &CertificateTable| {
+            table.certificates.iter().any(|shown| shown.uses(kind, name, &self.defaults))
+        };
         for endpoint in self.endpoints().into_iter().filter(|endpoint| uses(&endpoint.table())) {
             let pair = files.pair(name).filter(|_| kind == Kind::Certificate);
             let renewed = pair.map(|pair| endpoint.renewed(pair, &files, self)).transpose()?.flatten();
-            let table = renewed.map_or_else(|| endpoint.anew(&files, self), Ok)?;
-            changes.push(Box::new(move || endpoint.show(table)));
+            let table = renewed.map_or_else(|| endpoint.rebuild(&files, self), Ok)?;
+            changes.push(Box::new(move || endpoint.set_table(table)));
         }
         let uses = |connector: &Connector| match kind {
-            Kind::Certificate => connector.shows(name) > 0,
-            _ => connector.trusts(name, &self.defaults),
+            Kind::Certificate => connector.certificate_uses(name) > 0,
+            _ => connector.uses_trust_file(name, &self.defaults),
         };
         for connector in self.connectors().into_iter().filter(|connector| uses(connector)) {
-            let renewal = connector.anew(&files, self)?;
+            let renewal = connector.rebuild(&files, self)?;
             changes.push(Box::new(move || connector.renew(renewal)));
         }
         *self.files() = files;
@@ -50,13 +57,13 @@ impl Store {
 
     /// Installs `files` and rebuilds the `bind` lines that use the crt-list `path`. If any rebuild
     /// fails, nothing changes.
-    pub(super) fn relist(&self, files: Files, path: &str, really: bool) -> Result<(), String> {
-        let mut changes: Tables = Vec::new();
+    pub(super) fn rebuild_list_users(&self, files: Files, path: &str, apply: bool) -> Result<(), String> {
+        let mut changes: PendingInstalls = Vec::new();
         for endpoint in self.endpoints().into_iter().filter(|endpoint| endpoint.line.has_list(path)) {
-            let table = endpoint.anew(&files, self)?;
-            changes.push(Box::new(move || endpoint.show(table)));
+            let table = endpoint.rebuild(&files, self)?;
+            changes.push(Box::new(move || endpoint.set_table(table)));
         }
-        if really {
+        if apply {
             *self.files() = files;
             changes.into_iter().for_each(|change| change());
         }
@@ -64,11 +71,11 @@ impl Store {
     }
 }
 
-impl Shown {
+impl ServedCertificate {
     /// Returns whether this entry uses the file `name` as its certificate, CA file or CRL.
     fn uses(&self, kind: Kind, name: &str, defaults: &Defaults) -> bool {
         let settings = &self.settings;
-        let is = |file: &Option<String>| file.as_ref().is_some_and(|file| defaults.authorities(file) == name);
+        let is = |file: &Option<String>| file.as_ref().is_some_and(|file| defaults.ca_path(file) == name);
         match kind {
             Kind::Certificate => &*self.name == name,
             Kind::Authorities => is(&settings.ca_file) || is(&settings.ca_verify_file),

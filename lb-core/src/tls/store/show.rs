@@ -1,11 +1,11 @@
 //! Formats the TLS store for the runtime API (management guide 9.3, "show ssl cert" and related
 //! commands).
 
-use super::super::certificate::{Side, Wanted, sha1};
+use super::super::certificate::{DnSelector, Side, sha1};
 use super::super::ocsp::{self, hex};
-use super::super::pair::Draft;
+use super::super::pair::CertificateDraft;
 use super::edit::Kind;
-use super::{Known, Store, lock};
+use super::{Store, StoredCertificate, lock};
 use crate::clock::unix_seconds;
 use crate::sys;
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
@@ -16,29 +16,27 @@ use std::fmt::Write;
 
 /// Separator between output sections. It contains a space because an empty line would end the
 /// response.
-const BETWEEN: &str = " \n";
+const SECTION_SEPARATOR: &str = " \n";
 
 impl Store {
     /// Lists all files of a kind, starting with that of the ongoing transaction.
     pub(crate) fn show_names(&self, kind: Kind) -> String {
-        let (drafts, files) = (lock(&self.drafts), self.files());
+        let (drafts, files) = (lock(&self.transactions), self.files());
         let mut out = String::new();
         let count = |count: usize| {
             if kind == Kind::Authorities { format!(" - {count} certificate(s)") } else { String::new() }
         };
         if let Some(name) = drafts.name(kind) {
-            let known = drafts.authorities.as_ref().map_or(0, |(_, draft)| draft.len());
+            let known = drafts.ca_file.as_ref().map_or(0, |(_, draft)| draft.len());
             let _ = writeln!(out, "# transaction\n*{name}{}", count(known));
         }
         out.push_str("# filename\n");
         let names: Vec<String> = match kind {
             Kind::Certificate => files.certificates.keys().map(|name| (**name).to_owned()).collect(),
-            Kind::Authorities => files
-                .authorities
-                .iter()
-                .map(|(name, known)| format!("{name}{}", count(known.len())))
-                .collect(),
-            Kind::Revoked => files.revoked.keys().map(|name| (**name).to_owned()).collect(),
+            Kind::Authorities => {
+                files.ca_files.iter().map(|(name, known)| format!("{name}{}", count(known.len()))).collect()
+            }
+            Kind::Revoked => files.crls.keys().map(|name| (**name).to_owned()).collect(),
         };
         out + &names.iter().map(|name| format!("{name}\n")).collect::<String>()
     }
@@ -47,14 +45,14 @@ impl Store {
     pub(crate) fn show_certificate(&self, name: &str) -> Option<String> {
         let mut out = format!("Filename: {name}\n");
         if let Some(drafted) = name.strip_prefix('*') {
-            let drafts = lock(&self.drafts);
+            let drafts = lock(&self.transactions);
             let (_, draft) = drafts.certificate.as_ref().filter(|(known, _)| known == drafted)?;
             describe(draft, "Uncommitted", &mut out);
             out.push_str("OCSP Response Key: \n");
             return Some(out);
         }
         let known = self.files().certificates.get(name).cloned()?;
-        let Known::Good(pair) = known else {
+        let StoredCertificate::Valid(pair) = known else {
             out.push_str("Status: Empty\nOCSP Response Key: \n");
             return Some(out);
         };
@@ -69,15 +67,15 @@ impl Store {
     }
 
     /// Describes a CA file, or one of its certificates. `*NAME` selects the uncommitted version.
-    pub(crate) fn show_authorities(&self, name: &str) -> Option<String> {
+    pub(crate) fn show_ca_file(&self, name: &str) -> Option<String> {
         let (path, only) = nth(name);
         let (all, status) = match path.strip_prefix('*') {
             Some(drafted) => {
-                let drafts = lock(&self.drafts);
-                let (_, draft) = drafts.authorities.as_ref().filter(|(known, _)| known == drafted)?;
+                let drafts = lock(&self.transactions);
+                let (_, draft) = drafts.ca_file.as_ref().filter(|(known, _)| known == drafted)?;
                 (draft.clone(), "Uncommitted")
             }
-            None => (self.files().authorities.get(path)?.to_vec(), self.status(Kind::Authorities, path)),
+            None => (self.files().ca_files.get(path)?.to_vec(), self.status(Kind::Authorities, path)),
         };
         let mut shown = Vec::new();
         for (index, one) in (1..).zip(&all).filter(|(index, _)| only.is_none_or(|only| only == *index)) {
@@ -86,21 +84,21 @@ impl Store {
             shown.push(text);
         }
         // As in HAProxy, the output is empty if there are no certificates.
-        let head = format!("Filename: {path}\nStatus: {status}\n{BETWEEN}");
-        Some(if shown.is_empty() { String::new() } else { head + &shown.join(BETWEEN) })
+        let head = format!("Filename: {path}\nStatus: {status}\n{SECTION_SEPARATOR}");
+        Some(if shown.is_empty() { String::new() } else { head + &shown.join(SECTION_SEPARATOR) })
     }
 
     /// Describes a CRL file, or one of its CRLs. `*NAME` selects the uncommitted version.
-    pub(crate) fn show_revoked(&self, name: &str) -> Option<String> {
+    pub(crate) fn show_crl_file(&self, name: &str) -> Option<String> {
         let (path, only) = nth(name);
         let (all, status) = match path.strip_prefix('*') {
             Some(drafted) => {
-                let drafts = lock(&self.drafts);
-                let (_, draft) = drafts.revoked.as_ref().filter(|(known, _)| known == drafted)?;
+                let drafts = lock(&self.transactions);
+                let (_, draft) = drafts.crl.as_ref().filter(|(known, _)| known == drafted)?;
                 (draft.iter().map(list).collect::<Vec<_>>(), "Uncommitted")
             }
             None => {
-                let known = self.files().revoked.get(path).cloned()?;
+                let known = self.files().crls.get(path).cloned()?;
                 (known.iter().map(list).collect(), self.status(Kind::Revoked, path))
             }
         };
@@ -110,7 +108,10 @@ impl Store {
         let wanted = (1..).zip(all).filter(|(index, _)| only.is_none_or(|only| only == *index));
         let shown: Vec<String> =
             wanted.map(|(index, text)| format!("Certificate Revocation List #{index}:\n{text}")).collect();
-        Some(format!("Filename: {path}\nStatus: {status}\n{BETWEEN}{}", shown.join(BETWEEN)))
+        Some(format!(
+            "Filename: {path}\nStatus: {status}\n{SECTION_SEPARATOR}{}",
+            shown.join(SECTION_SEPARATOR)
+        ))
     }
 
     fn status(&self, kind: Kind, name: &str) -> &'static str {
@@ -131,7 +132,7 @@ impl Store {
 
     /// Lists SNI names and their certificates, optionally only for one `frontend` or for
     /// certificates that expire `within` the given seconds.
-    pub(crate) fn show_names_of_hosts(&self, frontend: Option<&str>, within: Option<i64>) -> String {
+    pub(crate) fn show_sni(&self, frontend: Option<&str>, within: Option<i64>) -> String {
         let mut out =
             "# Frontend/Bind\tSNI\tNegative Filter\tType\tFilename\tNotAfter\tNotBefore\n".to_owned();
         let now = unix_seconds();
@@ -140,7 +141,7 @@ impl Store {
         for endpoint in endpoints.iter().filter(|one| frontend.is_none_or(|name| name == one.line.proxy)) {
             let table = endpoint.table();
             let mut rows = Vec::new();
-            for (index, shown) in table.shown.iter().enumerate() {
+            for (index, shown) in table.certificates.iter().enumerate() {
                 let names = shown.all_names().iter().filter(|name| !name.starts_with('!') && *name != "*");
                 rows.extend(
                     names.map(|name| (name.starts_with('*'), name.to_ascii_lowercase(), index, shown)),
@@ -158,7 +159,7 @@ impl Store {
                 let without = shown.names.iter().filter(|name| is_open && name.starts_with('!'));
                 let without: String = without.map(|name| format!("{name} ")).collect();
                 let without = if without.is_empty() || name == "*" { "-" } else { &without };
-                let kind = match shown.pair.kind() {
+                let kind = match shown.pair.key_type() {
                     Id::RSA => "rsa",
                     Id::DSA => "dsa",
                     _ => "ecdsa",
@@ -178,7 +179,7 @@ impl Store {
     }
 
     /// Lists the certificates that have OCSP stapling enabled.
-    pub(crate) fn show_vouched(&self) -> String {
+    pub(crate) fn show_ocsp_ids(&self) -> String {
         let mut out = "# Certificate IDs\n".to_owned();
         let files = self.files();
         for (name, pair) in files.certificates.iter().filter_map(|(name, known)| Some((name, known.pair()?)))
@@ -202,14 +203,14 @@ impl Store {
     /// unknown.
     pub(crate) fn response(&self, name: &str) -> Option<Vec<u8>> {
         if let Some(drafted) = name.strip_prefix('*') {
-            let drafts = lock(&self.drafts);
+            let drafts = lock(&self.transactions);
             let (_, draft) = drafts.certificate.as_ref().filter(|(known, _)| known == drafted)?;
             return draft.ocsp.clone();
         }
         let files = self.files();
-        let pair = files.certificates.get(name).and_then(Known::pair).cloned().or_else(|| {
+        let pair = files.certificates.get(name).and_then(StoredCertificate::pair).cloned().or_else(|| {
             let has_id = |id: &Vec<u8>| hex(id, false).eq_ignore_ascii_case(name);
-            let mut pairs = files.certificates.values().filter_map(Known::pair);
+            let mut pairs = files.certificates.values().filter_map(StoredCertificate::pair);
             pairs.find(|pair| pair.ocsp_id.get().is_some_and(has_id)).cloned()
         })?;
         pair.ocsp_id.get()?;
@@ -236,7 +237,7 @@ fn nth(name: &str) -> (&str, Option<usize>) {
     }
 }
 
-fn describe(draft: &Draft, status: &str, out: &mut String) {
+fn describe(draft: &CertificateDraft, status: &str, out: &mut String) {
     let files = &draft.files;
     for (title, file) in [
         ("Crt", &files.certificate),
@@ -264,8 +265,11 @@ fn details(certificate: &X509, out: &mut String) {
     let _ = writeln!(out, "Serial: {}", hex(&serial, true));
     let _ = writeln!(out, "notBefore: {}", time(certificate.not_before()));
     let _ = writeln!(out, "notAfter: {}", time(certificate.not_after()));
-    let _ =
-        writeln!(out, "Subject Alternative Name: {}", super::super::certificate::alternatives(certificate));
+    let _ = writeln!(
+        out,
+        "Subject Alternative Name: {}",
+        super::super::certificate::subject_alt_names(certificate)
+    );
     let key = certificate.public_key().ok();
     let kind = key.as_ref().map(|key| match key.id() {
         Id::RSA => "RSA",
@@ -275,13 +279,13 @@ fn details(certificate: &X509, out: &mut String) {
     });
     let _ = writeln!(out, "Algorithm: {}{}", kind.unwrap_or_default(), key.map_or(0, |key| key.bits()));
     let _ = writeln!(out, "SHA1 FingerPrint: {}", hex(&sha1(certificate).unwrap_or_default(), true));
-    let name = |side| Wanted::new(None, None, None).ok()?.read(certificate, side);
+    let name = |side| DnSelector::new(None, None, None).ok()?.read(certificate, side);
     let _ = writeln!(out, "Subject: {}", name(Side::Subject).unwrap_or_default());
     let _ = writeln!(out, "Issuer: {}", name(Side::Issuer).unwrap_or_default());
 }
 
 fn list(list: &X509Crl) -> String {
-    let (version, algorithm) = sys::revoked_form(list);
+    let (version, algorithm) = sys::crl_version_and_signature_nid(list);
     let algorithm = Nid::from_raw(algorithm).long_name().unwrap_or_default();
     let mut out = format!("Version {}\nSignature Algorithm: {algorithm}\n", version + 1);
     let _ = writeln!(out, "Issuer: {}", line(list.issuer_name()));

@@ -1,7 +1,7 @@
 //! Session ticket key files in the store (management guide 9.3 "set ssl tls-key", "show tls-keys").
 
-use super::super::tickets::Keys;
-use super::edit::{Said, decode};
+use super::super::tickets::TicketKeys;
+use super::edit::{EditResult, decode};
 use super::{Store, lock};
 use haproxy_cfg_parser::World;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ impl Store {
     ///
     /// # Errors
     /// Returns HAProxy's error message.
-    pub(crate) fn ticket_keys(&self, file: &str, world: &dyn World) -> Result<Arc<Keys>, String> {
+    pub(crate) fn ticket_keys(&self, file: &str, world: &dyn World) -> Result<Arc<TicketKeys>, String> {
         let mut known = lock(&self.tickets);
         if let Some(keys) = known.iter().find(|keys| keys.file == file) {
             return Ok(Arc::clone(keys));
         }
-        let keys = Arc::new(Keys::read(file, world)?);
-        self.read_tickets(file, &keys.texts().concat());
+        let keys = Arc::new(TicketKeys::read(file, world)?);
+        self.record_tickets_hash(file, &keys.texts().concat());
         known.push(Arc::clone(&keys));
         Ok(keys)
     }
 
     /// Returns all key files with their ids. As in HAProxy, numbering starts at the last file
     /// loaded.
-    fn numbered(&self) -> Vec<(usize, Arc<Keys>)> {
+    fn numbered(&self) -> Vec<(usize, Arc<TicketKeys>)> {
         lock(&self.tickets).iter().rev().cloned().enumerate().collect()
     }
 
     /// Finds a key file by name or as `#ID`.
-    pub(super) fn find_ticket_keys(&self, name: &str) -> Option<(usize, Arc<Keys>)> {
+    pub(super) fn find_ticket_keys(&self, name: &str) -> Option<(usize, Arc<TicketKeys>)> {
         let number = name.strip_prefix('#').map(str::parse::<usize>);
         self.numbered().into_iter().find(|(id, keys)| match &number {
             Some(number) => number.as_ref() == Ok(id),
@@ -55,11 +55,11 @@ impl Store {
         Some(text)
     }
 
-    pub(super) fn turn_ticket_keys(&self, name: &str, key: &str, really: bool) -> Said {
+    pub(super) fn rotate_ticket_keys(&self, name: &str, key: &str, apply: bool) -> EditResult {
         let (_, keys) =
             self.find_ticket_keys(name).ok_or("'set ssl tls-key' unable to locate referenced filename")?;
         let key = decode(key).ok_or("'set ssl tls-key' received invalid base64 encoded TLS key.")?;
-        if !keys.turn(&key, really) {
+        if !keys.rotate(&key, apply) {
             return Err("'set ssl tls-key' received a key of wrong size.".into());
         }
         Ok("TLS ticket key updated!".into())

@@ -38,14 +38,14 @@ impl ConnectError {
 
 /// Options for one connection attempt.
 #[derive(Clone, Copy, Debug, Default)]
-struct Manner<'a> {
+struct DialOptions<'a> {
     /// Data to send as soon as the connection is established.
     first: &'a [u8],
     /// Whether to delay the final ACK of the handshake, because data follows soon or never.
-    quiet: bool,
+    delay_ack: bool,
     /// Whether to defer registration with the event loop, because the connection may finish without
     /// blocking.
-    brief: bool,
+    lazy: bool,
 }
 
 /// Connects along `route` before the deadline and sends as much of `first` as possible without
@@ -59,11 +59,11 @@ pub async fn dial(
     first: &[u8],
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
-    by(route, Manner { first, quiet: !first.is_empty(), brief: false }, deadline).await
+    dial_with(route, DialOptions { first, delay_ack: !first.is_empty(), lazy: false }, deadline).await
 }
 
 /// Like [`dial`], for a health check that may finish without blocking: the socket is only
-/// registered with the event loop when needed. Set `quiet` if data follows soon or never. It delays
+/// registered with the event loop when needed. Set `delay_ack` if data follows soon or never. It delays
 /// the final handshake ACK, so a connect-only check does not wake the server.
 ///
 /// # Errors
@@ -71,46 +71,46 @@ pub async fn dial(
 pub async fn dial_briefly(
     route: &Route<'_>,
     first: &[u8],
-    quiet: bool,
+    delay_ack: bool,
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
-    by(route, Manner { first, quiet, brief: true }, deadline).await
+    dial_with(route, DialOptions { first, delay_ack, lazy: true }, deadline).await
 }
 
-async fn by(
+async fn dial_with(
     route: &Route<'_>,
-    manner: Manner<'_>,
+    options: DialOptions<'_>,
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
     match (&route.to, route.via) {
         (ServerAddress::Inet(to), Some(proxy)) => {
             // Only the SOCKS4 request may be sent before the proxy has replied.
-            let manner = Manner { first: b"", quiet: true, ..manner };
-            let (mut io, _) = connect(proxy, route, manner, deadline).await?;
-            socks4::ask(&mut io, *to, deadline).await.map_err(ConnectError::Proxy)?;
+            let options = DialOptions { first: b"", delay_ack: true, ..options };
+            let (mut io, _) = connect(proxy, route, options, deadline).await?;
+            socks4::handshake(&mut io, *to, deadline).await.map_err(ConnectError::Proxy)?;
             Ok((io, 0))
         }
-        (address, _) => connect(address, route, manner, deadline).await,
+        (address, _) => connect(address, route, options, deadline).await,
     }
 }
 
 async fn connect(
     address: &ServerAddress,
     route: &Route<'_>,
-    manner: Manner<'_>,
+    options: DialOptions<'_>,
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
     match address {
-        ServerAddress::Inet(to) => inet(*to, route, manner, deadline).await,
+        ServerAddress::Inet(to) => connect_tcp(*to, route, options, deadline).await,
         ServerAddress::Unix(path) => {
             let connected = std::os::unix::net::UnixStream::connect(&**path);
-            connected.and_then(local).map_err(classify)
+            connected.and_then(wrap_unix).map_err(classify)
         }
         ServerAddress::Abstract(name) => {
             let address = std::os::unix::net::SocketAddr::from_abstract_name(abstract_name(name));
             let connected =
                 address.and_then(|address| std::os::unix::net::UnixStream::connect_addr(&address));
-            connected.and_then(local).map_err(classify)
+            connected.and_then(wrap_unix).map_err(classify)
         }
         // A server without an address is in maintenance, so only forced persistence gets here.
         ServerAddress::Unresolved(_) | ServerAddress::Reversed => {
@@ -119,22 +119,22 @@ async fn connect(
     }
 }
 
-async fn inet(
+async fn connect_tcp(
     to: SocketAddr,
     route: &Route<'_>,
-    manner: Manner<'_>,
+    options: DialOptions<'_>,
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
-    let (socket, at_once) = start(to, route, manner).map_err(classify)?;
-    let sent = match manner {
-        Manner { first: b"", brief: true, .. } if !at_once => again(&socket, to),
-        Manner { first: b"", .. } if at_once => Ok(0),
-        Manner { first: b"", .. } => Err(io::ErrorKind::WouldBlock.into()),
-        Manner { first, .. } => socket.send(first),
+    let (socket, at_once) = start(to, route, options).map_err(classify)?;
+    let sent = match options {
+        DialOptions { first: b"", lazy: true, .. } if !at_once => check_connected(&socket, to),
+        DialOptions { first: b"", .. } if at_once => Ok(0),
+        DialOptions { first: b"", .. } => Err(io::ErrorKind::WouldBlock.into()),
+        DialOptions { first, .. } => socket.send(first),
     };
     match sent {
-        Ok(sent) => return keep(socket, manner).map(|io| (io, sent)).map_err(classify),
-        Err(_) if at_once => return keep(socket, manner).map(|io| (io, 0)).map_err(classify),
+        Ok(sent) => return into_io(socket, options).map(|io| (io, sent)).map_err(classify),
+        Err(_) if at_once => return into_io(socket, options).map(|io| (io, 0)).map_err(classify),
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected) => {}
         Err(error) => return Err(classify(error)),
     }
@@ -152,15 +152,15 @@ async fn inet(
 }
 
 /// Wraps an established connection.
-fn keep(socket: Socket, manner: Manner<'_>) -> io::Result<Io> {
-    if manner.brief {
+fn into_io(socket: Socket, options: DialOptions<'_>) -> io::Result<Io> {
+    if options.lazy {
         return Ok(Io::Lazy(Lazy::dialled(socket.into())));
     }
     TcpStream::from_std(socket.into()).map(Io::Tcp)
 }
 
 /// Calls `connect` again to check whether the pending connection is established.
-fn again(socket: &Socket, to: SocketAddr) -> io::Result<usize> {
+fn check_connected(socket: &Socket, to: SocketAddr) -> io::Result<usize> {
     match socket.connect(&to.into()) {
         Ok(()) => Ok(0),
         Err(error) => match error.raw_os_error() {
@@ -172,13 +172,13 @@ fn again(socket: &Socket, to: SocketAddr) -> io::Result<usize> {
 }
 
 /// Starts a non-blocking connect. Returns the socket and whether it is already connected.
-fn start(to: SocketAddr, route: &Route<'_>, manner: Manner<'_>) -> io::Result<(Socket, bool)> {
-    let mut result = attempt(to, route, manner);
+fn start(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::Result<(Socket, bool)> {
+    let mut result = attempt(to, route, options);
     // Some ports of a source port range may be in use.
     for _ in 1..route.from.tries() {
         match &result {
             Err(error) if matches!(error.raw_os_error(), Some(libc::EADDRINUSE | libc::EADDRNOTAVAIL)) => {
-                result = attempt(to, route, manner);
+                result = attempt(to, route, options);
             }
             _ => break,
         }
@@ -186,23 +186,23 @@ fn start(to: SocketAddr, route: &Route<'_>, manner: Manner<'_>) -> io::Result<(S
     result
 }
 
-fn attempt(to: SocketAddr, route: &Route<'_>, manner: Manner<'_>) -> io::Result<(Socket, bool)> {
+fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::Result<(Socket, bool)> {
     let socket =
         Socket::new(Domain::for_address(to), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
     socket.set_tcp_nodelay(true)?;
-    if manner.quiet {
+    if options.delay_ack {
         // Piggyback the final handshake ACK on the request, which saves a packet and a server
         // wake-up (HAProxy's `option tcp-smart-connect`). Failure is harmless.
         let _ = socket.set_tcp_quickack(false);
     }
-    if !route.from.is_free() {
+    if !route.from.is_unspecified() {
         route.from.bind(&socket, to)?;
     }
     if route.user_timeout.is_some() {
         // If the option is unsupported, the kernel's default timeout applies.
         let _ = socket.set_tcp_user_timeout(route.user_timeout);
     }
-    if route.fast_open && !manner.first.is_empty() {
+    if route.fast_open && !options.first.is_empty() {
         // If Fast Open is unsupported, a regular handshake is used.
         let _ = crate::sys::set_tcp_option(&socket, libc::TCP_FASTOPEN_CONNECT, 1);
     }
@@ -216,7 +216,7 @@ fn attempt(to: SocketAddr, route: &Route<'_>, manner: Manner<'_>) -> io::Result<
 
 /// Wraps a connected Unix socket. Such a connect never blocks for long: it succeeds, or fails
 /// immediately if the backlog is full.
-fn local(stream: std::os::unix::net::UnixStream) -> io::Result<(Io, usize)> {
+fn wrap_unix(stream: std::os::unix::net::UnixStream) -> io::Result<(Io, usize)> {
     stream.set_nonblocking(true)?;
     Ok((Io::Unix(UnixStream::from_std(stream)?), 0))
 }

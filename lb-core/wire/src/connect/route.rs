@@ -39,7 +39,7 @@ pub struct Ports {
 }
 
 /// Maximum number of source ports tried for one connection.
-const TRIES: u16 = 1024;
+const MAX_PORT_ATTEMPTS: u16 = 1024;
 
 impl Ports {
     /// Creates the inclusive range from `low` to `high`.
@@ -68,13 +68,13 @@ pub struct Origin<'a> {
 impl Origin<'_> {
     /// Returns whether no source is configured, so that the kernel chooses.
     #[inline]
-    pub(super) fn is_free(&self) -> bool {
+    pub(super) fn is_unspecified(&self) -> bool {
         self.address.is_none() && self.interface.is_none() && self.foreign.is_none()
     }
 
     /// Returns the number of source ports to try.
     pub(super) fn tries(&self) -> u16 {
-        self.ports.map_or(1, |ports| ports.count.min(TRIES))
+        self.ports.map_or(1, |ports| ports.count.min(MAX_PORT_ATTEMPTS))
     }
 
     /// Binds `socket` to the source for a connection to `to`.
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_come_in_turns() {
+    fn ports_are_used_round_robin() {
         let ports = Ports::new(10, 12);
         let taken: Vec<u16> = (0..5).map(|_| ports.next()).collect();
         assert_eq!(taken, [10, 11, 12, 10, 11]);

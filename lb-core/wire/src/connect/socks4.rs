@@ -10,7 +10,7 @@ const USER: &[u8] = b"HAProxy\0";
 /// Protocol version 4 and the CONNECT command.
 const CONNECT: [u8; 2] = [4, 1];
 /// Length of a reply in bytes.
-const ANSWER: usize = 8;
+const REPLY_LEN: usize = 8;
 /// Reply code for "request granted".
 const GRANTED: u8 = 90;
 
@@ -48,33 +48,33 @@ impl fmt::Display for Failure {
 }
 
 /// Builds the CONNECT request.
-fn question(to: SocketAddrV4) -> Vec<u8> {
+fn connect_request(to: SocketAddrV4) -> Vec<u8> {
     [&CONNECT[..], &to.port().to_be_bytes(), &to.ip().octets(), USER].concat()
 }
 
 /// Returns whether the reply grants the request. Like HAProxy, does not check that the first byte
 /// is zero.
-fn is_granted(answer: &[u8]) -> bool {
-    answer.get(1) == Some(&GRANTED)
+fn is_granted(reply: &[u8]) -> bool {
+    reply.get(1) == Some(&GRANTED)
 }
 
 /// Performs the SOCKS4 handshake for `to`. Data after the reply is left unread.
-pub(super) async fn ask(io: &mut Io, to: SocketAddr, deadline: &mut Deadline) -> Result<(), Failure> {
+pub(super) async fn handshake(io: &mut Io, to: SocketAddr, deadline: &mut Deadline) -> Result<(), Failure> {
     let SocketAddr::V4(to) = to else { return Err(Failure::Family) };
-    io.write_all(&question(to), deadline).await.map_err(|fail| match fail {
+    io.write_all(&connect_request(to), deadline).await.map_err(|fail| match fail {
         Fail::Timeout => Failure::TimedOut,
         Fail::Io(_) => Failure::Write,
     })?;
-    let mut answer = Buffer::new(ANSWER);
-    while !answer.is_full() {
-        match io.read(&mut answer, deadline).await {
+    let mut reply = Buffer::new(REPLY_LEN);
+    while !reply.is_full() {
+        match io.read(&mut reply, deadline).await {
             Ok(0) => return Err(Failure::Read),
             Ok(_) => {}
             Err(Fail::Timeout) => return Err(Failure::TimedOut),
             Err(Fail::Io(error)) => return Err(Failure::Aborted(error)),
         }
     }
-    if is_granted(answer.filled()) { Ok(()) } else { Err(Failure::Denied) }
+    if is_granted(reply.filled()) { Ok(()) } else { Err(Failure::Denied) }
 }
 
 #[cfg(test)]
@@ -83,17 +83,17 @@ mod tests {
 
     /// Uses a request recorded from HAProxy 2.6.12, and its verdicts on replies.
     #[test]
-    fn questions_and_answers_are_haproxys() {
+    fn requests_and_replies_match_haproxy() {
         let to = SocketAddrV4::new([127, 0, 9, 7].into(), 0x8F0F);
-        assert_eq!(question(to), b"\x04\x01\x8f\x0f\x7f\x00\x09\x07HAProxy\0");
-        for (answer, granted) in [
+        assert_eq!(connect_request(to), b"\x04\x01\x8f\x0f\x7f\x00\x09\x07HAProxy\0");
+        for (reply, granted) in [
             (&b"\0\x5a\0\0\0\0\0\0"[..], true),
             (b"\x04\x5a\0\0\0\0\0\0", true),
             (b"\0\x5b\0\0\0\0\0\0", false),
             (b"\0\x5c\0\0\0\0\0\0", false),
             (b"HTTP/1.0", false),
         ] {
-            assert_eq!(is_granted(answer), granted, "{answer:?}");
+            assert_eq!(is_granted(reply), granted, "{reply:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ pub use name::{HeaderId, HeaderKey};
 use super::scan;
 use arena::Arena;
 pub(crate) use line::Lines;
-use line::{AROUND, ROOM};
+use line::{OUTPUT_LEN, SEPARATORS_LEN};
 use std::ops::Range;
 use wide::u8x16;
 
@@ -61,7 +61,7 @@ impl Span {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part<'a> {
     /// Bytes that are already in the arena.
-    Known(Span),
+    Stored(Span),
     New(&'a [u8]),
 }
 
@@ -155,9 +155,9 @@ impl Headers {
         let start = self.arena.len();
         for part in parts {
             match part {
-                Part::Known(span) => {
+                Part::Stored(span) => {
                     let Range { start: from, end } = span.range();
-                    self.arena.repeat(from.min(start)..end.min(start));
+                    self.arena.extend_from_within(from.min(start)..end.min(start));
                 }
                 Part::New(text) => self.arena.push(text),
             }
@@ -177,17 +177,17 @@ impl Headers {
         self.arena.get(span.range())
     }
 
-    /// Returns the offset of the first byte in `span` that the SIMD predicate `odd` matches.
+    /// Returns the offset of the first byte in `span` that the SIMD predicate `matches` matches.
     #[inline]
-    pub(crate) fn first_in(&self, span: Span, odd: impl Fn(u8x16) -> u8x16) -> Option<usize> {
-        scan::first(self.arena.from(span.start as usize), span.len(), odd)
+    pub(crate) fn first_in(&self, span: Span, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
+        scan::first(self.arena.from(span.start as usize), span.len(), matches)
     }
 
     /// Returns the offset of the first byte in the last header's value that the SIMD predicate
-    /// `odd` matches.
+    /// `matches` matches.
     #[inline]
-    pub(crate) fn first_in_last(&self, odd: impl Fn(u8x16) -> u8x16) -> Option<usize> {
-        self.slots.last().and_then(|slot| self.first_in(slot.value, odd))
+    pub(crate) fn first_in_last(&self, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
+        self.slots.last().and_then(|slot| self.first_in(slot.value, matches))
     }
 
     /// Appends a header whose bytes are already in the arena, lower-casing the name in place.
@@ -200,25 +200,25 @@ impl Headers {
         id
     }
 
-    /// Fast path that parses header lines until there are `most` headers or one needs special
+    /// Fast path that parses header lines until there are `max_headers` headers or one needs special
     /// handling, and returns that one's ID and size. Returns `None` if the next line needs the slow
     /// path or ends the head.
     #[inline]
-    pub(crate) fn take_lines(
+    pub(crate) fn parse_lines(
         &mut self,
         lines: &mut Lines<'_>,
-        most: usize,
+        max_headers: usize,
         weight: &mut u64,
     ) -> Option<(HeaderId, usize)> {
         let from = lines.taken();
         let start = self.arena.len() - from;
-        if start + ROOM > Self::MAX_ARENA {
+        if start + OUTPUT_LEN > Self::MAX_ARENA {
             return None;
         }
         let before = self.slots.len();
         let mut special = None;
-        let room = self.arena.room_from::<ROOM>(start)?;
-        while self.slots.len() < most {
+        let room = self.arena.window_at::<OUTPUT_LEN>(start)?;
+        while self.slots.len() < max_headers {
             let Some(line) = lines.next(room) else { break };
             self.slots.push(Slot::line(start + line.start, line.name, line.value, line.id));
             self.ids |= line.id.bit();
@@ -229,8 +229,8 @@ impl Headers {
         }
         let taken = lines.taken() - from;
         self.arena.advance(taken);
-        let signs = AROUND * (self.slots.len() - before);
-        *weight += (taken - signs - special.map_or(0, |(_, length)| length)) as u64;
+        let separators = SEPARATORS_LEN * (self.slots.len() - before);
+        *weight += (taken - separators - special.map_or(0, |(_, length)| length)) as u64;
         special
     }
 
@@ -238,7 +238,7 @@ impl Headers {
     #[inline]
     fn push_line(&mut self, name: &[u8], value: &[u8]) -> Option<usize> {
         let start = self.arena.len();
-        if start + name.len() + value.len() + AROUND > Self::MAX_ARENA {
+        if start + name.len() + value.len() + SEPARATORS_LEN > Self::MAX_ARENA {
             return None;
         }
         for part in [name, b": ", value, b"\r\n"] {
@@ -451,23 +451,23 @@ impl Headers {
     /// Writes all headers as HTTP/1 lines, without the final empty line.
     #[inline]
     pub fn write_lines(&self, out: &mut Vec<u8>) {
-        self.write_lines_but(|_| false, out, |_, _, _, _| {});
+        self.write_lines_except(|_| false, out, |_, _, _, _| {});
     }
 
-    /// Writes all headers as HTTP/1 lines, delegating those whose ID matches `odd` to `write`.
+    /// Writes all headers as HTTP/1 lines, delegating those whose ID matches `matches` to `write`.
     /// Adjacent unmodified lines are copied in one piece.
     #[inline]
-    pub(crate) fn write_lines_but(
+    pub(crate) fn write_lines_except(
         &self,
-        odd: impl Fn(HeaderId) -> bool,
+        matches: impl Fn(HeaderId) -> bool,
         out: &mut Vec<u8>,
         mut write: impl FnMut(HeaderId, &[u8], &[u8], &mut Vec<u8>),
     ) {
         let (mut from, mut to) = (0, 0);
         for slot in &self.slots {
             let (start, end) = (slot.name.start as usize, slot.value.range().end + 2);
-            let is_odd = odd(slot.id);
-            if slot.is_line && !is_odd {
+            let is_special = matches(slot.id);
+            if slot.is_line && !is_special {
                 if to != start {
                     if from < to {
                         out.extend_from_slice(self.arena.get(from..to));
@@ -479,7 +479,7 @@ impl Headers {
             }
             out.extend_from_slice(self.arena.get(from..to));
             (from, to) = (0, 0);
-            if is_odd {
+            if is_special {
                 write(slot.id, self.bytes(slot.name), self.bytes(slot.value), out);
             } else {
                 for part in [self.bytes(slot.name), b": ", self.bytes(slot.value), b"\r\n"] {

@@ -2,7 +2,7 @@
 //! Bodies use the same interface on both; heads are text in HTTP/1 and header fields in HTTP/2.
 
 use super::h2::Stream;
-use crate::net::{Buffer, Deadline, Fail, Io, Marking, read_once, write_whole};
+use crate::net::{Buffer, Deadline, Fail, Io, Marking, read_once, write_all_with};
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
@@ -178,7 +178,7 @@ impl Link {
     /// Fails like [`Self::read`].
     #[inline]
     pub async fn write_all(&mut self, bytes: &[u8], deadline: &mut Deadline) -> Result<(), Fail> {
-        write_whole(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
+        write_all_with(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
     }
 
     /// Makes the next close a TCP reset. An unfinished stream is always reset when dropped.

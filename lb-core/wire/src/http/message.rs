@@ -119,17 +119,17 @@ impl Request {
     pub(crate) fn set_start(&mut self, method: Span, target: Span, line: Span, version: Version) {
         self.method = Method::of(self.headers.bytes(method));
         self.method_text = method;
-        self.aim(target);
+        self.set_target_span(target);
         self.original = line;
         self.version = version;
     }
 
     /// Sets the target and locates its path.
     #[inline]
-    fn aim(&mut self, target: Span) {
+    fn set_target_span(&mut self, target: Span) {
         self.target = target;
         let path = target.part(path_start(self.headers.bytes(target)), target.len());
-        let length = self.headers.first_in(path, |bytes| scan::is(bytes, b'?')).unwrap_or(path.len());
+        let length = self.headers.first_in(path, |bytes| scan::is_eq(bytes, b'?')).unwrap_or(path.len());
         self.path = path.part(0, length);
     }
 
@@ -169,7 +169,7 @@ impl Request {
 
     /// Returns the target to send to an HTTP/1 server.
     #[inline]
-    pub(crate) fn asked_target(&self) -> &[u8] {
+    pub(crate) fn h1_target(&self) -> &[u8] {
         match self.is_abridged {
             false => self.target(),
             // Only a server-wide OPTIONS request has no path.
@@ -179,7 +179,7 @@ impl Request {
 
     /// Returns the protocol text to send to an HTTP/1 server.
     #[inline]
-    pub(crate) fn asked_protocol(&self) -> &[u8] {
+    pub(crate) fn h1_protocol(&self) -> &[u8] {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
     }
 
@@ -187,18 +187,18 @@ impl Request {
     #[inline]
     pub fn set_target(&mut self, target: &[u8]) {
         let target = self.headers.store(target);
-        self.aim(target);
+        self.set_target_span(target);
     }
 
     /// Replaces the target with its normalised form, including in the request line that is logged.
     #[inline]
-    pub(crate) fn set_tidy_target(&mut self, target: &[u8]) {
+    pub(crate) fn set_normalised_target(&mut self, target: &[u8]) {
         let line = self.original_line();
         let version_at = memchr::memrchr(b' ', line).unwrap_or(line.len());
         let parts = [self.method_text(), b" ", target, &line[version_at..]].concat();
         let at = self.method_text().len() + 1;
         self.original = self.headers.store(&parts);
-        self.aim(self.original.part(at, target.len()));
+        self.set_target_span(self.original.part(at, target.len()));
     }
 
     /// Returns the request line as received, without its line ending.
@@ -360,7 +360,7 @@ impl Response {
 
     /// Returns the protocol text to send to an HTTP/1 client.
     #[inline]
-    pub(crate) fn told_protocol(&self) -> &[u8] {
+    pub(crate) fn h1_protocol(&self) -> &[u8] {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
     }
 
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_split() {
+    fn targets_split_into_path_and_query() {
         for (target, path, query) in [
             (&b"/a?b"[..], &b"/a"[..], Some(&b"b"[..])),
             (b"http://h:1/a?b?c", b"/a", Some(b"b?c")),

@@ -2,18 +2,18 @@
 
 use wide::u8x16;
 
-/// Returns the offset of the first of `length` bytes whose lane the predicate `odd` sets. `text`
+/// Returns the offset of the first of `length` bytes whose lane the predicate `matches` sets. `text`
 /// may be longer than `length`, which avoids the slower padded tail.
 #[inline]
-pub(super) fn first(text: &[u8], length: usize, odd: impl Fn(u8x16) -> u8x16) -> Option<usize> {
+pub(super) fn first(text: &[u8], length: usize, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
     let mut at = 0;
     while at < length {
         let rest = text.get(at..)?;
-        let part = rest.first_chunk::<16>().copied().unwrap_or_else(|| filled(rest));
-        let found = odd(u8x16::new(part)).move_mask();
+        let part = rest.first_chunk::<16>().copied().unwrap_or_else(|| padded(rest));
+        let found = matches(u8x16::new(part)).move_mask();
         if found != 0 {
-            let place = at + found.trailing_zeros() as usize;
-            return (place < length).then_some(place);
+            let offset = at + found.trailing_zeros() as usize;
+            return (offset < length).then_some(offset);
         }
         at += 16;
     }
@@ -22,7 +22,7 @@ pub(super) fn first(text: &[u8], length: usize, odd: impl Fn(u8x16) -> u8x16) ->
 
 /// Pads fewer than 16 bytes with zeros.
 #[inline(never)]
-fn filled(rest: &[u8]) -> [u8; 16] {
+fn padded(rest: &[u8]) -> [u8; 16] {
     let mut part = [0; 16];
     part[..rest.len()].copy_from_slice(rest);
     part
@@ -30,7 +30,7 @@ fn filled(rest: &[u8]) -> [u8; 16] {
 
 /// Returns a lane mask of the bytes equal to `one`.
 #[inline]
-pub(super) fn is(bytes: u8x16, one: u8) -> u8x16 {
+pub(super) fn is_eq(bytes: u8x16, one: u8) -> u8x16 {
     bytes.cmp_eq(u8x16::splat(one))
 }
 
@@ -54,14 +54,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn places_are_those_of_a_plain_search(text in "[a-z\0]{0,70}", length in 0_usize..70) {
+        fn offsets_match_a_scalar_search(text in "[a-z\0]{0,70}", length in 0_usize..70) {
             let (text, length) = (text.as_bytes(), length.min(text.len()));
             for one in [0, b'a'] {
-                let place = text[..length].iter().position(|byte| *byte == one);
-                prop_assert_eq!(first(text, length, |bytes| is(bytes, one)), place);
+                let offset = text[..length].iter().position(|byte| *byte == one);
+                prop_assert_eq!(first(text, length, |bytes| is_eq(bytes, one)), offset);
             }
-            let place = text[..length].iter().position(|byte| (b'b'..=b'd').contains(byte));
-            prop_assert_eq!(first(text, length, |bytes| is_within(bytes, b'b', b'd')), place);
+            let offset = text[..length].iter().position(|byte| (b'b'..=b'd').contains(byte));
+            prop_assert_eq!(first(text, length, |bytes| is_within(bytes, b'b', b'd')), offset);
         }
     }
 }

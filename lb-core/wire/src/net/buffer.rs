@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_close_and_space_comes_back() {
+    fn closing_a_gap_frees_space() {
         let mut buffer = Buffer::new(8);
         assert_eq!(buffer.fill(b"abXXcdef"), 8);
         buffer.close_gap(2, 4);

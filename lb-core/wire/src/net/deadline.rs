@@ -1,6 +1,6 @@
 //! A reusable deadline that needs no timer operation per request.
 
-use crate::roll::Mark;
+use crate::sessions::KillWatch;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::Context;
@@ -17,7 +17,7 @@ pub struct Deadline {
     armed: Option<Instant>,
     registered: bool,
     /// Session table entry whose kill also ends the wait, regardless of the time.
-    mark: Mark,
+    mark: KillWatch,
     /// Expired deadline for which the event loop was given one more chance to poll sockets.
     passed: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
@@ -39,7 +39,7 @@ impl Deadline {
 
     /// Makes the deadline also fire once when the session identified by `mark` is killed.
     #[inline]
-    pub fn watch(&mut self, mark: Mark) {
+    pub fn watch(&mut self, mark: KillWatch) {
         self.mark = mark;
     }
 
@@ -83,7 +83,7 @@ impl Deadline {
     fn rearm(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
         loop {
             if Instant::now() >= at {
-                return self.passed == Some(at) || self.look_again(at, cx);
+                return self.passed == Some(at) || self.yield_to_event_loop(at, cx);
             }
             let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at.into())));
             if self.armed.is_none_or(|armed| armed > at) || sleep.is_elapsed() {
@@ -101,7 +101,7 @@ impl Deadline {
 impl Deadline {
     /// Yields so that the event loop polls sockets once more. Returns `true` if the timer fired,
     /// which means that it just did.
-    fn look_again(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
+    fn yield_to_event_loop(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
         self.passed = Some(at);
         if self.armed == Some(at) && self.sleep.as_ref().is_some_and(|sleep| sleep.is_elapsed()) {
             return true;
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn fires_at_the_latest_and_the_earlier_setting() {
+    async fn deadline_can_be_postponed_and_advanced() {
         let mut deadline = Deadline::default();
         let start = Instant::now();
         deadline.after(start, Some(Duration::from_millis(10)));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_came_in_time_is_found_although_the_thread_slept() {
+    async fn data_received_in_time_wins_after_a_thread_stall() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let accepted = listener.accept().unwrap().0;
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn zero_is_never() {
+    async fn zero_timeout_disables_the_deadline() {
         let mut deadline = Deadline::default();
         deadline.after(Instant::now(), Some(Duration::ZERO));
         assert_eq!(deadline.at(), None);

@@ -67,7 +67,7 @@ mod tests {
     use super::Fault;
 
     #[test]
-    fn numbers_have_names() {
+    fn codes_have_names() {
         let name = |code| Fault { code, text: "" }.name();
         assert_eq!(
             (name(0), name(1), name(34), name(42), name(43)),

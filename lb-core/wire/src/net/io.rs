@@ -62,7 +62,7 @@ pub(crate) async fn read_once(
 
 /// Writes all of `bytes` using `write`.
 #[inline]
-pub(crate) async fn write_whole(
+pub(crate) async fn write_all_with(
     bytes: &[u8],
     deadline: &mut Deadline,
     mut write: impl FnMut(&mut Context<'_>, &[u8]) -> Poll<io::Result<usize>>,
@@ -88,7 +88,7 @@ pub(crate) async fn write_whole(
 /// Reads or writes up to `length` bytes directly on the descriptor. Returns `None` if the socket is
 /// not ready. Avoids the lock and the task budget check of tokio's poll methods.
 #[inline]
-fn at_once(
+fn try_direct(
     stream: &TcpStream,
     interest: Interest,
     length: usize,
@@ -144,7 +144,7 @@ impl Io {
             Self::Tcp(stream) => {
                 let length = space.len();
                 let read = |fd| Ok(recv(fd, space, MsgFlags::empty())?);
-                if let Some(read) = at_once(stream, Interest::READABLE, length, read) {
+                if let Some(read) = try_direct(stream, Interest::READABLE, length, read) {
                     return Poll::Ready(read);
                 }
             }
@@ -158,7 +158,7 @@ impl Io {
     #[inline]
     pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if let Self::Tcp(stream) = self
-            && let Some(wrote) = at_once(stream, Interest::WRITABLE, bytes.len(), |fd| {
+            && let Some(wrote) = try_direct(stream, Interest::WRITABLE, bytes.len(), |fd| {
                 Ok(send(fd, bytes, MsgFlags::MSG_NOSIGNAL)?)
             })
         {
@@ -294,7 +294,7 @@ impl Io {
     /// Writes all of `bytes`.
     #[inline]
     pub async fn write_all(&mut self, bytes: &[u8], deadline: &mut Deadline) -> Result<(), Fail> {
-        write_whole(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
+        write_all_with(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
     }
 
     /// Closes a connection with no outstanding data by a reset, avoiding the closing handshake and

@@ -45,7 +45,7 @@ impl Lazy {
     ) -> io::Result<&'a AsyncFd<Arc<TcpStream>>> {
         Ok(match watch {
             Some(watch) => watch,
-            None => watch.insert(sys::watch(socket)?),
+            None => watch.insert(sys::register(socket)?),
         })
     }
 
@@ -60,7 +60,7 @@ impl Lazy {
         let watch = Self::watch(&mut self.watch, &self.socket)?;
         loop {
             let guard = ready!(watch.poll_read_ready(cx))?;
-            if let Some(done) = attempt(guard, act(&self.socket), &short) {
+            if let Some(done) = update_readiness(guard, act(&self.socket), &short) {
                 return Poll::Ready(done);
             }
         }
@@ -77,17 +77,17 @@ impl Lazy {
     ) -> Poll<io::Result<T>> {
         if self.watch.is_none() {
             match act(&self.socket) {
-                Err(error) if is_for_later(&error) => {}
+                Err(error) if should_retry(&error) => {}
                 done => return Poll::Ready(done),
             }
         }
         let watch = Self::watch(&mut self.watch, &self.socket)?;
-        if let Some(done) = at_once(watch, Interest::WRITABLE, &mut act, &short) {
+        if let Some(done) = try_direct(watch, Interest::WRITABLE, &mut act, &short) {
             return Poll::Ready(done);
         }
         loop {
             let guard = ready!(watch.poll_write_ready(cx))?;
-            if let Some(done) = attempt(guard, act(&self.socket), &short) {
+            if let Some(done) = update_readiness(guard, act(&self.socket), &short) {
                 return Poll::Ready(done);
             }
         }
@@ -99,7 +99,7 @@ impl Lazy {
         if !self.has_read {
             self.has_read = true;
             match (&*self.socket).read(space) {
-                Err(error) if is_for_later(&error) => {}
+                Err(error) if should_retry(&error) => {}
                 read => return Poll::Ready(read),
             }
         }
@@ -112,7 +112,7 @@ impl Lazy {
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         let length = space.len();
         if let Some(watch) = self.watch.as_ref().filter(|_| self.has_read)
-            && let Some(read) = at_once(
+            && let Some(read) = try_direct(
                 watch,
                 Interest::READABLE,
                 &mut |mut socket: &TcpStream| socket.read(space),
@@ -199,14 +199,14 @@ impl Lazy {
 
 /// Returns whether the operation should be retried once the socket is ready.
 #[inline]
-fn is_for_later(error: &io::Error) -> bool {
+fn should_retry(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
 /// Calls `act` if the socket is known to be ready, or returns `None`. Avoids the lock and the task
 /// budget check of tokio's poll methods.
 #[inline]
-fn at_once<T>(
+fn try_direct<T>(
     watch: &AsyncFd<Arc<TcpStream>>,
     interest: Interest,
     act: &mut impl FnMut(&TcpStream) -> io::Result<T>,
@@ -215,7 +215,7 @@ fn at_once<T>(
     let mut done = None;
     // Returning `WouldBlock` clears the readiness.
     let _ = watch.try_io(interest, |socket| match act(socket) {
-        Err(error) if is_for_later(&error) => Err(error),
+        Err(error) if should_retry(&error) => Err(error),
         result => {
             let is_short = result.as_ref().is_ok_and(short);
             done = Some(result);
@@ -228,7 +228,7 @@ fn at_once<T>(
 /// Updates the readiness from an I/O result, and returns `None` if the operation must be retried. A
 /// short transfer also clears the readiness, since another attempt would block.
 #[inline]
-fn attempt<T>(
+fn update_readiness<T>(
     mut guard: AsyncFdReadyGuard<'_, Arc<TcpStream>>,
     done: io::Result<T>,
     short: impl Fn(&T) -> bool,
@@ -259,7 +259,7 @@ impl Acceptor {
     /// # Errors
     /// Fails if the socket cannot be registered with the event loop.
     pub fn new(socket: TcpListener) -> io::Result<Self> {
-        sys::watch_listener(socket).map(Self)
+        sys::register_listener(socket).map(Self)
     }
 
     /// Accepts a connection.

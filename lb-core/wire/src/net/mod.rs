@@ -18,7 +18,7 @@ pub use buffer::Buffer;
 pub use deadline::Deadline;
 pub use fault::Fault;
 pub use io::{Fail, Io};
-pub(crate) use io::{read_once, write_whole};
+pub(crate) use io::{read_once, write_all_with};
 pub use lazy::{Acceptor as TcpAcceptor, Lazy};
 pub use marking::Marking;
 pub use probes::Probes;

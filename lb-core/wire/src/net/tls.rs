@@ -25,7 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
 /// Maximum plaintext size of a TLS record.
-const RECORD: usize = 16384;
+const MAX_RECORD_LEN: usize = 16384;
 
 thread_local! {
     /// Scratch buffer that joins the parts of a vectored write into one record.
@@ -63,7 +63,7 @@ impl Tls {
     /// # Errors
     /// Fails if memory allocation fails.
     pub fn new(ssl: Ssl, io: Io) -> Result<Self, ErrorStack> {
-        let early = library::takes_early(&ssl).then(Box::default);
+        let early = library::accepts_early_data(&ssl).then(Box::default);
         let stream = SslStream::new(ssl, io)?;
         live().tls_now.fetch_add(1, Relaxed);
         live().tls_total.fetch_add(1, Relaxed);
@@ -112,8 +112,8 @@ impl Tls {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<Result<usize, ssl::Error>> {
-        let most = library::most_early(self.ssl());
-        let bytes = &bytes[..bytes.len().min(most as usize)];
+        let max_len = library::max_early_data(self.ssl());
+        let bytes = &bytes[..bytes.len().min(max_len as usize)];
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }
@@ -125,14 +125,14 @@ impl Tls {
         self.early.is_some()
     }
 
-    /// Copies early data into `space`, consuming it if `takes` is set. Returns `None` if there is
+    /// Copies early data into `space`, consuming it if `consume` is set. Returns `None` if there is
     /// none left.
-    fn copy_early(&mut self, space: &mut [u8], takes: bool) -> Option<usize> {
+    fn copy_early(&mut self, space: &mut [u8], consume: bool) -> Option<usize> {
         let early = self.early.as_mut()?;
         let rest = early.bytes.get(early.read..).unwrap_or_default();
         let count = rest.len().min(space.len());
         space[..count].copy_from_slice(&rest[..count]);
-        if takes {
+        if consume {
             early.read += count;
             if early.read == early.bytes.len() {
                 self.early = None;
@@ -212,11 +212,11 @@ impl Tls {
         match (filled.next(), filled.next()) {
             (None, _) => Poll::Ready(Ok(0)),
             (Some(only), None) => self.poll_write(cx, only),
-            (Some(first), _) if first.len() >= RECORD => self.poll_write(cx, first),
+            (Some(first), _) if first.len() >= MAX_RECORD_LEN => self.poll_write(cx, first),
             _ => JOINED.with_borrow_mut(|joined| {
                 joined.clear();
                 for part in parts {
-                    joined.extend_from_slice(&part[..part.len().min(RECORD - joined.len())]);
+                    joined.extend_from_slice(&part[..part.len().min(MAX_RECORD_LEN - joined.len())]);
                 }
                 self.poll_write(cx, joined)
             }),

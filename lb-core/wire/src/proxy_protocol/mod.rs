@@ -51,7 +51,7 @@ pub mod tlv {
 /// Signature at the start of a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Length of a version 2 header before its addresses.
-const FIXED: usize = 16;
+const V2_PREFIX_LEN: usize = 16;
 
 /// Type of header expected at the start of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,15 +7,15 @@ use std::net::{IpAddr, SocketAddr};
 
 /// Prefix length of the legacy format: magic number and length. The newer format adds a type and a
 /// 16-bit length.
-const OLD: usize = 8;
-const NEW: usize = 12;
+const LEGACY_PREFIX_LEN: usize = 8;
+const PREFIX_LEN: usize = 12;
 /// Minimum input length for an IPv4 header. The IPv6 minimum follows.
-const LEAST_V4: usize = 40;
-const LEAST_V6: usize = 60;
+const MIN_LEN_V4: usize = 40;
+const MIN_LEN_V6: usize = 60;
 /// IP protocol number of TCP.
 const TCP: u8 = 6;
 /// Length of an IPv6 header.
-const IPV6: usize = 40;
+const IPV6_HEADER_LEN: usize = 40;
 
 /// Parses the header at the start of `bytes` and returns it with its length, which may exceed that
 /// of `bytes`.
@@ -24,7 +24,9 @@ const IPV6: usize = 40;
 /// Returns the reason if the header is missing, incomplete or unsupported.
 pub(super) fn parse(bytes: &[u8], magic: u32) -> Result<(Header, usize), Refused> {
     let (truncated, unhandled) = ((Refusal::Truncated, None), (Refusal::Unhandled, None));
-    let (Some(number), Some(place @ [form, ..])) = (bytes.first_chunk(), bytes.get(OLD..NEW)) else {
+    let (Some(number), Some(place @ [form, ..])) =
+        (bytes.first_chunk(), bytes.get(LEGACY_PREFIX_LEN..PREFIX_LEN))
+    else {
         return Err(truncated);
     };
     if u32::from_be_bytes(*number) != magic {
@@ -32,22 +34,22 @@ pub(super) fn parse(bytes: &[u8], magic: u32) -> Result<(Header, usize), Refused
     }
     // In the legacy format this is the first byte of the IP header, with version 4 or 6.
     let (prefix, length) = match form {
-        _ if form & 0xD0 == 0x40 => (OLD, bytes.get(4..OLD).unwrap_or_default()),
-        0 => (NEW, place.get(2..).unwrap_or_default()),
+        _ if form & 0xD0 == 0x40 => (LEGACY_PREFIX_LEN, bytes.get(4..LEGACY_PREFIX_LEN).unwrap_or_default()),
+        0 => (PREFIX_LEN, place.get(2..).unwrap_or_default()),
         _ => return Err(unhandled),
     };
     let length = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
     let ip = bytes.get(prefix..).unwrap_or_default();
     let Some(first) = ip.first() else { return Err(truncated) };
     let least = match first >> 4 {
-        4 => LEAST_V4,
-        6 => LEAST_V6,
+        4 => MIN_LEN_V4,
+        6 => MIN_LEN_V6,
         _ => return Err(unhandled),
     };
     if bytes.len() < least.max(length) {
         return Err(truncated);
     }
-    let read = if least == LEAST_V4 { v4(ip) } else { v6(ip) };
+    let read = if least == MIN_LEN_V4 { v4(ip) } else { v6(ip) };
     let (protocol, source, destination, tcp) = read.ok_or((Refusal::Truncated, None))?;
     if protocol != TCP {
         return Err(unhandled);
@@ -71,7 +73,7 @@ fn v4(ip: &[u8]) -> Option<Ip> {
 fn v6(ip: &[u8]) -> Option<Ip> {
     let source: [u8; 16] = *ip.get(8..)?.first_chunk()?;
     let destination: [u8; 16] = *ip.get(24..)?.first_chunk()?;
-    Some((*ip.get(6)?, source.into(), destination.into(), IPV6))
+    Some((*ip.get(6)?, source.into(), destination.into(), IPV6_HEADER_LEN))
 }
 
 #[cfg(test)]
@@ -110,7 +112,7 @@ mod tests {
 
     /// Expected results and lengths were recorded from HAProxy 2.6.12.
     #[test]
-    fn headers_are_judged_as_by_haproxy() {
+    fn results_match_haproxy() {
         use Refusal::*;
         let v4 = ip4(0x45, TCP, b"");
         let v6 = ip6(0x60, TCP);

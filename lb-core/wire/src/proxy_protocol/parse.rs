@@ -1,16 +1,16 @@
 //! Parser for PROXY protocol headers.
 
-use super::{FIXED, Header, Refusal, SIGNATURE, tlv};
+use super::{Header, Refusal, SIGNATURE, V2_PREFIX_LEN, tlv};
 use crate::net::checksum::crc32c;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Maximum length of a version 1 line, including CRLF.
-const LONGEST_LINE: usize = 108;
+const MAX_LINE_LEN: usize = 108;
 /// Minimum number of bytes needed to classify a version 1 header.
-const SHORTEST: usize = 9;
+const MIN_LINE_LEN: usize = 9;
 /// Maximum length of the authority TLV. The limit for the unique ID follows.
-const LONGEST_AUTHORITY: usize = 255;
-const LONGEST_ID: usize = 128;
+const MAX_AUTHORITY_LEN: usize = 255;
+const MAX_UNIQUE_ID_LEN: usize = 128;
 
 /// A header error, with the addresses if they were parsed before it occurred.
 pub type Refused = (Refusal, Option<(SocketAddr, SocketAddr)>);
@@ -24,7 +24,7 @@ pub type Refused = (Refusal, Option<(SocketAddr, SocketAddr)>);
 /// Returns the reason if the header is missing, incomplete or invalid.
 pub fn parse(bytes: &[u8]) -> Result<(Header, usize), Refused> {
     if let Some(line) = bytes.strip_prefix(b"PROXY ") {
-        if bytes.len() < SHORTEST {
+        if bytes.len() < MIN_LINE_LEN {
             return Err((Refusal::Truncated, None));
         }
         let (header, length) = version_1(line).map_err(|refusal| (refusal, None))?;
@@ -41,7 +41,7 @@ fn version_1(line: &[u8]) -> Result<(Header, usize), Refusal> {
     if !v4 && !line.starts_with(b"TCP6 ") {
         return Err(Refusal::Unhandled);
     }
-    let window = line.get(..line.len().min(LONGEST_LINE)).unwrap_or_default();
+    let window = line.get(..line.len().min(MAX_LINE_LEN)).unwrap_or_default();
     // A bare LF does not end the line, and only counts as invalid once another byte follows it.
     let early = |end: usize| memchr::memchr(b'\n', window).is_some_and(|at| at + 1 < end);
     let Some(end) = memchr::memchr(b'\r', window) else {
@@ -80,14 +80,16 @@ fn fields(text: &str, v4: bool) -> Option<(SocketAddr, SocketAddr)> {
 }
 
 fn version_2(bytes: &[u8]) -> Result<(Header, usize), Refused> {
-    let Some((fixed, rest)) = bytes.split_at_checked(FIXED) else { return Err((Refusal::Truncated, None)) };
+    let Some((fixed, rest)) = bytes.split_at_checked(V2_PREFIX_LEN) else {
+        return Err((Refusal::Truncated, None));
+    };
     let [.., command, family, high, low] = fixed else { return Err((Refusal::Truncated, None)) };
     if !fixed.starts_with(SIGNATURE) || command & 0xF0 != 0x20 {
         return Err((Refusal::NoHeader, None));
     }
     let length = usize::from(u16::from_be_bytes([*high, *low]));
     let Some(body) = rest.get(..length) else { return Err((Refusal::Truncated, None)) };
-    let whole = FIXED + length;
+    let whole = V2_PREFIX_LEN + length;
     let (addresses, tlvs) = match (command & 0x0F, family) {
         // LOCAL command: the connection is the proxy's own.
         (0, _) => return Ok((Header::default(), whole)),
@@ -97,13 +99,14 @@ fn version_2(bytes: &[u8]) -> Result<(Header, usize), Refused> {
     }
     .ok_or((Refusal::Invalid, None))?;
     let invalid = || (Refusal::Invalid, Some(addresses));
-    let values = values(tlvs).ok_or_else(invalid)?;
-    let too_long = |kind, most| values.iter().any(|(found, value)| *found == kind && value.len() > most);
-    if too_long(tlv::AUTHORITY, LONGEST_AUTHORITY) || too_long(tlv::UNIQUE_ID, LONGEST_ID) {
+    let values = parse_tlvs(tlvs).ok_or_else(invalid)?;
+    let too_long =
+        |kind, max_len| values.iter().any(|(found, value)| *found == kind && value.len() > max_len);
+    if too_long(tlv::AUTHORITY, MAX_AUTHORITY_LEN) || too_long(tlv::UNIQUE_ID, MAX_UNIQUE_ID_LEN) {
         return Err(invalid());
     }
     let header = bytes.get(..whole).unwrap_or_default();
-    if !checksum_holds(header, whole - tlvs.len()) {
+    if !is_checksum_valid(header, whole - tlvs.len()) {
         return Err(invalid());
     }
     Ok((Header { addresses: Some(addresses), tlvs: values }, whole))
@@ -124,7 +127,7 @@ where
 }
 
 /// Parses the TLVs. Returns `None` if they do not end exactly at the end of the header.
-fn values(bytes: &[u8]) -> Option<Vec<(u8, Vec<u8>)>> {
+fn parse_tlvs(bytes: &[u8]) -> Option<Vec<(u8, Vec<u8>)>> {
     let (mut rest, mut values) = (bytes, Vec::new());
     while !rest.is_empty() {
         let [kind, high, low, after @ ..] = rest else { return None };
@@ -137,7 +140,7 @@ fn values(bytes: &[u8]) -> Option<Vec<(u8, Vec<u8>)>> {
 
 /// Verifies the CRC32C TLV, if present, over the header with that field zeroed. `at` is the offset
 /// of the first TLV.
-fn checksum_holds(header: &[u8], at: usize) -> bool {
+fn is_checksum_valid(header: &[u8], at: usize) -> bool {
     let mut at = at;
     while let Some([kind, high, low]) = header.get(at..at + 3) {
         let length = usize::from(u16::from_be_bytes([*high, *low]));
@@ -178,7 +181,7 @@ mod tests {
 
     /// Expected results were recorded from HAProxy 2.6.12.
     #[test]
-    fn lines_are_judged_as_by_haproxy() {
+    fn v1_results_match_haproxy() {
         use Refusal::*;
         let table: &[(&[u8], Option<Refusal>)] = &[
             (b"PROXY TCP4 1.2.3.4 5.6.7.8 1111 2222\r\nhello", None),
@@ -205,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_headers_are_judged_as_by_haproxy() {
+    fn v2_results_match_haproxy() {
         use Refusal::*;
         let v4 = [1, 2, 3, 4, 5, 6, 7, 8, 4, 87, 8, 174];
         let with = |more: &[u8]| [&v4[..], more].concat();
@@ -242,7 +245,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(addresses in address(), version in 1_u8..=2, crc32c: bool, rest: Vec<u8>) {
+        fn headers_round_trip(addresses in address(), version in 1_u8..=2, crc32c: bool, rest: Vec<u8>) {
             let style = Style { version, crc32c, ..Style::default() };
             let mut bytes = Vec::new();
             write(style, Some(addresses), |_| None, &[], &mut bytes);
@@ -254,7 +257,7 @@ mod tests {
         }
 
         #[test]
-        fn a_part_is_never_taken_for_the_whole(addresses in address(), version in 1_u8..=2, cut: prop::sample::Index) {
+        fn truncated_headers_are_rejected(addresses in address(), version in 1_u8..=2, cut: prop::sample::Index) {
             let mut bytes = Vec::new();
             write(Style { version, ..Style::default() }, Some(addresses), |_| None, &[], &mut bytes);
             bytes.truncate(cut.index(bytes.len()));

@@ -16,7 +16,7 @@ const STRICTER: &[&str] = &[
 ];
 
 /// Decodes the escapes in a recorded header.
-fn bytes(text: &str) -> Vec<u8> {
+fn unescape(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
@@ -80,7 +80,7 @@ fn verdict(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn headers_are_judged_as_by_haproxy() {
+fn results_match_haproxy() {
     let record = include_str!("testdata/headers-2.6.12.txt");
     let mut count = 0;
     let mut wrong = String::new();
@@ -90,7 +90,7 @@ fn headers_are_judged_as_by_haproxy() {
         // lb also rejects numbers that overflow an address.
         let stricter = STRICTER.contains(&text) || text.contains("11111111111111111111");
         let expected = if stricter && expected.starts_with("ok") { "invalid" } else { expected };
-        let found = verdict(&bytes(text));
+        let found = verdict(&unescape(text));
         if found != expected {
             writeln!(wrong, "{text}\n  expected {expected}\n  but      {found}").unwrap();
         }

@@ -1,6 +1,6 @@
 //! Serialises PROXY headers for servers (`send-proxy` and its variants).
 
-use super::{FIXED, SIGNATURE, tlv};
+use super::{SIGNATURE, V2_PREFIX_LEN, tlv};
 use crate::net::checksum::crc32c;
 use haproxy_cfg_parser::model::ServerLine;
 use std::io::Write;
@@ -56,7 +56,7 @@ pub fn write<'a>(
     out: &mut Vec<u8>,
 ) {
     if style.version == 1 {
-        return line(addresses, out);
+        return write_v1(addresses, out);
     }
     let start = out.len();
     out.extend_from_slice(SIGNATURE);
@@ -86,27 +86,27 @@ pub fn write<'a>(
     }
     let mut checksum = None;
     if style.crc32c {
-        push(tlv::CRC32C, &[0; 4], out);
+        push_tlv(tlv::CRC32C, &[0; 4], out);
         checksum = Some(out.len() - 4);
     }
     if let Some(protocol) = value(tlv::ALPN) {
-        push(tlv::ALPN, protocol, out);
+        push_tlv(tlv::ALPN, protocol, out);
     }
     if style.authority
         && let Some(authority) = value(tlv::AUTHORITY)
     {
-        push(tlv::AUTHORITY, authority, out);
+        push_tlv(tlv::AUTHORITY, authority, out);
     }
     if style.unique_id {
-        push(tlv::UNIQUE_ID, value(tlv::UNIQUE_ID).unwrap_or_default(), out);
+        push_tlv(tlv::UNIQUE_ID, value(tlv::UNIQUE_ID).unwrap_or_default(), out);
     }
     for (kind, value) in further {
-        push(*kind, value, out);
+        push_tlv(*kind, value, out);
     }
     if style.ssl {
-        push(tlv::SSL, value(tlv::SSL).unwrap_or(&NO_TLS), out);
+        push_tlv(tlv::SSL, value(tlv::SSL).unwrap_or(&NO_TLS), out);
     }
-    let length = u16::try_from(out.len() - start - FIXED).unwrap_or(u16::MAX);
+    let length = u16::try_from(out.len() - start - V2_PREFIX_LEN).unwrap_or(u16::MAX);
     put(out, start + 14, &length.to_be_bytes());
     if let Some(at) = checksum {
         let sum = crc32c(out.get(start..).unwrap_or_default());
@@ -115,7 +115,7 @@ pub fn write<'a>(
 }
 
 /// Writes a version 1 header.
-fn line(addresses: Option<(SocketAddr, SocketAddr)>, out: &mut Vec<u8>) {
+fn write_v1(addresses: Option<(SocketAddr, SocketAddr)>, out: &mut Vec<u8>) {
     let family = match addresses {
         Some((SocketAddr::V4(_), SocketAddr::V4(_))) => "TCP4",
         Some((SocketAddr::V6(_), SocketAddr::V6(_))) => "TCP6",
@@ -135,11 +135,11 @@ fn line(addresses: Option<(SocketAddr, SocketAddr)>, out: &mut Vec<u8>) {
 }
 
 /// Maximum TLV value length, small enough for any receiver. Longer values are truncated.
-const LONGEST: usize = 1024;
+const MAX_TLV_LEN: usize = 1024;
 
 /// Appends a TLV.
-fn push(kind: u8, value: &[u8], out: &mut Vec<u8>) {
-    let value = value.get(..value.len().min(LONGEST)).unwrap_or_default();
+fn push_tlv(kind: u8, value: &[u8], out: &mut Vec<u8>) {
+    let value = value.get(..value.len().min(MAX_TLV_LEN)).unwrap_or_default();
     out.push(kind);
     out.extend_from_slice(&u16::try_from(value.len()).unwrap_or(u16::MAX).to_be_bytes());
     out.extend_from_slice(value);
@@ -172,7 +172,7 @@ mod tests {
 
     /// Custom TLVs cannot be compared with HAProxy 2.6, which lacks them.
     #[test]
-    fn further_values_come_last() {
+    fn custom_tlvs_follow_the_unique_id() {
         let v4 = Some((([1, 2, 3, 4], 1111).into(), ([5, 6, 7, 8], 2222).into()));
         let style = Style { version: 2, unique_id: true, ..Style::default() };
         let header = written_with(style, v4, 2);
@@ -186,7 +186,7 @@ mod tests {
 
     /// Expected bytes were recorded from HAProxy 2.6.12.
     #[test]
-    fn headers_are_haproxys() {
+    fn headers_match_haproxy() {
         let v4 = Some((([1, 2, 3, 4], 1111).into(), ([5, 6, 7, 8], 2222).into()));
         let two = Style { version: 2, ..Style::default() };
         assert_eq!(written(Style { version: 1, ..two }, v4), b"PROXY TCP4 1.2.3.4 5.6.7.8 1111 2222\r\n");

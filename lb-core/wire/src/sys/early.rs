@@ -4,18 +4,18 @@ use foreign_types::ForeignTypeRef;
 use openssl::ssl::{Error, SslRef, SslSessionRef};
 
 /// Returns whether the server rejected early data. [`take_back`] then lets the handshake continue.
-pub(crate) fn is_refused(error: &Error) -> bool {
+pub(crate) fn is_rejected(error: &Error) -> bool {
     error.code().as_raw() == openssl_sys::SSL_ERROR_EARLY_DATA_REJECTED
 }
 
 /// Returns whether the handshake is in its early data phase.
-pub(crate) fn is_open(session: &SslRef) -> bool {
+pub(crate) fn in_early_data(session: &SslRef) -> bool {
     // SAFETY: the session is borrowed, and the call only reads a number from it.
     unsafe { openssl_sys::SSL_in_early_data(session.as_ptr()) == 1 }
 }
 
 /// Returns whether resuming the session `earlier` allows early data.
-pub(crate) fn may_follow(earlier: &SslSessionRef) -> bool {
+pub(crate) fn is_capable(earlier: &SslSessionRef) -> bool {
     // SAFETY: the session is borrowed, and the call only reads a number from it.
     unsafe { openssl_sys::SSL_SESSION_early_data_capable(earlier.as_ptr()) == 1 }
 }
@@ -29,7 +29,7 @@ pub(crate) fn offer(session: &SslRef) {
 
 /// Resumes a handshake after early data was rejected ([`is_refused`]). In any other state, AWS-LC
 /// aborts the process.
-pub(crate) fn take_back(session: &SslRef) {
+pub(crate) fn reset_after_reject(session: &SslRef) {
     // SAFETY: the session is borrowed from the stream that exclusively owns it.
     unsafe { openssl_sys::SSL_reset_early_data_reject(session.as_ptr()) };
 }

@@ -96,7 +96,7 @@ mod tests {
     use std::sync::Arc;
 
     #[tokio::test]
-    async fn waits_for_one_to_leave() {
+    async fn waiter_is_woken_when_the_count_drops() {
         let limit = Arc::new(Limit::new(1));
         std::future::poll_fn(|cx| limit.poll_ready(cx)).await;
         limit.enter();

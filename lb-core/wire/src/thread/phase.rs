@@ -31,9 +31,9 @@ pub fn phase() -> Phase {
 
 /// Registration of a task to be woken when the phase changes. Dropping it deregisters the task.
 #[derive(Debug)]
-pub struct Woken(usize);
+pub struct PhaseWatch(usize);
 
-impl Woken {
+impl PhaseWatch {
     /// Returns the key to pass to [`wake`].
     #[inline]
     pub fn key(&self) -> usize {
@@ -43,7 +43,7 @@ impl Woken {
 
 /// Returns the number of tasks on this thread that are registered for phase changes: connections
 /// and acceptors.
-pub fn woken() -> usize {
+pub fn phase_watchers() -> usize {
     WAKERS.with_borrow(Slab::len)
 }
 
@@ -59,11 +59,11 @@ pub fn wake(key: usize) {
 
 /// Registers `waker` to be woken on every phase change until the result is dropped.
 #[inline]
-pub fn with_waker(waker: &Waker) -> Woken {
-    Woken(WAKERS.with_borrow_mut(|wakers| wakers.insert(waker.clone())))
+pub fn watch_phase(waker: &Waker) -> PhaseWatch {
+    PhaseWatch(WAKERS.with_borrow_mut(|wakers| wakers.insert(waker.clone())))
 }
 
-impl Drop for Woken {
+impl Drop for PhaseWatch {
     #[inline]
     fn drop(&mut self) {
         WAKERS.with_borrow_mut(|wakers| {

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_only_what_is_too_much() {
+    fn delays_only_at_or_above_the_limit() {
         let delay = |max, rate| RateLimit::delay_at(max, || rate);
         assert_eq!(delay(0, 1000), None);
         assert_eq!(delay(5, 4), None);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_holds_until_the_file_says_otherwise() {
+    fn runtime_limit_survives_reload_unless_reconfigured() {
         let first = RateLimit::new(1, 10);
         first.set_max(3);
         let next = |max| {

@@ -2,7 +2,7 @@
 
 mod source;
 
-use source::{Mention, Source};
+use source::{Reference, Source};
 use std::io;
 use std::path::Path;
 
@@ -11,18 +11,19 @@ use std::path::Path;
 /// `library` is the crate's `lib.rs`, which may refer to any module. The layers are listed from
 /// highest to lowest, and modules in one layer may refer to each other. A submodule such as
 /// `log::outlet` can be placed in a different layer from the rest of `log`. Top-level modules
-/// without a layer and listed modules that do not exist are also reported.
+/// without a layer and listed modules that do not exist are also reported. The `compat` module,
+/// which only holds aliases for the other modules, needs no layer.
 ///
 /// # Errors
 /// Fails if a source file cannot be read or tokenised.
-pub fn breaches(library: &Path, floors: &[&str]) -> io::Result<Vec<String>> {
+pub fn violations(library: &Path, layers: &[&str]) -> io::Result<Vec<String>> {
     let source = Source::read(library)?;
-    let top_level = source.modules.iter().filter(|module| !module.contains("::"));
-    let homeless = top_level.filter(|module| floor_of(floors, module).is_none());
-    let listed = floors.iter().flat_map(|floor| floor.split_whitespace());
+    let top_level = source.modules.iter().filter(|module| !module.contains("::") && *module != "compat");
+    let homeless = top_level.filter(|module| layer_of(layers, module).is_none());
+    let listed = layers.iter().flat_map(|floor| floor.split_whitespace());
     let missing = listed.filter(|module| !source.modules.contains(*module));
-    let upward = source.mentions.iter().filter_map(|Mention { module, path, file, line }| {
-        let (own, other) = (floor_of(floors, module)?, floor_of(floors, path)?);
+    let upward = source.references.iter().filter_map(|Reference { module, path, file, line }| {
+        let (own, other) = (layer_of(layers, module)?, layer_of(layers, path)?);
         let text =
             format!("{}:{line}: `{module}` of floor {own} names `{path}` of floor {other}", file.display());
         (own < other).then_some(text)
@@ -34,11 +35,11 @@ pub fn breaches(library: &Path, floors: &[&str]) -> io::Result<Vec<String>> {
 
 /// Returns the layer of a module or item, using the longest listed prefix of its path. The lowest
 /// layer is 1.
-fn floor_of(floors: &[&str], path: &str) -> Option<usize> {
+fn layer_of(layers: &[&str], path: &str) -> Option<usize> {
     let lists = |floor: &&str| floor.split_whitespace().any(|module| module == path);
-    match floors.iter().position(lists) {
-        Some(above) => Some(floors.len() - above),
-        None => floor_of(floors, path.rsplit_once("::")?.0),
+    match layers.iter().position(lists) {
+        Some(above) => Some(layers.len() - above),
+        None => layer_of(layers, path.rsplit_once("::")?.0),
     }
 }
 
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
     use std::fs;
 
-    const FLOORS: &[&str] = &["roof", "hall log::outlet", "log ground"];
+    const LAYERS: &[&str] = &["roof", "hall log::outlet", "log ground"];
 
     /// Returns the violations in a sample crate with this `ground.rs`.
     fn found(ground: &str) -> Vec<String> {
@@ -62,13 +63,13 @@ mod tests {
         write("log/mod.rs", "pub mod outlet; pub struct Line;");
         write("log/outlet.rs", "use super::Line; use crate::hall;");
         write("roof.rs", "use crate::hall;");
-        let found = breaches(&folder.path().join("lib.rs"), FLOORS).unwrap();
+        let found = violations(&folder.path().join("lib.rs"), LAYERS).unwrap();
         let folder = format!("{}/", folder.path().display());
         found.into_iter().map(|text| text.replace(&folder, "")).collect()
     }
 
     #[test]
-    fn whoever_names_a_higher_floor_is_found() {
+    fn reference_to_a_higher_layer_is_reported() {
         for (ground, name, floor) in [
             ("\nuse crate::hall::Door;", "hall::Door", 2),
             ("\nuse super::{\n  roof::Tile, log};", "roof::Tile", 3),
@@ -86,18 +87,18 @@ mod tests {
     }
 
     #[test]
-    fn each_module_has_a_floor() {
+    fn unlisted_and_missing_modules_are_reported() {
         let folder = tempfile::tempdir().unwrap();
         let library = folder.path().join("lib.rs");
         fs::write(&library, "mod cellar { fn f() {} }").unwrap();
         assert_eq!(
-            breaches(&library, &["attic"]).unwrap(),
+            violations(&library, &["attic"]).unwrap(),
             ["`cellar` has no floor", "there is no module `attic`"]
         );
     }
 
     #[test]
-    fn tests_texts_and_comments_may_name_everything() {
+    fn tests_strings_and_comments_are_exempt() {
         for ground in [
             "use crate::log::Line; use std::fmt;",
             "/// [`crate::roof`]\nconst TEXT: &str = \"crate::roof::Tile\"; // crate::roof::Tile",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
 /// A reference from a module to a path. Both are relative to the crate root.
-pub(super) struct Mention {
+pub(super) struct Reference {
     pub(super) module: String,
     pub(super) path: String,
     pub(super) file: PathBuf,
@@ -21,7 +21,7 @@ pub(super) struct Source {
     /// Paths of all modules, relative to the crate root.
     pub(super) modules: BTreeSet<String>,
     /// References made by all modules except `lib.rs`.
-    pub(super) mentions: Vec<Mention>,
+    pub(super) references: Vec<Reference>,
     folder: PathBuf,
     /// Paths used in `lib.rs`, keyed by last segment, to resolve re-exports such as
     /// `crate::Severity` to `diagnostic::Severity`.
@@ -30,7 +30,7 @@ pub(super) struct Source {
 
 /// The file and module that contain the tokens being scanned.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct Location<'a> {
     file: &'a Path,
     module: &'a str,
 }
@@ -39,8 +39,8 @@ impl Source {
     /// Scans the crate whose root file is `library`.
     pub(super) fn read(library: &Path) -> io::Result<Self> {
         let mut source = Self { folder: library.with_file_name(""), ..Self::default() };
-        source.file(Place { file: library, module: "" })?;
-        for mention in &mut source.mentions {
+        source.file(Location { file: library, module: "" })?;
+        for mention in &mut source.references {
             let (first, rest) = mention.path.split_at(mention.path.find("::").unwrap_or(mention.path.len()));
             // If a module and a re-exported function share a name, prefer the module.
             if let Some(export) = source.exports.get(first).filter(|_| !source.modules.contains(first)) {
@@ -50,20 +50,20 @@ impl Source {
         Ok(source)
     }
 
-    fn file(&mut self, place: Place<'_>) -> io::Result<()> {
+    fn file(&mut self, place: Location<'_>) -> io::Result<()> {
         let wrong = |error: &dyn fmt::Display| io::Error::other(format!("{}: {error}", place.file.display()));
         let text = fs::read_to_string(place.file).map_err(|error| wrong(&error))?;
         self.tokens(text.parse().map_err(|error| wrong(&error))?, place, &[])
     }
 
     /// Scans `tokens`. `start` is the path prefix inside a braced `use` list, and otherwise empty.
-    fn tokens(&mut self, tokens: TokenStream, place: Place<'_>, start: &[String]) -> io::Result<()> {
+    fn tokens(&mut self, tokens: TokenStream, place: Location<'_>, start: &[String]) -> io::Result<()> {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
         let mut rest = tokens.as_slice();
         'tokens: while let [token, after @ ..] = rest {
             rest = after;
             match (token, after) {
-                (Punct(_), [Group(attribute), item @ ..]) if is_for_tests(attribute) => rest = behind(item),
+                (Punct(_), [Group(attribute), item @ ..]) if is_cfg_test(attribute) => rest = skip_item(item),
                 (Ident(word), [Ident(name), body, after @ ..]) if word == "mod" => {
                     rest = after;
                     self.module(&name.to_string(), body, place)?;
@@ -85,7 +85,7 @@ impl Source {
                         }
                     }
                     if path.len() > 1 {
-                        self.mention(&path, place, word.span().start().line);
+                        self.add_reference(&path, place, word.span().start().line);
                     }
                 }
                 (Group(group), _) => self.tokens(group.stream(), place, &[])?,
@@ -96,20 +96,20 @@ impl Source {
     }
 
     /// Scans a module, either inline or in its own file.
-    fn module(&mut self, name: &str, body: &TokenTree, place: Place<'_>) -> io::Result<()> {
+    fn module(&mut self, name: &str, body: &TokenTree, place: Location<'_>) -> io::Result<()> {
         let module =
             if place.module.is_empty() { name.to_owned() } else { format!("{}::{name}", place.module) };
         self.modules.insert(module.clone());
         if let Group(body) = body {
-            return self.tokens(body.stream(), Place { module: &module, ..place }, &[]);
+            return self.tokens(body.stream(), Location { module: &module, ..place }, &[]);
         }
         let folder = self.folder.join(module.replace("::", "/"));
         let plain = folder.with_extension("rs");
         let file = if plain.exists() { plain } else { folder.join("mod.rs") };
-        self.file(Place { file: &file, module: &module })
+        self.file(Location { file: &file, module: &module })
     }
 
-    fn mention(&mut self, path: &[String], place: Place<'_>, line: usize) {
+    fn add_reference(&mut self, path: &[String], place: Location<'_>, line: usize) {
         let mut module: Vec<&str> = place.module.split("::").filter(|name| !name.is_empty()).collect();
         let mut rest = path;
         while let [first, after @ ..] = rest {
@@ -127,19 +127,19 @@ impl Source {
             Some(last) if place.module.is_empty() => drop(self.exports.insert((*last).to_owned(), path)),
             _ => {
                 let (module, file) = (place.module.to_owned(), place.file.to_owned());
-                self.mentions.push(Mention { module, path, file, line });
+                self.references.push(Reference { module, path, file, line });
             }
         }
     }
 }
 
 /// Returns whether `attribute` is `[cfg(test)]`.
-fn is_for_tests(attribute: &proc_macro2::Group) -> bool {
+fn is_cfg_test(attribute: &proc_macro2::Group) -> bool {
     attribute.to_string().replace(' ', "") == "[cfg(test)]"
 }
 
 /// Returns the tokens after the first item, which ends with a semicolon or a braced block.
-fn behind(item: &[TokenTree]) -> &[TokenTree] {
+fn skip_item(item: &[TokenTree]) -> &[TokenTree] {
     let ends = |token: &TokenTree| match token {
         Group(group) => group.delimiter() == Delimiter::Brace,
         Punct(mark) => mark.as_char() == ';',

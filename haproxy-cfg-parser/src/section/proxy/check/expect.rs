@@ -34,7 +34,7 @@ pub(super) fn expect(cx: &mut Cx<'_>, args: &Args<'_>, http: bool) -> Result<Che
             at += 1;
             word = args.get(at);
         }
-        let words = Words { args, at, word };
+        let words = OptionCursor { args, at, word };
         at = match word {
             "min-recv" | "comment" | "on-success" | "on-error" | "ok-status" | "error-status"
             | "status-code" | "tout-status"
@@ -113,13 +113,13 @@ pub(super) fn expect(cx: &mut Cx<'_>, args: &Args<'_>, http: bool) -> Result<Che
 }
 
 /// An option of an `expect` rule, with access to the arguments that follow it.
-struct Words<'a, 'b> {
+struct OptionCursor<'a, 'b> {
     args: &'b Args<'a>,
     at: usize,
     word: &'a str,
 }
 
-impl<'a> Words<'a, '_> {
+impl<'a> OptionCursor<'a, '_> {
     fn value(&self, what: &str) -> Result<&'a str, String> {
         value(self.args, self.at, what)
     }

@@ -6,7 +6,7 @@ mod step;
 
 pub(crate) use step::address;
 
-use crate::context::{Args, Cx, Turn};
+use crate::context::{Args, Cx, ReportPhase};
 use crate::expr;
 use crate::language::reach::Stage;
 use crate::model::{self, CheckAction, CheckKind, CheckRequest, CheckStep, Expr, LogFormat, Mode};
@@ -31,7 +31,7 @@ pub(crate) struct Checks {
 }
 
 /// Stage mask for sample expressions in health checks.
-pub(super) const SITE: u32 = Stage::Check.bit();
+pub(super) const CHECK_STAGES: u32 = Stage::Check.bit();
 
 impl Checks {
     /// Marks all check settings as inherited, so that the section's own rules replace those from
@@ -66,7 +66,7 @@ pub(crate) fn http_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             let ordered = |step: &CheckStep| if in_use { request_order(&checks.http, step) } else { Ok(()) };
             match step.and_then(|step| ordered(&step).map(|()| step)) {
                 Ok(step) => add_http(checks, step),
-                Err(reason) => wrong(cx, args, &reason),
+                Err(reason) => report_error(cx, args, &reason),
             }
         }
     }
@@ -92,12 +92,12 @@ pub(crate) fn tcp_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.checks.tcp_rules = true;
     match step(cx, args, &draft.proxy.checks.tcp, false) {
         Ok(step) => draft.proxy.checks.tcp.push(step),
-        Err(reason) => wrong(cx, args, &reason),
+        Err(reason) => report_error(cx, args, &reason),
     }
 }
 
-fn wrong(cx: &mut Cx<'_>, args: &Args<'_>, reason: &str) {
-    cx.wrong(args, 1, format!("'{} {}' : {reason}.", args.get(0), args.get(1)));
+fn report_error(cx: &mut Cx<'_>, args: &Args<'_>, reason: &str) {
+    cx.error(args, 1, format!("'{} {}' : {reason}.", args.get(0), args.get(1)));
 }
 
 fn step(cx: &mut Cx<'_>, args: &Args<'_>, before: &[CheckStep], http: bool) -> Result<CheckStep, String> {
@@ -131,7 +131,7 @@ fn request_order(before: &[CheckStep], step: &CheckStep) -> Result<(), String> {
 
 /// Parses a log format in a health check rule.
 fn format(cx: &mut Cx<'_>, text: &str) -> Result<LogFormat, String> {
-    expr::log_format(cx, text, expr::Site::new(SITE))
+    expr::log_format(cx, text, expr::ExprContext::new(CHECK_STAGES))
         .map_err(|error| format!("'{text}' invalid log-format string ({error}).\n"))
 }
 
@@ -139,7 +139,7 @@ fn format(cx: &mut Cx<'_>, text: &str) -> Result<LogFormat, String> {
 fn sample(cx: &mut Cx<'_>, text: &str, what: &str) -> Result<Expr, String> {
     let typed = expr::sample(cx, text)
         .map_err(|error| format!("error detected while parsing {what} : {}", error.into_text()))?;
-    if typed.reach & SITE == 0 {
+    if typed.reach & CHECK_STAGES == 0 {
         return Err(format!(
             "error detected while parsing {what} :  fetch method '{text}' extracts information from '{}', none of which is available here.\n",
             expr::source_name(typed.reach)
@@ -161,7 +161,7 @@ pub(crate) fn httpchk(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             draft.checks.own_option = true;
             set_request(&mut draft.proxy.checks, request);
         }
-        Err(reason) => cx.wrong(args, 1, format!("'option httpchk' : {reason}.")),
+        Err(reason) => cx.error(args, 1, format!("'option httpchk' : {reason}.")),
     }
 }
 
@@ -209,7 +209,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         "smtpchk" => CheckKind::Smtp("HELO localhost".into()),
         "pgsql-check" if first == "user" && !second.is_empty() => CheckKind::PgSql(second.into()),
         "pgsql-check" if first.is_empty() || second.is_empty() => {
-            let place = cx.here();
+            let place = cx.location_prefix();
             return cx.alert_word(
                 args,
                 1,
@@ -218,7 +218,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         }
         "mysql-check" if first.is_empty() => CheckKind::MySql(None),
         "mysql-check" if first == "user" && second.is_empty() => {
-            return cx.wrong(
+            return cx.error(
                 args,
                 2,
                 format!("'option mysql-check {first}' expects <username> as argument."),
@@ -229,12 +229,12 @@ pub(crate) fn kind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             "pre-41" => CheckKind::MySql(Some((second.into(), true))),
             other => {
                 let text = format!("keyword 'user' only supports 'post-41' and 'pre-41' (got '{other}').");
-                return cx.wrong(args, 4, text);
+                return cx.error(args, 4, text);
             }
         },
         "mysql-check" | "pgsql-check" => {
             let text = format!("'option {name}' only supports optional values: 'user' (got '{first}').");
-            return cx.wrong(args, 2, text);
+            return cx.error(args, 2, text);
         }
         "ldap-check" => CheckKind::Ldap,
         "redis-check" => CheckKind::Redis,
@@ -251,7 +251,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn external(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(2);
     if text.is_empty() {
-        return cx.wrong(args, 1, format!("missing argument after '{}'.", args.get(1)));
+        return cx.error(args, 1, format!("missing argument after '{}'.", args.get(1)));
     }
     if !cx.too_many(&args.skip(1), 1) {
         let checks = &mut draft.proxy.checks;
@@ -264,30 +264,30 @@ pub(crate) fn external(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn end(cx: &mut Cx<'_>, draft: &Draft) {
     let title = draft.title();
     let checks = &draft.checks;
-    let mut warn = |turn: Turn, message: String, help: String| {
+    let mut warn = |phase: ReportPhase, message: String, help: String| {
         let place = Some(draft.proxy.place.clone());
-        let finding =
+        let diagnostic =
             Diagnostic { severity: Severity::Warning, place, span: None, message, help: Some(help) };
-        cx.late.push((cx.config.proxies.len(), turn, finding));
+        cx.deferred.push((cx.config.proxies.len(), phase, diagnostic));
     };
     let rules = [
-        (Turn::HttpCheck, "http-check", "httpchk", checks.http_rules && !checks.http_enabled),
-        (Turn::TcpCheck, "tcp-check", "tcp-check", checks.tcp_rules && !checks.tcp_enabled),
+        (ReportPhase::HttpCheck, "http-check", "httpchk", checks.http_rules && !checks.http_enabled),
+        (ReportPhase::TcpCheck, "tcp-check", "tcp-check", checks.tcp_rules && !checks.tcp_enabled),
     ];
-    for (turn, rules, option, _) in rules.into_iter().filter(|(.., lonely)| *lonely) {
+    for (phase, rules, option, _) in rules.into_iter().filter(|(.., not_enabled)| *not_enabled) {
         warn(
-            turn,
+            phase,
             format!("{title} uses {rules} rules without 'option {option}', so the rules are ignored."),
             format!("add `option {option}`"),
         );
     }
     let option = if draft.proxy.options.httpslog { "httpslog" } else { "httplog" };
     let http_log = draft.proxy.options.httplog.is_some() || draft.proxy.options.httpslog;
-    let unfit = http_log && draft.proxy.kind.is_frontend() && draft.proxy.mode != Mode::Http;
-    if let Some(place) = draft.log_option.as_ref().filter(|_| unfit) {
+    let wrong_mode = http_log && draft.proxy.kind.is_frontend() && draft.proxy.mode != Mode::Http;
+    if let Some(place) = draft.log_option.as_ref().filter(|_| wrong_mode) {
         let falls = "(needs 'mode http'). Falling back to 'option tcplog'.";
         warn(
-            Turn::LogOption,
+            ReportPhase::LogOption,
             format!("parsing [{place}] : 'option {option}' not usable with {title} {falls}"),
             "write `option tcplog`, or add `mode http`".into(),
         );

@@ -1,6 +1,6 @@
 //! Parses the `connect`, `send`, `comment` and variable rules of health checks.
 
-use super::{SITE, format};
+use super::{CHECK_STAGES, format};
 use crate::context::{Args, Cx};
 use crate::expr;
 use crate::model::{Action, Address, CheckAction, CheckConnect, CheckStep};
@@ -127,7 +127,7 @@ pub(super) fn hex(text: &str) -> Result<Vec<u8>, &'static str> {
 pub(super) fn variable(cx: &mut Cx<'_>, args: &Args<'_>, name: &'static str) -> Result<CheckStep, String> {
     let word = args.get(1);
     let paren = word.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));
-    let mut reader = Reader::new(cx, *args, 2, expr::Site::new(SITE), paren, word);
+    let mut reader = Reader::new(cx, *args, 2, expr::ExprContext::new(CHECK_STAGES), paren, word);
     let parsed = match name {
         "set-var" => rule::set_var(&mut reader),
         "set-var-fmt" => rule::set_var_fmt(&mut reader),

@@ -1,6 +1,6 @@
 //! Parses the `otel-instrumentation` section, which holds the filter-wide settings.
 
-use super::{File, named, unknown, why};
+use super::{FilterParser, append_names, io_error_text, unknown};
 use crate::context::{Args, Cx};
 use crate::model::{Acl, LogTarget, Otel, OtelGroup, OtelOther, OtelScope, OtelSetup, Place};
 use crate::section::log;
@@ -53,7 +53,7 @@ impl Instrumentation {
         others: Vec<(OtelOther, Place)>,
     ) -> Option<Otel> {
         if !self.has_config {
-            super::at(cx, &self.place, |here| {
+            super::error_at(cx, &self.place, |here| {
                 format!("{here} : 'otel-instrumentation' has no 'config' line.")
             });
         }
@@ -82,7 +82,7 @@ impl Instrumentation {
                 let text = format!(
                     "unknown option '{word}' (expects 'disabled', 'dontlog-normal' or 'hard-errors')."
                 );
-                return cx.wrong(args, 1, text);
+                return cx.error(args, 1, text);
             }
         };
         *option = on;
@@ -90,14 +90,14 @@ impl Instrumentation {
     }
 }
 
-impl File<'_> {
+impl FilterParser<'_> {
     pub(super) fn instrumentation_line(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) {
         let Some(section) = &mut self.instrumentation else { return };
         match (args.get(0), args.get(1)) {
             ("no", "option") => section.option(cx, &args.skip(1), false),
             ("no", "log") => log::line(cx, &mut section.logs, &args.skip(1), Modifier::No, false),
             ("no", word) => {
-                cx.wrong(args, 1, format!("'no' stands before 'option' and 'log', not '{word}'."))
+                cx.error(args, 1, format!("'no' stands before 'option' and 'log', not '{word}'."))
             }
             ("option", _) => section.option(cx, args, true),
             ("log", _) => log::line(cx, &mut section.logs, args, Modifier::Set, false),
@@ -105,21 +105,21 @@ impl File<'_> {
                 section.acls.extend(acl::read(cx, &mut self.acls, args));
                 self.own_acls = self.acls.clone();
             }
-            ("groups", _) => named(cx, args, &mut section.groups),
-            ("scopes", _) => named(cx, args, &mut section.scopes),
-            ("config", "") => cx.wrong(args, 0, "'config' expects a file."),
+            ("groups", _) => append_names(cx, args, &mut section.groups),
+            ("scopes", _) => append_names(cx, args, &mut section.scopes),
+            ("config", "") => cx.error(args, 0, "'config' expects a file."),
             ("config", path) => {
                 if std::mem::replace(&mut section.has_config, true) {
-                    return cx.wrong(args, 0, "'config' stands here twice.");
+                    return cx.error(args, 0, "'config' stands here twice.");
                 }
                 cx.too_many(args, 1);
                 match cx.read(path) {
                     Ok(content) => section.setup = Some(OtelSetup { path: path.to_owned(), content }),
                     Err(error) => {
-                        cx.wrong(
+                        cx.error(
                             args,
                             1,
-                            format!("'config' : error opening file '{path}' : {}.", why(&error)),
+                            format!("'config' : error opening file '{path}' : {}.", io_error_text(&error)),
                         );
                     }
                 }
@@ -127,7 +127,7 @@ impl File<'_> {
             ("debug-level", level) => {
                 let digits = level.strip_prefix("0x").map_or((level, 10), |digits| (digits, 16));
                 if u32::from_str_radix(digits.0, digits.1).is_err() {
-                    return cx.wrong(args, 1, format!("'debug-level' : '{level}' is no number."));
+                    return cx.error(args, 1, format!("'debug-level' : '{level}' is no number."));
                 }
                 cx.too_many(args, 1);
                 self.others.push((OtelOther::DebugLevel, cx.place.clone()));
@@ -139,7 +139,7 @@ impl File<'_> {
                 }
                 _ => {
                     let text = format!("'rate-limit' : '{value}' is no percentage from 0.0 to 100.0.");
-                    cx.wrong(args, 1, text);
+                    cx.error(args, 1, text);
                 }
             },
             _ => unknown(cx, args, "otel-instrumentation", KEYWORDS),

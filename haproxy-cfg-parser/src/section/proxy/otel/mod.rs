@@ -19,17 +19,17 @@ use std::sync::Arc;
 /// ID of a filter that has no `id` option.
 const DEFAULT_ID: &str = "otel-filter";
 /// Maximum length of a name in the filter's configuration file.
-const LONGEST: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 
 /// Parses `filter opentelemetry [id ID] config FILE`.
 pub(crate) fn filter(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some([id, config]) = pairs(cx, args, ["id", "config"]) else { return };
     let Some((at, path)) = config else {
-        return cx.wrong(args, 1, "'filter opentelemetry' : missing 'config' and its file.");
+        return cx.error(args, 1, "'filter opentelemetry' : missing 'config' and its file.");
     };
     let id = id.map_or(DEFAULT_ID, |(_, id)| id);
     if draft.proxy.otel.iter().any(|other| other.id == id) {
-        return cx.wrong(
+        return cx.error(
             args,
             1,
             format!("'filter opentelemetry' : the section has a filter '{id}' already."),
@@ -38,27 +38,28 @@ pub(crate) fn filter(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let bytes = match cx.read(path) {
         Ok(bytes) => bytes,
         Err(error) => {
-            let text = format!("'filter opentelemetry' : error opening file '{path}' : {}.", why(&error));
-            return cx.wrong(args, at, text);
+            let text =
+                format!("'filter opentelemetry' : error opening file '{path}' : {}.", io_error_text(&error));
+            return cx.error(args, at, text);
         }
     };
-    let home = cx.place.clone();
-    let mut file = File::new(id, draft.acls.clone());
+    let saved_place = cx.place.clone();
+    let mut file = FilterParser::new(id, draft.acls.clone());
     let errors = cx.errors();
     file.read(cx, path, &bytes);
-    cx.place.clone_from(&home);
+    cx.place.clone_from(&saved_place);
     draft.proxy.otel.extend(file.finish(cx, args, path, errors));
 }
 
 /// Returns the message of an I/O error without the `(os error N)` suffix.
-pub(super) fn why(error: &std::io::Error) -> String {
+pub(super) fn io_error_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 /// Kind of the section being parsed in the filter's configuration file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum SectionKind {
     /// Outside any section, or in a section whose header was invalid.
     None,
     Instrumentation,
@@ -74,11 +75,11 @@ struct Group {
 }
 
 /// Parser state for the part of the configuration file that applies to one filter.
-struct File<'a> {
+struct FilterParser<'a> {
     id: &'a str,
     /// Whether the current lines apply to this filter.
-    is_meant: bool,
-    part: Part,
+    applies: bool,
+    part: SectionKind,
     instrumentation: Option<Instrumentation>,
     groups: Vec<Group>,
     scopes: Vec<OtelScope>,
@@ -89,12 +90,12 @@ struct File<'a> {
     others: Vec<(crate::model::OtelOther, Place)>,
 }
 
-impl<'a> File<'a> {
+impl<'a> FilterParser<'a> {
     fn new(id: &'a str, acls: Acls) -> Self {
         Self {
             id,
-            is_meant: false,
-            part: Part::None,
+            applies: false,
+            part: SectionKind::None,
             instrumentation: None,
             groups: Vec::new(),
             scopes: Vec::new(),
@@ -109,28 +110,29 @@ impl<'a> File<'a> {
         let lines = Document::new(bytes).lines;
         // Lines before the first `[ID]` heading apply only if the file has no heading for this
         // filter.
-        self.is_meant = !lines.iter().any(|line| heading(&raw::text(line.body)) == Some(self.id));
+        self.applies = !lines.iter().any(|line| heading(&raw::text(line.body)) == Some(self.id));
         for (number, line) in (1..).zip(lines) {
             cx.place = Place { file: Arc::clone(&file), line: number };
             let text = raw::text(line.body);
             if let Some(id) = heading(&text) {
-                (self.is_meant, self.part) = (id == self.id, Part::None);
+                (self.applies, self.part) = (id == self.id, SectionKind::None);
                 continue;
             }
-            if !self.is_meant {
+            if !self.applies {
                 continue;
             }
             let words = match lex::words(&text, &cx.env) {
                 Ok(words) => words.words,
                 Err(error) => {
-                    let text = format!("{} : {error} at position {}.", cx.here(), error.position() + 1);
+                    let text =
+                        format!("{} : {error} at position {}.", cx.location_prefix(), error.position() + 1);
                     cx.alert(text);
                     continue;
                 }
             };
             let args = Args::new(&words);
             if words.len() > MAX_WORDS {
-                cx.wrong(&args, MAX_WORDS, format!("more than {MAX_WORDS} words."));
+                cx.error(&args, MAX_WORDS, format!("more than {MAX_WORDS} words."));
             } else if !words.is_empty() {
                 self.line(cx, &args);
             }
@@ -139,15 +141,15 @@ impl<'a> File<'a> {
 
     fn line(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) {
         let part = match args.get(0) {
-            "otel-instrumentation" => Part::Instrumentation,
-            "otel-group" => Part::Group,
-            "otel-scope" => Part::Scope,
+            "otel-instrumentation" => SectionKind::Instrumentation,
+            "otel-group" => SectionKind::Group,
+            "otel-scope" => SectionKind::Scope,
             word => {
                 return match self.part {
-                    Part::Instrumentation => self.instrumentation_line(cx, args),
-                    Part::Group => self.group_line(cx, args),
-                    Part::Scope => self.scope_line(cx, args),
-                    Part::None => cx.wrong(args, 0, format!("'{word}' stands in no section.")),
+                    SectionKind::Instrumentation => self.instrumentation_line(cx, args),
+                    SectionKind::Group => self.group_line(cx, args),
+                    SectionKind::Scope => self.scope_line(cx, args),
+                    SectionKind::None => cx.error(args, 0, format!("'{word}' stands in no section.")),
                 };
             }
         };
@@ -155,13 +157,13 @@ impl<'a> File<'a> {
         let Some(name) = self.name(cx, args) else { return };
         let place = cx.place.clone();
         match part {
-            Part::Instrumentation => self.instrumentation = Some(Instrumentation::new(place)),
-            Part::Group => self.groups.push(Group { name, place, scopes: Vec::new() }),
-            Part::Scope => {
+            SectionKind::Instrumentation => self.instrumentation = Some(Instrumentation::new(place)),
+            SectionKind::Group => self.groups.push(Group { name, place, scopes: Vec::new() }),
+            SectionKind::Scope => {
                 self.own_acls = self.acls.clone();
                 self.scopes.push(scope::blank(name, place));
             }
-            Part::None => {}
+            SectionKind::None => {}
         }
     }
 
@@ -170,31 +172,31 @@ impl<'a> File<'a> {
     fn name(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) -> Option<String> {
         let (kind, name) = (args.get(0), args.get(1));
         let is_known = match self.part {
-            Part::Instrumentation => self.instrumentation.is_some(),
-            Part::Group => self.groups.iter().any(|group| group.name == name),
+            SectionKind::Instrumentation => self.instrumentation.is_some(),
+            SectionKind::Group => self.groups.iter().any(|group| group.name == name),
             _ => self.scopes.iter().any(|scope| scope.name == name),
         };
         let wrong = match name {
             "" => format!("'{kind}' expects a name."),
-            name if name.len() > LONGEST => {
-                format!("'{kind}' : the name is longer than {LONGEST} characters.")
+            name if name.len() > MAX_NAME_LEN => {
+                format!("'{kind}' : the name is longer than {MAX_NAME_LEN} characters.")
             }
             _ if args.has(2) => format!("'{kind}' : unexpected argument '{}'.", args.get(2)),
-            _ if is_known && self.part == Part::Instrumentation => {
+            _ if is_known && self.part == SectionKind::Instrumentation => {
                 format!("'{kind}' : the filter '{}' has an instrumentation already.", self.id)
             }
             _ if is_known => format!("'{kind}' : there is a '{name}' already."),
             _ => return Some(name.to_owned()),
         };
-        self.part = Part::None;
-        cx.wrong(args, 1, wrong);
+        self.part = SectionKind::None;
+        cx.error(args, 1, wrong);
         None
     }
 
     fn group_line(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) {
         let Some(group) = self.groups.last_mut() else { return };
         match args.get(0) {
-            "scopes" => named(cx, args, &mut group.scopes),
+            "scopes" => append_names(cx, args, &mut group.scopes),
             _ => unknown(cx, args, "otel-group", &["scopes"]),
         }
     }
@@ -206,7 +208,7 @@ impl<'a> File<'a> {
             let text =
                 format!("'filter opentelemetry' : '{path}' has no 'otel-instrumentation' for '{}'.", self.id);
             if cx.errors() == errors {
-                cx.wrong(args, 1, text);
+                cx.error(args, 1, text);
             }
             return None;
         };
@@ -217,7 +219,7 @@ impl<'a> File<'a> {
                 used.insert(name.clone());
                 match self.scopes.iter().find(|scope| scope.name == *name) {
                     Some(scope) => found.push(scope.clone()),
-                    None => at(cx, place, |here| format!("{here} : there is no otel-scope '{name}'.")),
+                    None => error_at(cx, place, |here| format!("{here} : there is no otel-scope '{name}'.")),
                 }
             }
             found
@@ -229,7 +231,7 @@ impl<'a> File<'a> {
                 Some(group) => {
                     groups.push(OtelGroup { name: name.clone(), scopes: find(cx, &group.scopes) });
                 }
-                None => at(cx, place, |here| format!("{here} : there is no otel-group '{name}'.")),
+                None => error_at(cx, place, |here| format!("{here} : there is no otel-group '{name}'.")),
             }
         }
         let idle = |name: &str, place: &Place, kind: &str| (place.clone(), format!("{kind} '{name}'"));
@@ -247,9 +249,9 @@ impl<'a> File<'a> {
                 .map(|group| idle(&group.name, &group.place, "otel-group")),
         );
         for (place, what) in unused {
-            let home = std::mem::replace(&mut cx.place, place);
+            let saved_place = std::mem::replace(&mut cx.place, place);
             cx.warn(&Args::new(&[]), 0, format!("{what} is named by no instrumentation and never runs."));
-            cx.place = home;
+            cx.place = saved_place;
         }
         for scope in &scopes {
             scope::check(cx, scope);
@@ -269,13 +271,13 @@ fn heading(text: &str) -> Option<&str> {
 }
 
 /// Appends the line's arguments to `names`, reporting duplicates.
-fn named(cx: &mut Cx<'_>, args: &Args<'_>, names: &mut Vec<(String, Place)>) {
+fn append_names(cx: &mut Cx<'_>, args: &Args<'_>, names: &mut Vec<(String, Place)>) {
     if args.get(1).is_empty() {
-        return cx.wrong(args, 0, format!("'{}' expects names.", args.get(0)));
+        return cx.error(args, 0, format!("'{}' expects names.", args.get(0)));
     }
     for (index, name) in (1..).zip(args.rest(1)) {
         if names.iter().any(|(known, _)| known == name) {
-            cx.wrong(args, index, format!("'{}' : '{name}' is named twice.", args.get(0)));
+            cx.error(args, index, format!("'{}' : '{name}' is named twice.", args.get(0)));
         } else {
             names.push((name.to_owned(), cx.place.clone()));
         }
@@ -283,16 +285,16 @@ fn named(cx: &mut Cx<'_>, args: &Args<'_>, names: &mut Vec<(String, Place)>) {
 }
 
 fn unknown(cx: &mut Cx<'_>, args: &Args<'_>, section: &str, known: &[&'static str]) {
-    cx.wrong(args, 0, format!("unknown keyword '{}' in '{section}' section.", args.get(0)));
+    cx.error(args, 0, format!("unknown keyword '{}' in '{section}' section.", args.get(0)));
     if let Some(best) = suggest::closest(args.get(0), known.iter().copied()) {
         cx.help(format!("did you mean `{best}`?"));
     }
 }
 
 /// Reports an error at `place` instead of the current line.
-fn at(cx: &mut Cx<'_>, place: &Place, text: impl Fn(&str) -> String) {
-    let home = std::mem::replace(&mut cx.place, place.clone());
-    let text = text(&cx.here());
+fn error_at(cx: &mut Cx<'_>, place: &Place, text: impl Fn(&str) -> String) {
+    let saved_place = std::mem::replace(&mut cx.place, place.clone());
+    let text = text(&cx.location_prefix());
     cx.alert(text);
-    cx.place = home;
+    cx.place = saved_place;
 }

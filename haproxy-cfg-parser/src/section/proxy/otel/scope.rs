@@ -1,8 +1,8 @@
 //! Parses `otel-scope` sections, which start, annotate and finish spans.
 
-use super::{File, LONGEST, at, unknown};
+use super::{FilterParser, MAX_NAME_LEN, error_at, unknown};
 use crate::context::{Args, Cx};
-use crate::expr::{self, Site};
+use crate::expr::{self, ExprContext};
 use crate::language::reach::Stage;
 use crate::model::{OtelEvent, OtelOther, OtelScope, OtelSpan, OtelStatus, OtelValue, Place};
 use crate::section::proxy::acl;
@@ -49,16 +49,16 @@ pub(super) fn blank(name: String, place: Place) -> OtelScope {
 pub(super) fn check(cx: &mut Cx<'_>, scope: &OtelScope) {
     let name = &scope.name;
     let Some(event) = scope.event else {
-        return at(cx, &scope.place, |here| {
+        return error_at(cx, &scope.place, |here| {
             format!("{here} : otel-scope '{name}' has no 'otel-event' to run it.")
         });
     };
     match (event, scope.idle) {
         (OtelEvent::IdleTimeout, None) => {
-            at(cx, &scope.place, |here| format!("{here} : otel-scope '{name}' has no 'idle-timeout'."));
+            error_at(cx, &scope.place, |here| format!("{here} : otel-scope '{name}' has no 'idle-timeout'."));
         }
         (OtelEvent::IdleTimeout, Some(_)) | (_, None) => {}
-        (event, Some(_)) => at(cx, &scope.place, |here| {
+        (event, Some(_)) => error_at(cx, &scope.place, |here| {
             let event = event.name();
             format!("{here} : otel-scope '{name}' : 'idle-timeout' is for 'on-idle-timeout', not '{event}'.")
         }),
@@ -66,14 +66,14 @@ pub(super) fn check(cx: &mut Cx<'_>, scope: &OtelScope) {
     let inject = scope.spans.iter().any(|span| !span.inject.is_empty());
     if (inject || !scope.contexts.is_empty()) && !event.has_headers() {
         let word = if inject { "inject" } else { "extract" };
-        at(cx, &scope.place, |here| {
+        error_at(cx, &scope.place, |here| {
             let event = event.name();
             format!("{here} : otel-scope '{name}' : '{word}' : there are no headers at '{event}'.")
         });
     }
 }
 
-impl File<'_> {
+impl FilterParser<'_> {
     pub(super) fn scope_line(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) {
         let Some(scope) = self.scopes.last_mut() else { return };
         match args.get(0) {
@@ -86,11 +86,11 @@ impl File<'_> {
                     scope.contexts.push(name);
                 }
             }
-            "finish" if args.get(1).is_empty() => cx.wrong(args, 0, "'finish' expects names."),
+            "finish" if args.get(1).is_empty() => cx.error(args, 0, "'finish' expects names."),
             "finish" => scope.finish.extend(args.owned(1)),
             "idle-timeout" => match cx.time(args, 1, "ms", "'idle-timeout'") {
                 Some(time) if time.is_zero() => {
-                    cx.wrong(args, 1, "'idle-timeout' : the time must not be zero.")
+                    cx.error(args, 1, "'idle-timeout' : the time must not be zero.")
                 }
                 Some(time) => {
                     scope.idle = Some(time);
@@ -101,12 +101,12 @@ impl File<'_> {
             "otel-event" => self.event(cx, args),
             word @ ("attribute" | "baggage" | "event" | "inject" | "link" | "status") => {
                 let Some(span) = scope.spans.last_mut() else {
-                    return cx.wrong(args, 0, format!("'{word}' stands below no 'span'."));
+                    return cx.error(args, 0, format!("'{word}' stands below no 'span'."));
                 };
                 if word == "inject" {
                     span.inject.extend(prefix(cx, args, &mut self.others));
-                } else if let Err((index, text)) = detail(cx, args, span) {
-                    cx.wrong(args, index, format!("'{word}' : {text}."));
+                } else if let Err((index, text)) = span_property(cx, args, span) {
+                    cx.error(args, index, format!("'{word}' : {text}."));
                 }
             }
             _ => unknown(cx, args, "otel-scope", KEYWORDS),
@@ -118,20 +118,20 @@ impl File<'_> {
         let Some(scope) = self.scopes.last_mut() else { return };
         let name = args.get(1);
         let Some(event) = OtelEvent::of(name) else {
-            cx.wrong(args, 1, format!("'otel-event' : unknown event '{name}'."));
+            cx.error(args, 1, format!("'otel-event' : unknown event '{name}'."));
             if let Some(best) = suggest::closest(name, OtelEvent::names()) {
                 cx.help(format!("did you mean `{best}`?"));
             }
             return;
         };
         if scope.event.replace(event).is_some() {
-            cx.wrong(args, 0, "'otel-event' stands here twice.");
+            cx.error(args, 0, "'otel-event' stands here twice.");
         }
         match args.get(2) {
             "if" | "unless" => match expr::condition(cx, &self.own_acls, &args.rest(2), ANYWHERE) {
                 Ok(condition) => scope.condition = Some(condition),
                 Err(reason) => {
-                    cx.wrong(
+                    cx.error(
                         args,
                         2,
                         format!("'otel-event' : error detected while parsing a condition : {reason}."),
@@ -139,7 +139,7 @@ impl File<'_> {
                 }
             },
             "" => {}
-            word => cx.wrong(args, 2, format!("'otel-event' expects 'if' or 'unless' (got '{word}').")),
+            word => cx.error(args, 2, format!("'otel-event' expects 'if' or 'unless' (got '{word}').")),
         }
     }
 }
@@ -148,11 +148,11 @@ impl File<'_> {
 fn span(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<OtelSpan> {
     let name = args.get(1);
     if name.is_empty() {
-        cx.wrong(args, 0, "'span' expects a name.");
+        cx.error(args, 0, "'span' expects a name.");
         return None;
     }
-    if name.len() > LONGEST {
-        cx.wrong(args, 1, format!("'span' : the name is longer than {LONGEST} characters."));
+    if name.len() > MAX_NAME_LEN {
+        cx.error(args, 1, format!("'span' : the name is longer than {MAX_NAME_LEN} characters."));
     }
     let mut span = OtelSpan { name: name.to_owned(), ..OtelSpan::default() };
     let mut index = 2;
@@ -165,13 +165,13 @@ fn span(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<OtelSpan> {
                 continue;
             }
             "parent" | "link" if value.is_empty() => {
-                cx.wrong(args, index, format!("'span' : '{word}' expects the name of a span or context."));
+                cx.error(args, index, format!("'span' : '{word}' expects the name of a span or context."));
             }
             "parent" if span.parent.is_none() => span.parent = Some(value.to_owned()),
             "link" if span.links.is_empty() => span.links.push(value.to_owned()),
-            "parent" | "link" => cx.wrong(args, index, format!("'span' : '{word}' stands here twice.")),
+            "parent" | "link" => cx.error(args, index, format!("'span' : '{word}' stands here twice.")),
             word => {
-                cx.wrong(args, index, format!("'span' : unknown keyword '{word}'."));
+                cx.error(args, index, format!("'span' : unknown keyword '{word}'."));
                 break;
             }
         }
@@ -185,19 +185,19 @@ fn span(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<OtelSpan> {
 fn prefix(cx: &mut Cx<'_>, args: &Args<'_>, others: &mut Vec<(OtelOther, Place)>) -> Option<String> {
     let (word, name) = (args.get(0), args.get(1));
     if name.is_empty() {
-        cx.wrong(args, 0, format!("'{word}' expects a prefix."));
+        cx.error(args, 0, format!("'{word}' expects a prefix."));
         return None;
     }
     let is_odd = |c: &char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '-');
     if let Some(c) = name.chars().find(is_odd) {
-        cx.wrong(args, 1, format!("'{word}' : character '{c}' is not permitted in prefix '{name}'."));
+        cx.error(args, 1, format!("'{word}' : character '{c}' is not permitted in prefix '{name}'."));
         return None;
     }
     for (index, word) in (2..).zip(args.rest(2)) {
         match word {
             "use-headers" => {}
             "use-vars" => others.push((OtelOther::UseVars, cx.place.clone())),
-            word => cx.wrong(args, index, format!("'{}' : unknown keyword '{word}'.", args.get(0))),
+            word => cx.error(args, index, format!("'{}' : unknown keyword '{word}'.", args.get(0))),
         }
     }
     Some(name.to_owned())
@@ -205,7 +205,7 @@ fn prefix(cx: &mut Cx<'_>, args: &Args<'_>, others: &mut Vec<(OtelOther, Place)>
 
 /// Parses a `link`, `event`, `status`, `attribute` or `baggage` line of a span. An error holds the
 /// index of the invalid word and a message.
-fn detail(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Result<(), (usize, String)> {
+fn span_property(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Result<(), (usize, String)> {
     let missing = |count: usize, text: &str| match (1..=count).find(|index| args.get(*index).is_empty()) {
         Some(_) => Err((0, text.to_owned())),
         None => Ok(()),
@@ -253,7 +253,7 @@ fn detail(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Result<(), (
 fn value(cx: &mut Cx<'_>, args: &Args<'_>, from: usize) -> Result<OtelValue, (usize, String)> {
     let words = args.rest(from);
     if words.iter().any(|word| word.contains("%[")) {
-        let format = expr::log_format(cx, &words.join(" "), Site::new(u32::MAX));
+        let format = expr::log_format(cx, &words.join(" "), ExprContext::new(u32::MAX));
         return format.map(OtelValue::Format).map_err(|reason| (from, reason));
     }
     let mut samples = Vec::new();

@@ -7,9 +7,9 @@ use std::io;
 use std::path::Path;
 
 /// Mock file system that contains `otel.cfg` with the given content, and a fixed `otel.yml`.
-struct Folder<'a>(&'a str);
+struct MockWorld<'a>(&'a str);
 
-impl World for Folder<'_> {
+impl World for MockWorld<'_> {
     fn env(&self) -> Vec<(String, String)> {
         vec![("SERVICE".into(), "shop".into())]
     }
@@ -40,13 +40,13 @@ fn read(line: &str, file: &str) -> (Vec<Otel>, Vec<String>) {
     let text = format!(
         "listen l\n mode http\n bind :80\n acl of_proxy path /\n {line}\n timeout client 1s\n timeout server 1s\n timeout connect 1s\n"
     );
-    let (config, found) = parse(&[Source::new("a.cfg", text)], &Folder(file));
-    let wrong = found.into_iter().filter(|finding| finding.severity >= Severity::Warning);
-    let texts = wrong.map(|finding| finding.message.replace("config : parsing ", ""));
+    let (config, found) = parse(&[Source::new("a.cfg", text)], &MockWorld(file));
+    let wrong = found.into_iter().filter(|diagnostic| diagnostic.severity >= Severity::Warning);
+    let texts = wrong.map(|diagnostic| diagnostic.message.replace("config : parsing ", ""));
     (config.proxies[0].otel.clone(), texts.collect())
 }
 
-const WHOLE: &str = r#"
+const FULL_CONFIG: &str = r#"
 otel-scope of-filters-without-a-part
 [other]
     nonsense
@@ -89,8 +89,8 @@ otel-scope of-filters-without-a-part
 "#;
 
 #[test]
-fn a_file_is_read_for_its_filter() {
-    let (found, wrong) = read("filter opentelemetry id shop config otel.cfg", WHOLE);
+fn parses_the_sections_for_the_filter_id() {
+    let (found, wrong) = read("filter opentelemetry id shop config otel.cfg", FULL_CONFIG);
     assert_eq!(wrong, [""; 0]);
     let [filter] = &found[..] else { panic!("{found:?}") };
     assert_eq!(
@@ -128,7 +128,7 @@ fn a_file_is_read_for_its_filter() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told_with_its_place() {
+fn every_error_is_reported_with_its_location() {
     let file = r#"
 otel-instrumentation i
     config none.yml
@@ -173,7 +173,7 @@ otel-scope nobodys
 }
 
 #[test]
-fn a_filter_needs_its_file_and_its_part_of_it() {
+fn filter_requires_config_file_and_instrumentation() {
     for (line, text) in [
         ("filter opentelemetry", "'filter opentelemetry' : missing 'config' and its file."),
         ("filter opentelemetry config", "'filter opentelemetry' : 'config' option without value"),
@@ -187,14 +187,14 @@ fn a_filter_needs_its_file_and_its_part_of_it() {
             "'filter opentelemetry' : 'otel.cfg' has no 'otel-instrumentation' for 'otel-filter'.",
         ),
     ] {
-        assert_eq!(read(line, WHOLE).1, [format!("[a.cfg:5] : {text}")], "{line}");
+        assert_eq!(read(line, FULL_CONFIG).1, [format!("[a.cfg:5] : {text}")], "{line}");
     }
 }
 
 proptest::proptest! {
     /// Random sequences of the file's keywords must not cause a panic.
     #[test]
-    fn no_file_is_too_odd_to_be_judged(
+    fn random_files_do_not_panic(
         words in proptest::collection::vec(
             proptest::sample::select(vec![
                 "otel-instrumentation", "otel-scope", "otel-group", "scopes", "groups", "config", "otel.yml", "span", "root", "parent", "link",

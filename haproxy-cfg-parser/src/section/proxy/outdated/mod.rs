@@ -18,7 +18,7 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool 
         "timeout" => return old_timeout(cx, draft, args, 1),
         "contimeout" | "clitimeout" | "srvtimeout" => return old_timeout(cx, draft, args, 0),
         "redispatch" if args.has(1) => {
-            cx.wrong(args, 0, "keyword 'redispatch' directive is not supported anymore since HAProxy 2.1. Use 'option redispatch'.");
+            cx.error(args, 0, "keyword 'redispatch' directive is not supported anymore since HAProxy 2.1. Use 'option redispatch'.");
         }
         "redispatch" => {
             cx.outdated(
@@ -28,37 +28,37 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool 
                 "option redispatch",
             );
             draft.proxy.options.redispatch = Some(-1);
-            cx.uses(crate::model::Class::Keyword, "option redispatch");
+            cx.record_use(crate::model::Class::Keyword, "option redispatch");
         }
-        "block" => rule_instead(cx, draft, args, 1, &["http-request", "deny"]),
+        "block" => replace_with_rule(cx, draft, args, 1, &["http-request", "deny"]),
         "reqadd" | "rspadd" => add_header(cx, draft, args),
         "reqdel" | "reqidel" | "rspdel" | "rspidel" => delete_header(cx, draft, args),
         "reqrep" | "reqirep" | "rsprep" | "rspirep" if replace(cx, draft, args) => {}
         "reqrep" | "reqirep" | "rsprep" | "rspirep" | "reqdeny" | "reqideny" | "rspdeny" | "rspideny"
         | "reqallow" | "reqiallow" | "reqpass" | "reqipass" | "reqtarpit" | "reqitarpit" => {
             let ruleset = ruleset(word);
-            cx.wrong(args, 0, format!("The '{word}' directive is not supported anymore since HAProxy 2.1. Use '{ruleset}' rules instead."));
+            cx.error(args, 0, format!("The '{word}' directive is not supported anymore since HAProxy 2.1. Use '{ruleset}' rules instead."));
             cx.help(format!(
                 "write an `{ruleset}` rule, e.g. `{ruleset} replace-header` or `{ruleset} deny`"
             ));
         }
         "appsession" => {
-            cx.wrong(args, 0, "'appsession' is not supported anymore since HAProxy 1.6.");
+            cx.error(args, 0, "'appsession' is not supported anymore since HAProxy 1.6.");
             cx.help("write `stick-table` and `stick` rules on a cookie".to_owned());
         }
         "grace" => {
             let text = format!(
                 "{}: the 'grace' keyword is not supported any more since HAProxy version 2.5.",
-                cx.here()
+                cx.location_prefix()
             );
             cx.alert_word(args, 0, text);
             cx.help(
                 "remove the line; `grace` in `global` keeps listening while the process stops".to_owned(),
             );
         }
-        "monitor-net" => super::kept::monitor_net(cx, draft, args),
+        "monitor-net" => super::verbatim::monitor_net(cx, draft, args),
         "bind-process" => {
-            cx.obsolete();
+            cx.comment_out_line();
             cx.warn(
                 args,
                 0,
@@ -94,11 +94,11 @@ fn add_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);
     let ruleset = ruleset(word);
     let Some((name, value)) = args.get(1).split_once(':') else {
-        cx.wrong(args, 0, format!("The '{word}' directive is not supported anymore since HAProxy 2.1. Use '{ruleset} add-header' instead."));
+        cx.error(args, 0, format!("The '{word}' directive is not supported anymore since HAProxy 2.1. Use '{ruleset} add-header' instead."));
         return;
     };
     let value = value.trim_start().replace('%', "%%");
-    rule_instead(cx, draft, args, 2, &[ruleset, "add-header", name.trim(), &value]);
+    replace_with_rule(cx, draft, args, 2, &[ruleset, "add-header", name.trim(), &value]);
 }
 
 /// Translates `reqdel ^Name:.*` and its variants to `del-header`. The regex must match only on the
@@ -113,10 +113,10 @@ fn delete_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             && matches!(*rest, "" | ".*" | ".*$" | "\\ .*" | "\\ ")
     });
     let Some((name, _)) = exact else {
-        cx.wrong(args, 0, format!("The '{word}' directive is not supported anymore since HAProxy 2.1. Use '{ruleset} del-header' instead."));
+        cx.error(args, 0, format!("The '{word}' directive is not supported anymore since HAProxy 2.1. Use '{ruleset} del-header' instead."));
         return;
     };
-    rule_instead(cx, draft, args, 2, &[ruleset, "del-header", name]);
+    replace_with_rule(cx, draft, args, 2, &[ruleset, "del-header", name]);
 }
 
 /// Translates `reqrep REGEX REPLACEMENT [CONDITION]` and its variants. Returns false if no action
@@ -127,10 +127,10 @@ fn replace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     let case = |regex: String| if insensitive { format!("(?i){regex}") } else { regex };
     match rewrite::translate(args.get(1), args.get(2)) {
         Some(Rewrite::Header { name, regex, value }) => {
-            rule_instead(cx, draft, args, 3, &[ruleset, "replace-header", &name, &case(regex), &value]);
+            replace_with_rule(cx, draft, args, 3, &[ruleset, "replace-header", &name, &case(regex), &value]);
         }
         Some(Rewrite::Uri { regex, value }) if ruleset == "http-request" => {
-            rule_instead(cx, draft, args, 3, &[ruleset, "replace-uri", &case(regex), &value]);
+            replace_with_rule(cx, draft, args, 3, &[ruleset, "replace-uri", &case(regex), &value]);
         }
         _ => return false,
     }
@@ -143,7 +143,7 @@ fn ruleset(word: &str) -> &'static str {
 }
 
 /// Parses the line with its first `count` words replaced by `rule`, and warns with the replacement.
-fn rule_instead(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, count: usize, rule: &[&str]) {
+fn replace_with_rule(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, count: usize, rule: &[&str]) {
     let text = format!("the '{}' directive is not supported anymore since HAProxy 2.1", args.get(0));
     cx.outdated(args, count, text, &line_of(rule.iter().copied()));
     let words: Vec<&str> = rule.iter().copied().chain(args.rest(count)).collect();
@@ -174,7 +174,7 @@ fn reread_words(
 ) {
     let args = Args::new(words);
     if let Some(name) = super::name_of(&args) {
-        cx.uses(crate::model::Class::Keyword, name);
+        cx.record_use(crate::model::Class::Keyword, name);
     }
     parse(cx, draft, &args);
 }
@@ -183,7 +183,7 @@ fn reread_words(
 pub(super) fn option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, on: bool) -> bool {
     let name = args.get(1);
     match name {
-        "forceclose" | "http-tunnel" | "http-use-htx" | "tcp-smart-queue" if !on => cx.obsolete(),
+        "forceclose" | "http-tunnel" | "http-use-htx" | "tcp-smart-queue" if !on => cx.comment_out_line(),
         "forceclose" => {
             cx.outdated(
                 args,
@@ -192,15 +192,15 @@ pub(super) fn option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, on: bo
                 "option httpclose",
             );
             draft.proxy.options.keep_alive = crate::model::KeepAlive::Close;
-            cx.uses(crate::model::Class::Keyword, "option httpclose");
+            cx.record_use(crate::model::Class::Keyword, "option httpclose");
         }
         "httpclose" => return false,
         "http-use-htx" => {
-            cx.obsolete();
+            cx.comment_out_line();
             cx.warn(args, 1, "option 'http-use-htx' has no effect since HAProxy 2.1; remove the line.")
         }
         "http_proxy" | "http-tunnel" => {
-            cx.wrong(args, 1, format!("option '{name}' is not supported any more since HAProxy 2.5."));
+            cx.error(args, 1, format!("option '{name}' is not supported any more since HAProxy 2.5."));
         }
         _ => return false,
     }
@@ -223,7 +223,7 @@ pub(crate) fn address_on_section(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args
         other => other.is_ok(),
     };
     if !args.get(at).split(',').all(listens) {
-        cx.wrong(args, at, "please use the 'bind' keyword for listening addresses.");
+        cx.error(args, at, "please use the 'bind' keyword for listening addresses.");
         return;
     }
     let modern = format!("bind {}", line_of(args.rest(at)));

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exact_ones_are_translated() {
+    fn only_exact_equivalents_are_translated() {
         let header = |name: &str, regex: &str, value: &str| {
             Some(Rewrite::Header { name: name.into(), regex: regex.into(), value: value.into() })
         };

@@ -19,5 +19,5 @@ fn show(call: &Call<'_>) -> Outcome {
             format!("{at:#x} size:{size} ({blocks} blocks), refcount:{users}, expire:{left}\n")
         }))
     });
-    Outcome::Pieces(pieces_of(entries, |line, out| out.push_str(&line)))
+    Outcome::Chunks(pieces_of(entries, |line, out| out.push_str(&line)))
 }

@@ -5,13 +5,13 @@ use crate::tls::{Kind, response_text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-pub(in super::super) const AUTHORITIES: Command = Command::operator(
+pub(in super::super) const CA_FILES: Command = Command::operator(
     &["show", "ssl", "ca-file"],
     "show ssl ca-file [<cafile>[:<index>]]",
     "display the SSL CA files used in memory, or the details of a <cafile>, or a single certificate of index <index> of a CA file <cafile>",
     |call| match call.arg(0) {
         "" => Outcome::Dump(call.plan.store.show_names(Kind::Authorities)),
-        name => found(call.plan.store.show_authorities(name), "Can't display the CA file : Not found!"),
+        name => found(call.plan.store.show_ca_file(name), "Can't display the CA file : Not found!"),
     },
 );
 pub(in super::super) const CERTIFICATES: Command = Command::operator(
@@ -23,22 +23,22 @@ pub(in super::super) const CERTIFICATES: Command = Command::operator(
         name => found(
             call.plan.store.show_certificate(name).or_else(|| {
                 let response = call.plan.store.response(name.strip_suffix(".ocsp")?)?;
-                Some(told(&response))
+                Some(format_ocsp_response(&response))
             }),
             "Can't display the certificate: Not found or the certificate is a bundle!",
         ),
     },
 );
-pub(in super::super) const REVOKED: Command = Command::operator(
+pub(in super::super) const CRL_FILES: Command = Command::operator(
     &["show", "ssl", "crl-file"],
     "show ssl crl-file [<crlfile[:<index>>]]",
     "display the SSL CRL files used in memory, or the details of a <crlfile>, or a single CRL of index <index> of CRL file <crlfile>",
     |call| match call.arg(0) {
         "" => Outcome::Dump(call.plan.store.show_names(Kind::Revoked)),
-        name => found(call.plan.store.show_revoked(name), "Can't display the CRL file : Not found!"),
+        name => found(call.plan.store.show_crl_file(name), "Can't display the CRL file : Not found!"),
     },
 );
-pub(in super::super) const LISTS: Command = Command {
+pub(in super::super) const CRT_LISTS: Command = Command {
     words: &["show", "ssl", "crt-list"],
     usage: "show ssl crt-list [-n] [<list>]",
     doc: "show the list of crt-lists or the content of a crt-list file <list>",
@@ -52,13 +52,13 @@ pub(in super::super) const LISTS: Command = Command {
         found(call.plan.store.show_lists(name, numbered), "didn't find the specified filename")
     },
 };
-pub(in super::super) const VOUCHED: Command = Command::user(
+pub(in super::super) const OCSP_RESPONSES: Command = Command::user(
     &["show", "ssl", "ocsp-response"],
     "show ssl ocsp-response [[text|base64] id]",
     "display the IDs of the OCSP responses used in memory, or the details of a single OCSP response (in text or base64 format)",
-    vouched,
+    show_ocsp_response,
 );
-pub(in super::super) const UPDATES: Command = Command::user(
+pub(in super::super) const OCSP_UPDATES: Command = Command::user(
     &["show", "ssl", "ocsp-updates"],
     "show ssl ocsp-updates",
     "display information about the next 'nb' ocsp responses that will be updated automatically",
@@ -68,11 +68,11 @@ pub(in super::super) const PROVIDERS: Command =
     Command::user(&["show", "ssl", "providers"], "show ssl providers", "show loaded SSL providers", |_| {
         Outcome::Dump("Loaded providers : \n\t- default\n".into())
     });
-pub(in super::super) const NAMES: Command = Command::operator(
+pub(in super::super) const SNI: Command = Command::operator(
     &["show", "ssl", "sni"],
     "show ssl sni [-f <frontend>] [-A]",
     "display the list of SNI and their corresponding filename",
-    |call| names(call).unwrap_or_else(|why| Outcome::Error(why.into())),
+    |call| show_sni(call).unwrap_or_else(|why| Outcome::Error(why.into())),
 );
 
 pub(in super::super) const TICKETS: Command = Command::user(
@@ -95,9 +95,9 @@ fn found(text: Option<String>, missing: &str) -> Outcome {
     text.map_or_else(|| Outcome::Error(missing.into()), Outcome::Dump)
 }
 
-fn vouched(call: &Call<'_>) -> Outcome {
+fn show_ocsp_response(call: &Call<'_>) -> Outcome {
     let (form, name) = match call.args {
-        [] => return Outcome::Dump(call.plan.store.show_vouched()),
+        [] => return Outcome::Dump(call.plan.store.show_ocsp_ids()),
         [form, name, ..] if matches!(form.as_str(), "text" | "base64") => (form.as_str(), name),
         [name, ..] => ("text", name),
     };
@@ -106,17 +106,17 @@ fn vouched(call: &Call<'_>) -> Outcome {
     };
     Outcome::Dump(match form {
         "base64" if !response.is_empty() => STANDARD.encode(&response) + "\n",
-        _ => told(&response),
+        _ => format_ocsp_response(&response),
     })
 }
 
 /// Formats an OCSP response as text. Returns an empty string if there is no response.
-fn told(response: &[u8]) -> String {
+fn format_ocsp_response(response: &[u8]) -> String {
     // An empty line would terminate the command's output.
     response_text(response).unwrap_or_default().replace("\n\n", "\n \n")
 }
 
-fn names(call: &Call<'_>) -> Result<Outcome, &'static str> {
+fn show_sni(call: &Call<'_>) -> Result<Outcome, &'static str> {
     let (mut frontend, mut only_old, mut offset) = (None, false, 0);
     let mut words = call.args.iter().map(String::as_str);
     while let Some(word) = words.next() {
@@ -136,7 +136,7 @@ fn names(call: &Call<'_>) -> Result<Outcome, &'static str> {
             _ => return Err("Invalid parameters, 'show ssl sni' only supports '-f', '-A' or '-t' options!"),
         }
     }
-    Ok(Outcome::Dump(call.plan.store.show_names_of_hosts(frontend, only_old.then_some(offset))))
+    Ok(Outcome::Dump(call.plan.store.show_sni(frontend, only_old.then_some(offset))))
 }
 
 /// Parses a duration such as `30d` into seconds. The default unit is seconds.

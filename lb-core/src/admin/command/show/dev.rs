@@ -1,7 +1,7 @@
 //! Commands for developers: `show dev`, `show libs`, `show tasks` and `show schema json`.
 
 use super::{Call, Command, Level, Outcome};
-use crate::pulse::{Pulse, pulse};
+use crate::activity::{ThreadActivity, thread_activity};
 use std::fmt::Write;
 
 pub(in super::super) const DEV: Command = Command {
@@ -98,9 +98,9 @@ fn libraries(maps: &str) -> String {
 }
 
 fn tasks(call: &Call<'_>) -> Outcome {
-    let asked = call.context.errands.ask(pulse);
-    Outcome::Later(Box::pin(async move {
-        let pulses = asked.await;
+    let replies = call.context.errands.ask(thread_activity);
+    Outcome::Deferred(Box::pin(async move {
+        let pulses = replies.await;
         let all: u64 = pulses.iter().flatten().map(|pulse| pulse.tasks).sum();
         let mut out = format!("Running tasks: {all} ({} threads)\n", pulses.len());
         let mut row = |[thread, tasks, sessions, connections]: [&str; 4]| {
@@ -109,8 +109,9 @@ fn tasks(call: &Call<'_>) -> Outcome {
         };
         row(["thread", "tasks", "sessions", "connections"]);
         for (index, pulse) in pulses.iter().enumerate() {
-            let number =
-                |read: fn(&Pulse) -> u64| pulse.as_ref().map_or("-".to_owned(), |one| read(one).to_string());
+            let number = |read: fn(&ThreadActivity) -> u64| {
+                pulse.as_ref().map_or("-".to_owned(), |one| read(one).to_string())
+            };
             let (tasks, sessions) = (number(|one| one.tasks), number(|one| one.sessions));
             row([&(index + 1).to_string(), &tasks, &sessions, &number(|one| one.woken)]);
         }

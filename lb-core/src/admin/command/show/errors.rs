@@ -83,11 +83,11 @@ fn describe(id: u32, response: bool, name: &str, capture: &Capture, out: &mut St
 /// Dumps bytes line by line with their offsets, escaping non-printable characters.
 fn dump(bytes: &[u8], out: &mut String) {
     let mut at = 0;
-    let mut goes_on = false;
+    let mut continued = false;
     while at < bytes.len() {
-        let _ = write!(out, "  {at:05}{} ", if goes_on { '+' } else { ' ' });
+        let _ = write!(out, "  {at:05}{} ", if continued { '+' } else { ' ' });
         let mut width = 0;
-        goes_on = true;
+        continued = true;
         while let Some(byte) = bytes.get(at) {
             let text = escaped(*byte);
             if width + text.len() > WIDTH {
@@ -97,7 +97,7 @@ fn dump(bytes: &[u8], out: &mut String) {
             width += text.len();
             at += 1;
             if *byte == b'\n' {
-                goes_on = false;
+                continued = false;
                 break;
             }
         }

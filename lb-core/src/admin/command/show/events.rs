@@ -15,19 +15,19 @@ pub(in super::super) const EVENTS: Command = Command {
 
 /// A session's subscription to a ring: the messages from a given position, followed by new ones.
 #[derive(Debug)]
-pub(in crate::admin) struct Watch {
+pub(in crate::admin) struct RingSubscription {
     pub(in crate::admin) ring: Arc<Ring>,
-    pub(in crate::admin) place: u64,
+    pub(in crate::admin) position: u64,
     /// Whether messages end with a NUL byte instead of a newline (`-0`).
     pub(in crate::admin) zero: bool,
 }
 
-impl Watch {
+impl RingSubscription {
     /// Waits for new messages and returns them formatted for output.
     pub(in crate::admin) async fn next(&mut self) -> Vec<u8> {
-        self.ring.arrival(self.place).await;
-        let (messages, end) = read(&self.ring, self.place, self.zero);
-        self.place = end;
+        self.ring.arrival(self.position).await;
+        let (messages, end) = read(&self.ring, self.position, self.zero);
+        self.position = end;
         messages
     }
 }
@@ -52,17 +52,17 @@ fn events(call: &Call<'_>) -> Outcome {
     if letters.contains(|letter| !matches!(letter, 'w' | 'n' | '0')) {
         return Outcome::Dump("unknown option\n".into());
     }
-    let place = if letters.contains('n') { ring.end() } else { 0 };
+    let position = if letters.contains('n') { ring.end() } else { 0 };
     let (ring, zero) = (Arc::clone(ring), letters.contains('0'));
     if letters.contains('w') {
-        return Outcome::Watch(Watch { ring, place, zero });
+        return Outcome::Watch(RingSubscription { ring, position, zero });
     }
-    Outcome::Dump(String::from_utf8_lossy(&read(&ring, place, zero).0).into_owned())
+    Outcome::Dump(String::from_utf8_lossy(&read(&ring, position, zero).0).into_owned())
 }
 
 /// Returns the ring's messages from the given position on, and the position after the last one.
-fn read(ring: &Ring, place: u64, zero: bool) -> (Vec<u8>, u64) {
-    if zero { ring.messages(place) } else { ring.from(place) }
+fn read(ring: &Ring, position: u64, zero: bool) -> (Vec<u8>, u64) {
+    if zero { ring.messages(position) } else { ring.from(position) }
 }
 
 fn sinks(rings: &[Arc<Ring>]) -> String {

@@ -15,14 +15,15 @@ pub(in super::super) const FD: Command = Command {
 };
 
 /// The procfs directory that lists this process's open file descriptors.
-const OPEN: &str = "/proc/self/fd";
+const PROC_FD_DIR: &str = "/proc/self/fd";
 
 fn fd(call: &Call<'_>) -> Result<Outcome, String> {
     let wanted: Option<i32> = match call.arg(0) {
         "" => None,
         word => Some(word.parse().map_err(|_| "Expects a descriptor's number.".to_owned())?),
     };
-    let listed = std::fs::read_dir(OPEN).map_err(|error| format!("Cannot read {OPEN}: {error}."))?;
+    let listed =
+        std::fs::read_dir(PROC_FD_DIR).map_err(|error| format!("Cannot read {PROC_FD_DIR}: {error}."))?;
     let numbers = listed.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let mut numbers: Vec<i32> =
         numbers.filter(|number| wanted.is_none_or(|wanted| wanted == *number)).collect();
@@ -31,15 +32,17 @@ fn fd(call: &Call<'_>) -> Result<Outcome, String> {
     for number in numbers {
         // Skip descriptors that have been closed since, including the one used to read the
         // directory.
-        let Ok(what) = std::fs::read_link(Path::new(OPEN).join(number.to_string())) else { continue };
+        let Ok(target) = std::fs::read_link(Path::new(PROC_FD_DIR).join(number.to_string())) else {
+            continue;
+        };
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "{number:7} : {}{}", what.display(), ends(number));
+        let _ = writeln!(out, "{number:7} : {}{}", target.display(), socket_addresses(number));
     }
     Ok(Outcome::Dump(out))
 }
 
 /// Formats the local and peer addresses of a socket.
-fn ends(number: i32) -> String {
+fn socket_addresses(number: i32) -> String {
     // Another thread may close the descriptor concurrently. At worst this shows another socket's
     // addresses, or none.
     let Ok(fd) = sys::inherited_fd(number) else { return String::new() };

@@ -2,13 +2,13 @@
 
 use crate::compile::Plan;
 use crate::proxy::{Backend, Frontend};
-use crate::roll::{Identity, Row};
 use crate::server::Server;
+use crate::sessions::{Identity, SessionSummary};
 use std::sync::Arc;
 
 /// The frontend, backend and server that a session uses.
 #[derive(Debug, Default)]
-pub struct Names {
+pub struct SessionProxies {
     /// The frontend, or `None` for a runtime API session or a removed frontend.
     pub frontend: Option<Arc<Frontend>>,
     /// The backend, if one has been selected.
@@ -17,9 +17,9 @@ pub struct Names {
     pub server: Option<Arc<Server>>,
 }
 
-impl Names {
+impl SessionProxies {
     /// Finds the proxies and server of a session in the plans that are still in use.
-    pub fn of(row: &Row, plans: &[Arc<Plan>]) -> Self {
+    pub fn of(row: &SessionSummary, plans: &[Arc<Plan>]) -> Self {
         let frontends = plans.iter().flat_map(|plan| &plan.frontends);
         let rosters: Vec<_> = plans.iter().map(|plan| plan.backends.snapshot()).collect();
         let backend = find(rosters.iter().flat_map(|roster| roster.iter()), row.backend);

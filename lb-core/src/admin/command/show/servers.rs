@@ -1,7 +1,7 @@
 //! The `show servers state` and `show servers conn` commands.
 
 use super::{Call, Command, Level, Outcome};
-use crate::check::{Probe, RISE};
+use crate::check::{DEFAULT_RISE, Probe};
 use crate::connect::pool;
 use crate::proxy::Backend;
 use crate::server::{Server, ServerAddress};
@@ -43,14 +43,14 @@ fn conn(call: &Call<'_>) -> Outcome {
             let address = server.address();
             let ip = address.ip().map_or_else(|| "-".to_owned(), |ip| ip.to_string());
             let load = Ordering::Relaxed;
-            let (used, most) = (server.served.load(load), server.served_max.load(load));
+            let (used, max_used) = (server.served.load(load), server.served_max.load(load));
             let idle = server.idle.load(load);
             let delay = server.config.pool_purge_delay.unwrap_or(pool::PURGE_DELAY).as_millis();
             let each = server.idle_connections.by_thread(call.plan.threads);
             let each = each.iter().map(usize::to_string).collect::<Vec<_>>().join(" ");
             let _ = writeln!(
                 out,
-                "{}/{} {}/{} {ip} {} - {delay} {used} {most} {most} 0 {idle} {} {idle} {each}",
+                "{}/{} {}/{} {ip} {} - {delay} {used} {max_used} {max_used} 0 {idle} {} {idle} {each}",
                 backend.name,
                 server.name,
                 backend.id,
@@ -96,7 +96,7 @@ fn line(backend: &Backend, server: &Server, out: &mut String) {
     let (check, agent) = (server.check.as_deref(), server.agent.as_deref());
     let last = check.map(|probe| probe.last());
     // A server without checks shows HAProxy's initial values: its health is at `rise`, or 0 in maintenance.
-    let rise = server.config.check.rise.unwrap_or(RISE);
+    let rise = server.config.check.rise.unwrap_or(DEFAULT_RISE);
     let health = last.as_ref().map_or(if server.up() { rise } else { 0 }, |last| last.health.value());
     let watches = backend.watches.load();
     let watch = |agent| watches.iter().find(|watch| watch.agent == agent && watch.server.uid == server.uid);

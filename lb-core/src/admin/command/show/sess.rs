@@ -2,12 +2,12 @@
 //!
 //! The format follows HAProxy's, without its internal details such as flags and buffer addresses.
 
-use super::names::Names;
+use super::names::SessionProxies;
 use super::{Call, Command, Level, Outcome};
 use crate::log::date::stamp;
 use crate::proxy::Frontend;
-use crate::roll::{self, Row};
 use crate::service::pieces_of;
+use crate::sessions::{self, SessionSummary};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Filter {
         Ok(filter)
     }
 
-    fn admits(&self, row: &Row, names: &Names) -> bool {
+    fn matches(&self, row: &SessionSummary, names: &SessionProxies) -> bool {
         let is = |wanted: &Option<String>, name: Option<&String>| wanted.is_none() || wanted.as_ref() == name;
         row.age() >= self.older
             && is(&self.frontend, names.frontend.as_ref().map(|frontend| &frontend.name))
@@ -103,18 +103,18 @@ fn sess(call: &Call<'_>) -> Outcome {
         Ok(filter) => filter,
         Err(text) => return Outcome::Error(text),
     };
-    let asked = call.context.errands.ask(roll::rows);
+    let replies = call.context.errands.ask(sessions::rows);
     let plans = (call.context.plans)();
-    Outcome::PiecesLater(Box::pin(async move {
-        let mut rows: Vec<Row> = asked.await.into_iter().flatten().flatten().collect();
+    Outcome::DeferredChunks(Box::pin(async move {
+        let mut rows: Vec<SessionSummary> = replies.await.into_iter().flatten().flatten().collect();
         rows.retain(|row| filter.id.is_none_or(|id| row.id == id));
         if rows.is_empty() && filter.id.is_some() {
             return Err("Session not found.".into());
         }
         rows.sort_by_key(|row| (row.began, row.id));
         Ok(pieces_of(rows.into_iter(), move |row, out| {
-            let names = Names::of(&row, &plans);
-            if filter.admits(&row, &names) {
+            let names = SessionProxies::of(&row, &plans);
+            if filter.matches(&row, &names) {
                 if filter.detailed { describe(&row, &names, out) } else { list(&row, &names, out) }
             }
         }))
@@ -127,7 +127,7 @@ pub(in super::super) fn id(word: &str) -> Option<u64> {
 }
 
 /// Writes the one-line summary of a session.
-fn list(row: &Row, names: &Names, out: &mut String) {
+fn list(row: &SessionSummary, names: &SessionProxies, out: &mut String) {
     let (proto, src) = origin(row, row.src);
     // Writing to a string cannot fail.
     let _ = writeln!(
@@ -146,7 +146,7 @@ fn list(row: &Row, names: &Names, out: &mut String) {
 }
 
 /// Writes the detailed description of a session.
-fn describe(row: &Row, names: &Names, out: &mut String) {
+fn describe(row: &SessionSummary, names: &SessionProxies, out: &mut String) {
     let (proto, src) = origin(row, row.src);
     let (_, dst) = origin(row, row.dst);
     let mode = |frontend: &Arc<Frontend>| frontend.mode.name();
@@ -180,12 +180,12 @@ fn describe(row: &Row, names: &Names, out: &mut String) {
     };
 }
 
-fn frontend(names: &Names) -> &str {
+fn frontend(names: &SessionProxies) -> &str {
     names.frontend.as_ref().map_or("GLOBAL", |frontend| &frontend.name)
 }
 
 /// Returns the protocol name and formatted address of one connection endpoint.
-fn origin(row: &Row, address: Option<SocketAddr>) -> (&'static str, String) {
+fn origin(row: &SessionSummary, address: Option<SocketAddr>) -> (&'static str, String) {
     match address {
         Some(address) if address.is_ipv4() => ("tcpv4", address.to_string()),
         Some(address) => ("tcpv6", address.to_string()),
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_name_sessions() {
+    fn parses_session_ids_and_formats_ages() {
         assert_eq!(id("0x1f00"), Some(0x1f00));
         assert_eq!((id("1f00"), id("all"), id("0x")), (None, None, None));
         assert_eq!([human(59), human(61), human(3660), human(90_000)], ["59s", "1m01s", "1h01m", "1d01h"]);

@@ -1,7 +1,7 @@
 //! The `show stat` command.
 
 use super::{Call, Command, Level, Outcome};
-use crate::stats::{Only, Style, print_resolvers, stream_stat};
+use crate::stats::{RowFilter, Style, print_resolvers, stream_stat};
 
 pub(in super::super) const STAT: Command = Command {
     words: &["show", "stat"],
@@ -12,7 +12,7 @@ pub(in super::super) const STAT: Command = Command {
 };
 
 fn stat(call: &Call<'_>) -> Result<Outcome, String> {
-    let mut only = Only::default();
+    let mut only = RowFilter::default();
     let (args, resolvers) = match call.args {
         [domain, name, rest @ ..] if domain == "domain" && name == "resolvers" => (rest, true),
         [domain, name, rest @ ..] if domain == "domain" && name == "proxy" => (rest, false),
@@ -46,5 +46,5 @@ fn stat(call: &Call<'_>) -> Result<Outcome, String> {
     if resolvers {
         return Ok(Outcome::Dump(print_resolvers(call.plan, style)));
     }
-    Ok(Outcome::Pieces(stream_stat(call.context.stage.plan(), style, move |row| only.wants(row))))
+    Ok(Outcome::Chunks(stream_stat(call.context.stage.plan(), style, move |row| only.wants(row))))
 }

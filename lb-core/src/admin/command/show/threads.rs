@@ -1,8 +1,8 @@
 //! The `show activity`, `show threads` and `show pools` commands. Their fields are specific to lb.
 
 use super::{Call, Command, Level, Outcome};
+use crate::activity::{ThreadActivity, thread_activity};
 use crate::http::work::LARGE_BUFFER;
-use crate::pulse::{Pulse, pulse};
 use crate::thread;
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -31,7 +31,7 @@ pub(in super::super) const THREADS: Command = Command {
     run: threads,
 };
 
-type Read = fn(&Pulse) -> u64;
+type Read = fn(&ThreadActivity) -> u64;
 
 /// The lines of `show activity`, each with its name and accessor.
 const LINES: &[(&str, Read)] = &[
@@ -51,9 +51,9 @@ fn activity(call: &Call<'_>) -> Result<Outcome, String> {
         "" => -1,
         word => word.parse().map_err(|_| "Expects a thread number, 0 or -1.".to_owned())?,
     };
-    let (asked, own) = (call.context.errands.ask(pulse), thread::index() + 1);
-    Ok(Outcome::Later(Box::pin(async move {
-        let pulses = asked.await;
+    let (replies, own) = (call.context.errands.ask(thread_activity), thread::index() + 1);
+    Ok(Outcome::Deferred(Box::pin(async move {
+        let pulses = replies.await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let (seconds, micros) = (now.as_secs(), now.subsec_micros());
         let mut out = format!("thread_id: {own} (1..{})\ndate_now: {seconds}.{micros:06}\n", pulses.len());
@@ -76,14 +76,14 @@ fn activity(call: &Call<'_>) -> Result<Outcome, String> {
 }
 
 fn threads(call: &Call<'_>) -> Outcome {
-    let (asked, own) = (call.context.errands.ask(pulse), thread::index());
-    Outcome::Later(Box::pin(async move {
+    let (replies, own) = (call.context.errands.ask(thread_activity), thread::index());
+    Outcome::Deferred(Box::pin(async move {
         let mut out = String::new();
-        for (index, pulse) in asked.await.into_iter().enumerate() {
+        for (index, pulse) in replies.await.into_iter().enumerate() {
             let mark = if index == own { '*' } else { ' ' };
             let _ = write!(out, "{mark} Thread {} : ", index + 1);
             let _ = match pulse {
-                Some(Pulse { tasks, sessions, cpu, .. }) => {
+                Some(ThreadActivity { tasks, sessions, cpu, .. }) => {
                     writeln!(out, "stuck=0 tasks={tasks} sessions={sessions} cpu_ms={}", cpu.as_millis())
                 }
                 None => writeln!(out, "stuck=1 (it has not answered in time)"),
@@ -94,9 +94,9 @@ fn threads(call: &Call<'_>) -> Outcome {
 }
 
 fn pools(call: &Call<'_>) -> Outcome {
-    let (asked, size) = (call.context.errands.ask(pulse), call.plan.bufsize);
-    Outcome::Later(Box::pin(async move {
-        let pulses: Vec<Pulse> = asked.await.into_iter().flatten().collect();
+    let (replies, size) = (call.context.errands.ask(thread_activity), call.plan.bufsize);
+    Outcome::Deferred(Box::pin(async move {
+        let pulses: Vec<ThreadActivity> = replies.await.into_iter().flatten().collect();
         let sum = |read: Read| -> u64 { pulses.iter().map(read).sum() };
         let pools = [
             ("exchange buffers", 2 * size as u64, sum(|pulse| pulse.sets)),

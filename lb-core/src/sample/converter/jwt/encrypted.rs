@@ -18,15 +18,15 @@ use openssl::symm::{Cipher, Crypter, Mode, decrypt, decrypt_aead};
 use serde_json::Value;
 
 /// Symmetric or private key for decrypting tokens.
-pub(super) enum Opener {
+pub(super) enum DecryptionKey {
     Secret(Vec<u8>),
     Private(PKey<Private>),
 }
 
 /// Maximum length of a symmetric key in any algorithm, in bytes.
-const LONGEST: usize = 64;
+const MAX_KEY_LEN: usize = 64;
 
-impl Opener {
+impl DecryptionKey {
     /// Parses a JSON Web Key (RFC 7517) of type `oct`, `RSA` or `EC`.
     pub(super) fn from_jwk(text: &[u8]) -> Option<Self> {
         let jwk: Value = serde_json::from_slice(text).ok()?;
@@ -53,7 +53,7 @@ impl Opener {
     }
 
     /// Decrypts a token. Returns `None` if it is malformed or was not encrypted for this key.
-    pub(super) fn open(&self, token: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn decrypt(&self, token: &[u8]) -> Option<Vec<u8>> {
         let parts: Vec<&[u8]> = token.splitn(6, |byte| *byte == b'.').collect();
         let &[head, key, nonce, content, tag] = &parts[..] else { return None };
         let part = |text: &[u8]| BASE64_URL.decode(text).ok();
@@ -62,40 +62,42 @@ impl Opener {
         if header.get("crit").is_some() || header.get("zip").is_some() {
             return None;
         }
-        let wrapping = Wrapping::of(header.get("alg")?.as_str()?)?;
+        let wrapping = KeyManagement::of(header.get("alg")?.as_str()?)?;
         let content_key = self.unwrap(wrapping, &header, &part(key)?)?;
         let (nonce, content, tag) = (part(nonce)?, part(content)?, part(tag)?);
-        match Sealing::of(header.get("enc")?.as_str()?)? {
-            Sealing::Gcm(cipher) => unseal(cipher, &content_key, &nonce, head, &content, &tag),
-            Sealing::Chained(cipher, digest) => {
-                let (vouching, opening) = content_key.split_at_checked(cipher.key_len())?;
-                let fits = opening.len() == cipher.key_len() && nonce.len() == 16;
+        match ContentEncryption::of(header.get("enc")?.as_str()?)? {
+            ContentEncryption::Gcm(cipher) => decrypt_gcm(cipher, &content_key, &nonce, head, &content, &tag),
+            ContentEncryption::CbcHmac(cipher, digest) => {
+                let (mac_key, enc_key) = content_key.split_at_checked(cipher.key_len())?;
+                let fits = enc_key.len() == cipher.key_len() && nonce.len() == 16;
                 let length = (head.len() as u64 * 8).to_be_bytes();
-                let vouched = [head, &nonce, &content, &length].concat();
-                let own = fits.then(|| mac(digest, vouching, &vouched)).flatten()?;
-                let own = own.get(..vouching.len())?;
+                let authenticated = [head, &nonce, &content, &length].concat();
+                let own = fits.then(|| mac(digest, mac_key, &authenticated)).flatten()?;
+                let own = own.get(..mac_key.len())?;
                 if own.len() != tag.len() || !memcmp::eq(own, &tag) {
                     return None;
                 }
-                decrypt(cipher, opening, Some(&nonce), &content).ok()
+                decrypt(cipher, enc_key, Some(&nonce), &content).ok()
             }
         }
     }
 
     /// Recovers the content encryption key.
-    fn unwrap(&self, wrapping: Wrapping, header: &Value, wrapped: &[u8]) -> Option<Vec<u8>> {
+    fn unwrap(&self, wrapping: KeyManagement, header: &Value, wrapped: &[u8]) -> Option<Vec<u8>> {
         let secret = || match self {
-            Self::Secret(secret) if secret.len() <= LONGEST => Some(secret),
+            Self::Secret(secret) if secret.len() <= MAX_KEY_LEN => Some(secret),
             _ => None,
         };
         match (wrapping, self) {
-            (Wrapping::None, _) => secret().filter(|_| wrapped.is_empty()).cloned(),
-            (Wrapping::Wrap(length), _) => unwrap_key(secret().filter(|key| key.len() == length)?, wrapped),
-            (Wrapping::Gcm(length), _) => {
-                let key = secret().filter(|key| key.len() == length)?;
-                unseal(gcm(length)?, key, &field(header, "iv")?, b"", wrapped, &field(header, "tag")?)
+            (KeyManagement::None, _) => secret().filter(|_| wrapped.is_empty()).cloned(),
+            (KeyManagement::Wrap(length), _) => {
+                unwrap_key(secret().filter(|key| key.len() == length)?, wrapped)
             }
-            (Wrapping::Oaep(digest), Self::Private(key)) => {
+            (KeyManagement::Gcm(length), _) => {
+                let key = secret().filter(|key| key.len() == length)?;
+                decrypt_gcm(gcm(length)?, key, &field(header, "iv")?, b"", wrapped, &field(header, "tag")?)
+            }
+            (KeyManagement::Oaep(digest), Self::Private(key)) => {
                 let open = || -> Result<Vec<u8>, ErrorStack> {
                     let mut decrypter = Decrypter::new(key)?;
                     decrypter.set_rsa_padding(Padding::PKCS1_OAEP)?;
@@ -108,7 +110,7 @@ impl Opener {
                 };
                 key.rsa().ok().and_then(|_| open().ok())
             }
-            (Wrapping::Agree(length), Self::Private(key)) => {
+            (KeyManagement::Ecdh(length), Self::Private(key)) => {
                 let (group, point) = point(header.get("epk")?)?;
                 let own = key.ec_key().ok()?;
                 (own.group().curve_name() == group.curve_name()).then_some(())?;
@@ -120,7 +122,7 @@ impl Opener {
                     Some(length) => (header.get("alg")?.as_str()?, length, true),
                     None => {
                         let name = header.get("enc")?.as_str()?;
-                        (name, Sealing::of(name)?.key_length(), false)
+                        (name, ContentEncryption::of(name)?.key_length(), false)
                     }
                 };
                 let derived = derive(&shared, name, header, length)?;
@@ -133,7 +135,7 @@ impl Opener {
 
 /// Key management algorithm (`alg`), which conveys the content encryption key.
 #[derive(Clone, Copy)]
-enum Wrapping {
+enum KeyManagement {
     /// `dir`: the shared secret is the content key.
     None,
     /// AES key wrap (RFC 3394) such as `A128KW`, with the key length in bytes.
@@ -145,10 +147,10 @@ enum Wrapping {
     Oaep(MessageDigest),
     /// `ECDH-ES`, with the length in bytes of the key-wrapping key; `None` for direct key
     /// agreement.
-    Agree(Option<usize>),
+    Ecdh(Option<usize>),
 }
 
-impl Wrapping {
+impl KeyManagement {
     fn of(name: &str) -> Option<Self> {
         let bytes = |name: &str| match name {
             "A128" => Some(16),
@@ -160,9 +162,9 @@ impl Wrapping {
             "dir" => Self::None,
             "RSA-OAEP" => Self::Oaep(MessageDigest::sha1()),
             "RSA-OAEP-256" => Self::Oaep(MessageDigest::sha256()),
-            "ECDH-ES" => Self::Agree(None),
+            "ECDH-ES" => Self::Ecdh(None),
             name => match (name.strip_prefix("ECDH-ES+"), name.strip_suffix("GCMKW")) {
-                (Some(rest), _) => Self::Agree(Some(bytes(rest.strip_suffix("KW")?)?)),
+                (Some(rest), _) => Self::Ecdh(Some(bytes(rest.strip_suffix("KW")?)?)),
                 (_, Some(size)) => Self::Gcm(bytes(size)?),
                 _ => Self::Wrap(bytes(name.strip_suffix("KW")?)?),
             },
@@ -171,21 +173,21 @@ impl Wrapping {
 }
 
 /// Content encryption algorithm (`enc`).
-enum Sealing {
+enum ContentEncryption {
     Gcm(Cipher),
     /// AES-CBC, authenticated by an HMAC with the given digest.
-    Chained(Cipher, MessageDigest),
+    CbcHmac(Cipher, MessageDigest),
 }
 
-impl Sealing {
+impl ContentEncryption {
     fn of(name: &str) -> Option<Self> {
         Some(match name {
             "A128GCM" => Self::Gcm(Cipher::aes_128_gcm()),
             "A192GCM" => Self::Gcm(Cipher::aes_192_gcm()),
             "A256GCM" => Self::Gcm(Cipher::aes_256_gcm()),
-            "A128CBC-HS256" => Self::Chained(Cipher::aes_128_cbc(), MessageDigest::sha256()),
-            "A192CBC-HS384" => Self::Chained(Cipher::aes_192_cbc(), MessageDigest::sha384()),
-            "A256CBC-HS512" => Self::Chained(Cipher::aes_256_cbc(), MessageDigest::sha512()),
+            "A128CBC-HS256" => Self::CbcHmac(Cipher::aes_128_cbc(), MessageDigest::sha256()),
+            "A192CBC-HS384" => Self::CbcHmac(Cipher::aes_192_cbc(), MessageDigest::sha384()),
+            "A256CBC-HS512" => Self::CbcHmac(Cipher::aes_256_cbc(), MessageDigest::sha512()),
             _ => return None,
         })
     }
@@ -193,7 +195,7 @@ impl Sealing {
     fn key_length(&self) -> usize {
         match self {
             Self::Gcm(cipher) => cipher.key_len(),
-            Self::Chained(cipher, _) => 2 * cipher.key_len(),
+            Self::CbcHmac(cipher, _) => 2 * cipher.key_len(),
         }
     }
 }
@@ -217,16 +219,16 @@ fn mac(digest: MessageDigest, key: &[u8], bytes: &[u8]) -> Option<Vec<u8>> {
     Signer::new(digest, &key).ok()?.sign_oneshot_to_vec(bytes).ok()
 }
 
-fn unseal(
+fn decrypt_gcm(
     cipher: Cipher,
     key: &[u8],
     nonce: &[u8],
-    vouched: &[u8],
+    authenticated: &[u8],
     content: &[u8],
     tag: &[u8],
 ) -> Option<Vec<u8>> {
     let fits = key.len() == cipher.key_len() && nonce.len() == 12 && tag.len() == 16;
-    fits.then(|| decrypt_aead(cipher, key, Some(nonce), vouched, content, tag).ok()).flatten()
+    fits.then(|| decrypt_aead(cipher, key, Some(nonce), authenticated, content, tag).ok()).flatten()
 }
 
 /// Parses the curve and public point of an EC JSON Web Key.
@@ -282,7 +284,7 @@ fn unwrap_key(key: &[u8], wrapped: &[u8]) -> Option<Vec<u8>> {
         32 => Cipher::aes_256_ecb(),
         _ => return None,
     };
-    if !wrapped.len().is_multiple_of(8) || !(24..=LONGEST + 8).contains(&wrapped.len()) {
+    if !wrapped.len().is_multiple_of(8) || !(24..=MAX_KEY_LEN + 8).contains(&wrapped.len()) {
         return None;
     }
     let (check, blocks) = wrapped.split_at(8);
@@ -312,41 +314,44 @@ mod tests {
     const TOKENS: &str = include_str!("../../testdata/encrypted-tokens.json");
 
     #[test]
-    fn tokens_of_others_are_opened_by_their_keys_alone() {
+    fn tokens_decrypt_only_with_the_right_key() {
         let all: Value = serde_json::from_str(TOKENS).unwrap();
         let key = |name: &str| match name.strip_prefix("oct") {
-            Some(length) => Opener::Secret((0..length.parse().unwrap()).collect()),
+            Some(length) => DecryptionKey::Secret((0..length.parse().unwrap()).collect()),
             None => {
                 let jwk = all.get(name).or_else(|| all["ec"].get(name)).unwrap();
-                Opener::from_jwk(jwk.to_string().as_bytes()).unwrap()
+                DecryptionKey::from_jwk(jwk.to_string().as_bytes()).unwrap()
             }
         };
         for token in all["tokens"].as_array().unwrap() {
             let [name, algorithm, _, text] = [0, 1, 2, 3].map(|index| token[index].as_str().unwrap());
-            let opened = key(name).open(text.as_bytes());
+            let opened = key(name).decrypt(text.as_bytes());
             if algorithm == "RSA1_5" {
                 assert_eq!(opened, None);
                 continue;
             }
             assert_eq!(opened.as_deref(), Some(&br#"{"sub":"lb"}"#[..]), "{token}");
-            assert_eq!(Opener::Secret(vec![7; 32]).open(text.as_bytes()), None, "{token}");
+            assert_eq!(DecryptionKey::Secret(vec![7; 32]).decrypt(text.as_bytes()), None, "{token}");
             // Changing one character of any part must make decryption fail.
             for (at, _) in text.match_indices('.').map(|(at, dot)| (at - 2, dot)).filter(|(at, _)| *at > 2) {
                 let mut other = text.as_bytes().to_vec();
                 if other[at] != b'.' {
                     other[at] = if other[at] == b'A' { b'B' } else { b'A' };
-                    assert_eq!(key(name).open(&other), None, "{token} {at}");
+                    assert_eq!(key(name).decrypt(&other), None, "{token} {at}");
                 }
             }
         }
     }
 
     #[test]
-    fn what_is_no_such_token_is_passed_over() {
-        let opener = Opener::Secret(vec![0; 16]);
+    fn malformed_tokens_and_keys_are_rejected() {
+        let decryption_key = DecryptionKey::Secret(vec![0; 16]);
         for text in ["", "....", "a.b.c.d.e", "e30.e30.e30.e30.e30", "e30....", "a.b.c"] {
-            assert_eq!(opener.open(text.as_bytes()), None, "{text}");
+            assert_eq!(decryption_key.decrypt(text.as_bytes()), None, "{text}");
         }
-        assert!(Opener::from_jwk(b"{}").is_none() && Opener::from_jwk(br#"{"kty":"RSA"}"#).is_none());
+        assert!(
+            DecryptionKey::from_jwk(b"{}").is_none()
+                && DecryptionKey::from_jwk(br#"{"kty":"RSA"}"#).is_none()
+        );
     }
 }

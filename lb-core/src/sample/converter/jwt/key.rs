@@ -94,7 +94,7 @@ impl Key {
     }
 
     /// Uses the text as a shared secret and, if it names a key file, also loads that public key.
-    pub(super) fn either(text: &str, context: &Context<'_>) -> Self {
+    pub(super) fn secret_or_file(text: &str, context: &Context<'_>) -> Self {
         let public = Self::read(text, context).ok().and_then(|key| key.public);
         Self { secret: text.as_bytes().to_vec(), public }
     }

@@ -1,6 +1,6 @@
 //! Userlist passwords, in plain text or as `crypt(3)` hashes.
 
-use super::known;
+use super::password_cache;
 use haproxy_cfg_parser::model::User;
 use haproxy_cfg_parser::raw;
 
@@ -38,17 +38,17 @@ impl Password {
 
     /// Returns whether the given password is correct. Plain-text comparison takes time that depends
     /// only on the lengths.
-    pub(super) fn is(&self, given: &[u8]) -> bool {
+    pub(super) fn verify(&self, given: &[u8]) -> bool {
         match self {
             Self::None => false,
             Self::Clear(known) => {
                 known.len() == given.len()
                     && known.iter().zip(given).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
             }
-            Self::Sha256(hash) => known::or_check(hash, given, || {
+            Self::Sha256(hash) => password_cache::verify_cached(hash, given, || {
                 std::str::from_utf8(given).is_ok_and(|given| sha_crypt::sha256_check(given, hash).is_ok())
             }),
-            Self::Sha512(hash) => known::or_check(hash, given, || {
+            Self::Sha512(hash) => password_cache::verify_cached(hash, given, || {
                 std::str::from_utf8(given).is_ok_and(|given| sha_crypt::sha512_check(given, hash).is_ok())
             }),
         }

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_end() {
+    fn unchunked_bodies_end_according_to_their_framing() {
         assert_eq!(data(Framing::Length(3), b"abcd"), Ok((b"abc".to_vec(), true, 1)));
         assert_eq!(data(Framing::None, b"abcd"), Ok((vec![], true, 4)));
         assert_eq!(data(Framing::UntilClose, b"abcd"), Ok((b"abcd".to_vec(), false, 0)));

@@ -7,7 +7,7 @@ use crate::http::message::{Framing, Method, Request, Response, Version};
 
 /// Framing header to write in a message head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Frame {
+pub enum FramingHeader {
     /// Keep the existing headers, since no body follows (responses to HEAD, and 304).
     Described,
     /// No framing header.
@@ -18,7 +18,7 @@ pub enum Frame {
     Chunked,
 }
 
-impl Frame {
+impl FramingHeader {
     /// Selects the framing header for a request.
     #[inline]
     pub fn of_request(request: &Request) -> Self {
@@ -70,24 +70,25 @@ impl Frame {
 /// Writes all headers, with `frame` in place of the first framing header or else at the end. If the
 /// framing headers describe an absent body, each is written once.
 #[inline]
-pub(super) fn write_lines(headers: &Headers, frame: Frame, out: &mut Vec<u8>) {
-    let (mut said, mut described) = (frame == Frame::Described, HeaderId::Other);
-    let is_odd = |id| matches!(id, HeaderId::ContentLength | HeaderId::TransferEncoding | HeaderId::Upgrade);
-    headers.write_lines_but(is_odd, out, |id, name, value, out| match id {
+pub(super) fn write_lines(headers: &Headers, frame: FramingHeader, out: &mut Vec<u8>) {
+    let (mut is_written, mut described) = (frame == FramingHeader::Described, HeaderId::Other);
+    let is_special =
+        |id| matches!(id, HeaderId::ContentLength | HeaderId::TransferEncoding | HeaderId::Upgrade);
+    headers.write_lines_except(is_special, out, |id, name, value, out| match id {
         HeaderId::Upgrade if list_elements(value).any(is_http2) => write_upgrade(value, out),
         HeaderId::Upgrade => line(name, value, out),
-        _ if frame == Frame::Described => {
+        _ if frame == FramingHeader::Described => {
             if std::mem::replace(&mut described, id) != id {
                 line(name, value, out);
             }
         }
         _ => {
-            if !std::mem::replace(&mut said, true) {
+            if !std::mem::replace(&mut is_written, true) {
                 frame.write(out);
             }
         }
     });
-    if !said {
+    if !is_written {
         frame.write(out);
     }
 }
@@ -101,7 +102,7 @@ fn line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Writes `Upgrade` without the HTTP/2 tokens that rules may have added; see
-/// `HeadScan::see_upgrade`.
+/// `HeadScan::on_upgrade`.
 #[cold]
 fn write_upgrade(value: &[u8], out: &mut Vec<u8>) {
     let others: Vec<&[u8]> = list_elements(value).filter(|token| !is_http2(token)).collect();
@@ -138,7 +139,7 @@ mod tests {
         response
     }
 
-    fn written(headers: &Headers, frame: Frame) -> String {
+    fn written(headers: &Headers, frame: FramingHeader) -> String {
         let mut out = Vec::new();
         write_lines(headers, frame, &mut out);
         String::from_utf8_lossy(&out).replace("\r\n", "|")
@@ -147,7 +148,7 @@ mod tests {
     /// Rules may change headers, method and status, but the framing that the next hop relies on
     /// must stay correct.
     #[test]
-    fn bodies_keep_their_frame() {
+    fn responses_keep_their_framing() {
         let three = Framing::Length(3);
         for (status, framing, headers, method, lines, body) in [
             (200, three, &[("content-length", "3")][..], Method::Get, "content-length: 3|", three),
@@ -186,14 +187,14 @@ mod tests {
             (200, three, &[("content-length", "3")], Method::Head, "content-length: 3|", Framing::None),
         ] {
             let response = response(status, framing, headers);
-            let (frame, sent) = Frame::of_response(&response, method);
+            let (frame, sent) = FramingHeader::of_response(&response, method);
             let seen = (written(&response.headers, frame), sent);
             assert_eq!(seen, (lines.to_owned(), body), "{status} {framing:?} {headers:?} {method:?}");
         }
     }
 
     #[test]
-    fn requests_keep_their_frame() {
+    fn requests_keep_their_framing() {
         for (framing, headers, lines) in [
             (Framing::Length(1234567890), &[][..], "content-length: 1234567890|"),
             (Framing::Length(5), &[("content-length", "7"), ("a", "b")], "content-length: 5|a: b|"),
@@ -207,7 +208,7 @@ mod tests {
             for (name, value) in headers {
                 request.headers.append(name.as_bytes(), value.as_bytes());
             }
-            let seen = written(&request.headers, Frame::of_request(&request));
+            let seen = written(&request.headers, FramingHeader::of_request(&request));
             assert_eq!(seen, lines, "{framing:?} {headers:?}");
         }
     }

@@ -39,7 +39,7 @@ pub(super) struct HeadScan {
     /// Whether the head is a response.
     response: bool,
     /// Total length of the header names and values so far.
-    pub(super) weight: u64,
+    pub(super) counted_size: u64,
     length: Option<u64>,
     coding: Coding,
     close: bool,
@@ -51,7 +51,7 @@ pub(super) struct HeadScan {
     websocket: bool,
     /// Whether `Sec-WebSocket-Key` (request) or `Sec-WebSocket-Accept` (response) is present, as a
     /// WebSocket handshake requires (RFC 6455 4.1, 4.2.2).
-    websocket_proof: bool,
+    has_websocket_handshake: bool,
     /// Policy for protocol violations.
     pub(super) lenience: Lenience,
 }
@@ -87,30 +87,30 @@ impl HeadScan {
 
     /// Validates and processes the most recently added header.
     #[inline]
-    pub(super) fn see(&mut self, id: HeaderId, headers: &mut Headers) -> Result<(), Refusal> {
+    pub(super) fn on_header(&mut self, id: HeaderId, headers: &mut Headers) -> Result<(), Refusal> {
         match id {
             // A valid key is 16 bytes, which is 24 characters in base64.
             HeaderId::SecWebsocketKey => {
-                self.websocket_proof |= !self.response && headers.last_value().len() == 24;
+                self.has_websocket_handshake |= !self.response && headers.last_value().len() == 24;
                 Ok(())
             }
             HeaderId::SecWebsocketAccept => {
-                self.websocket_proof |= self.response;
+                self.has_websocket_handshake |= self.response;
                 Ok(())
             }
-            HeaderId::ContentLength => self.see_length(headers),
-            HeaderId::TransferEncoding => self.see_coding(headers),
+            HeaderId::ContentLength => self.on_content_length(headers),
+            HeaderId::TransferEncoding => self.on_transfer_encoding(headers),
             HeaderId::Connection => {
-                self.see_connection(headers);
+                self.on_connection(headers);
                 Ok(())
             }
-            HeaderId::Host => self.see_host(headers),
+            HeaderId::Host => self.on_host(headers),
             HeaderId::Upgrade => {
-                self.see_upgrade(headers);
+                self.on_upgrade(headers);
                 Ok(())
             }
             HeaderId::Te => {
-                self.see_te(headers);
+                self.on_te(headers);
                 Ok(())
             }
             HeaderId::Expect => {
@@ -123,7 +123,7 @@ impl HeadScan {
 
     /// Processes `Content-Length`. All values must agree, and duplicates are dropped so that the
     /// next hop receives only one.
-    fn see_length(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
+    fn on_content_length(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
         let value = headers.last_value();
         if self.length.is_none()
             && let Some(length) = plain_number(value)
@@ -156,7 +156,7 @@ impl HeadScan {
 
     /// Processes `Transfer-Encoding`. `chunked` must appear once and last, and empty codings are
     /// invalid.
-    fn see_coding(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
+    fn on_transfer_encoding(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
         let before = self.coding;
         for coding in headers.last_value().split(|byte| *byte == b',') {
             let coding = coding.trim_ascii();
@@ -166,7 +166,7 @@ impl HeadScan {
                 known
                     if (coding.is_empty() || (chunked && known == Coding::Chunked))
                         && self.response
-                        && self.lenience.pass(0) =>
+                        && self.lenience.tolerate(0) =>
                 {
                     known
                 }
@@ -186,7 +186,7 @@ impl HeadScan {
     }
 
     /// Processes `TE`, forwarding only `trailers`.
-    fn see_te(&mut self, headers: &mut Headers) {
+    fn on_te(&mut self, headers: &mut Headers) {
         let trailers =
             list_elements(headers.last_value()).any(|token| token.eq_ignore_ascii_case(b"trailers"));
         if trailers {
@@ -198,7 +198,7 @@ impl HeadScan {
 
     /// Removes HTTP/2 tokens from `Upgrade`, and the header if it becomes empty. Requests sent
     /// after such an upgrade would bypass all rules.
-    fn see_upgrade(&mut self, headers: &mut Headers) {
+    fn on_upgrade(&mut self, headers: &mut Headers) {
         let (mut kept, mut dropped) = (0, 0);
         for token in list_elements(headers.last_value()) {
             if is_http2(token) {
@@ -220,7 +220,7 @@ impl HeadScan {
     }
 
     /// Records and removes the hop-by-hop `close` and `keep-alive` tokens of `Connection`.
-    fn see_connection(&mut self, headers: &mut Headers) {
+    fn on_connection(&mut self, headers: &mut Headers) {
         let mut others = 0;
         let mut own = 0;
         for token in list_elements(headers.last_value()) {
@@ -249,13 +249,13 @@ impl HeadScan {
     }
 
     /// Validates `Host`. Identical duplicates are dropped and conflicting ones rejected.
-    fn see_host(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
+    fn on_host(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
         // Fast path: letters, digits, `:`, `-` and `.` need no further validation.
-        let odd = |bytes: u8x16| {
+        let is_unusual = |bytes: u8x16| {
             let letter = scan::is_within(bytes | u8x16::splat(0x20), b'a', b'z');
             !(letter | scan::is_within(bytes, b'0', b':') | scan::is_within(bytes, b'-', b'.'))
         };
-        if headers.first_in_last(odd).is_some() && !super::target::is_authority(headers.last_value()) {
+        if headers.first_in_last(is_unusual).is_some() && !super::target::is_authority(headers.last_value()) {
             return Err(Refusal::BAD);
         }
         self.hosts += 1;
@@ -271,8 +271,8 @@ impl HeadScan {
 
     /// Determines the framing and connection options of a complete request head.
     pub(super) fn finish_request(&mut self, request: &mut Request) -> Result<(Framing, Connection), Refusal> {
-        let old = request.version == Version::Http10;
-        let mut close = if old { !self.keep_alive || self.close } else { self.close };
+        let is_http10 = request.version == Version::Http10;
+        let mut close = if is_http10 { !self.keep_alive || self.close } else { self.close };
         let mut doubtful = false;
         let framing = match self.coding {
             // Bytes after CONNECT belong to the tunnel. If the head announces a body anyway, no
@@ -293,23 +293,23 @@ impl HeadScan {
                 if self.length.is_some() {
                     request.headers.remove_of(HeaderId::ContentLength);
                 }
-                close |= self.length.is_some() || old;
-                doubtful = old;
+                close |= self.length.is_some() || is_http10;
+                doubtful = is_http10;
                 Framing::Chunked
             }
             Coding::OthersThenChunked => return Err(Refusal { status: 422 }),
             Coding::Others => return Err(Refusal::BAD),
         };
         // An HTTP/1.0 server would parse such a body as the next request.
-        if old
+        if is_http10
             && framing != Framing::None
             && matches!(request.method, Method::Get | Method::Head | Method::Delete)
         {
             return Err(Refusal { status: 413 });
         }
-        super::target::settle(request, &mut self.lenience)?;
+        super::target::normalise_target(request, &mut self.lenience)?;
         let upgrade = self.upgrade && self.upgrade_token;
-        if upgrade && self.websocket && !self.websocket_proof && !self.lenience.pass(0) {
+        if upgrade && self.websocket && !self.has_websocket_handshake && !self.lenience.tolerate(0) {
             return Err(Refusal::BAD);
         }
         // `Upgrade` and `Connection: upgrade` are only valid together. Remove a lone one so that
@@ -318,9 +318,9 @@ impl HeadScan {
             request.headers.remove_of(HeaderId::Upgrade);
         }
         if !upgrade && self.upgrade_token {
-            forget_upgrade(&mut request.headers);
+            remove_upgrade_token(&mut request.headers);
         }
-        let expect_continue = self.expect_continue && !old;
+        let expect_continue = self.expect_continue && !is_http10;
         Ok((framing, Connection { close, upgrade, expect_continue, doubtful }))
     }
 
@@ -330,8 +330,8 @@ impl HeadScan {
         response: &mut Response,
         method: Method,
     ) -> Result<(Framing, Connection), Refusal> {
-        let old = response.version == Version::Http10;
-        let close = if old { !self.keep_alive || self.close } else { self.close };
+        let is_http10 = response.version == Version::Http10;
+        let close = if is_http10 { !self.keep_alive || self.close } else { self.close };
         let status = response.status;
         if matches!(self.coding, Coding::OthersThenChunked | Coding::Others) {
             return Err(Refusal { status: 502 });
@@ -339,15 +339,15 @@ impl HeadScan {
         // A protocol switch needs both upgrade headers and, for WebSocket, `Sec-WebSocket-Accept`.
         let switches = self.upgrade
             && self.upgrade_token
-            && (self.websocket_proof || !self.websocket || self.lenience.pass(0));
+            && (self.has_websocket_handshake || !self.websocket || self.lenience.tolerate(0));
         let both = self.coding == Coding::Chunked && self.length.is_some();
         // Framing headers do not apply to a tunnel (RFC 9110 9.3.6, 7.8).
         let tunnel = status == 101 || (method == Method::Connect && (200..300).contains(&status));
         if tunnel || status < 200 || status == 204 {
-            forget(response, HeaderId::ContentLength, "content-length");
-            forget(response, HeaderId::TransferEncoding, "transfer-encoding");
+            remove_uncounted(response, HeaderId::ContentLength, "content-length");
+            remove_uncounted(response, HeaderId::TransferEncoding, "transfer-encoding");
         } else if both {
-            forget(response, HeaderId::ContentLength, "content-length");
+            remove_uncounted(response, HeaderId::ContentLength, "content-length");
         }
         if tunnel {
             let upgrade = status != 101 || switches;
@@ -361,14 +361,14 @@ impl HeadScan {
             (Coding::None, None) => default_framing(status, method),
             _ => Framing::Chunked,
         };
-        let doubtful = both || (old && self.coding != Coding::None);
+        let doubtful = both || (is_http10 && self.coding != Coding::None);
         let close = close || doubtful || framing == Framing::UntilClose;
         Ok((framing, Connection { close, doubtful, ..Connection::default() }))
     }
 }
 
 /// Removes a header during parsing and subtracts it from the response's counted size.
-fn forget(response: &mut Response, id: HeaderId, name: &str) {
+fn remove_uncounted(response: &mut Response, id: HeaderId, name: &str) {
     if let Some(value) = response.headers.first_of(id) {
         response.weight = response.weight.saturating_sub((name.len() + value.len()) as u64);
         response.headers.remove_of(id);
@@ -377,7 +377,7 @@ fn forget(response: &mut Response, id: HeaderId, name: &str) {
 
 /// Removes the `upgrade` token from `Connection`.
 #[cold]
-fn forget_upgrade(headers: &mut Headers) {
+fn remove_upgrade_token(headers: &mut Headers) {
     let others = |value: &[u8]| {
         let tokens: Vec<&[u8]> =
             list_elements(value).filter(|token| !token.eq_ignore_ascii_case(b"upgrade")).collect();

@@ -35,7 +35,7 @@ impl Lenience {
 
     /// Returns whether violations are accepted, and if so records one at offset `at`.
     #[cold]
-    pub(super) fn pass(&mut self, at: usize) -> bool {
+    pub(super) fn tolerate(&mut self, at: usize) -> bool {
         if self.allowed {
             self.seen.get_or_insert(self.base + at);
         }
@@ -67,20 +67,20 @@ fn is_blank(byte: u8) -> bool {
 }
 
 /// Splits `text` before the first byte that matches `ends`.
-fn cut(text: &[u8], ends: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
+fn split_before(text: &[u8], ends: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|byte| ends(*byte)).unwrap_or(text.len()))
 }
 
 /// Parses a request line that has a fragment, non-ASCII bytes or another protocol. Returns
 /// `Some(true)` if the protocol is missing, so that the line is the whole request (HTTP/0.9).
 pub(super) fn request_line(text: &[u8], request: &mut Request) -> Option<bool> {
-    let (method, rest) = cut(text, |byte| TOKEN[usize::from(byte)] == 0);
-    let (gap, rest) = cut(rest, |byte| !is_blank(byte));
-    let (target, rest) = cut(rest, |byte| byte <= b' ' || byte == 0x7f);
+    let (method, rest) = split_before(text, |byte| TOKEN[usize::from(byte)] == 0);
+    let (gap, rest) = split_before(rest, |byte| !is_blank(byte));
+    let (target, rest) = split_before(rest, |byte| byte <= b' ' || byte == 0x7f);
     if method.is_empty() || gap.is_empty() || target.is_empty() {
         return None;
     }
-    let (gap, name) = cut(rest, |byte| !is_blank(byte));
+    let (gap, name) = split_before(rest, |byte| !is_blank(byte));
     let is_whole = name.is_empty();
     if (is_whole && method != b"GET") || (!is_whole && gap.is_empty()) {
         return None;
@@ -99,9 +99,9 @@ pub(super) fn request_line(text: &[u8], request: &mut Request) -> Option<bool> {
 /// Parses a status line with another protocol or a status that is not three digits long. Returns
 /// the number of digits.
 pub(super) fn status_line(text: &[u8], response: &mut Response) -> Option<usize> {
-    let (name, rest) = cut(text, is_blank);
-    let (gap, rest) = cut(rest, |byte| !is_blank(byte));
-    let (digits, reason) = cut(rest, |byte| !byte.is_ascii_digit());
+    let (name, rest) = split_before(text, is_blank);
+    let (gap, rest) = split_before(rest, |byte| !is_blank(byte));
+    let (digits, reason) = split_before(rest, |byte| !byte.is_ascii_digit());
     let status: u16 = std::str::from_utf8(digits).ok()?.parse().ok()?;
     let apart = reason.first().is_none_or(|byte| is_blank(*byte));
     // HAProxy reserves 65534 and 65535 for internal use.
@@ -119,7 +119,7 @@ pub(super) fn status_line(text: &[u8], response: &mut Response) -> Option<usize>
 }
 
 /// Handling of a header line whose name has invalid bytes.
-pub(super) enum Foreign {
+pub(super) enum InvalidName {
     /// The header is dropped. Holds the length of its name.
     Dropped(usize),
     /// More bytes are needed.
@@ -129,22 +129,24 @@ pub(super) enum Foreign {
 }
 
 /// Decides how to handle a header line whose name has invalid bytes.
-pub(super) fn header(text: &[u8]) -> Foreign {
+pub(super) fn header(text: &[u8]) -> InvalidName {
     let content = match line(text) {
         Line::Whole(content, _) => text.get(..content).unwrap_or_default(),
-        Line::Partial => return Foreign::Partial,
-        Line::BareCr(at) => return Foreign::Refused(at),
+        Line::Partial => return InvalidName::Partial,
+        Line::BareCr(at) => return InvalidName::Refused(at),
     };
     match memchr::memchr(b':', content) {
-        Some(length) if length > 0 && !speaks_of_length(content.get(..length).unwrap_or_default()) => {
-            Foreign::Dropped(length)
+        Some(length)
+            if length > 0 && !resembles_framing_header(content.get(..length).unwrap_or_default()) =>
+        {
+            InvalidName::Dropped(length)
         }
-        _ => Foreign::Refused(0),
+        _ => InvalidName::Refused(0),
     }
 }
 
 /// Returns whether another parser might interpret `name` as a framing header.
-fn speaks_of_length(name: &[u8]) -> bool {
+fn resembles_framing_header(name: &[u8]) -> bool {
     let known: Vec<u8> =
         name.iter().map(|byte| TOKEN[usize::from(*byte)]).filter(|byte| *byte != 0).collect();
     [&b"content-length"[..], b"transfer-encoding"]
@@ -240,7 +242,7 @@ mod tests {
     /// HAProxy drops these headers, so it finds a different message boundary than a parser that
     /// honours them.
     #[test]
-    fn nothing_that_may_move_the_end_passes() {
+    fn violations_that_affect_framing_are_rejected() {
         for header in [
             "Content-Length : 3",
             "Transfer-Encoding : chunked",
@@ -264,13 +266,13 @@ mod tests {
     }
 
     #[test]
-    fn violations_are_told() {
+    fn first_violation_offset_is_reported() {
         assert_eq!(request(b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n").2.seen(), None);
         assert_eq!(request(b"GET / HTTP/1.1\r\nA: b\r\nC D: e\r\n\r\n").2.seen(), Some(23));
     }
 
     #[test]
-    fn a_missing_key_is_made_and_answered() {
+    fn missing_websocket_key_and_accept_are_generated() {
         let head = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
         let (parsed, mut asked, _) = request(head);
         assert_eq!(parsed, Parsed::Complete(head.len()));
@@ -291,7 +293,7 @@ mod tests {
     proptest! {
         /// An accepted request must parse again after serialisation, with the same framing.
         #[test]
-        fn any_bytes(bytes in "(GET|POST) [/#a:é]{1,5} ?(HTTP/1.1|FOO)?\r\n([a-zA-Z \0(:-]{1,9}: ?[a-z\0]{0,5}\r\n){0,4}\r\n") {
+        fn accepted_requests_round_trip(bytes in "(GET|POST) [/#a:é]{1,5} ?(HTTP/1.1|FOO)?\r\n([a-zA-Z \0(:-]{1,9}: ?[a-z\0]{0,5}\r\n){0,4}\r\n") {
             let (parsed, request, _) = request(bytes.as_bytes());
             if let Parsed::Complete(_) = parsed {
                 let mut sent = Vec::new();

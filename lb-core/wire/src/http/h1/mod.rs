@@ -17,8 +17,10 @@ mod write;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::http_h1::*;
 pub use body::{Body, BodyError, Progress};
-pub use frame::Frame;
+pub use frame::FramingHeader;
 pub(super) use frame::digits;
 pub use head::Connection;
 pub use lenient::Lenience;
@@ -26,7 +28,7 @@ pub(super) use parse::TOKEN;
 pub use parse::{
     Parsed, message_weight, parse_request, parse_request_with, parse_response, parse_response_with,
 };
-pub(super) use target::settle;
+pub(super) use target::normalise_target;
 pub use trailer::write_trailers;
 pub use websocket::{add_accept, add_key, is_accepted};
 pub use write::{ConnectionHeader, chunk_header, write_framed, write_request, write_response};

@@ -1,7 +1,7 @@
 //! Parser for HTTP/1 request and response heads.
 
 use super::head::{Connection, HeadScan, Refusal};
-use super::lenient::{self, Foreign, Lenience};
+use super::lenient::{self, InvalidName, Lenience};
 use crate::http::header::{HeaderId, Headers, Lines, Span};
 use crate::http::message::{Framing, Method, Request, Response, Version};
 use crate::http::scan;
@@ -124,20 +124,20 @@ pub fn parse_request_with(
         Line::BareCr(at) => return Parsed::Invalid(400, skipped + at),
     };
     let text = &rest[..content];
-    let mut is_all = false;
+    let mut is_http09 = false;
     if let Some(parts) = split_request_line(rest, content) {
         store_request_line(text, &parts, request);
     } else {
         let bad = skipped + first_bad_byte(text);
-        let read = if lenience.pass(bad) { lenient::request_line(text, request) } else { None };
+        let read = if lenience.tolerate(bad) { lenient::request_line(text, request) } else { None };
         let Some(ends) = read else { return Parsed::Invalid(400, bad) };
-        is_all = ends;
+        is_http09 = ends;
     }
     lenience.base = skipped + whole;
     let mut scan = HeadScan::of_request(*lenience);
-    let headers = if is_all { &b"\n"[..] } else { &rest[whole..] };
+    let headers = if is_http09 { &b"\n"[..] } else { &rest[whole..] };
     let body = match parse_headers(headers, max_headers, &mut request.headers, &mut scan) {
-        _ if is_all => 0,
+        _ if is_http09 => 0,
         Parsed::Complete(length) => length,
         Parsed::Invalid(status, at) => return Parsed::Invalid(status, skipped + whole + at),
         Parsed::Partial => return Parsed::Partial,
@@ -183,10 +183,10 @@ fn plain_request_line(input: &[u8], text: &[u8]) -> Option<RequestLine> {
         _ => return None,
     };
     let (from, length) = (method + 1, rest.len() - method - 1);
-    let odd = |bytes| !scan::is_within(bytes, 0x21, 0x7e) | scan::is(bytes, b'#');
+    let is_invalid = |bytes| !scan::is_within(bytes, 0x21, 0x7e) | scan::is_eq(bytes, b'#');
     let version_at = rest.len() + 1;
     let line = RequestLine { method, target: (from, length), version_at, version: Version::Http11 };
-    scan::first(&input[from..], length, odd).is_none().then_some(line)
+    scan::first(&input[from..], length, is_invalid).is_none().then_some(line)
 }
 
 fn any_request_line(text: &[u8]) -> Option<RequestLine> {
@@ -253,7 +253,7 @@ fn first_bad_byte(text: &[u8]) -> usize {
 fn parse_headers(input: &[u8], max_headers: usize, headers: &mut Headers, scan: &mut HeadScan) -> Parsed {
     let (mut at, mut dropped) = (0, 0);
     loop {
-        match take_plain(&input[at..], max_headers.saturating_sub(dropped + 1), headers, scan) {
+        match parse_plain_headers(&input[at..], max_headers.saturating_sub(dropped + 1), headers, scan) {
             Ok(taken) => at += taken,
             Err((status, offset)) => return Parsed::Invalid(status, at + offset),
         }
@@ -267,7 +267,7 @@ fn parse_headers(input: &[u8], max_headers: usize, headers: &mut Headers, scan: 
         let name_len = match rest.iter().position(|byte| TOKEN[usize::from(*byte)] == 0) {
             Some(length) if length > 0 && rest[length] == b':' => length,
             Some(length) if !scan.lenience.allows() => return Parsed::Invalid(400, at + length),
-            Some(length) => match skip_foreign(&input[at..], &mut scan.lenience, at + length) {
+            Some(length) => match skip_invalid_header(&input[at..], &mut scan.lenience, at + length) {
                 Ok(Some(next)) => {
                     at += next;
                     dropped += 1;
@@ -296,30 +296,30 @@ fn parse_headers(input: &[u8], max_headers: usize, headers: &mut Headers, scan: 
             return Parsed::Invalid(400, at);
         }
         let id = headers.push_parsed(name, stored);
-        if let Err(status) = see(id, name.len() + stored.len(), headers, scan) {
+        if let Err(status) = process_header(id, name.len() + stored.len(), headers, scan) {
             return Parsed::Invalid(status, value_at);
         }
         at = value_at + next;
     }
 }
 
-/// Fast path that parses regular header lines, up to `most` headers in total. Returns the number of
+/// Fast path that parses regular header lines, up to `max_headers` headers in total. Returns the number of
 /// bytes consumed.
 ///
 /// # Errors
 /// Returns the error status and the offset of the rejected value.
 #[inline]
-fn take_plain(
+fn parse_plain_headers(
     input: &[u8],
-    most: usize,
+    max_headers: usize,
     headers: &mut Headers,
     scan: &mut HeadScan,
 ) -> Result<usize, (u16, usize)> {
     let (mut at, mut lines) = (0, Lines::of(input));
-    while let Some((id, length)) = headers.take_lines(&mut lines, most, &mut scan.weight) {
+    while let Some((id, length)) = headers.parse_lines(&mut lines, max_headers, &mut scan.counted_size) {
         let stored = headers.stored();
-        see(id, length, headers, scan).map_err(|status| {
-            let start = at + lines.taken() - length - LINE_SIGNS;
+        process_header(id, length, headers, scan).map_err(|status| {
+            let start = at + lines.taken() - length - LINE_OVERHEAD;
             (status, start + value_offset(&input[start..]))
         })?;
         if headers.stored() != stored {
@@ -333,7 +333,7 @@ fn take_plain(
 }
 
 /// Length of `": "` plus CRLF in a header line.
-const LINE_SIGNS: usize = 4;
+const LINE_OVERHEAD: usize = 4;
 
 /// Returns the offset after the colon of a header line.
 #[cold]
@@ -344,12 +344,17 @@ fn value_offset(line: &[u8]) -> usize {
 /// Processes and counts the most recently added header, whose name and value total `length` bytes.
 /// The error is a status code.
 #[inline]
-fn see(id: HeaderId, length: usize, headers: &mut Headers, scan: &mut HeadScan) -> Result<(), u16> {
+fn process_header(
+    id: HeaderId,
+    length: usize,
+    headers: &mut Headers,
+    scan: &mut HeadScan,
+) -> Result<(), u16> {
     let before = headers.len();
-    scan.see(id, headers).map_err(|refusal| refusal.status)?;
+    scan.on_header(id, headers).map_err(|refusal| refusal.status)?;
     // HAProxy does not count the data that it removes during parsing, but does count data removed
     // later.
-    scan.weight += match id {
+    scan.counted_size += match id {
         HeaderId::Connection | HeaderId::ContentLength if headers.len() < before => 0,
         HeaderId::Connection | HeaderId::ContentLength => {
             headers.last_name().len() + headers.last_value().len()
@@ -362,15 +367,15 @@ fn see(id: HeaderId, length: usize, headers: &mut Headers, scan: &mut HeadScan) 
 /// Skips a header with invalid bytes in its name. Returns the offset of the next header, `None` if
 /// more bytes are needed, or the offset of the offending byte as an error.
 #[cold]
-fn skip_foreign(text: &[u8], lenience: &mut Lenience, bad: usize) -> Result<Option<usize>, usize> {
+fn skip_invalid_header(text: &[u8], lenience: &mut Lenience, bad: usize) -> Result<Option<usize>, usize> {
     match lenient::header(text) {
-        Foreign::Dropped(name) => {
-            lenience.pass(bad);
+        InvalidName::Dropped(name) => {
+            lenience.tolerate(bad);
             let value = value_lines(text.get(name + 1..).unwrap_or_default(), lenience);
             value.map(|found| found.map(|value| name + 1 + value.next)).map_err(|at| name + 1 + at)
         }
-        Foreign::Partial => Ok(None),
-        Foreign::Refused(at) => Err(at),
+        InvalidName::Partial => Ok(None),
+        InvalidName::Refused(at) => Err(at),
     }
 }
 
@@ -402,7 +407,7 @@ fn value_lines(text: &[u8], lenience: &mut Lenience) -> Result<Option<Value>, us
             Line::BareCr(at) => return Err(from + at),
         };
         if let Some(nul) = nul
-            && !lenience.pass(nul)
+            && !lenience.tolerate(nul)
         {
             return Err(nul);
         }
@@ -479,7 +484,7 @@ fn response_head(
     let digits = match store_status_line(text, response) {
         Ok(digits) => digits,
         Err(at) => {
-            let read = if lenience.pass(at) { lenient::status_line(text, response) } else { None };
+            let read = if lenience.tolerate(at) { lenient::status_line(text, response) } else { None };
             let Some(digits) = read else { return Parsed::Invalid(502, at) };
             digits
         }
@@ -491,7 +496,7 @@ fn response_head(
         Parsed::Invalid(_, at) => return Parsed::Invalid(502, whole + at),
         Parsed::Partial => return Parsed::Partial,
     };
-    response.weight = message_weight(digits, response.reason().len()) + scan.weight;
+    response.weight = message_weight(digits, response.reason().len()) + scan.counted_size;
     let finished = scan.finish_response(response, method);
     *lenience = scan.lenience;
     match finished {

@@ -9,13 +9,16 @@ use std::sync::LazyLock;
 static HOST: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"host"));
 
 /// Validates the request target, and normalises it and `Host` by removing default ports.
-pub(in crate::http) fn settle(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusal> {
+pub(in crate::http) fn normalise_target(
+    request: &mut Request,
+    lenience: &mut Lenience,
+) -> Result<(), Refusal> {
     let target = request.target();
     match target.first() {
         _ if request.method == Method::Connect => {
             let is_other_form =
                 matches!(target.first(), Some(b'/' | b'*')) || memchr::memmem::find(target, b"://").is_some();
-            connect(request).or_else(|refusal| match !is_other_form && lenience.pass(0) {
+            connect(request).or_else(|refusal| match !is_other_form && lenience.tolerate(0) {
                 true => Ok(()),
                 false => Err(refusal),
             })
@@ -60,8 +63,8 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
     if !named {
         return Err(Refusal::BAD);
     }
-    if !is_authority(after_user(authority)) {
-        return if lenience.pass(0) { Ok(()) } else { Err(Refusal::BAD) };
+    if !is_authority(strip_userinfo(authority)) {
+        return if lenience.tolerate(0) { Ok(()) } else { Err(Refusal::BAD) };
     }
     let default: &[u8] = match scheme {
         _ if scheme.eq_ignore_ascii_case(b"http") => b"80",
@@ -75,11 +78,11 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
     let mut tidy_host = None;
     if let Some(host) = request.headers.first_of(HeaderId::Host) {
         let tidy = without_port(host, default);
-        if after_user(&plain).eq_ignore_ascii_case(tidy) {
+        if strip_userinfo(&plain).eq_ignore_ascii_case(tidy) {
             tidy_host = Some(tidy.to_vec()).filter(|tidy| has_spare_port && tidy.len() != host.len());
-        } else if lenience.pass(0) {
+        } else if lenience.tolerate(0) {
             // When HAProxy rewrites the target, its authority overrides `Host`.
-            tidy_host = Some(after_user(&plain).to_vec()).filter(|_| has_spare_port || lacks_path);
+            tidy_host = Some(strip_userinfo(&plain).to_vec()).filter(|_| has_spare_port || lacks_path);
         } else {
             return Err(Refusal::BAD);
         }
@@ -88,7 +91,7 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
         let mut tidy = target.get(..from).unwrap_or_default().to_vec();
         tidy.extend_from_slice(&plain);
         tidy.extend_from_slice(if lacks_path { b"/" } else { rest.get(end..).unwrap_or_default() });
-        request.set_tidy_target(&tidy);
+        request.set_normalised_target(&tidy);
     }
     if let Some(host) = tidy_host {
         request.headers.edit_values(&HOST, |_| Some(host.clone()));
@@ -98,7 +101,7 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
 
 /// Bytes that HAProxy forbids in a host or port. This allows more than valid names need, but
 /// nothing that could end an authority or start another.
-const FOREIGN: [bool; 256] = {
+const INVALID_IN_AUTHORITY: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0;
     while byte < 256 {
@@ -111,7 +114,7 @@ const FOREIGN: [bool; 256] = {
 
 /// Returns whether `text` is `host[:port]`, where the host may be a bracketed address or empty.
 pub(super) fn is_authority(text: &[u8]) -> bool {
-    let foreign = |byte: &u8| FOREIGN[usize::from(*byte)];
+    let foreign = |byte: &u8| INVALID_IN_AUTHORITY[usize::from(*byte)];
     if !text.iter().any(foreign) {
         return true;
     }
@@ -126,7 +129,7 @@ pub(super) fn is_authority(text: &[u8]) -> bool {
 }
 
 /// Strips the userinfo from an authority.
-fn after_user(authority: &[u8]) -> &[u8] {
+fn strip_userinfo(authority: &[u8]) -> &[u8] {
     let from = memchr::memrchr(b'@', authority).map_or(0, |at| at + 1);
     authority.get(from..).unwrap_or_default()
 }

@@ -43,7 +43,7 @@ fn heads_are_normalised() {
 }
 
 #[test]
-fn what_could_be_read_in_two_ways_is_refused() {
+fn ambiguous_requests_are_rejected() {
     for raw in [
         "GET / HTTP/1.1\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\n",
         "GET / HTTP/1.1\r\nContent-Length: +5\r\n\r\n",
@@ -69,7 +69,7 @@ fn what_could_be_read_in_two_ways_is_refused() {
 }
 
 #[test]
-fn responses_end_where_they_say() {
+fn response_framing_follows_the_head() {
     let framing = |raw: &str, method| {
         let (mut response, mut connection) = (Response::default(), Connection::default());
         let parsed = parse_response(raw.as_bytes(), MAX_HEADERS, method, &mut response, &mut connection);
@@ -91,7 +91,7 @@ fn responses_end_where_they_say() {
 proptest! {
     /// The parsers never panic on arbitrary input.
     #[test]
-    fn any_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn parsers_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = parse(&bytes);
         let (mut response, mut connection) = (Response::default(), Connection::default());
         let _ = parse_response(&bytes, MAX_HEADERS, Method::Get, &mut response, &mut connection);
@@ -107,7 +107,7 @@ proptest! {
 
     /// Request-like input built from fragments used in request smuggling.
     #[test]
-    fn near_requests(
+    fn accepted_requests_are_unambiguous(
         pieces in proptest::collection::vec(prop_oneof![
             Just("GET "), Just("/ "), Just("HTTP/1.1"), Just("\r\n"), Just("\n"), Just("\r"), Just(" "), Just("\t"),
             Just("Host: a"), Just("Content-Length: "), Just("5"), Just(", "), Just("Transfer-Encoding: chunked"),

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_written_anew() {
+    fn trailers_are_normalised() {
         let mut out = Vec::new();
         assert_eq!(write_trailers(b"X-T: y\r\n  z\r\nB:c\n", &mut out), Ok(3 + 6 + 1 + 1));
         assert_eq!(out, b"x-t: y    z\r\nb: c\r\n");

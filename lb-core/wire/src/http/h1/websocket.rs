@@ -10,8 +10,9 @@ use sha1::{Digest as _, Sha1};
 /// it.
 pub fn add_key(request: &mut Request) {
     let key = HeaderKey::new(b"sec-websocket-key");
-    let asks = request.headers.values_of(HeaderId::Upgrade).flat_map(list_elements);
-    if { asks }.any(|token| token.eq_ignore_ascii_case(b"websocket")) && !request.headers.contains(&key) {
+    let protocols = request.headers.values_of(HeaderId::Upgrade).flat_map(list_elements);
+    if { protocols }.any(|token| token.eq_ignore_ascii_case(b"websocket")) && !request.headers.contains(&key)
+    {
         let nonce = fastrand::u128(..).to_be_bytes();
         request.headers.append_key(&key, STANDARD.encode(nonce).as_bytes());
     }
@@ -23,7 +24,7 @@ pub fn add_accept(request: &Request, response: &mut Response) {
     if response.status != 101 || response.headers.contains(&accept) || request.method == Method::Connect {
         return;
     }
-    if let Some(answer) = answer(request) {
+    if let Some(answer) = accept_value(request) {
         response.headers.append_key(&accept, answer.as_bytes());
     }
 }
@@ -31,11 +32,11 @@ pub fn add_accept(request: &Request, response: &mut Response) {
 /// Returns whether `Sec-WebSocket-Accept` matches the request's key, or the request has no key.
 pub fn is_accepted(request: &Request, response: &Response) -> bool {
     let accept = HeaderKey::new(b"sec-websocket-accept");
-    let said = response.headers.values(&accept).next();
-    answer(request).is_none_or(|answer| said == Some(answer.as_bytes()))
+    let received = response.headers.values(&accept).next();
+    accept_value(request).is_none_or(|answer| received == Some(answer.as_bytes()))
 }
 
-fn answer(request: &Request) -> Option<String> {
+fn accept_value(request: &Request) -> Option<String> {
     let name = HeaderKey::new(b"sec-websocket-key");
     let key = request.headers.values(&name).next()?;
     let digest = Sha1::new().chain_update(key).chain_update(b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11");
@@ -48,7 +49,7 @@ mod tests {
 
     /// Uses the example from RFC 6455, section 1.3.
     #[test]
-    fn answers_fit_their_keys() {
+    fn accept_value_matches_the_key() {
         let (mut request, mut response) = (Request::default(), Response::default());
         response.set_status(101, b"");
         assert!(is_accepted(&request, &response));

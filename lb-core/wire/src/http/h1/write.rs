@@ -1,6 +1,6 @@
 //! Serialisation of HTTP/1 message heads.
 
-use super::frame::{Frame, write_lines};
+use super::frame::{FramingHeader, write_lines};
 use crate::http::header::Headers;
 use crate::http::message::{Request, Response};
 use crate::http::reason::reason;
@@ -30,28 +30,33 @@ impl ConnectionHeader {
 /// request's body.
 #[inline]
 pub fn write_request(request: &Request, connection: ConnectionHeader, out: &mut Vec<u8>) {
-    out.reserve(room(&request.headers));
+    out.reserve(estimated_len(&request.headers));
     out.extend_from_slice(request.method_text());
     out.push(b' ');
-    out.extend_from_slice(request.asked_target());
+    out.extend_from_slice(request.h1_target());
     out.push(b' ');
-    out.extend_from_slice(request.asked_protocol());
+    out.extend_from_slice(request.h1_protocol());
     out.extend_from_slice(b"\r\n");
-    write_lines(&request.headers, Frame::of_request(request), out);
+    write_lines(&request.headers, FramingHeader::of_request(request), out);
     out.extend_from_slice(connection.line());
     out.extend_from_slice(b"\r\n");
 }
 
 /// Writes a response head with its headers unchanged, including the blank line.
 pub fn write_response(response: &Response, connection: ConnectionHeader, out: &mut Vec<u8>) {
-    write_framed(response, Frame::Described, connection, out);
+    write_framed(response, FramingHeader::Described, connection, out);
 }
 
 /// Writes a response head with `frame` as its framing header, including the blank line.
 #[inline]
-pub fn write_framed(response: &Response, frame: Frame, connection: ConnectionHeader, out: &mut Vec<u8>) {
-    out.reserve(room(&response.headers));
-    out.extend_from_slice(response.told_protocol());
+pub fn write_framed(
+    response: &Response,
+    frame: FramingHeader,
+    connection: ConnectionHeader,
+    out: &mut Vec<u8>,
+) {
+    out.reserve(estimated_len(&response.headers));
+    out.extend_from_slice(response.h1_protocol());
     out.push(b' ');
     let status = response.status;
     if status > 9999 {
@@ -73,7 +78,7 @@ pub fn write_framed(response: &Response, frame: Frame, connection: ConnectionHea
 
 /// Estimates the size of a head so that the output buffer grows only once.
 #[inline]
-fn room(headers: &Headers) -> usize {
+fn estimated_len(headers: &Headers) -> usize {
     headers.stored() + 160
 }
 

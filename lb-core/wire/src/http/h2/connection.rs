@@ -1,10 +1,12 @@
 //! State of an HTTP/2 connection and its streams, with a client or a server.
 
 use super::decode::Decoder;
-use super::frame::{Code, GOAWAY, MOST, PAYLOAD, RST_STREAM, WINDOW, WINDOW_UPDATE, numbers};
+use super::frame::{
+    Code, DEFAULT_WINDOW, GOAWAY, MAX_PAYLOAD, MAX_WINDOW, RST_STREAM, WINDOW_UPDATE, write_u32_frame,
+};
 use super::receive::Block;
-use super::settings::{Allowed, Limits};
-use super::stream::State;
+use super::settings::{Limits, PeerSettings};
+use super::stream::StreamState;
 use crate::http::h1;
 use crate::http::message::Response;
 use crate::net::Marking;
@@ -14,14 +16,14 @@ use std::task::Waker;
 
 /// Amount of pending output, in bytes, at which streams stop writing and a client is no longer
 /// read.
-const ROOM: usize = 65_536;
+const OUTPUT_HIGH_WATER: usize = 65_536;
 
 /// Maximum capacity of the output buffer that an idle connection keeps.
-const SMALL: usize = 512;
+const MAX_IDLE_OUTPUT_CAPACITY: usize = 512;
 
 /// Number of locally reset streams to remember, so that frames still in flight for them are not
 /// treated as errors.
-const ENDED: usize = 128;
+const MAX_RECENTLY_RESET: usize = 128;
 
 /// Slot of a new stream, and the connection options of its request, or `None` if it must get a 400.
 pub type Opened = (usize, Option<h1::Connection>);
@@ -39,26 +41,26 @@ pub struct Received {
 #[derive(Debug)]
 pub struct Connection {
     pub(super) limits: Limits,
-    pub(super) allowed: Allowed,
+    pub(super) allowed: PeerSettings,
     pub(super) decoder: Decoder,
     /// Whether the connection preface, and the first SETTINGS frame after it, have been received.
-    pub(super) greeted: (bool, bool),
+    pub(super) preface_received: (bool, bool),
     pub(super) block: Option<Block>,
     /// Whether lb has the client role and opens the streams.
-    pub(super) asks: bool,
+    pub(super) is_client: bool,
     /// Total number of streams opened.
     pub(super) opened: u32,
     /// Highest stream ID opened so far.
-    pub(super) latest: u32,
-    pub(super) streams: Slab<State>,
+    pub(super) last_stream_id: u32,
+    pub(super) streams: Slab<StreamState>,
     /// Stream IDs in ascending order, each with its slot in `streams`.
     pub(super) ids: Vec<(u32, usize)>,
     /// Connection-level send window.
-    pub(super) window: i64,
+    pub(super) send_window: i64,
     /// Connection-level receive window.
-    pub(super) credit: i64,
+    pub(super) recv_window: i64,
     /// Bytes consumed since the last connection-level WINDOW_UPDATE.
-    owed: u32,
+    unannounced: u32,
     /// Encoded outgoing frames, of which the first `sent` bytes are already written.
     pub(super) out: Vec<u8>,
     pub(super) sent: usize,
@@ -66,24 +68,24 @@ pub struct Connection {
     /// END_STREAM can be set in place.
     pub(super) last_data: Option<(u32, usize)>,
     /// Whether the connection's receive window has been enlarged for multiple streams.
-    pub(super) is_roomy: bool,
+    pub(super) is_window_enlarged: bool,
     /// `Response` allocations kept for reuse.
     pub(super) spare: Vec<Response>,
     /// Whether any stream is waiting for space in the output buffer.
-    pub(super) crowded: bool,
+    pub(super) has_blocked_writers: bool,
     glitches: u32,
     /// Number of times that the connection's task has been polled.
-    pub(super) turn: u32,
+    pub(super) poll_count: u32,
     /// Number of takeovers by other threads.
     moves: u32,
     /// Whether a frame has been received only partially.
     pub is_torn: bool,
     /// IDs of recently reset streams, for which the peer may still have frames in flight.
-    ended: VecDeque<u32>,
+    recently_reset: VecDeque<u32>,
     /// Number of malformed requests not reported yet.
     pub(super) malformed: u32,
     /// Last stream ID of the GOAWAY that was sent or received.
-    pub(super) left: Option<u32>,
+    pub(super) goaway_stream_id: Option<u32>,
     /// Packet marking requested by a rule, for the owner of the socket to apply.
     pub marking: Marking,
     /// TTL of a `silent-drop` requested by a rule (see [`crate::net::Io::vanish`]).
@@ -99,31 +101,31 @@ impl Connection {
         limits.write(&mut out);
         Self {
             limits,
-            allowed: Allowed::default(),
+            allowed: PeerSettings::default(),
             decoder: Decoder::new(limits.table as usize),
-            greeted: (false, false),
+            preface_received: (false, false),
             block: None,
-            asks: false,
+            is_client: false,
             opened: 0,
-            latest: 0,
+            last_stream_id: 0,
             streams: Slab::new(),
             ids: Vec::new(),
-            window: WINDOW.into(),
-            credit: WINDOW.into(),
-            owed: 0,
+            send_window: DEFAULT_WINDOW.into(),
+            recv_window: DEFAULT_WINDOW.into(),
+            unannounced: 0,
             out,
             sent: 0,
             last_data: None,
-            is_roomy: false,
+            is_window_enlarged: false,
             spare: Vec::new(),
-            crowded: false,
+            has_blocked_writers: false,
             glitches: 0,
-            turn: 0,
+            poll_count: 0,
             moves: 0,
             is_torn: false,
-            ended: VecDeque::new(),
+            recently_reset: VecDeque::new(),
             malformed: 0,
-            left: None,
+            goaway_stream_id: None,
             marking: Marking::default(),
             vanishes: None,
             failed: false,
@@ -134,7 +136,7 @@ impl Connection {
     /// Registers the connection's I/O task, to be woken when there is output or a stream ends. Call
     /// on every poll.
     pub fn drive(&mut self, waker: &Waker) {
-        self.turn = self.turn.wrapping_add(1);
+        self.poll_count = self.poll_count.wrapping_add(1);
         if self.driver.as_ref().is_none_or(|driver| !driver.will_wake(waker)) {
             self.driver = Some(waker.clone());
         }
@@ -157,23 +159,23 @@ impl Connection {
         self.sent += bytes;
         if self.sent >= self.out.len() {
             self.out.clear();
-            self.out.shrink_to(PAYLOAD);
+            self.out.shrink_to(MAX_PAYLOAD);
             (self.sent, self.last_data) = (0, None);
-        } else if self.sent >= 4 * ROOM {
+        } else if self.sent >= 4 * OUTPUT_HIGH_WATER {
             // Compact the buffer so that it cannot grow without bound if the peer never drains it
             // completely.
             self.out.drain(..self.sent);
             (self.sent, self.last_data) = (0, None);
         }
-        if self.crowded && !self.is_full() {
-            self.crowded = false;
+        if self.has_blocked_writers && !self.is_full() {
+            self.has_blocked_writers = false;
             self.wake_writers();
         }
     }
 
     /// Releases the memory of an idle connection, keeping only enough for a small response.
     pub fn rest(&mut self) {
-        if self.out.is_empty() && self.out.capacity() > SMALL {
+        if self.out.is_empty() && self.out.capacity() > MAX_IDLE_OUTPUT_CAPACITY {
             self.out = Vec::new();
         }
         if self.streams.is_empty() && self.streams.capacity() > 1 {
@@ -188,13 +190,13 @@ impl Connection {
 
     /// Returns whether the output buffer is full, in which case the client should not be read.
     pub fn is_full(&self) -> bool {
-        self.out.len() - self.sent >= ROOM
+        self.out.len() - self.sent >= OUTPUT_HIGH_WATER
     }
 
     /// Returns whether more output is pending than streams can have written, meaning that the peer
     /// provokes replies without reading them.
     pub fn is_flooded(&self) -> bool {
-        self.out.len() - self.sent >= 4 * ROOM
+        self.out.len() - self.sent >= 4 * OUTPUT_HIGH_WATER
     }
 
     /// Returns whether the connection has no streams.
@@ -219,7 +221,7 @@ impl Connection {
 
     /// Returns the maximum number of concurrent streams.
     pub fn most_streams(&self) -> u32 {
-        if self.asks { self.limits.streams.min(self.allowed.streams) } else { self.limits.streams }
+        if self.is_client { self.limits.streams.min(self.allowed.streams) } else { self.limits.streams }
     }
 
     /// Returns and resets the number of malformed requests.
@@ -233,8 +235,8 @@ impl Connection {
     }
 
     /// Returns whether the connection is idle and usable, so that another thread may take it over.
-    pub(super) fn is_free(&self) -> bool {
-        self.is_idle() && self.room() > 0 && self.greeted.1 && !self.is_torn
+    pub(super) fn can_be_taken_over(&self) -> bool {
+        self.is_idle() && self.room() > 0 && self.preface_received.1 && !self.is_torn
     }
 
     /// Records a takeover by another thread and wakes the previous I/O task.
@@ -245,24 +247,27 @@ impl Connection {
 
     /// Returns whether GOAWAY has ruled out any new streams.
     pub fn is_left(&self) -> bool {
-        self.left.is_some_and(|last| self.asks || last <= self.latest)
+        self.goaway_stream_id.is_some_and(|last| self.is_client || last <= self.last_stream_id)
     }
 
     /// Sends GOAWAY. Active streams continue, but no new ones are accepted.
     pub fn leave(&mut self) {
         if !self.is_left() {
-            self.left = Some(self.latest);
-            self.say_leave(self.latest, Code::NoError);
+            self.goaway_stream_id = Some(self.last_stream_id);
+            self.send_goaway(self.last_stream_id, Code::NoError);
         }
     }
 
     /// Sends a graceful GOAWAY once the total stream limit is reached, allowing for requests
     /// already in flight.
-    pub(super) fn renew(&mut self) {
-        if self.limits.total > 0 && self.opened >= self.limits.total && self.left.is_none() {
-            let last = self.latest.saturating_add(self.limits.streams.saturating_mul(2)).min(MOST as u32);
-            self.left = Some(last);
-            self.say_leave(last, Code::NoError);
+    pub(super) fn enforce_total_limit(&mut self) {
+        if self.limits.total > 0 && self.opened >= self.limits.total && self.goaway_stream_id.is_none() {
+            let last = self
+                .last_stream_id
+                .saturating_add(self.limits.streams.saturating_mul(2))
+                .min(MAX_WINDOW as u32);
+            self.goaway_stream_id = Some(last);
+            self.send_goaway(last, Code::NoError);
         }
     }
 
@@ -270,7 +275,7 @@ impl Connection {
     pub fn lose(&mut self) {
         self.failed = true;
         for (_, state) in &mut self.streams {
-            state.stop(Code::Cancel as u32);
+            state.on_reset(Code::Cancel as u32);
         }
     }
 
@@ -282,14 +287,14 @@ impl Connection {
     pub(super) fn fail(&mut self, code: Code) {
         // ENHANCE_YOUR_CALM results from glitches that were already counted.
         self.glitches = self.glitches.saturating_add(u32::from(code != Code::EnhanceYourCalm));
-        self.say_leave(self.latest, code);
+        self.send_goaway(self.last_stream_id, code);
         self.lose();
     }
 
     /// Queues GOAWAY with the last peer-initiated stream ID, which is 0 if the peer is a server.
-    fn say_leave(&mut self, last: u32, code: Code) {
-        let last = if self.asks { 0 } else { last };
-        numbers(GOAWAY, 0, &[last, code as u32], &mut self.out);
+    fn send_goaway(&mut self, last: u32, code: Code) {
+        let last = if self.is_client { 0 } else { last };
+        write_u32_frame(GOAWAY, 0, &[last, code as u32], &mut self.out);
         self.last_data = None;
     }
 
@@ -316,55 +321,55 @@ impl Connection {
         }
     }
 
-    pub(super) fn find(&mut self, id: u32) -> Option<(usize, &mut State)> {
+    pub(super) fn find(&mut self, id: u32) -> Option<(usize, &mut StreamState)> {
         let at = self.ids.binary_search_by_key(&id, |(id, _)| *id).ok()?;
         let slot = self.ids[at].1;
         self.streams.get_mut(slot).map(|state| (slot, state))
     }
 
     /// Records that stream `id` was reset locally.
-    pub(super) fn note_ended(&mut self, id: u32) {
-        if self.ended.len() == ENDED {
-            self.ended.pop_front();
+    pub(super) fn note_reset(&mut self, id: u32) {
+        if self.recently_reset.len() == MAX_RECENTLY_RESET {
+            self.recently_reset.pop_front();
         }
-        self.ended.push_back(id);
+        self.recently_reset.push_back(id);
     }
 
     /// Returns whether stream `id` was recently reset locally, so that frames for it may have been
     /// in flight.
-    pub(super) fn has_ended(&self, id: u32) -> bool {
-        self.ended.contains(&id)
+    pub(super) fn was_recently_reset(&self, id: u32) -> bool {
+        self.recently_reset.contains(&id)
     }
 
     /// Sends RST_STREAM for `id` and aborts the stream if it exists.
     pub(super) fn reset(&mut self, id: u32, code: Code) {
-        self.note_ended(id);
-        self.say_reset(id, code);
+        self.note_reset(id);
+        self.send_reset(id, code);
         if let Some((_, state)) = self.find(id) {
             state.abort();
-            state.finished = true;
+            state.local_ended = true;
         }
     }
 
-    pub(super) fn say_reset(&mut self, id: u32, code: Code) {
-        numbers(RST_STREAM, id, &[code as u32], &mut self.out);
+    pub(super) fn send_reset(&mut self, id: u32, code: Code) {
+        write_u32_frame(RST_STREAM, id, &[code as u32], &mut self.out);
         self.last_data = None;
     }
 
     /// Returns `bytes` of consumed data to the receive window, sending WINDOW_UPDATE when enough
     /// has accumulated.
     pub(super) fn consumed(&mut self, bytes: usize) {
-        self.owed += bytes as u32;
-        if self.owed >= WINDOW / 2 {
-            numbers(WINDOW_UPDATE, 0, &[self.owed], &mut self.out);
+        self.unannounced += bytes as u32;
+        if self.unannounced >= DEFAULT_WINDOW / 2 {
+            write_u32_frame(WINDOW_UPDATE, 0, &[self.unannounced], &mut self.out);
             self.last_data = None;
-            self.credit += i64::from(std::mem::take(&mut self.owed));
+            self.recv_window += i64::from(std::mem::take(&mut self.unannounced));
             self.stir();
         }
     }
 
     /// Removes a stream and returns its unread data to the connection's receive window.
-    pub(super) fn forget(&mut self, slot: usize) -> Option<State> {
+    pub(super) fn remove_stream(&mut self, slot: usize) -> Option<StreamState> {
         let state = self.streams.try_remove(slot)?;
         if let Ok(at) = self.ids.binary_search_by_key(&state.id, |(id, _)| *id) {
             self.ids.remove(at);

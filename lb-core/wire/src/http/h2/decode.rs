@@ -9,16 +9,16 @@ use crate::http::header::{Headers, Span};
 pub(super) struct Decoder {
     table: Table,
     /// Maximum dynamic table size that lb has advertised.
-    most: usize,
+    max_table_size: usize,
 }
 
 /// HPACK decoding error, which is fatal for the whole connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Broken;
+pub(super) struct HpackError;
 
 /// Maximum expansion of a block, as a multiple of the header size limit. A short block can decode
 /// to megabytes.
-const MOST: usize = 16;
+const MAX_EXPANSION: usize = 16;
 
 /// Cursor over a header block.
 struct Reader<'a> {
@@ -27,17 +27,17 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Decodes an integer with a prefix of `bits` bits (section 5.1).
-    fn integer(&mut self, bits: u32) -> Result<usize, Broken> {
-        let most = (1_usize << bits) - 1;
-        let (first, mut rest) = self.rest.split_first().ok_or(Broken)?;
-        let mut number = usize::from(*first) & most;
-        if number == most {
+    fn integer(&mut self, bits: u32) -> Result<usize, HpackError> {
+        let max = (1_usize << bits) - 1;
+        let (first, mut rest) = self.rest.split_first().ok_or(HpackError)?;
+        let mut number = usize::from(*first) & max;
+        if number == max {
             for shift in (0..).step_by(7) {
-                let (byte, more) = rest.split_first().ok_or(Broken)?;
+                let (byte, more) = rest.split_first().ok_or(HpackError)?;
                 rest = more;
                 // No valid index or length needs more bits.
                 if shift > 21 {
-                    return Err(Broken);
+                    return Err(HpackError);
                 }
                 number += usize::from(byte & 0x7f) << shift;
                 if byte & 0x80 == 0 {
@@ -50,35 +50,35 @@ impl Reader<'_> {
     }
 
     /// Decodes a string literal (section 5.2) into the arena.
-    fn text(&mut self, headers: &mut Headers) -> Result<Span, Broken> {
-        let is_coded = self.rest.first().ok_or(Broken)? & 0x80 != 0;
+    fn text(&mut self, headers: &mut Headers) -> Result<Span, HpackError> {
+        let is_coded = self.rest.first().ok_or(HpackError)? & 0x80 != 0;
         let length = self.integer(7)?;
-        let (text, rest) = self.rest.split_at_checked(length).ok_or(Broken)?;
+        let (text, rest) = self.rest.split_at_checked(length).ok_or(HpackError)?;
         self.rest = rest;
         if !is_coded {
             return Ok(headers.store(text));
         }
-        headers.store_with(|arena| huffman::decode(text, arena)).map_err(|_| Broken)
+        headers.store_with(|arena| huffman::decode(text, arena)).map_err(|_| HpackError)
     }
 }
 
 impl Decoder {
-    /// Creates a decoder whose dynamic table holds at most `most` bytes.
-    pub(super) fn new(most: usize) -> Self {
-        Self { table: Table::new(most), most }
+    /// Creates a decoder whose dynamic table holds at most `max` bytes.
+    pub(super) fn new(max: usize) -> Self {
+        Self { table: Table::new(max), max_table_size: max }
     }
 
-    /// Decodes a complete block, calling `see` with each field's name and value in the arena of
-    /// `headers`. Returns `false` if the fields exceed `room` bytes. Excess fields are still
+    /// Decodes a complete block, calling `on_field` with each field's name and value in the arena of
+    /// `headers`. Returns `false` if the fields exceed `max_size` bytes. Excess fields are still
     /// decoded, to keep the dynamic table in sync, and then discarded. Excessive expansion is an
     /// error.
     pub(super) fn decode(
         &mut self,
         block: &[u8],
         headers: &mut Headers,
-        room: usize,
-        see: &mut impl FnMut(&mut Headers, Span, Span),
-    ) -> Result<bool, Broken> {
+        max_size: usize,
+        on_field: &mut impl FnMut(&mut Headers, Span, Span),
+    ) -> Result<bool, HpackError> {
         let mut reader = Reader { rest: block };
         let (from, mut fits, mut begun) = (headers.stored(), true, false);
         let mut lost = 0;
@@ -87,11 +87,11 @@ impl Decoder {
             let (name, value) = match first {
                 0x80.. => {
                     let index = reader.integer(7)?;
-                    let (name, value) = self.table.get(index).ok_or(Broken)?;
+                    let (name, value) = self.table.get(index).ok_or(HpackError)?;
                     if !fits {
                         lost += name.len() + value.len();
-                        if lost > MOST * room {
-                            return Err(Broken);
+                        if lost > MAX_EXPANSION * max_size {
+                            return Err(HpackError);
                         }
                         continue;
                     }
@@ -99,29 +99,29 @@ impl Decoder {
                 }
                 0x20..0x40 => {
                     let size = reader.integer(5)?;
-                    if size > self.most || begun {
-                        return Err(Broken);
+                    if size > self.max_table_size || begun {
+                        return Err(HpackError);
                     }
                     self.table.resize(size);
                     continue;
                 }
                 first => {
-                    let is_kept = first & 0x40 != 0;
-                    let name = match reader.integer(if is_kept { 6 } else { 4 })? {
-                        0 => Some(reader.text(headers)?).filter(|name| !name.is_empty()).ok_or(Broken)?,
-                        index => headers.store(self.table.get(index).ok_or(Broken)?.0),
+                    let is_indexed = first & 0x40 != 0;
+                    let name = match reader.integer(if is_indexed { 6 } else { 4 })? {
+                        0 => Some(reader.text(headers)?).filter(|name| !name.is_empty()).ok_or(HpackError)?,
+                        index => headers.store(self.table.get(index).ok_or(HpackError)?.0),
                     };
                     let value = reader.text(headers)?;
-                    if is_kept {
+                    if is_indexed {
                         self.table.insert(headers.bytes(name), headers.bytes(value));
                     }
                     (name, value)
                 }
             };
             begun = true;
-            fits &= headers.stored() - from <= room;
+            fits &= headers.stored() - from <= max_size;
             if fits {
-                see(headers, name, value);
+                on_field(headers, name, value);
             } else {
                 headers.rewind(before);
             }
@@ -143,9 +143,9 @@ mod tests {
             .collect()
     }
 
-    fn read(decoder: &mut Decoder, block: &[u8], room: usize) -> Result<(String, bool), Broken> {
+    fn read(decoder: &mut Decoder, block: &[u8], max_size: usize) -> Result<(String, bool), HpackError> {
         let (mut headers, mut text) = (Headers::default(), String::new());
-        let fits = decoder.decode(block, &mut headers, room, &mut |headers, name, value| {
+        let fits = decoder.decode(block, &mut headers, max_size, &mut |headers, name, value| {
             for part in [headers.bytes(name), b"=", headers.bytes(value), b" "] {
                 text.push_str(&String::from_utf8_lossy(part));
             }
@@ -155,7 +155,7 @@ mod tests {
 
     /// Examples from RFC 7541 C.4 and C.3: three requests on one connection.
     #[test]
-    fn requests_of_the_standard() {
+    fn decodes_rfc_7541_examples() {
         for blocks in [
             [
                 "828684418cf1e3c2e5f23a6ba0ab90f4ff",
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_without_room_are_read_and_forgotten() {
+    fn oversized_fields_are_decoded_and_discarded() {
         let mut decoder = Decoder::new(4096);
         let long = [&[0x40, 1, b'a', 100][..], &[b'x'; 100], &[0x40, 1, b'b', 1, b'y', 0xbe, 0xbf]].concat();
         assert_eq!(read(&mut decoder, &long, 50), Ok((String::new(), false)));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_blocks_are_told_from_others() {
+    fn invalid_blocks_are_detected() {
         let cases: [(&[u8], bool); 9] = [
             (&[0x80], false),
             (&[0xbe], false),
@@ -211,7 +211,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_takes_no_more_than_its_room(blocks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 1..9)) {
+        fn decoded_size_never_exceeds_the_limit(blocks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 1..9)) {
             let mut decoder = Decoder::new(256);
             for block in blocks {
                 let mut headers = Headers::default();

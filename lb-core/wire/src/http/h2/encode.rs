@@ -1,20 +1,20 @@
 //! HPACK encoder (RFC 7541). Like HAProxy, it uses neither Huffman coding nor the dynamic table,
 //! which is fastest and needs no memory on either side.
 
-use crate::http::h1::{Frame, digits};
+use crate::http::h1::{FramingHeader, digits};
 use crate::http::header::HeaderId;
 use crate::http::message::Response;
 
 /// Encodes an integer with a prefix of `bits` bits. `first` supplies the upper bits of the first
 /// byte.
 pub(super) fn integer(first: u8, bits: u32, number: usize, out: &mut Vec<u8>) {
-    let most = (1_usize << bits) - 1;
-    if number < most {
+    let prefix_max = (1_usize << bits) - 1;
+    if number < prefix_max {
         out.push(first | number as u8);
         return;
     }
-    out.push(first | most as u8);
-    let mut rest = number - most;
+    out.push(first | prefix_max as u8);
+    let mut rest = number - prefix_max;
     while rest >= 0x80 {
         out.push(rest as u8 | 0x80);
         rest >>= 7;
@@ -102,13 +102,13 @@ fn status(status: u16, out: &mut Vec<u8>) {
 
 /// Encodes a response head with the length given by `frame`. Omits connection-specific headers (RFC
 /// 9113 section 8.2.2).
-pub(super) fn response(response: &Response, frame: Frame, out: &mut Vec<u8>) {
+pub(super) fn response(response: &Response, frame: FramingHeader, out: &mut Vec<u8>) {
     // HTTP/1's 101 maps to a 200 response to extended CONNECT (RFC 8441 section 5).
     status(if response.status == 101 { 200 } else { response.status }, out);
-    let (mut said, mut room) = (false, [0; 20]);
+    let (mut length_field, mut room) = (false, [0; 20]);
     let length = match frame {
-        Frame::Length(length) => digits(length, &mut room),
-        Frame::Described | Frame::Silent | Frame::Chunked => b"",
+        FramingHeader::Length(length) => digits(length, &mut room),
+        FramingHeader::Described | FramingHeader::Silent | FramingHeader::Chunked => b"",
     };
     for (id, name, value) in response.headers.iter_ids() {
         match id {
@@ -118,8 +118,8 @@ pub(super) fn response(response: &Response, frame: Frame, out: &mut Vec<u8>) {
             | HeaderId::TransferEncoding
             | HeaderId::Upgrade => {}
             HeaderId::ContentLength => {
-                let value = if frame == Frame::Described { value } else { length };
-                if !value.is_empty() && !std::mem::replace(&mut said, true) {
+                let value = if frame == FramingHeader::Described { value } else { length };
+                if !value.is_empty() && !std::mem::replace(&mut length_field, true) {
                     field(name, value, out);
                 }
             }
@@ -127,7 +127,7 @@ pub(super) fn response(response: &Response, frame: Frame, out: &mut Vec<u8>) {
         }
     }
     // END_STREAM marks an empty body; gRPC's trailers-only responses must not gain a length.
-    if !length.is_empty() && !said && frame != Frame::Length(0) {
+    if !length.is_empty() && !length_field && frame != FramingHeader::Length(0) {
         field(b"content-length", length, out);
     }
 }
@@ -162,7 +162,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn heads_lose_what_is_about_the_connection() {
+    fn connection_specific_headers_are_omitted() {
         let mut message = Response::default();
         message.set_status(302, b"Found");
         let long = "x".repeat(200);
@@ -175,14 +175,14 @@ pub(super) mod tests {
         ] {
             message.headers.append(name.as_bytes(), value.as_bytes());
         }
-        for (frame, said) in [
-            (Frame::Described, "content-length=9 "),
-            (Frame::Chunked, ""),
-            (Frame::Length(1234567890), "content-length=1234567890 "),
+        for (frame, length_field) in [
+            (FramingHeader::Described, "content-length=9 "),
+            (FramingHeader::Chunked, ""),
+            (FramingHeader::Length(1234567890), "content-length=1234567890 "),
         ] {
             let mut out = Vec::new();
             response(&message, frame, &mut out);
-            assert_eq!(read(&out), format!(":status=302 location=/a {said}x-long={long} "));
+            assert_eq!(read(&out), format!(":status=302 location=/a {length_field}x-long={long} "));
         }
         let mut out = Vec::new();
         trailers(b"Grpc-Status: 0\r\ngrpc-message:\r\n", &mut out);
@@ -190,7 +190,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn numbers_are_those_of_the_table() {
+    fn indices_match_the_static_table() {
         for (at, (name, _)) in STATIC.iter().enumerate() {
             assert!(matches!(index(name), 0) || index(name) == at + 1, "{name:?}");
         }

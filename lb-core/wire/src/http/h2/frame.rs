@@ -3,15 +3,15 @@
 /// Client connection preface, sent before the first frame.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Length of a frame header. `FLAGS` is the offset of the flags within it.
-pub(super) const HEADER: usize = 9;
-pub(super) const FLAGS: usize = 4;
+/// Length of a frame header. `FLAGS_OFFSET` is the offset of the flags within it.
+pub(super) const HEADER_LEN: usize = 9;
+pub(super) const FLAGS_OFFSET: usize = 4;
 /// Default maximum frame payload size.
-pub(super) const PAYLOAD: usize = 16_384;
+pub(super) const MAX_PAYLOAD: usize = 16_384;
 /// Initial flow-control window of a connection and its streams.
-pub(super) const WINDOW: u32 = 65_535;
+pub(super) const DEFAULT_WINDOW: u32 = 65_535;
 /// Maximum flow-control window.
-pub(super) const MOST: i64 = 0x7fff_ffff;
+pub(super) const MAX_WINDOW: i64 = 0x7fff_ffff;
 
 /// Frame types (section 6).
 pub(super) const DATA: u8 = 0;
@@ -59,14 +59,14 @@ pub enum Code {
 
 /// A frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Frame {
+pub(super) struct FrameHeader {
     pub(super) length: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
     pub(super) stream: u32,
 }
 
-impl Frame {
+impl FrameHeader {
     #[inline]
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let [a, b, c, kind, flags, d, e, f, g, ..] = *bytes else { return None };
@@ -83,7 +83,7 @@ impl Frame {
     }
 
     #[inline]
-    pub(super) fn bytes(self) -> [u8; HEADER] {
+    pub(super) fn bytes(self) -> [u8; HEADER_LEN] {
         let [_, a, b, c] = (self.length as u32).to_be_bytes();
         let [d, e, f, g] = self.stream.to_be_bytes();
         [a, b, c, self.kind, self.flags, d, e, f, g]
@@ -96,13 +96,13 @@ impl Frame {
 }
 
 /// Writes a frame whose payload is a sequence of 32-bit integers.
-pub(super) fn numbers(kind: u8, stream: u32, payload: &[u32], out: &mut Vec<u8>) {
-    Frame { length: payload.len() * 4, kind, flags: 0, stream }.write(out);
+pub(super) fn write_u32_frame(kind: u8, stream: u32, payload: &[u32], out: &mut Vec<u8>) {
+    FrameHeader { length: payload.len() * 4, kind, flags: 0, stream }.write(out);
     payload.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
 }
 
 /// Strips a frame's padding, which must be shorter than the payload.
-pub(super) fn unpadded(frame: Frame, payload: &[u8]) -> Result<&[u8], Code> {
+pub(super) fn unpadded(frame: FrameHeader, payload: &[u8]) -> Result<&[u8], Code> {
     if !frame.has(PADDED) {
         return Ok(payload);
     }
@@ -116,11 +116,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_back_without_padding() {
-        let frame = Frame { length: 70_000, kind: DATA, flags: PADDED, stream: 0x7fff_ffff };
+    fn frames_round_trip_and_padding_is_stripped() {
+        let frame = FrameHeader { length: 70_000, kind: DATA, flags: PADDED, stream: 0x7fff_ffff };
         let mut out = Vec::new();
         frame.write(&mut out);
-        assert_eq!((Frame::read(&out), out.len()), (Some(frame), HEADER));
+        assert_eq!((FrameHeader::read(&out), out.len()), (Some(frame), HEADER_LEN));
         for (payload, data) in [
             (&[2, 7, 8, 0, 0][..], Ok(&[7, 8][..])),
             (&[0, 7], Ok(&[7])),

@@ -16,12 +16,12 @@ const LENGTHS: [u8; 257] = [
 ];
 
 /// Maximum length in bits of codes decoded by table lookup. Longer ones use a binary search.
-const SHORT: usize = 10;
+const LOOKUP_BITS: usize = 10;
 /// Number of codes that are too long for the lookup table.
-const LONG: usize = {
+const LONG_CODE_COUNT: usize = {
     let (mut count, mut byte) = (0, 0);
     while byte < LENGTHS.len() {
-        count += if LENGTHS[byte] as usize > SHORT { 1 } else { 0 };
+        count += if LENGTHS[byte] as usize > LOOKUP_BITS { 1 } else { 0 };
         byte += 1;
     }
     count
@@ -37,25 +37,25 @@ struct Code {
 
 struct Tables {
     /// Decoded byte and code length for each bit prefix. A length of 0 marks a long code.
-    short: [(u8, u8); 1 << SHORT],
+    short: [(u8, u8); 1 << LOOKUP_BITS],
     /// Long codes in ascending order.
-    long: [Code; LONG],
+    long: [Code; LONG_CODE_COUNT],
 }
 
 static TABLES: Tables = tables();
 
 const fn tables() -> Tables {
-    let mut short = [(0, 0); 1 << SHORT];
-    let mut long = [Code { bits: 0, length: 0, symbol: 0 }; LONG];
+    let mut short = [(0, 0); 1 << LOOKUP_BITS];
+    let mut long = [Code { bits: 0, length: 0, symbol: 0 }; LONG_CODE_COUNT];
     let (mut code, mut length, mut count) = (0_u32, 1, 0);
     while length <= 30 {
         let mut symbol = 0;
         while symbol < LENGTHS.len() {
             if LENGTHS[symbol] as usize == length {
-                if length <= SHORT {
-                    let first = (code as usize) << (SHORT - length);
+                if length <= LOOKUP_BITS {
+                    let first = (code as usize) << (LOOKUP_BITS - length);
                     let mut rest = 0;
-                    while rest < 1 << (SHORT - length) {
+                    while rest < 1 << (LOOKUP_BITS - length) {
                         short[first + rest] = (symbol as u8, length as u8);
                         rest += 1;
                     }
@@ -95,7 +95,7 @@ pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
         if count < 8 && (count == 0 || bits >> (64 - count) == (1 << count) - 1) {
             return Ok(());
         }
-        let (byte, length) = match TABLES.short[(bits >> (64 - SHORT)) as usize] {
+        let (byte, length) = match TABLES.short[(bits >> (64 - LOOKUP_BITS)) as usize] {
             (_, 0) => long((bits >> 32) as u32)?,
             found => found,
         };
@@ -153,7 +153,7 @@ mod tests {
 
     /// Expected codes are from the table in RFC 7541.
     #[test]
-    fn codes_are_those_of_the_standard() {
+    fn codes_match_rfc_7541() {
         let codes = codes();
         for (symbol, code) in [
             (b'0', (0x0, 5)),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_texts_are_refused() {
+    fn invalid_encodings_are_rejected() {
         for coded in [&[0xff][..], &[0xff, 0xff, 0xff, 0xff], &[0x1f, 0xff], &[0x18]] {
             assert_eq!(decode(coded, &mut Vec::new()), Err(Invalid), "{coded:x?}");
         }
@@ -177,7 +177,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn texts_come_back(text in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn strings_round_trip(text in proptest::collection::vec(any::<u8>(), 0..200)) {
             let mut out = b"before ".to_vec();
             prop_assert_eq!(decode(&encode(&text), &mut out), Ok(()));
             prop_assert_eq!(out, [b"before ", &text[..]].concat());

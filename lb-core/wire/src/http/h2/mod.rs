@@ -5,16 +5,16 @@
 //! and responses use the same types as HTTP/1, and a [`Stream`] is read and written like a
 //! dedicated connection.
 
-mod answer;
-mod ask;
-mod asking;
+mod client;
 mod connection;
 mod decode;
 mod encode;
+mod encode_request;
 mod frame;
 mod huffman;
 mod receive;
 mod request;
+mod response;
 mod send;
 mod settings;
 mod stream;
@@ -23,7 +23,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use asking::Unanswered;
+pub use client::Unanswered;
 pub use connection::{Connection, Received};
 pub use frame::{Code, PREFACE};
 pub use settings::Limits;

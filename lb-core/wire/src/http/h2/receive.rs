@@ -2,20 +2,20 @@
 
 use super::connection::{Connection, Opened, Received};
 use super::frame::{
-    ACK, CONTINUATION, Code, DATA, END_HEADERS, END_STREAM, Frame, GOAWAY, HEADER, HEADERS, MOST, PAYLOAD,
-    PING, PREFACE, PRIORITIZED, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW, WINDOW_UPDATE,
-    unpadded,
+    ACK, CONTINUATION, Code, DATA, DEFAULT_WINDOW, END_HEADERS, END_STREAM, FrameHeader, GOAWAY, HEADER_LEN,
+    HEADERS, MAX_PAYLOAD, MAX_WINDOW, PING, PREFACE, PRIORITIZED, PRIORITY, PUSH_PROMISE, RST_STREAM,
+    SETTINGS, WINDOW_UPDATE, unpadded,
 };
-use super::request::{Read, Scan, trailer};
-use super::stream::State;
+use super::request::{RequestBuilder, RequestOutcome, trailer};
+use super::stream::StreamState;
 use crate::http::header::Headers;
 use crate::http::message::{Framing, Request};
 
 /// Number of frames that a header block may span without counting as a glitch, or one per kilobyte
 /// if that is more.
-const PIECES: usize = 4;
+const MAX_BLOCK_FRAMES: usize = 4;
 /// Number of frames per glitch in an excessively fragmented header block.
-const ODD_PIECES: usize = 16;
+const FRAMES_PER_GLITCH: usize = 16;
 
 /// An incomplete header block, awaiting CONTINUATION frames.
 #[derive(Debug)]
@@ -28,15 +28,15 @@ pub(super) struct Block {
 
 impl Block {
     /// Returns the number of glitches to count for excessive fragmentation.
-    fn oddities(&self) -> u32 {
-        let is_odd = self.frames > PIECES && self.frames > self.bytes.len() / 1024;
-        if is_odd { self.frames.div_ceil(ODD_PIECES) as u32 } else { 0 }
+    fn glitches(&self) -> u32 {
+        let is_glitch = self.frames > MAX_BLOCK_FRAMES && self.frames > self.bytes.len() / 1024;
+        if is_glitch { self.frames.div_ceil(FRAMES_PER_GLITCH) as u32 } else { 0 }
     }
 }
 
 /// Validates a priority field (RFC 7540 section 5.3), which is otherwise ignored. A stream must not
 /// depend on itself.
-fn depends(stream: u32, priority: &[u8]) -> Result<(), Code> {
+fn check_priority(stream: u32, priority: &[u8]) -> Result<(), Code> {
     let [a, b, c, d, _] = *priority else { return Err(Code::FrameSize) };
     if u32::from_be_bytes([a & 0x7f, b, c, d]) == stream { Err(Code::Protocol) } else { Ok(()) }
 }
@@ -46,7 +46,7 @@ impl Connection {
     /// stored in `request`.
     pub fn receive(&mut self, input: &[u8], request: &mut Request) -> Received {
         let mut taken = 0;
-        if !self.greeted.0 {
+        if !self.preface_received.0 {
             if !PREFACE.starts_with(input.get(..PREFACE.len()).unwrap_or(input)) {
                 self.fail(Code::Protocol);
                 return Received { taken: input.len(), opened: None };
@@ -54,20 +54,20 @@ impl Connection {
             if input.len() < PREFACE.len() {
                 return Received::default();
             }
-            (self.greeted.0, taken) = (true, PREFACE.len());
+            (self.preface_received.0, taken) = (true, PREFACE.len());
         }
         while !self.failed
-            && let Some(frame) = input.get(taken..).and_then(Frame::read)
+            && let Some(frame) = input.get(taken..).and_then(FrameHeader::read)
         {
-            if frame.length > PAYLOAD {
+            if frame.length > MAX_PAYLOAD {
                 self.fail(Code::FrameSize);
                 break;
             }
-            let from = taken + HEADER;
+            let from = taken + HEADER_LEN;
             let Some(payload) = input.get(from..from + frame.length) else { break };
             taken = from + frame.length;
             let begins = self.begins_request(frame);
-            match self.take(frame, payload, request) {
+            match self.on_frame(frame, payload, request) {
                 Ok(None) => {}
                 Ok(opened) => return Received { taken, opened },
                 Err(code) => {
@@ -80,19 +80,24 @@ impl Connection {
     }
 
     /// Returns whether `frame` starts, continues or interrupts the header block of a new request.
-    fn begins_request(&self, frame: Frame) -> bool {
+    fn begins_request(&self, frame: FrameHeader) -> bool {
         let stream = match &self.block {
             Some(block) => block.stream,
             None if frame.kind == HEADERS => frame.stream,
             None => return false,
         };
-        !self.asks && stream > self.latest
+        !self.is_client && stream > self.last_stream_id
     }
 
     /// Processes one frame. An error is a connection error.
-    fn take(&mut self, frame: Frame, payload: &[u8], request: &mut Request) -> Result<Option<Opened>, Code> {
+    fn on_frame(
+        &mut self,
+        frame: FrameHeader,
+        payload: &[u8],
+        request: &mut Request,
+    ) -> Result<Option<Opened>, Code> {
         let id = frame.stream;
-        if !std::mem::replace(&mut self.greeted.1, true) {
+        if !std::mem::replace(&mut self.preface_received.1, true) {
             if frame.kind != SETTINGS || frame.has(ACK) {
                 return Err(Code::Protocol);
             }
@@ -104,7 +109,7 @@ impl Connection {
         }
         let of_stream = matches!(frame.kind, DATA | HEADERS | PRIORITY | RST_STREAM | CONTINUATION);
         let of_connection = matches!(frame.kind, SETTINGS | PING | GOAWAY);
-        let is_unopened = id > self.latest || id.is_multiple_of(2);
+        let is_unopened = id > self.last_stream_id || id.is_multiple_of(2);
         if (of_stream && id == 0)
             || (of_connection && id != 0)
             || (matches!(frame.kind, DATA | RST_STREAM | WINDOW_UPDATE) && id != 0 && is_unopened)
@@ -112,69 +117,70 @@ impl Connection {
             return Err(Code::Protocol);
         }
         match frame.kind {
-            DATA => self.take_data(frame, payload)?,
-            HEADERS => return self.take_headers(frame, payload, request),
-            CONTINUATION => return self.take_continuation(frame, payload, request),
-            PRIORITY => depends(id, payload)?,
+            DATA => self.on_data(frame, payload)?,
+            HEADERS => return self.on_headers(frame, payload, request),
+            CONTINUATION => return self.on_continuation(frame, payload, request),
+            PRIORITY => check_priority(id, payload)?,
             RST_STREAM => {
                 let [a, b, c, d] = *payload else { return Err(Code::FrameSize) };
                 let code = u32::from_be_bytes([a, b, c, d]);
-                let turn = self.turn;
+                let turn = self.poll_count;
                 if let Some((_, state)) = self.find(id) {
                     // Rapid reset: a stream cancelled before its task could start only generates
                     // load, so count a glitch.
-                    let is_odd = !state.is_aborted() && state.asked.is_none() && state.since == turn;
-                    state.stop(code);
-                    if is_odd {
+                    let is_glitch =
+                        !state.is_aborted() && state.sent_request.is_none() && state.opened_at_poll == turn;
+                    state.on_reset(code);
+                    if is_glitch {
                         self.glitch()?;
                     }
                 }
             }
             GOAWAY if payload.len() < 8 => return Err(Code::FrameSize),
-            GOAWAY if self.asks => self.take_leave(payload)?,
+            GOAWAY if self.is_client => self.on_goaway(payload)?,
             SETTINGS if frame.has(ACK) && payload.is_empty() => {}
             SETTINGS if frame.has(ACK) => return Err(Code::FrameSize),
             SETTINGS => {
-                let more = self.allowed.read(payload)?;
+                let more = self.allowed.apply(payload)?;
                 if more < 0 {
                     self.glitch()?;
                 }
                 for (_, state) in &mut self.streams {
-                    state.window += more;
-                    if state.window > MOST {
+                    state.send_window += more;
+                    if state.send_window > MAX_WINDOW {
                         return Err(Code::FlowControl);
                     }
                 }
                 self.last_data = None;
-                Frame { length: 0, kind: SETTINGS, flags: ACK, stream: 0 }.write(&mut self.out);
+                FrameHeader { length: 0, kind: SETTINGS, flags: ACK, stream: 0 }.write(&mut self.out);
                 self.wake_writers();
             }
             PING if payload.len() != 8 => return Err(Code::FrameSize),
             PING if !frame.has(ACK) => {
                 self.last_data = None;
-                Frame { flags: ACK, ..frame }.write(&mut self.out);
+                FrameHeader { flags: ACK, ..frame }.write(&mut self.out);
                 self.out.extend_from_slice(payload);
             }
             PUSH_PROMISE => return Err(Code::Protocol),
-            WINDOW_UPDATE => self.take_window(id, payload)?,
+            WINDOW_UPDATE => self.on_window_update(id, payload)?,
             _ => {}
         }
         Ok(None)
     }
 
-    fn take_window(&mut self, id: u32, payload: &[u8]) -> Result<(), Code> {
+    fn on_window_update(&mut self, id: u32, payload: &[u8]) -> Result<(), Code> {
         let Ok(more) = <[u8; 4]>::try_from(payload) else { return Err(Code::FrameSize) };
         let more = i64::from(u32::from_be_bytes(more) & 0x7fff_ffff);
         if id == 0 {
-            self.window += more;
-            if more == 0 || self.window > MOST {
+            self.send_window += more;
+            if more == 0 || self.send_window > MAX_WINDOW {
                 return Err(if more == 0 { Code::Protocol } else { Code::FlowControl });
             }
             self.wake_writers();
         } else if let Some((_, state)) = self.find(id) {
-            state.window += more;
+            state.send_window += more;
             state.wake_writer();
-            if more == 0 || state.window > MOST {
+            if more == 0 || state.send_window > MAX_WINDOW {
                 self.glitch()?;
                 self.reset(id, if more == 0 { Code::Protocol } else { Code::FlowControl });
             }
@@ -182,21 +188,21 @@ impl Connection {
         Ok(())
     }
 
-    fn take_data(&mut self, frame: Frame, payload: &[u8]) -> Result<(), Code> {
+    fn on_data(&mut self, frame: FrameHeader, payload: &[u8]) -> Result<(), Code> {
         let data = unpadded(frame, payload)?;
         let (length, ends) = (payload.len(), frame.has(END_STREAM));
-        self.make_room();
-        self.credit -= length as i64;
-        if self.credit < 0 {
+        self.enlarge_window_if_needed();
+        self.recv_window -= length as i64;
+        if self.recv_window < 0 {
             return Err(Code::FlowControl);
         }
         let taken = match self.find(frame.stream) {
-            Some((_, state)) if !state.is_aborted() => state.take(data, length, ends),
+            Some((_, state)) if !state.is_aborted() => state.on_data(data, length, ends),
             _ => {
                 self.consumed(length);
-                if !self.has_ended(frame.stream) {
+                if !self.was_recently_reset(frame.stream) {
                     self.glitch()?;
-                    self.say_reset(frame.stream, Code::StreamClosed);
+                    self.send_reset(frame.stream, Code::StreamClosed);
                 }
                 return Ok(());
             }
@@ -211,65 +217,65 @@ impl Connection {
         Ok(())
     }
 
-    fn take_headers(
+    fn on_headers(
         &mut self,
-        frame: Frame,
+        frame: FrameHeader,
         payload: &[u8],
         request: &mut Request,
     ) -> Result<Option<Opened>, Code> {
         let mut fragment = unpadded(frame, payload)?;
         if frame.has(PRIORITIZED) {
             let (priority, rest) = fragment.split_at_checked(5).ok_or(Code::FrameSize)?;
-            depends(frame.stream, priority)?;
+            check_priority(frame.stream, priority)?;
             fragment = rest;
         }
         let (stream, ends) = (frame.stream, frame.has(END_STREAM));
         if frame.has(END_HEADERS) {
-            return self.take_block(stream, ends, fragment, request);
+            return self.on_header_block(stream, ends, fragment, request);
         }
         self.block = Some(Block { stream, ends, bytes: fragment.to_vec(), frames: 1 });
         Ok(None)
     }
 
-    fn take_continuation(
+    fn on_continuation(
         &mut self,
-        frame: Frame,
+        frame: FrameHeader,
         payload: &[u8],
         request: &mut Request,
     ) -> Result<Option<Opened>, Code> {
         let mut block = self.block.take().ok_or(Code::Protocol)?;
         block.bytes.extend_from_slice(payload);
         block.frames += 1;
-        if block.bytes.len() + block.frames * HEADER > self.limits.head {
-            self.glitch_by(block.oddities().max(1))?;
+        if block.bytes.len() + block.frames * HEADER_LEN > self.limits.head {
+            self.glitch_by(block.glitches().max(1))?;
             return Err(Code::EnhanceYourCalm);
         }
         if frame.has(END_HEADERS) {
-            self.glitch_by(block.oddities())?;
-            return self.take_block(block.stream, block.ends, &block.bytes, request);
+            self.glitch_by(block.glitches())?;
+            return self.on_header_block(block.stream, block.ends, &block.bytes, request);
         }
         self.block = Some(block);
         Ok(None)
     }
 
     /// Processes a complete header block: a request, a response or trailers.
-    fn take_block(
+    fn on_header_block(
         &mut self,
         id: u32,
         ends: bool,
         block: &[u8],
         request: &mut Request,
     ) -> Result<Option<Opened>, Code> {
-        if self.asks {
-            return self.take_answer(id, ends, block).map(|()| None);
+        if self.is_client {
+            return self.on_response_block(id, ends, block).map(|()| None);
         }
-        if id > self.latest && id % 2 == 1 {
-            return self.take_request(id, ends, block, request);
+        if id > self.last_stream_id && id % 2 == 1 {
+            return self.on_request_block(id, ends, block, request);
         }
-        self.take_trailers(id, ends, block).map(|()| None)
+        self.on_trailers(id, ends, block).map(|()| None)
     }
 
-    pub(super) fn take_trailers(&mut self, id: u32, ends: bool, block: &[u8]) -> Result<(), Code> {
+    pub(super) fn on_trailers(&mut self, id: u32, ends: bool, block: &[u8]) -> Result<(), Code> {
         let (mut headers, mut lines) = (Headers::default(), Some(Vec::new()));
         let mut see = |headers: &mut Headers, name, value| {
             lines =
@@ -283,52 +289,53 @@ impl Connection {
             return Err(Code::Protocol);
         }
         let is_known = self.find(id).is_some_and(|(_, state)| !state.is_aborted());
-        if !is_known && !self.asks && !self.has_ended(id) {
+        if !is_known && !self.is_client && !self.was_recently_reset(id) {
             return Err(Code::StreamClosed);
         }
         let Some((_, state)) = self.find(id).filter(|_| is_known) else { return Ok(()) };
-        if state.ended || !ends {
+        if state.remote_ended || !ends {
             return Err(Code::Protocol);
         }
         if !lines.filter(|_| fits).is_some_and(|lines| state.end(lines)) {
-            self.malformed += u32::from(!self.asks);
+            self.malformed += u32::from(!self.is_client);
             self.glitch()?;
             self.reset(id, Code::Protocol);
         }
         Ok(())
     }
 
-    fn take_request(
+    fn on_request_block(
         &mut self,
         id: u32,
         ends: bool,
         block: &[u8],
         request: &mut Request,
     ) -> Result<Option<Opened>, Code> {
-        self.latest = id;
+        self.last_stream_id = id;
         request.clear();
-        let mut scan = Scan::default();
-        let see = &mut |headers: &mut Headers, name, value| scan.see(headers, name, value);
+        let mut scan = RequestBuilder::default();
+        let see = &mut |headers: &mut Headers, name, value| scan.on_field(headers, name, value);
         let read = self.decoder.decode(block, &mut request.headers, self.limits.head, see);
         let fits = read.map_err(|_| Code::Compression)?;
-        if self.left.is_some_and(|last| id > last) {
+        if self.goaway_stream_id.is_some_and(|last| id > last) {
             // GOAWAY already excluded this stream.
-            self.note_ended(id);
+            self.note_reset(id);
             return Ok(None);
         }
         self.opened += 1;
-        self.renew();
+        self.enforce_total_limit();
         if self.streams.len() >= self.limits.streams as usize {
             self.glitch()?;
             self.malformed += 1;
             self.reset(id, Code::Refused);
             return Ok(None);
         }
-        let read = if fits { scan.finish(request, ends, self.limits.headers) } else { Read::Malformed };
+        let read =
+            if fits { scan.finish(request, ends, self.limits.headers) } else { RequestOutcome::Malformed };
         let connection = match read {
-            Read::Whole(connection) => Some(connection),
-            Read::Bad => None,
-            Read::Malformed => {
+            RequestOutcome::Valid(connection) => Some(connection),
+            RequestOutcome::Bad => None,
+            RequestOutcome::Malformed => {
                 self.glitch()?;
                 self.malformed += 1;
                 self.reset(id, Code::Protocol);
@@ -339,17 +346,17 @@ impl Connection {
             Framing::Length(length) => Some(length),
             _ => None,
         };
-        let mut state = State::new(id, (self.allowed.window, self.limits.window), length, ends);
-        state.since = self.turn;
+        let mut state = StreamState::new(id, (self.allowed.window, self.limits.window), length, ends);
+        state.opened_at_poll = self.poll_count;
         if self.streams.capacity() == 0 {
             // Most clients only have one stream open at a time.
             self.streams.reserve_exact(1);
         }
         let slot = self.streams.insert(state);
         self.ids.push((id, slot));
-        if !ends && self.credit < i64::from(WINDOW) && self.streams.len() > 1 {
+        if !ends && self.recv_window < i64::from(DEFAULT_WINDOW) && self.streams.len() > 1 {
             // A stalled upload may hold the whole initial window.
-            self.share_room();
+            self.enlarge_window();
         }
         Ok(Some((slot, connection)))
     }

@@ -2,17 +2,17 @@
 //! The result has the same form as an HTTP/1 request, so rules, logs and servers can treat both
 //! alike.
 
-use crate::http::h1::{Connection, Lenience, TOKEN, settle};
+use crate::http::h1::{Connection, Lenience, TOKEN, normalise_target};
 use crate::http::header::{HeaderId, Headers, Part, Span};
 use crate::http::message::{Framing, Method, Request, Version};
-use crate::http::scan::{is, is_within};
+use crate::http::scan::{is_eq, is_within};
 use wide::u8x16;
 
 /// Result of converting a header block to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Read {
+pub(super) enum RequestOutcome {
     /// A valid request, with its connection options.
-    Whole(Connection),
+    Valid(Connection),
     /// An invalid request that gets a 400 response.
     Bad,
     /// A malformed request, whose stream is reset.
@@ -31,10 +31,10 @@ struct Pseudo {
 
 /// Validates and collects the fields of one request header block.
 #[derive(Default)]
-pub(super) struct Scan {
+pub(super) struct RequestBuilder {
     pseudo: Pseudo,
     /// Whether a regular header was seen, after which pseudo-headers are invalid.
-    headers: bool,
+    seen_regular_header: bool,
     has_host: bool,
     length: Option<u64>,
     cookie: Option<Span>,
@@ -49,8 +49,8 @@ pub(super) fn is_value(value: &[u8]) -> bool {
 }
 
 /// Returns whether a value in the arena is free of NUL, CR and LF.
-fn is_line(headers: &Headers, value: Span) -> bool {
-    headers.first_in(value, |bytes| is(bytes, 0) | is(bytes, b'\r') | is(bytes, b'\n')).is_none()
+fn is_stored_value(headers: &Headers, value: Span) -> bool {
+    headers.first_in(value, |bytes| is_eq(bytes, 0) | is_eq(bytes, b'\r') | is_eq(bytes, b'\n')).is_none()
 }
 
 /// Returns whether `name` is a non-empty lower-case token.
@@ -58,14 +58,14 @@ pub(super) fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| TOKEN[usize::from(*byte)] == *byte && *byte != 0)
 }
 
-impl Scan {
+impl RequestBuilder {
     /// Processes one decoded field.
     #[inline]
-    pub(super) fn see(&mut self, headers: &mut Headers, name: Span, value: Span) {
-        self.malformed |= !self.takes(headers, name, value);
+    pub(super) fn on_field(&mut self, headers: &mut Headers, name: Span, value: Span) {
+        self.malformed |= !self.accept_field(headers, name, value);
     }
 
-    fn takes(&mut self, headers: &mut Headers, name: Span, value: Span) -> bool {
+    fn accept_field(&mut self, headers: &mut Headers, name: Span, value: Span) -> bool {
         let text = headers.bytes(name);
         if text.first() == Some(&b':') {
             let place = match text {
@@ -76,23 +76,25 @@ impl Scan {
                 b":protocol" => &mut self.pseudo.protocol,
                 _ => return false,
             };
-            let is_sound = match text {
+            let is_valid = match text {
                 b":path" => {
-                    let odd = |bytes| is_within(bytes, 0, b' ') | is(bytes, 0x7f) | is(bytes, b'#');
-                    headers.first_in(value, odd).is_none()
+                    let is_unusual =
+                        |bytes| is_within(bytes, 0, b' ') | is_eq(bytes, 0x7f) | is_eq(bytes, b'#');
+                    headers.first_in(value, is_unusual).is_none()
                 }
                 // `:authority` must not contain userinfo (section 8.3.1).
                 b":authority" => {
-                    is_line(headers, value) && headers.first_in(value, |bytes| is(bytes, b'@')).is_none()
+                    is_stored_value(headers, value)
+                        && headers.first_in(value, |bytes| is_eq(bytes, b'@')).is_none()
                 }
-                _ => is_line(headers, value),
+                _ => is_stored_value(headers, value),
             };
-            return place.replace(value).is_none() && is_sound && !self.headers;
+            return place.replace(value).is_none() && is_valid && !self.seen_regular_header;
         }
-        if !is_name(text) || !is_line(headers, value) {
+        if !is_name(text) || !is_stored_value(headers, value) {
             return false;
         }
-        if !std::mem::replace(&mut self.headers, true)
+        if !std::mem::replace(&mut self.seen_regular_header, true)
             && let Some(authority) = self.pseudo.authority
         {
             // `:authority` becomes the only `Host` header, placed first.
@@ -142,43 +144,46 @@ impl Scan {
     }
 
     /// Completes the request, whose headers are already stored. `ends` is the END_STREAM flag.
-    pub(super) fn finish(mut self, request: &mut Request, ends: bool, max_headers: usize) -> Read {
+    pub(super) fn finish(mut self, request: &mut Request, ends: bool, max_headers: usize) -> RequestOutcome {
         if self.malformed || request.headers.len() > max_headers {
-            return Read::Malformed;
+            return RequestOutcome::Malformed;
         }
-        let Some(good) = self.start(request) else { return Read::Malformed };
+        let Some(good) = self.build_request_line(request) else { return RequestOutcome::Malformed };
         self.join_cookies(&mut request.headers);
         let is_tunnel = request.method == Method::Connect || self.pseudo.protocol.is_some();
         request.framing = match self.length {
             _ if is_tunnel => Framing::None,
             // The stream ends although `content-length` announces a body.
-            Some(1..) if ends => return Read::Malformed,
+            Some(1..) if ends => return RequestOutcome::Malformed,
             Some(0) => Framing::None,
             Some(length) => Framing::Length(length),
             None if ends => Framing::None,
             None => Framing::UntilClose,
         };
-        if !good || (!self.agrees(&request.headers) && settle(request, &mut Lenience::default()).is_err()) {
-            return Read::Bad;
+        if !good
+            || (!self.is_normalised(&request.headers)
+                && normalise_target(request, &mut Lenience::default()).is_err())
+        {
+            return RequestOutcome::Bad;
         }
         let connection = Connection {
             upgrade: self.pseudo.protocol.is_some(),
             expect_continue: self.expects && !ends,
             ..Connection::default()
         };
-        Read::Whole(connection)
+        RequestOutcome::Valid(connection)
     }
 
     /// Returns whether the target and `Host` need no normalisation: both come from a simple
     /// `:authority` without a default port.
-    fn agrees(&self, headers: &Headers) -> bool {
+    fn is_normalised(&self, headers: &Headers) -> bool {
         let Pseudo { authority: Some(authority), path: Some(path), .. } = self.pseudo else { return false };
-        let odd = |bytes: u8x16| {
+        let is_unusual = |bytes: u8x16| {
             let letters = is_within(bytes | u8x16::splat(0x20), b'a', b'z');
             !(letters | is_within(bytes, b'0', b'9') | is_within(bytes, b'-', b'.'))
         };
         let is_plain =
-            headers.first_in(authority, odd).is_none_or(|at| match &headers.bytes(authority)[at..] {
+            headers.first_in(authority, is_unusual).is_none_or(|at| match &headers.bytes(authority)[at..] {
                 [b':', port @ ..] => {
                     !matches!(port, b"" | b"80" | b"443") && port.iter().all(u8::is_ascii_digit)
                 }
@@ -189,7 +194,7 @@ impl Scan {
 
     /// Builds the request line. Returns `None` if a pseudo-header is missing or misplaced, and
     /// `Some(false)` if one has an invalid value.
-    fn start(&mut self, request: &mut Request) -> Option<bool> {
+    fn build_request_line(&mut self, request: &mut Request) -> Option<bool> {
         let Pseudo { method, scheme, authority, path, protocol } = self.pseudo;
         let headers = &mut request.headers;
         if let (Some(authority), false) = (authority, self.has_host) {
@@ -198,12 +203,12 @@ impl Scan {
         }
         let mut method = method?;
         let is_connect = headers.bytes(method) == b"CONNECT";
-        let mut is_sound = true;
+        let mut is_valid = true;
         let target = if is_connect && protocol.is_none() {
             if scheme.is_some() || path.is_some() {
                 return None;
             }
-            [Part::Known(authority?), Part::New(b""), Part::New(b""), Part::New(b"")]
+            [Part::Stored(authority?), Part::New(b""), Part::New(b""), Part::New(b"")]
         } else {
             let (scheme, path) = (scheme?, path?);
             let (name, path_text) = (headers.bytes(scheme), headers.bytes(path));
@@ -211,13 +216,13 @@ impl Scan {
                 return None;
             }
             let is_known = name.eq_ignore_ascii_case(b"https") || name.eq_ignore_ascii_case(b"http");
-            is_sound = is_known || is_scheme(name);
+            is_valid = is_known || is_scheme(name);
             request.is_abridged = is_known && authority.is_some();
             request.is_plain = name.eq_ignore_ascii_case(b"http");
             let path =
-                if path_text == b"*" && authority.is_some() { Part::New(b"") } else { Part::Known(path) };
+                if path_text == b"*" && authority.is_some() { Part::New(b"") } else { Part::Stored(path) };
             match authority {
-                Some(authority) => [Part::Known(scheme), Part::New(b"://"), Part::Known(authority), path],
+                Some(authority) => [Part::Stored(scheme), Part::New(b"://"), Part::Stored(authority), path],
                 None => [path, Part::New(b""), Part::New(b""), Part::New(b"")],
             }
         };
@@ -227,7 +232,7 @@ impl Scan {
         }
         let [first, second, third, fourth] = target;
         let line = headers.store_joined(&[
-            Part::Known(method),
+            Part::Stored(method),
             Part::New(b" "),
             first,
             second,
@@ -240,8 +245,9 @@ impl Scan {
         if method.is_empty() || target.is_empty() {
             return None;
         }
-        is_sound &= headers.bytes(method).iter().all(|byte| TOKEN[usize::from(*byte)] != 0);
-        is_sound &= headers.first_in(target, |bytes| is_within(bytes, 0, b' ') | is(bytes, 0x7f)).is_none();
+        is_valid &= headers.bytes(method).iter().all(|byte| TOKEN[usize::from(*byte)] != 0);
+        is_valid &=
+            headers.first_in(target, |bytes| is_within(bytes, 0, b' ') | is_eq(bytes, 0x7f)).is_none();
         if let Some(protocol) = protocol {
             let name = headers.bytes(protocol);
             if !is_connect || name.eq_ignore_ascii_case(b"h2") || name.eq_ignore_ascii_case(b"h2c") {
@@ -252,7 +258,7 @@ impl Scan {
             headers.append(b"connection", b"upgrade");
         }
         request.set_start(line.part(0, method.len()), target, line, Version::Http2);
-        Some(is_sound)
+        Some(is_valid)
     }
 
     /// Joins the `cookie` fields, which clients may send separately (section 8.2.3).
@@ -260,8 +266,8 @@ impl Scan {
         let Some(first) = self.cookie else { return };
         let mut value = first;
         if !self.more_cookies.is_empty() {
-            let more = self.more_cookies.iter().flat_map(|cookie| [Part::New(b"; "), Part::Known(*cookie)]);
-            let parts: Vec<_> = std::iter::once(Part::Known(first)).chain(more).collect();
+            let more = self.more_cookies.iter().flat_map(|cookie| [Part::New(b"; "), Part::Stored(*cookie)]);
+            let parts: Vec<_> = std::iter::once(Part::Stored(first)).chain(more).collect();
             value = headers.store_joined(&parts);
         }
         let name = headers.store(b"cookie");
@@ -316,15 +322,15 @@ mod tests {
 
     /// Converts `fields` to an HTTP/1 request, or returns the error. `ends` means that the request
     /// has no body.
-    fn read(fields: &[(&str, &str)], ends: bool) -> Result<String, Read> {
-        let (mut request, mut scan) = (Request::default(), Scan::default());
+    fn read(fields: &[(&str, &str)], ends: bool) -> Result<String, RequestOutcome> {
+        let (mut request, mut scan) = (Request::default(), RequestBuilder::default());
         for (name, value) in fields {
             let name = request.headers.store(name.as_bytes());
             let value = request.headers.store(value.as_bytes());
-            scan.see(&mut request.headers, name, value);
+            scan.on_field(&mut request.headers, name, value);
         }
         match scan.finish(&mut request, ends, 100) {
-            Read::Whole(_) => {}
+            RequestOutcome::Valid(_) => {}
             other => return Err(other),
         }
         let mut out = Vec::new();
@@ -341,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_read_as_those_of_http_1() {
+    fn requests_convert_to_http_1() {
         let cases = [
             (with(&[]), true, "GET https://site.test/a?b HTTP/2.0|GET /a?b HTTP/1.1|host: site.test||"),
             (
@@ -408,14 +414,14 @@ mod tests {
                 "GET https://h/ws HTTP/2.0|GET /ws HTTP/1.1|host: h|upgrade: websocket|connection: upgrade||",
             ),
         ];
-        for (fields, ends, told) in cases {
-            assert_eq!(read(&fields, ends).as_deref(), Ok(told), "{fields:?}");
+        for (fields, ends, expected) in cases {
+            assert_eq!(read(&fields, ends).as_deref(), Ok(expected), "{fields:?}");
         }
     }
 
     /// Expected results match HAProxy 3.2.
     #[test]
-    fn what_two_parties_could_read_differently_is_no_request() {
+    fn ambiguous_requests_are_rejected() {
         for more in [
             ("connection", "close"),
             ("transfer-encoding", "chunked"),
@@ -434,7 +440,7 @@ mod tests {
             (":status", "200"),
             ("", "x"),
         ] {
-            assert_eq!(read(&with(&[more]), true), Err(Read::Malformed), "{more:?}");
+            assert_eq!(read(&with(&[more]), true), Err(RequestOutcome::Malformed), "{more:?}");
         }
         for fields in [
             vec![(":method", "GET"), (":scheme", "http")],
@@ -454,14 +460,14 @@ mod tests {
                 (":path", "/"),
             ],
         ] {
-            assert_eq!(read(&fields, true), Err(Read::Malformed), "{fields:?}");
+            assert_eq!(read(&fields, true), Err(RequestOutcome::Malformed), "{fields:?}");
         }
         for fields in [
             vec![(":method", "GET?"), (":scheme", "http"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http://a/?"), (":path", "/")],
             vec![(":method", "GET"), (":scheme", "http"), (":authority", "a/b"), (":path", "/")],
         ] {
-            assert_eq!(read(&fields, true), Err(Read::Bad), "{fields:?}");
+            assert_eq!(read(&fields, true), Err(RequestOutcome::Bad), "{fields:?}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Local and peer settings of an HTTP/2 connection (RFC 9113 section 6.5).
 
 use super::frame::{
-    Code, ENABLE_CONNECT_PROTOCOL, ENABLE_PUSH, Frame, HEADER_TABLE_SIZE, INITIAL_WINDOW_SIZE,
-    MAX_CONCURRENT_STREAMS, MAX_FRAME_SIZE, MOST, PAYLOAD, SETTINGS, WINDOW,
+    Code, DEFAULT_WINDOW, ENABLE_CONNECT_PROTOCOL, ENABLE_PUSH, FrameHeader, HEADER_TABLE_SIZE,
+    INITIAL_WINDOW_SIZE, MAX_CONCURRENT_STREAMS, MAX_FRAME_SIZE, MAX_PAYLOAD, MAX_WINDOW, SETTINGS,
 };
 
 /// Limits that lb imposes on the peer.
@@ -27,17 +27,20 @@ pub struct Limits {
 impl Limits {
     /// Writes the SETTINGS frame for a client, omitting default values.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let standard =
-            [(HEADER_TABLE_SIZE, 4096), (INITIAL_WINDOW_SIZE, WINDOW), (MAX_CONCURRENT_STREAMS, u32::MAX)];
+        let standard = [
+            (HEADER_TABLE_SIZE, 4096),
+            (INITIAL_WINDOW_SIZE, DEFAULT_WINDOW),
+            (MAX_CONCURRENT_STREAMS, u32::MAX),
+        ];
         let own = [
             (HEADER_TABLE_SIZE, self.table),
             (MAX_CONCURRENT_STREAMS, self.streams),
             (INITIAL_WINDOW_SIZE, self.window),
             (ENABLE_CONNECT_PROTOCOL, 1),
         ];
-        let told = || own.iter().filter(|setting| !standard.contains(setting));
-        Frame { length: told().count() * 6, kind: SETTINGS, flags: 0, stream: 0 }.write(out);
-        for (name, value) in told() {
+        let non_default = || own.iter().filter(|setting| !standard.contains(setting));
+        FrameHeader { length: non_default().count() * 6, kind: SETTINGS, flags: 0, stream: 0 }.write(out);
+        for (name, value) in non_default() {
             out.extend_from_slice(&name.to_be_bytes());
             out.extend_from_slice(&value.to_be_bytes());
         }
@@ -47,10 +50,13 @@ impl Limits {
 impl Limits {
     /// Writes the SETTINGS frame for a server, with push disabled.
     pub(super) fn write_for_server(&self, out: &mut Vec<u8>) {
-        let own = [(HEADER_TABLE_SIZE, self.table, 4096), (INITIAL_WINDOW_SIZE, self.window, WINDOW)];
-        let told = || own.iter().filter(|(_, value, standard)| value != standard);
-        Frame { length: (1 + told().count()) * 6, kind: SETTINGS, flags: 0, stream: 0 }.write(out);
-        for (name, value) in std::iter::once((ENABLE_PUSH, 0)).chain(told().map(|said| (said.0, said.1))) {
+        let own = [(HEADER_TABLE_SIZE, self.table, 4096), (INITIAL_WINDOW_SIZE, self.window, DEFAULT_WINDOW)];
+        let non_default = || own.iter().filter(|(_, value, standard)| value != standard);
+        FrameHeader { length: (1 + non_default().count()) * 6, kind: SETTINGS, flags: 0, stream: 0 }
+            .write(out);
+        for (name, value) in
+            std::iter::once((ENABLE_PUSH, 0)).chain(non_default().map(|setting| (setting.0, setting.1)))
+        {
             out.extend_from_slice(&name.to_be_bytes());
             out.extend_from_slice(&value.to_be_bytes());
         }
@@ -59,26 +65,31 @@ impl Limits {
 
 /// Settings advertised by the peer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Allowed {
+pub(super) struct PeerSettings {
     /// Initial send window of each stream, in bytes.
     pub(super) window: i64,
     /// Maximum number of concurrent streams.
     pub(super) streams: u32,
     /// Whether extended CONNECT is enabled (RFC 8441).
-    pub(super) protocols: bool,
+    pub(super) extended_connect: bool,
     /// The peer has reduced its HPACK table; the next header block must start with a size update.
     pub(super) shrinks_table: bool,
 }
 
-impl Default for Allowed {
+impl Default for PeerSettings {
     fn default() -> Self {
-        Self { window: WINDOW.into(), streams: u32::MAX, protocols: false, shrinks_table: false }
+        Self {
+            window: DEFAULT_WINDOW.into(),
+            streams: u32::MAX,
+            extended_connect: false,
+            shrinks_table: false,
+        }
     }
 }
 
-impl Allowed {
+impl PeerSettings {
     /// Applies a SETTINGS payload. Returns the change to the send window of every stream.
-    pub(super) fn read(&mut self, payload: &[u8]) -> Result<i64, Code> {
+    pub(super) fn apply(&mut self, payload: &[u8]) -> Result<i64, Code> {
         let before = self.window;
         for setting in payload.chunks(6) {
             let [a, b, c, d, e, f] = *setting else { return Err(Code::FrameSize) };
@@ -86,13 +97,13 @@ impl Allowed {
             match u16::from_be_bytes([a, b]) {
                 HEADER_TABLE_SIZE if value < 4096 => self.shrinks_table = true,
                 ENABLE_PUSH if value > 1 => return Err(Code::Protocol),
-                INITIAL_WINDOW_SIZE if i64::from(value) > MOST => return Err(Code::FlowControl),
+                INITIAL_WINDOW_SIZE if i64::from(value) > MAX_WINDOW => return Err(Code::FlowControl),
                 INITIAL_WINDOW_SIZE => self.window = value.into(),
-                MAX_FRAME_SIZE if !(PAYLOAD..1 << 24).contains(&(value as usize)) => {
+                MAX_FRAME_SIZE if !(MAX_PAYLOAD..1 << 24).contains(&(value as usize)) => {
                     return Err(Code::Protocol);
                 }
                 MAX_CONCURRENT_STREAMS => self.streams = value,
-                ENABLE_CONNECT_PROTOCOL => self.protocols = value == 1,
+                ENABLE_CONNECT_PROTOCOL => self.extended_connect = value == 1,
                 // Ignore the rest. Frames larger than the default maximum bring no benefit.
                 _ => {}
             }

@@ -1,10 +1,10 @@
 //! An HTTP/2 stream, which is read and written like a dedicated connection.
 
-use super::asking::{Asked, Unanswered};
+use super::client::{SentRequest, Unanswered};
 use super::connection::Connection;
 use super::frame::Code;
 use super::settings::Limits;
-use crate::http::h1::{self, Frame};
+use crate::http::h1::{self, FramingHeader};
 use crate::http::message::{Request, Response};
 use crate::net::Io;
 use std::io::{self, IoSlice};
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 /// State of one HTTP/2 stream.
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct StreamState {
     pub(super) id: u32,
     /// Received payload, of which the first `read` bytes are consumed.
     input: Vec<u8>,
@@ -21,65 +21,65 @@ pub(super) struct State {
     /// Number of payload bytes still expected, if the head specified a length.
     expected: Option<u64>,
     /// Whether the peer has sent END_STREAM.
-    pub(super) ended: bool,
+    pub(super) remote_ended: bool,
     /// Received trailers, as HTTP/1 lines.
     pub(super) trailers: Vec<u8>,
     aborted: bool,
     /// The connection's poll count when the stream was opened.
-    pub(super) since: u32,
+    pub(super) opened_at_poll: u32,
     /// Send window of the stream.
-    pub(super) window: i64,
-    /// Receive window of the stream. `owed` counts the bytes consumed since the last WINDOW_UPDATE.
-    pub(super) credit: i64,
-    pub(super) owed: u32,
+    pub(super) send_window: i64,
+    /// Receive window of the stream. `unannounced` counts the bytes consumed since the last WINDOW_UPDATE.
+    pub(super) recv_window: i64,
+    pub(super) unannounced: u32,
     /// Full size of the receive window.
-    pub(super) width: u32,
+    pub(super) window_size: u32,
     /// Whether a response head has been sent.
-    pub(super) answers: bool,
+    pub(super) is_response_started: bool,
     /// Whether the local side has ended.
-    pub(super) finished: bool,
+    pub(super) local_ended: bool,
     /// Request state, if lb opened the stream.
-    pub(super) asked: Option<Box<Asked>>,
+    pub(super) sent_request: Option<Box<SentRequest>>,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
-impl State {
+impl StreamState {
     /// Creates the state of a new stream. `windows` holds the send and receive windows, and
     /// `expected` the announced body length.
-    pub(super) fn new(id: u32, windows: (i64, u32), expected: Option<u64>, ended: bool) -> Self {
+    pub(super) fn new(id: u32, windows: (i64, u32), expected: Option<u64>, remote_ended: bool) -> Self {
         Self {
             id,
             input: Vec::new(),
             read: 0,
             expected,
-            ended,
+            remote_ended,
             trailers: Vec::new(),
             aborted: false,
-            since: 0,
-            window: windows.0,
-            credit: windows.1.into(),
-            owed: 0,
-            width: windows.1,
-            answers: false,
-            finished: false,
-            asked: None,
+            opened_at_poll: 0,
+            send_window: windows.0,
+            recv_window: windows.1.into(),
+            unannounced: 0,
+            window_size: windows.1,
+            is_response_started: false,
+            local_ended: false,
+            sent_request: None,
             reader: None,
             writer: None,
         }
     }
 
     /// Buffers the payload of a DATA frame that counts as `length` bytes for flow control.
-    pub(super) fn take(&mut self, data: &[u8], length: usize, ends: bool) -> Result<(), Code> {
-        if self.ended {
+    pub(super) fn on_data(&mut self, data: &[u8], length: usize, ends: bool) -> Result<(), Code> {
+        if self.remote_ended {
             return Err(Code::StreamClosed);
         }
-        if self.asked.as_ref().is_some_and(|asked| !asked.answered) {
+        if self.sent_request.as_ref().is_some_and(|asked| !asked.has_final_response) {
             return Err(Code::Protocol);
         }
-        self.credit -= length as i64;
-        self.owed += (length - data.len()) as u32;
-        if self.credit < 0 {
+        self.recv_window -= length as i64;
+        self.unannounced += (length - data.len()) as u32;
+        if self.recv_window < 0 {
             return Err(Code::FlowControl);
         }
         if let Some(expected) = &mut self.expected {
@@ -107,7 +107,7 @@ impl State {
         if matches!(self.expected, Some(1..)) {
             return false;
         }
-        (self.ended, self.trailers) = (true, trailers);
+        (self.remote_ended, self.trailers) = (true, trailers);
         self.wake_reader();
         true
     }
@@ -122,7 +122,7 @@ impl State {
     /// Returns whether a stream opened by lb is closed. A client's stream counts as open until it
     /// is dropped.
     pub(super) fn is_over(&self) -> bool {
-        self.asked.is_some() && (self.aborted || (self.ended && self.finished))
+        self.sent_request.is_some() && (self.aborted || (self.remote_ended && self.local_ended))
     }
 
     pub(super) fn is_aborted(&self) -> bool {
@@ -171,10 +171,10 @@ impl State {
 /// Handle to a connection, shared by its streams and its I/O task. They normally run on one thread,
 /// so the lock is uncontended.
 #[derive(Clone, Debug)]
-pub struct Shared(Arc<Both>);
+pub struct Shared(Arc<Inner>);
 
 #[derive(Debug)]
-struct Both {
+struct Inner {
     connection: Mutex<Connection>,
     /// Socket of a server connection, stored here so that streams can query it.
     io: Option<Mutex<Io>>,
@@ -183,26 +183,26 @@ struct Both {
 impl Shared {
     /// Creates a connection for a client that connected to lb.
     pub fn new(limits: Limits) -> Self {
-        Self(Arc::new(Both { connection: Mutex::new(Connection::new(limits)), io: None }))
+        Self(Arc::new(Inner { connection: Mutex::new(Connection::new(limits)), io: None }))
     }
 
     /// Creates a reverse HTTP connection that lb opened and that receives requests.
     pub fn to_client(limits: Limits) -> Self {
-        Self(Arc::new(Both { connection: Mutex::new(Connection::to_client(limits)), io: None }))
+        Self(Arc::new(Inner { connection: Mutex::new(Connection::to_client(limits)), io: None }))
     }
 
     /// Creates a connection to a server over `io`.
     pub fn to_server(limits: Limits, io: Io) -> Self {
-        Self::asking(Connection::to_server(limits), io)
+        Self::with_io(Connection::to_server(limits), io)
     }
 
     /// Creates a reverse HTTP connection over `io`, which a server opened to lb.
     pub fn from_server(limits: Limits, io: Io) -> Self {
-        Self::asking(Connection::from_server(limits), io)
+        Self::with_io(Connection::from_server(limits), io)
     }
 
-    fn asking(connection: Connection, io: Io) -> Self {
-        Self(Arc::new(Both { connection: Mutex::new(connection), io: Some(Mutex::new(io)) }))
+    fn with_io(connection: Connection, io: Io) -> Self {
+        Self(Arc::new(Inner { connection: Mutex::new(connection), io: Some(Mutex::new(io)) }))
     }
 
     /// Moves an idle server connection to the calling thread. Returns `false` if it is in use or
@@ -210,7 +210,7 @@ impl Shared {
     pub fn take_over(&self) -> bool {
         let Some(mut io) = self.io() else { return false };
         let mut connection = self.lock();
-        let is_moved = connection.is_free() && io.move_here().is_ok();
+        let is_moved = connection.can_be_taken_over() && io.move_here().is_ok();
         if is_moved {
             connection.hand_over();
         }
@@ -255,7 +255,7 @@ pub struct Stream {
 impl Stream {
     /// Sends a response head with the length given by `frame`. `ends` means that there is no body.
     #[inline]
-    pub fn send_head(&self, response: &Response, frame: Frame, ends: bool) {
+    pub fn send_head(&self, response: &Response, frame: FramingHeader, ends: bool) {
         self.connection.lock().send_head(self.slot, response, frame, ends);
     }
 

@@ -90,13 +90,13 @@ pub(super) struct Table {
     bytes: Vec<u8>,
     entries: VecDeque<Entry>,
     size: usize,
-    most: usize,
+    max_size: usize,
 }
 
 impl Table {
-    /// Creates an empty table with a maximum size of `most` bytes.
-    pub(super) fn new(most: usize) -> Self {
-        Self { bytes: Vec::new(), entries: VecDeque::new(), size: 0, most }
+    /// Creates an empty table with a maximum size of `max_size` bytes.
+    pub(super) fn new(max_size: usize) -> Self {
+        Self { bytes: Vec::new(), entries: VecDeque::new(), size: 0, max_size }
     }
 
     /// Returns the name and value at the 1-based `index`, with static entries first.
@@ -112,13 +112,13 @@ impl Table {
     }
 
     /// Sets the maximum size, evicting entries as needed.
-    pub(super) fn resize(&mut self, most: usize) {
-        self.most = most;
-        self.evict(most);
+    pub(super) fn resize(&mut self, max_size: usize) {
+        self.max_size = max_size;
+        self.evict(max_size);
     }
 
-    fn evict(&mut self, most: usize) {
-        while self.size > most
+    fn evict(&mut self, max_size: usize) {
+        while self.size > max_size
             && let Some(entry) = self.entries.pop_back()
         {
             self.size -= entry.size();
@@ -132,11 +132,11 @@ impl Table {
     /// the table.
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) {
         let entry = Entry { at: 0, name: name.len(), value: value.len() };
-        self.evict(self.most.saturating_sub(entry.size()));
-        if entry.size() > self.most {
+        self.evict(self.max_size.saturating_sub(entry.size()));
+        if entry.size() > self.max_size {
             return;
         }
-        if self.bytes.len() + name.len() + value.len() > 2 * self.most {
+        if self.bytes.len() + name.len() + value.len() > 2 * self.max_size {
             self.compact();
         }
         self.entries.push_front(Entry { at: self.bytes.len(), ..entry });
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_field_is_the_first_and_the_oldest_goes() {
+    fn newest_entry_is_first_and_oldest_is_evicted() {
         let mut table = Table::new(100);
         table.insert(b"a", b"1");
         table.insert(b"b", b"22");
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_fields_that_are_gone_take_no_room() {
+    fn evicted_entries_do_not_accumulate_memory() {
         let mut table = Table::new(200);
         for round in 0..1000_u32 {
             let text = round.to_string();

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use super::frame::{
-    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, Frame, GOAWAY, HEADER, HEADERS, PADDED, PING, PREFACE,
-    PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE,
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHeader, GOAWAY, HEADER_LEN, HEADERS, PADDED, PING,
+    PREFACE, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE,
 };
 use super::{Limits, Shared, Stream, encode};
 use crate::http::h1;
@@ -21,7 +21,7 @@ struct Client {
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    [&Frame { length: payload.len(), kind, flags, stream }.bytes()[..], payload].concat()
+    [&FrameHeader { length: payload.len(), kind, flags, stream }.bytes()[..], payload].concat()
 }
 
 fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
@@ -39,15 +39,15 @@ impl Client {
     /// Creates a client that has completed the preface and SETTINGS exchange.
     fn new() -> Self {
         let mut client = Self { shared: Shared::new(LIMITS), streams: Vec::new() };
-        let settings = client.told();
+        let settings = client.take_output();
         assert_eq!((settings.len(), settings[0].0), (1, SETTINGS));
-        client.say(&[PREFACE, &frame(SETTINGS, 0, 0, &[])].concat());
-        assert_eq!(client.told(), [(SETTINGS, ACK, 0, vec![])]);
+        client.send(&[PREFACE, &frame(SETTINGS, 0, 0, &[])].concat());
+        assert_eq!(client.take_output(), [(SETTINGS, ACK, 0, vec![])]);
         client
     }
 
     /// Sends frames and returns the number of streams that they opened.
-    fn say(&mut self, mut bytes: &[u8]) -> usize {
+    fn send(&mut self, mut bytes: &[u8]) -> usize {
         let before = self.streams.len();
         let mut request = Request::default();
         loop {
@@ -61,21 +61,21 @@ impl Client {
     }
 
     /// Drains the frames sent to the client, as type, flags, stream ID and payload.
-    fn told(&mut self) -> Vec<(u8, u8, u32, Vec<u8>)> {
+    fn take_output(&mut self) -> Vec<(u8, u8, u32, Vec<u8>)> {
         let mut connection = self.shared.lock();
-        let (mut bytes, mut told) = (connection.pending().to_vec(), Vec::new());
+        let (mut bytes, mut output) = (connection.pending().to_vec(), Vec::new());
         connection.sent(bytes.len());
-        while let Some(frame) = Frame::read(&bytes) {
-            let rest = bytes.split_off(HEADER + frame.length);
-            told.push((frame.kind, frame.flags, frame.stream, bytes.split_off(HEADER)));
+        while let Some(frame) = FrameHeader::read(&bytes) {
+            let rest = bytes.split_off(HEADER_LEN + frame.length);
+            output.push((frame.kind, frame.flags, frame.stream, bytes.split_off(HEADER_LEN)));
             bytes = rest;
         }
-        told
+        output
     }
 
     /// Returns the type, stream ID and error code of the last frame sent to the client.
-    fn end(&mut self) -> End {
-        let (kind, _, stream, payload) = self.told().pop()?;
+    fn last_error(&mut self) -> ErrorFrame {
+        let (kind, _, stream, payload) = self.take_output().pop()?;
         payload.last().map(|code| (kind, stream, *code))
     }
 
@@ -98,99 +98,100 @@ fn ok() -> Response {
 }
 
 #[test]
-fn a_request_and_its_answer() {
+fn request_and_response_round_trip() {
     let mut client = Client::new();
-    assert_eq!(client.say(&request(1, 0, &[])), 1);
+    assert_eq!(client.send(&request(1, 0, &[])), 1);
     assert_eq!(client.read(0), Poll::Pending);
-    client.say(&frame(DATA, PADDED, 1, &[2, b'a', b'b', 0, 0]));
+    client.send(&frame(DATA, PADDED, 1, &[2, b'a', b'b', 0, 0]));
     assert_eq!(client.read(0), Poll::Ready(Some(b"ab".to_vec())));
-    client.say(&frame(HEADERS, END_STREAM | END_HEADERS, 1, &fields(&[("x-sum", "1")])));
+    client.send(&frame(HEADERS, END_STREAM | END_HEADERS, 1, &fields(&[("x-sum", "1")])));
     assert_eq!(client.read(0), Poll::Ready(Some(vec![])));
     assert_eq!(client.streams[0].take_trailers(), b"x-sum: 1\r\n");
-    client.streams[0].send_head(&ok(), h1::Frame::Chunked, false);
+    client.streams[0].send_head(&ok(), h1::FramingHeader::Chunked, false);
     assert_eq!(client.write(0, b"hello"), Poll::Ready(Some(5)));
     client.streams[0].finish(b"");
     client.streams.clear();
     // END_STREAM is set on the last DATA frame.
-    let told = client.told();
+    let output = client.take_output();
     let window = (WINDOW_UPDATE, 0, 1, vec![0, 0, 0, 5]);
     let head = (HEADERS, END_HEADERS, 1, vec![0x88]);
-    assert_eq!(told, [window, head, (DATA, END_STREAM, 1, b"hello".to_vec())]);
+    assert_eq!(output, [window, head, (DATA, END_STREAM, 1, b"hello".to_vec())]);
     assert!(client.shared.lock().is_idle());
 }
 
 /// After a blocked write TLS may have encrypted the last DATA frame, so END_STREAM needs a new one.
 #[test]
-fn what_was_offered_to_the_socket_stays_as_it_is() {
+fn offered_output_is_not_modified() {
     let mut client = Client::new();
-    client.say(&request(1, END_STREAM, &[]));
-    client.streams[0].send_head(&ok(), h1::Frame::Chunked, false);
+    client.send(&request(1, END_STREAM, &[]));
+    client.streams[0].send_head(&ok(), h1::FramingHeader::Chunked, false);
     assert!(client.write(0, b"a").is_ready());
     client.shared.lock().offered();
     client.streams[0].finish(b"");
-    let told: Vec<_> = client.told().iter().map(|(kind, flags, ..)| (*kind, *flags)).collect();
-    assert_eq!(told, [(HEADERS, END_HEADERS), (DATA, 0), (DATA, END_STREAM)]);
+    let output: Vec<_> = client.take_output().iter().map(|(kind, flags, ..)| (*kind, *flags)).collect();
+    assert_eq!(output, [(HEADERS, END_HEADERS), (DATA, 0), (DATA, END_STREAM)]);
 }
 
 #[test]
 fn trailers_and_long_heads() {
     let mut client = Client::new();
-    client.say(&[request(1, END_STREAM, &[]), request(3, END_STREAM, &[])].concat());
+    client.send(&[request(1, END_STREAM, &[]), request(3, END_STREAM, &[])].concat());
     let mut long = ok();
     long.headers.append(b"x", &[b'y'; 40_000]);
-    client.streams[0].send_head(&long, h1::Frame::Chunked, false);
+    client.streams[0].send_head(&long, h1::FramingHeader::Chunked, false);
     assert!(client.write(0, b"a").is_ready());
-    client.told();
+    client.take_output();
     client.streams[0].finish(b"grpc-status: 0\r\n");
-    client.streams[1].send_head(&long, h1::Frame::Silent, true);
-    let told: Vec<_> = client.told().iter().map(|(kind, flags, id, _)| (*kind, *flags, *id)).collect();
+    client.streams[1].send_head(&long, h1::FramingHeader::Silent, true);
+    let output: Vec<_> =
+        client.take_output().iter().map(|(kind, flags, id, _)| (*kind, *flags, *id)).collect();
     let last = (CONTINUATION, END_HEADERS, 3);
     let middle = (CONTINUATION, 0, 3);
-    assert_eq!(told, [(HEADERS, END_STREAM | END_HEADERS, 1), (HEADERS, END_STREAM, 3), middle, last]);
+    assert_eq!(output, [(HEADERS, END_STREAM | END_HEADERS, 1), (HEADERS, END_STREAM, 3), middle, last]);
 }
 
 #[test]
-fn windows_hold_back_both_sides() {
+fn flow_control_limits_both_directions() {
     let mut client = Client::new();
-    client.say(&[request(1, 0, &[]), request(3, 0, &[])].concat());
+    client.send(&[request(1, 0, &[]), request(3, 0, &[])].concat());
     for stream in [0, 1] {
-        client.streams[stream].send_head(&ok(), h1::Frame::Chunked, false);
+        client.streams[stream].send_head(&ok(), h1::FramingHeader::Chunked, false);
     }
     let mut sent = 0;
     while let Poll::Ready(Some(length)) = client.write(0, &[0; 20_000]) {
         sent += length;
-        client.told();
+        client.take_output();
     }
     assert_eq!((sent, client.write(1, b"a")), (65_535, Poll::Pending));
-    client.say(&frame(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 9]));
+    client.send(&frame(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 9]));
     assert_eq!((client.write(0, b"a"), client.write(1, &[0; 99])), (Poll::Pending, Poll::Ready(Some(9))));
-    client.told();
+    client.take_output();
     // Only data that has been read is returned to the window.
     let piece = frame(DATA, 0, 1, &[0; 16_000]);
     for _ in 0..4 {
-        client.say(&piece);
+        client.send(&piece);
     }
     // A stalled stream leaves connection window for the others.
-    let room = LIMITS.streams * LIMITS.window + super::send::WIDER;
-    assert_eq!(client.told(), [(WINDOW_UPDATE, 0, 0, room.to_be_bytes().to_vec())]);
+    let room = LIMITS.streams * LIMITS.window + super::send::MAX_WINDOW_GROWTH;
+    assert_eq!(client.take_output(), [(WINDOW_UPDATE, 0, 0, room.to_be_bytes().to_vec())]);
     assert_eq!(client.read(0), Poll::Ready(Some(vec![0; 64_000])));
     // The window doubles when the reader keeps up.
     let [wider, more] = [64_000 + 65_536, 64_000_u32].map(|number| number.to_be_bytes().to_vec());
-    assert_eq!(client.told(), [(WINDOW_UPDATE, 0, 1, wider), (WINDOW_UPDATE, 0, 0, more)]);
+    assert_eq!(client.take_output(), [(WINDOW_UPDATE, 0, 1, wider), (WINDOW_UPDATE, 0, 0, more)]);
     for _ in 0..9 {
-        client.say(&piece);
+        client.send(&piece);
     }
-    assert_eq!(client.end(), Some((RST_STREAM, 1, 3)));
+    assert_eq!(client.last_error(), Some((RST_STREAM, 1, 3)));
 }
 
 /// Frame type, stream ID and error code of a GOAWAY or RST_STREAM.
-type End = Option<(u8, u32, u8)>;
+type ErrorFrame = Option<(u8, u32, u8)>;
 
 /// Checks the error frame sent for each protocol violation by a client.
 #[test]
-fn broken_rules_end_a_stream_or_the_connection() {
+fn violations_end_the_stream_or_the_connection() {
     let open = || request(1, 0, &[]);
-    let cases: Vec<(&str, Vec<u8>, End)> = vec![
+    let cases: Vec<(&str, Vec<u8>, ErrorFrame)> = vec![
         ("data on stream 0", frame(DATA, 0, 0, b"a"), Some((GOAWAY, 0, 1))),
         ("data on an idle stream", frame(DATA, 0, 1, b"a"), Some((GOAWAY, 0, 1))),
         ("an even stream", request(2, 0, &[]), Some((GOAWAY, 0, 1))),
@@ -249,80 +250,83 @@ fn broken_rules_end_a_stream_or_the_connection() {
         ),
         ("an unknown frame", frame(99, 0xff, 5, b"x"), None),
     ];
-    for (what, bytes, end) in cases {
+    for (case, bytes, end) in cases {
         let mut client = Client::new();
-        client.say(&bytes);
-        assert_eq!(client.end(), end, "{what}");
+        client.send(&bytes);
+        assert_eq!(client.last_error(), end, "{case}");
     }
     for start in [&b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"[..], &[PREFACE, &frame(PING, 0, 0, &[0; 8])].concat()]
     {
         let mut client = Client { shared: Shared::new(LIMITS), streams: Vec::new() };
-        client.say(start);
-        assert_eq!(client.end(), Some((GOAWAY, 0, 1)));
+        client.send(start);
+        assert_eq!(client.last_error(), Some((GOAWAY, 0, 1)));
         assert!(client.shared.lock().is_over());
     }
 }
 
 #[test]
-fn floods_end() {
+fn floods_close_the_connection() {
     let mut client = Client::new();
     for at in 0..30 {
-        client.say(&request(at * 2 + 1, 0, &[("connection", "close")]));
+        client.send(&request(at * 2 + 1, 0, &[("connection", "close")]));
     }
-    assert_eq!((client.end(), client.shared.lock().glitches()), (Some((GOAWAY, 0, 11)), LIMITS.glitches));
+    assert_eq!(
+        (client.last_error(), client.shared.lock().glitches()),
+        (Some((GOAWAY, 0, 11)), LIMITS.glitches)
+    );
     // CONTINUATION flood.
     let mut client = Client::new();
-    client.say(&frame(HEADERS, 0, 1, &[]));
-    let opened: usize = (0..2000).map(|_| client.say(&frame(CONTINUATION, 0, 1, &[]))).sum();
+    client.send(&frame(HEADERS, 0, 1, &[]));
+    let opened: usize = (0..2000).map(|_| client.send(&frame(CONTINUATION, 0, 1, &[]))).sum();
     assert_eq!(opened, 0);
-    assert_eq!(client.end(), Some((GOAWAY, 0, 11)));
+    assert_eq!(client.last_error(), Some((GOAWAY, 0, 11)));
     // Rapid reset: cancelled streams count against the limit until dropped, and as glitches.
     let mut client = Client::new();
     let opened: usize = (0..50)
         .map(|at| {
-            client.say(&[request(at * 2 + 1, 0, &[]), frame(RST_STREAM, 0, at * 2 + 1, &[0; 4])].concat())
+            client.send(&[request(at * 2 + 1, 0, &[]), frame(RST_STREAM, 0, at * 2 + 1, &[0; 4])].concat())
         })
         .sum();
-    assert_eq!((opened, client.end()), (3, Some((GOAWAY, 0, 11))));
+    assert_eq!((opened, client.last_error()), (3, Some((GOAWAY, 0, 11))));
 }
 
 #[test]
-fn a_connection_that_is_left_serves_what_it_has() {
+fn open_streams_finish_after_goaway() {
     let mut client = Client::new();
-    client.say(&request(1, END_STREAM, &[]));
+    client.send(&request(1, END_STREAM, &[]));
     client.shared.lock().leave();
-    assert_eq!(client.told(), [(GOAWAY, 0, 0, vec![0, 0, 0, 1, 0, 0, 0, 0])]);
-    assert_eq!(client.say(&request(3, END_STREAM, &[])), 0);
+    assert_eq!(client.take_output(), [(GOAWAY, 0, 0, vec![0, 0, 0, 1, 0, 0, 0, 0])]);
+    assert_eq!(client.send(&request(3, END_STREAM, &[])), 0);
     assert!(!client.shared.lock().is_over());
-    client.streams[0].send_head(&ok(), h1::Frame::Silent, true);
+    client.streams[0].send_head(&ok(), h1::FramingHeader::Silent, true);
     client.streams.clear();
     assert!(client.shared.lock().is_over());
-    assert_eq!(client.told(), [(HEADERS, END_STREAM | END_HEADERS, 1, vec![0x88])]);
+    assert_eq!(client.take_output(), [(HEADERS, END_STREAM | END_HEADERS, 1, vec![0x88])]);
 }
 
 #[test]
 fn streams_that_are_dropped_are_reset() {
     let mut client = Client::new();
-    client.say(&[request(1, 0, &[]), request(3, 0, &[])].concat());
-    client.streams[1].send_head(&ok(), h1::Frame::Silent, true);
-    client.told();
+    client.send(&[request(1, 0, &[]), request(3, 0, &[])].concat());
+    client.streams[1].send_head(&ok(), h1::FramingHeader::Silent, true);
+    client.take_output();
     client.streams.clear();
     // The first stream is refused so that it can be retried; the second had its response.
-    assert_eq!(client.told(), [(RST_STREAM, 0, 1, vec![0, 0, 0, 7]), (RST_STREAM, 0, 3, vec![0; 4])]);
-    client.say(&frame(DATA, 0, 1, &[0; 16_000]));
-    assert_eq!(client.told(), []);
+    assert_eq!(client.take_output(), [(RST_STREAM, 0, 1, vec![0, 0, 0, 7]), (RST_STREAM, 0, 3, vec![0; 4])]);
+    client.send(&frame(DATA, 0, 1, &[0; 16_000]));
+    assert_eq!(client.take_output(), []);
 }
 
 proptest! {
     /// Arbitrary frames cause no panic, and give the same result however the input is split.
     #[test]
-    fn pieces_make_no_difference(
+    fn input_fragmentation_does_not_change_the_result(
         frames in proptest::collection::vec((0_u8..11, any::<u8>(), 0_u32..6, proptest::collection::vec(any::<u8>(), 0..20)), 0..30),
         cuts in proptest::collection::vec(1_usize..40, 1..20),
     ) {
         let bytes: Vec<u8> = frames.iter().flat_map(|(kind, flags, stream, payload)| frame(*kind, *flags, *stream, payload)).collect();
         let (mut whole, mut parts) = (Client::new(), Client::new());
-        whole.say(&bytes);
+        whole.send(&bytes);
         let (mut kept, mut rest, mut cuts) = (Vec::new(), &bytes[..], cuts.iter().cycle());
         while !rest.is_empty() {
             let (piece, more) = rest.split_at(rest.len().min(*cuts.next().unwrap()));
@@ -338,7 +342,7 @@ proptest! {
                 }
             }
         }
-        prop_assert_eq!(whole.told(), parts.told());
+        prop_assert_eq!(whole.take_output(), parts.take_output());
         prop_assert_eq!(whole.streams.len(), parts.streams.len());
     }
 }

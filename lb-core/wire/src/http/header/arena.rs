@@ -43,7 +43,7 @@ impl Arena {
     /// Returns at least `length` bytes of spare capacity. Commit written bytes with
     /// [`Self::advance`].
     #[inline]
-    pub(super) fn room(&mut self, length: usize) -> &mut [u8] {
+    pub(super) fn spare(&mut self, length: usize) -> &mut [u8] {
         if self.bytes.len() - self.end < length {
             self.grow(length);
         }
@@ -53,7 +53,7 @@ impl Arena {
     /// Returns `LENGTH` bytes of storage from `start`, which may overlap stored bytes. Commit new
     /// bytes with [`Self::advance`].
     #[inline]
-    pub(super) fn room_from<const LENGTH: usize>(&mut self, start: usize) -> Option<&mut [u8; LENGTH]> {
+    pub(super) fn window_at<const LENGTH: usize>(&mut self, start: usize) -> Option<&mut [u8; LENGTH]> {
         if self.bytes.len() < start + LENGTH {
             self.grow(start + LENGTH - self.end);
         }
@@ -72,14 +72,14 @@ impl Arena {
 
     #[inline]
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        self.room(bytes.len())[..bytes.len()].copy_from_slice(bytes);
+        self.spare(bytes.len())[..bytes.len()].copy_from_slice(bytes);
         self.end += bytes.len();
     }
 
     /// Appends a copy of a range of the stored bytes.
-    pub(super) fn repeat(&mut self, range: Range<usize>) {
+    pub(super) fn extend_from_within(&mut self, range: Range<usize>) {
         let length = range.len();
-        self.room(length);
+        self.spare(length);
         self.bytes.copy_within(range, self.end);
         self.end += length;
     }

@@ -5,12 +5,12 @@ use crate::http::scan::is_control;
 use wide::u8x16;
 
 /// Maximum number of bytes of a head that one pass scans.
-const MOST: usize = 1024;
+const MAX_SCAN_LEN: usize = 1024;
 /// Number of bytes copied at once, one per bit of a `u64` mask.
 const BLOCK: usize = 64;
 /// Size of the output buffer. The slack allows copying a whole last block and reading past the last
 /// name.
-pub(super) const ROOM: usize = MOST + 2 * BLOCK;
+pub(super) const OUTPUT_LEN: usize = MAX_SCAN_LEN + 2 * BLOCK;
 
 /// Cursor that copies header lines. The copy has the same offsets as the input, and is only valid
 /// before [`Self::at`].
@@ -38,13 +38,13 @@ pub(super) struct Line {
 }
 
 /// Length of `": "` plus CRLF in a header line.
-pub(super) const AROUND: usize = 4;
+pub(super) const SEPARATORS_LEN: usize = 4;
 
 impl<'a> Lines<'a> {
     /// Creates a cursor at the start of `text`.
     #[inline]
     pub(crate) fn of(text: &'a [u8]) -> Self {
-        Self { text: &text[..text.len().min(MOST)], at: 0, copied: 0, controls: 0 }
+        Self { text: &text[..text.len().min(MAX_SCAN_LEN)], at: 0, copied: 0, controls: 0 }
     }
 
     /// Returns the total length of the lines parsed so far.
@@ -57,7 +57,7 @@ impl<'a> Lines<'a> {
     /// short enough and regular: `name: value` with one space, no trailing space, CRLF and no
     /// continuation line.
     #[inline]
-    pub(super) fn next(&mut self, out: &mut [u8; ROOM]) -> Option<Line> {
+    pub(super) fn next(&mut self, out: &mut [u8; OUTPUT_LEN]) -> Option<Line> {
         let start = self.at;
         let end = self.next_control(out)?;
         // Load the last byte of the value, the CRLF and the next byte, which is whitespace for a
@@ -69,7 +69,7 @@ impl<'a> Lines<'a> {
             return None;
         }
         let line = out.get_mut(start..)?;
-        let (name, id) = match HeaderId::often(line.first_chunk_mut()?) {
+        let (name, id) = match HeaderId::match_common(line.first_chunk_mut()?) {
             Some(found) => found,
             None => lower_name(line)?,
         };
@@ -86,7 +86,7 @@ impl<'a> Lines<'a> {
 
     /// Returns the offset of the first control character at or after the start of the line.
     #[inline]
-    fn next_control(&mut self, out: &mut [u8; ROOM]) -> Option<usize> {
+    fn next_control(&mut self, out: &mut [u8; OUTPUT_LEN]) -> Option<usize> {
         let mut from = self.at;
         loop {
             if from >= self.copied {
@@ -102,7 +102,7 @@ impl<'a> Lines<'a> {
 
     /// Copies the next block. Returns `None` at the end of the input.
     #[inline]
-    fn copy_block(&mut self, out: &mut [u8; ROOM]) -> Option<()> {
+    fn copy_block(&mut self, out: &mut [u8; OUTPUT_LEN]) -> Option<()> {
         let to = out.get_mut(self.copied..)?.first_chunk_mut::<BLOCK>()?;
         let rest = self.text.get(self.copied..)?;
         self.controls = match rest.first_chunk::<BLOCK>() {
@@ -152,13 +152,13 @@ mod tests {
     use proptest::prelude::*;
 
     fn copied(text: &[u8]) -> Option<(Line, Vec<u8>)> {
-        let mut out = [0; ROOM];
+        let mut out = [0; OUTPUT_LEN];
         let line = Lines::of(text).next(&mut out)?;
-        Some((line, out[..line.name + line.value + AROUND].to_vec()))
+        Some((line, out[..line.name + line.value + SEPARATORS_LEN].to_vec()))
     }
 
     #[test]
-    fn plain_lines_alone_are_copied() {
+    fn only_regular_lines_are_copied() {
         for (text, out) in [
             (&b"Host: a.test\r\n\r\n"[..], Some(&b"host: a.test\r\n"[..])),
             (
@@ -188,12 +188,12 @@ mod tests {
             copied(&[&at_the_edge[..], b"\r\n"].concat()).map(|(_, copied)| copied),
             Some(at_the_edge)
         );
-        let long = [b"a: ", &[b'x'; MOST][..], b"\r\n\r\n"].concat();
+        let long = [b"a: ", &[b'x'; MAX_SCAN_LEN][..], b"\r\n\r\n"].concat();
         assert_eq!(copied(&long), None);
     }
 
     #[test]
-    fn names_end_where_the_table_says() {
+    fn names_end_at_the_first_irregular_byte() {
         for byte in 0x20..=255_u8 {
             for place in 0..20 {
                 let mut text = *b"Ab0-Zz9yAb0-Zz9yAb0-: b-------------------------";
@@ -209,13 +209,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_are_where_they_were(
+        fn copied_lines_keep_their_offsets(
             lines in proptest::collection::vec(("[A-Za-z0-9-]{1,40}", "[!-~]([ -~]{0,80}[!-~])?"), 1..9),
             rest in "[a-z\r]{1,20}",
         ) {
             let text: String = lines.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
             let text = text + &rest;
-            let (mut all, mut out) = (Lines::of(text.as_bytes()), [0; ROOM]);
+            let (mut all, mut out) = (Lines::of(text.as_bytes()), [0; OUTPUT_LEN]);
             for (name, value) in &lines {
                 let start = all.taken();
                 let line = all.next(&mut out).ok_or_else(|| TestCaseError::fail("refused"))?;

@@ -1,6 +1,6 @@
 //! Header names: IDs of well-known headers and precomputed lookup keys.
 
-mod often;
+mod common;
 
 /// ID of a well-known header that lb inspects, which makes its lookup an integer comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -10,17 +10,17 @@ use tokio_openssl::SslStream;
 
 /// Maximum early data that AWS-LC servers accept, in bytes. The library itself enforces a server's
 /// lower limit.
-const MOST: u32 = 14336;
+const MAX_EARLY_DATA: u32 = 14336;
 
 /// Returns whether the session may receive early data. That is assumed for any server until the
 /// ClientHello arrives.
-pub(super) fn takes_early(session: &SslRef) -> bool {
+pub(super) fn accepts_early_data(session: &SslRef) -> bool {
     session.is_server()
 }
 
 /// Returns how many bytes of early data may be sent when resuming a session.
-pub(super) fn most_early(session: &SslRef) -> u32 {
-    if session.session().is_some_and(early::may_follow) { MOST } else { 0 }
+pub(super) fn max_early_data(session: &SslRef) -> u32 {
+    if session.session().is_some_and(early::is_capable) { MAX_EARLY_DATA } else { 0 }
 }
 
 /// Drives the handshake to its real end, because AWS-LC reports success as soon as early data is
@@ -31,8 +31,8 @@ pub(super) fn poll_handshake(
 ) -> Poll<Result<(), ssl::Error>> {
     loop {
         match ready!(stream.as_mut().poll_do_handshake(cx)) {
-            Err(error) if early::is_refused(&error) => early::take_back(stream.ssl()),
-            Ok(()) if early::is_open(stream.ssl()) => {}
+            Err(error) if early::is_rejected(&error) => early::reset_after_reject(stream.ssl()),
+            Ok(()) if early::in_early_data(stream.ssl()) => {}
             done => {
                 if done.is_ok()
                     && stream.ssl().is_server()
@@ -59,15 +59,15 @@ pub(super) fn poll_read_early(
     cx: &mut Context<'_>,
     space: &mut [u8],
 ) -> Poll<Result<usize, ssl::Error>> {
-    if !early::is_open(stream.ssl()) {
+    if !early::in_early_data(stream.ssl()) {
         ready!(stream.as_mut().poll_do_handshake(cx))?;
     }
-    if !early::is_open(stream.ssl()) {
+    if !early::in_early_data(stream.ssl()) {
         return Poll::Ready(Ok(0));
     }
     // Peek first: this may complete the handshake and find regular data, which must stay unread.
     let seen = stream.as_mut().poll_peek(cx, space);
-    if matches!(seen, Poll::Ready(Ok(_)) | Poll::Pending) && !early::is_open(stream.ssl()) {
+    if matches!(seen, Poll::Ready(Ok(_)) | Poll::Pending) && !early::in_early_data(stream.ssl()) {
         return Poll::Ready(Ok(0));
     }
     // The read returns the data that was just peeked.
@@ -83,11 +83,11 @@ pub(super) fn poll_write_early(
     cx: &mut Context<'_>,
     bytes: &[u8],
 ) -> Poll<Result<usize, ssl::Error>> {
-    if !early::is_open(stream.ssl()) {
+    if !early::in_early_data(stream.ssl()) {
         early::offer(stream.ssl());
         ready!(stream.as_mut().poll_do_handshake(cx))?;
     }
-    if !early::is_open(stream.ssl()) {
+    if !early::in_early_data(stream.ssl()) {
         return Poll::Ready(Ok(0));
     }
     Poll::Ready(Ok(ready!(stream.poll_write(cx, bytes)).unwrap_or(0)))

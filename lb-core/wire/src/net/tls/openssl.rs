@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 use tokio_openssl::SslStream;
 
 /// Returns whether the session may receive early data.
-pub(super) fn takes_early(session: &SslRef) -> bool {
+pub(super) fn accepts_early_data(session: &SslRef) -> bool {
     session.max_early_data() > 0
 }
 
 /// Returns how many bytes of early data may be sent when resuming a session.
-pub(super) fn most_early(session: &SslRef) -> u32 {
+pub(super) fn max_early_data(session: &SslRef) -> u32 {
     session.session().map_or(0, SslSessionRef::max_early_data)
 }
 

@@ -1,0 +1,59 @@
+//! Backup and restore while the server is running, and compatibility with files from earlier
+//! versions.
+
+use crate::{Database, EXIT_TIMEOUT, PASSWORD, connect, launch};
+use lb_harness::loopback;
+use std::path::Path;
+use std::process::{Command, Output};
+
+fn copy(database: &Database, how: &str, file: &Path) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_lb-example-db"));
+    command.arg("--file").arg(database.dir.path().join("test.db")).arg(how).arg(file).output().unwrap()
+}
+
+#[tokio::test]
+async fn restore_replaces_the_database_with_the_backup() {
+    let mut database = Database::start(&[]);
+    let client = database.connect().await;
+    let count = async || client.query("SELECT a FROM n", &[]).await.unwrap().len();
+    client.batch_execute("CREATE TABLE n (a BIGINT); INSERT INTO n VALUES (1), (2)").await.unwrap();
+    let file = database.dir.path().join("backup");
+    for _ in 0..2 {
+        let taken = copy(&database, "--backup", &file);
+        assert!(taken.status.success(), "{taken:?}");
+    }
+    client.batch_execute("DELETE FROM n; CREATE TABLE later (a BIGINT)").await.unwrap();
+    assert_eq!(count().await, 0);
+    let restored = copy(&database, "--restore", &file);
+    assert!(restored.status.success(), "{restored:?}");
+    assert_eq!(count().await, 2, "clients that are connected see it");
+    assert_eq!(crate::code(&client.query("SELECT a FROM later", &[]).await.unwrap_err()), "42P01");
+
+    // Restoring from an invalid or missing file changes nothing.
+    std::fs::write(&file, "no database, but a text that is long enough to be taken for a header".repeat(20))
+        .unwrap();
+    for wrong in [file, database.dir.path().join("absent")] {
+        let refused = copy(&database, "--restore", &wrong);
+        assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+        assert!(!refused.stderr.is_empty());
+    }
+    client.batch_execute("INSERT INTO n VALUES (3)").await.unwrap();
+    drop(client);
+    database.program.stop();
+    database.restart();
+    assert_eq!(database.connect().await.query("SELECT a FROM n", &[]).await.unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_file_of_the_first_version_opens() {
+    let (folder, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
+    std::fs::write(folder.path().join("test.db"), include_bytes!("earlier.db")).unwrap();
+    let mut program = launch(addr, folder.path(), &[]);
+    let client = connect(addr, "app", PASSWORD).await.unwrap();
+    let row = client.query_one("SELECT title, version FROM notes", &[]).await.unwrap();
+    assert_eq!((row.get::<_, &str>(0), row.get::<_, i64>(1)), ("kept", 1));
+    client.batch_execute("UPDATE notes SET version = 2").await.unwrap();
+    drop(client);
+    program.stop();
+    program.wait(EXIT_TIMEOUT).unwrap();
+}

@@ -1,0 +1,113 @@
+//! Sans-I/O state machine that decides whether commits wait for the standby and whether the standby
+//! is in sync.
+
+use std::time::Duration;
+
+/// Time allowed for a changed setting to reach all PostgreSQL processes.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// Time that the standby may be disconnected before commits stop waiting for it.
+const STANDBY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Replication status of a streaming standby, as reported by the primary.
+#[derive(Clone, Copy, Debug)]
+pub struct StandbyStatus {
+    /// Whether commits wait for this standby (`sync_state = 'sync'`).
+    pub synchronous: bool,
+    /// WAL position that the standby has replayed, in bytes.
+    pub replayed: i64,
+    /// The primary's current WAL position, in bytes.
+    pub written: i64,
+}
+
+/// An action for the caller to perform. Actions must be applied in the order returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncAction {
+    /// Rewrite the list of in-sync servers.
+    List {
+        /// Whether to list the standby in addition to the primary.
+        standby: bool,
+    },
+    /// Enable or disable synchronous replication to the standby.
+    Await(bool),
+}
+
+/// State of synchronous replication. Starts with the primary alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SyncState {
+    /// Commits do not wait for the standby, which must not be promoted.
+    #[default]
+    Alone,
+    /// Synchronous replication was enabled at this time and may not be in effect yet.
+    Settling(Duration),
+    /// Commits wait for the standby, which is in sync once it has replayed up to this WAL position.
+    CatchingUp(i64),
+    /// The standby is in sync and was last seen at this time.
+    InSync(Duration),
+}
+
+impl SyncState {
+    /// Advances the state machine with the standby's current status and returns the actions to
+    /// perform.
+    pub fn step(&mut self, now: Duration, standby: Option<StandbyStatus>) -> &'static [SyncAction] {
+        let (next, acts): (_, &[SyncAction]) = match (*self, standby) {
+            (Self::Alone, Some(_)) => (Self::Settling(now), &[SyncAction::Await(true)]),
+            (Self::Settling(since), Some(seen))
+                if seen.synchronous && now.saturating_sub(since) >= SETTLE_TIME =>
+            {
+                (Self::CatchingUp(seen.written), &[])
+            }
+            (Self::CatchingUp(end), Some(seen)) if seen.replayed >= end => {
+                (Self::InSync(now), &[SyncAction::List { standby: true }])
+            }
+            (Self::InSync(_), Some(_)) => (Self::InSync(now), &[]),
+            // Delist the standby before acknowledging transactions that it lacks.
+            (Self::InSync(last), None) if now.saturating_sub(last) >= STANDBY_TIMEOUT => {
+                (Self::Alone, &[SyncAction::List { standby: false }, SyncAction::Await(false)])
+            }
+            (Self::Settling(_) | Self::CatchingUp(_), None) => (Self::Alone, &[SyncAction::Await(false)]),
+            (same, _) => (same, &[]),
+        };
+        *self = next;
+        acts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn seen(synchronous: bool, replayed: i64, written: i64) -> Option<StandbyStatus> {
+        Some(StandbyStatus { synchronous, replayed, written })
+    }
+
+    #[test]
+    fn standby_is_listed_when_in_sync_and_delisted_before_async_commits() {
+        let mut synchrony = SyncState::default();
+        let at = Duration::from_millis;
+        assert_eq!(synchrony.step(at(0), None), []);
+        assert_eq!(synchrony.step(at(0), seen(false, 50, 90)), [SyncAction::Await(true)]);
+        assert_eq!(synchrony.step(at(500), seen(true, 95, 95)), [], "some process may not know yet");
+        assert_eq!(synchrony.step(at(1000), seen(true, 95, 100)), []);
+        assert_eq!(synchrony.step(at(1100), seen(true, 99, 120)), []);
+        assert_eq!(synchrony.step(at(1200), seen(true, 100, 140)), [SyncAction::List { standby: true }]);
+        assert_eq!(synchrony.step(at(1300), None), []);
+        assert_eq!(synchrony.step(at(1400), seen(true, 140, 140)), []);
+        assert_eq!(synchrony.step(at(2300), None), []);
+        assert_eq!(
+            synchrony.step(at(2400), None),
+            [SyncAction::List { standby: false }, SyncAction::Await(false)]
+        );
+        assert_eq!(synchrony, SyncState::Alone);
+    }
+
+    #[test]
+    fn standby_lost_before_sync_does_not_block_commits() {
+        let mut synchrony = SyncState::default();
+        let at = Duration::from_millis;
+        synchrony.step(at(0), seen(false, 0, 90));
+        assert_eq!(synchrony.step(at(100), None), [SyncAction::Await(false)]);
+        synchrony.step(at(200), seen(false, 0, 90));
+        synchrony.step(at(1200), seen(true, 0, 90));
+        assert_eq!(synchrony.step(at(1300), None), [SyncAction::Await(false)]);
+    }
+}

@@ -1,0 +1,116 @@
+//! Parsers for proxy keywords that have no field of their own and are stored unparsed in
+//! `Proxy::others`.
+
+use crate::context::{Args, Cx};
+use crate::expr;
+use crate::language::reach::Stage;
+use crate::section::draft::Draft;
+
+/// Stores the line's keyword and unparsed arguments in `Proxy::others`.
+pub(crate) fn store_verbatim(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if let Some(name) = super::name_of(args) {
+        let words = name.split(' ').count();
+        draft.proxy.others.push((name, args.owned(words), cx.place.clone()));
+    }
+}
+
+/// Stores the line unparsed, after checking that it has an argument.
+pub(crate) fn store_with_argument(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    let Some(name) = super::name_of(args) else { return };
+    if args.get(name.split(' ').count()).is_empty() {
+        cx.error(args, 0, format!("'{name}' expects an argument."));
+        return;
+    }
+    store_verbatim(cx, draft, args);
+}
+
+/// Parses `hash-balance-factor PERCENT`.
+pub(crate) fn balance_factor(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if args.get(1).is_empty() {
+        cx.error(args, 0, "'hash-balance-factor' expects an integer argument.");
+    } else if matches!(crate::value::lenient_integer(args.get(1)), i64::MIN..=-1 | 1..=100) {
+        cx.error(args, 1, "'hash-balance-factor' must be 0 or greater than 100.");
+    } else {
+        store_verbatim(cx, draft, args);
+    }
+}
+
+/// Parses `max-keep-alive-queue COUNT`.
+pub(crate) fn keep_alive_queue(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if args.get(1).is_empty() {
+        cx.error(args, 0, "'max-keep-alive-queue' expects expects an integer value (or -1 to disable)");
+        return;
+    }
+    store_verbatim(cx, draft, args);
+}
+
+/// Parses `server-state-file-name [FILE]`.
+pub(crate) fn state_file(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if !cx.too_many(args, 1) {
+        store_verbatim(cx, draft, args);
+    }
+}
+
+/// Rejects `monitor-net NETWORK`, which HAProxy has removed. It is not translated, because only the
+/// user can decide where the replacement rule belongs among the other rules.
+pub(crate) fn monitor_net(cx: &mut Cx<'_>, _: &mut Draft, args: &Args<'_>) {
+    let network = args.get(1);
+    let source = if network.is_empty() { "src".to_owned() } else { format!("src {network}") };
+    cx.error(
+        args,
+        0,
+        format!("'monitor-net' doesn't exist anymore. Please use 'http-request return status 200 if {{ {source} }}' instead."),
+    );
+    cx.help(format!("write `http-request return status 200 if {{ {source} }}` above the other rules"));
+}
+
+/// Parses `http-send-name-header NAME`.
+pub(crate) fn send_name_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if args.get(1).is_empty() {
+        cx.error(args, 0, "'http-send-name-header' requires a header string.");
+        return;
+    }
+    store_verbatim(cx, draft, args);
+}
+
+/// Parses `compression algo NAME...`.
+pub(crate) fn compression_algo(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if !args.has(2) {
+        cx.error(args, 1, "'compression' : parameters expected after 'algo'");
+        return;
+    }
+    let known = ["identity", "gzip", "deflate", "raw-deflate"];
+    if let Some((index, word)) = args.rest(2).into_iter().enumerate().find(|(_, word)| !known.contains(word))
+    {
+        cx.error(args, index + 2, format!("'compression' : '{word}' is not a supported algorithm."));
+        return;
+    }
+    store_verbatim(cx, draft, args);
+}
+
+/// Parses `force-persist` and `ignore-persist`, which require a condition.
+pub(crate) fn conditional(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    let word = args.get(0);
+    if !matches!(args.get(1), "if" | "unless") {
+        cx.error(args, 0, format!("'{word}' requires either 'if' or 'unless' followed by a condition."));
+        return;
+    }
+    match expr::condition(cx, &draft.acls, &args.rest(1), &[Stage::BackendRequest, Stage::FrontendRequest]) {
+        Ok(_) => store_verbatim(cx, draft, args),
+        Err(reason) => cx.error(args, 1, format!("error detected while parsing a '{word}' rule : {reason}.")),
+    }
+}
+
+/// Parses `load-server-state-from-file global|local|none`.
+pub(crate) fn server_state(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    match args.get(1) {
+        text @ ("global" | "local" | "none") => draft.proxy.load_server_state = Some(text.into()),
+        other => {
+            cx.error(
+                args,
+                1,
+                format!("'load-server-state-from-file' expects 'global', 'local' or 'none'. Got '{other}'"),
+            );
+        }
+    }
+}

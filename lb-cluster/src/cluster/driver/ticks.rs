@@ -1,0 +1,108 @@
+//! Tick scheduling for the driver. An idle node wakes only to send or receive heartbeats.
+
+use super::{Driver, Handover};
+use crate::raft::{Role, Status};
+use crate::runtime::{Interval, now};
+use std::time::{Duration, Instant};
+
+/// Tick interval while a VIP transition may be in progress.
+pub(super) const ACTIVE_TICK: Duration = Duration::from_millis(4);
+/// Tick interval of a node that neither leads nor holds the VIPs, while it drains, relays or has no
+/// leader.
+const PASSIVE_TICK: Duration = Duration::from_millis(40);
+/// Maximum tick interval of a stable VIP holder. Heartbeat responses, which renew its lease, also
+/// wake it.
+const HOLDER_TICK: Duration = Duration::from_millis(50);
+/// Delay from a heartbeat to an idle follower's coarse tick, chosen so that the next heartbeat
+/// triggers the tick.
+const IDLE_TICK_DELAY: Duration = Duration::from_millis(75);
+/// Interval between full steps of an idle follower, and (below) how long it steps on every tick
+/// after a health query from the leader.
+const FULL_STEP_INTERVAL: Duration = Duration::from_millis(500);
+const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
+/// Minimum delay before an idle follower's next tick.
+const MIN_TICK_DELAY: Duration = Duration::from_millis(10);
+
+impl Driver {
+    /// Pauses Raft's 100 Hz timer when it is not needed. A leader needs it only for heartbeats,
+    /// which this function sends instead; a follower needs it only after missing its leader for
+    /// half an election timeout.
+    ///
+    /// Returns the time of the last leader contact if this node is a follower with recent contact.
+    pub(super) fn drive_raft_timer(&mut self, status: &Status) -> Option<Instant> {
+        let now = now();
+        let heard = self.node.leader_heard().filter(|heard| now < *heard + self.election / 2);
+        let heard = heard.filter(|_| status.role == Role::Follower);
+        let leads = status.role == Role::Leader;
+        self.node.rest(leads || heard.is_some());
+        if leads && now >= self.heartbeat.1 {
+            self.heartbeat.1 = now + self.heartbeat.0;
+            self.node.send_heartbeat();
+        }
+        heard
+    }
+
+    /// Handles the leader's health query: refreshes the backend's status and runs full steps
+    /// briefly to pick up the result.
+    pub(super) fn on_health_query(&mut self) {
+        self.backend.look();
+        self.full_step_times.1 = now() + HEALTH_QUERY_WINDOW;
+    }
+
+    /// Returns whether an idle follower with recent leader contact can skip the full step.
+    pub(super) fn can_skip_step(&mut self, status: &Status, heard: Option<Instant>) -> bool {
+        let now = now();
+        let dozes = heard.is_some() && self.is_passive(status) && self.is_handover_idle();
+        if !dozes || now >= self.full_step_times.0 || now < self.full_step_times.1 {
+            self.full_step_times.0 = now + FULL_STEP_INTERVAL;
+            return false;
+        }
+        self.view_tx.send_modify(|view| view.iter_mut().for_each(|view| view.leader_heard = heard));
+        true
+    }
+
+    /// Schedules the next tick according to the node's role and activity.
+    pub(super) fn schedule_tick(
+        &self,
+        tick: &mut Interval,
+        status: &Status,
+        heard: Option<Instant>,
+        waits: bool,
+    ) {
+        let now = now();
+        match heard.filter(|_| self.is_passive(status) && self.is_handover_idle()) {
+            Some(heard) if now + MIN_TICK_DELAY < heard + IDLE_TICK_DELAY => {
+                tick.reset_coarse(heard + IDLE_TICK_DELAY)
+            }
+            Some(_) => tick.reset_coarse(now + IDLE_TICK_DELAY),
+            None if self.is_stable_holder(status) => {
+                tick.reset_exact(self.heartbeat.1.min(now + HOLDER_TICK))
+            }
+            None => {
+                tick.set_period(if waits || !self.is_passive(status) { ACTIVE_TICK } else { PASSIVE_TICK })
+            }
+        }
+    }
+
+    /// Returns whether this node has no lease to renew and no VIPs to release. Any change to that
+    /// wakes the loop.
+    fn is_passive(&self, status: &Status) -> bool {
+        let rests = self.stopping.is_none() && (self.retiring_since.is_none() || self.ineligible);
+        rests && status.role != Role::Leader && self.holder.held_until().is_none()
+    }
+
+    /// Returns whether this node holds the VIPs with no handover pending.
+    fn is_stable_holder(&self, status: &Status) -> bool {
+        let is_asked =
+            self.stopping.is_some() || self.retiring_since.is_some() || self.leaving == Some(status.term);
+        status.role == Role::Leader
+            && self.holder.held_until().is_some()
+            && !is_asked
+            && self.is_handover_idle()
+    }
+
+    /// Returns whether this node takes no part in a handover, either draining or relaying.
+    fn is_handover_idle(&self) -> bool {
+        matches!(self.departure, Handover::None) && self.relays.is_empty()
+    }
+}

@@ -1,0 +1,242 @@
+//! Applies committed runtime API changes to this node's engine, in log order.
+
+use super::SharedState;
+use super::failure_log::FailureLog;
+use crate::state::{Entry, is_gone};
+use lb_core::admin::{self, ActivePlan, Applied, Change, PatternEdit};
+use lb_core::compile::{Plan, sections};
+use lb_core::process::Severity;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::SyncSender;
+use std::time::{Duration, Instant};
+use tokio::runtime::Builder;
+use tokio::sync::mpsc::UnboundedReceiver;
+
+/// Interval between attempts to delete a server that still has connections.
+const DELETE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Command sent to the applier thread.
+pub(super) enum ApplierCommand {
+    /// Reapplies runtime changes to the new plan after a reload.
+    Replay(SyncSender<()>),
+}
+
+/// State of the thread that applies committed changes to the engine.
+pub struct Applier {
+    common: Arc<SharedState>,
+    stage: Arc<ActivePlan>,
+    /// Changes deferred until a server's connections have closed, in log order.
+    delayed: Vec<Entry>,
+    complaint: FailureLog,
+}
+
+/// Result of applying one change.
+enum ApplyResult {
+    Done(Applied),
+    /// Skipped because the local configuration differs from the one the change was based on.
+    Superseded,
+    Delayed,
+}
+
+impl Applier {
+    pub(super) fn new(common: Arc<SharedState>, stage: Arc<ActivePlan>) -> Self {
+        Self { common, stage, delayed: Vec::new(), complaint: FailureLog::default() }
+    }
+
+    /// Applies the changes already committed, then spawns the applier thread, which exits when
+    /// `orders` closes.
+    pub(super) fn start(mut self, mut orders: UnboundedReceiver<ApplierCommand>) -> io::Result<()> {
+        let runtime = Builder::new_current_thread().enable_time().build()?;
+        self.apply_committed();
+        let work = async move {
+            let mut places = self.common.replica.places();
+            loop {
+                self.apply_committed();
+                self.retry();
+                if let Some(text) = self.complaint.take_warning() {
+                    self.common.events.tell(Severity::Warning, text);
+                }
+                let retry = (!self.delayed.is_empty()).then(|| Instant::now() + DELETE_RETRY_INTERVAL);
+                let wake = retry.into_iter().chain(self.complaint.due()).min();
+                let sleep = async move {
+                    match wake {
+                        Some(wake) => tokio::time::sleep_until(wake.into()).await,
+                        None => std::future::pending().await,
+                    }
+                };
+                tokio::select! {
+                    order = orders.recv() => match order {
+                        Some(ApplierCommand::Replay(done)) => {
+                            self.replay();
+                            let _ = done.send(());
+                        }
+                        None => return,
+                    },
+                    Ok(()) = places.changed() => {}
+                    () = sleep => {}
+                }
+            }
+        };
+        std::thread::Builder::new().name("lb-cluster-make".into()).spawn(move || runtime.block_on(work))?;
+        Ok(())
+    }
+
+    /// Applies the entries committed since the last call.
+    fn apply_committed(&mut self) {
+        let made = *self.common.applied_index.borrow();
+        let replica = Arc::clone(&self.common.replica);
+        let (entries, place, reaches) = replica.look(|state, place| {
+            (state.changes().after(made), place, made == 0 || state.changes().reaches(made))
+        });
+        if place == made {
+            return;
+        }
+        let stage = Arc::clone(&self.stage);
+        stage.with(|plan| {
+            if !reaches {
+                self.remove_unknown(plan);
+            }
+            // A fresh engine has nothing to undo, so deletions are skipped.
+            let fresh = made == 0;
+            let entries = entries.into_iter().filter(|(_, entry)| !fresh || !is_gone(entry));
+            let present_from = self.common.live_after_index.load(Ordering::Acquire);
+            self.apply_all(plan, entries.map(|(at, entry)| (entry, at > present_from)).collect());
+        });
+        self.common.applied_index.send_replace(place);
+    }
+
+    /// Reapplies the runtime changes that the new plan lacks after a reload.
+    fn replay(&mut self) {
+        let made = *self.common.applied_index.borrow();
+        let entries = self.common.replica.look(|state, _| state.changes().after(0));
+        let stage = Arc::clone(&self.stage);
+        stage.with(|plan| {
+            let pristine: BTreeSet<_> = admin::pristine_lists(plan).into_iter().collect();
+            let is_new = |entry: &Entry| match entry.change.as_patterns() {
+                Some((list, _)) => pristine.contains(list),
+                None => !is_gone(entry),
+            };
+            let entries = entries.into_iter().filter(|(at, entry)| *at <= made && is_new(entry));
+            self.apply_all(plan, entries.map(|(_, entry)| (entry, false)).collect());
+            self.common.sections.send_replace(Some(sections(plan)));
+        });
+    }
+
+    /// Retries changes that were deferred because a server still had connections.
+    fn retry(&mut self) {
+        if self.delayed.is_empty() {
+            return;
+        }
+        let delayed = std::mem::take(&mut self.delayed);
+        let stage = Arc::clone(&self.stage);
+        stage.with(|plan| self.apply_all(plan, delayed.into_iter().map(|entry| (entry, true)).collect()));
+    }
+
+    /// Deletes dynamically added servers that no longer exist in the replicated state.
+    fn remove_unknown(&mut self, plan: &Plan) {
+        let added = admin::added_servers(plan);
+        let gone: Vec<_> = self.common.replica.look(|state, _| {
+            let known = |(backend, server): &(String, String)| state.changes().has_added(backend, server);
+            added.into_iter().filter(|server| !known(server)).collect()
+        });
+        for (backend, server) in gone {
+            let _ = Change::DeleteServer { backend, server }.settle(plan);
+        }
+    }
+
+    /// Applies changes in order, batching consecutive edits of one pattern list. The flag is true
+    /// for a live change and false for a replayed one, which may predate the local configuration.
+    fn apply_all(&mut self, plan: &Plan, entries: Vec<(Entry, bool)>) {
+        let mut entries = entries.into_iter().peekable();
+        while let Some((entry, is_new)) = entries.next() {
+            let Some((list, _)) = entry.change.as_patterns() else {
+                let made = self.apply(plan, &entry, is_new);
+                self.record_result(entry, made);
+                continue;
+            };
+            let list = list.to_owned();
+            let mut run = vec![(entry, is_new)];
+            let of_list = |(entry, _): &(Entry, bool)| {
+                entry.change.as_patterns().is_some_and(|(other, _)| other == list)
+            };
+            while let Some(next) = entries.next_if(of_list) {
+                run.push(next);
+            }
+            self.edit(plan, &list, run);
+        }
+    }
+
+    fn edit(&mut self, plan: &Plan, list: &str, run: Vec<(Entry, bool)>) {
+        let (counted, superseded): (Vec<_>, Vec<_>) =
+            run.into_iter().partition(|(entry, is_new)| *is_new || base_matches(plan, entry));
+        if !superseded.is_empty() {
+            let (current, next) = self.common.replica.look(|state, _| state.changes().numbers(list));
+            admin::renumber_patterns(plan, list, current, next);
+        }
+        superseded.into_iter().for_each(|(entry, _)| self.record_result(entry, ApplyResult::Superseded));
+        let edits: Vec<&PatternEdit> =
+            counted.iter().filter_map(|(entry, _)| Some(entry.change.as_patterns()?.1)).collect();
+        if edits.is_empty() {
+            return;
+        }
+        let results = admin::settle_patterns(plan, list, edits);
+        for ((entry, is_new), result) in counted.into_iter().zip(results) {
+            // Ignore errors on replay: an edit that failed originally fails again.
+            let result = if is_new { result } else { Ok(()) };
+            self.record_result(entry, ApplyResult::Done(result));
+        }
+    }
+
+    fn apply(&self, plan: &Plan, entry: &Entry, is_new: bool) -> ApplyResult {
+        let change = &entry.change;
+        if !is_new && change.is_passing(plan) {
+            return ApplyResult::Done(Ok(()));
+        }
+        if !is_new && !base_matches(plan, entry) {
+            return ApplyResult::Superseded;
+        }
+        if is_gone(entry) && !change.is_of_added(plan) {
+            return ApplyResult::Done(Ok(()));
+        }
+        let is_same = |other: &Entry| other.change.server() == change.server();
+        if change.server().is_some() && self.delayed.iter().any(is_same) || change.is_delayed(plan) {
+            return ApplyResult::Delayed;
+        }
+        let is_there = matches!(change, Change::AddServer { .. }) && change.is_of_added(plan);
+        if !is_new && is_there {
+            return ApplyResult::Done(Ok(()));
+        }
+        ApplyResult::Done(change.settle(plan))
+    }
+
+    fn record_result(&mut self, entry: Entry, made: ApplyResult) {
+        let result = match made {
+            ApplyResult::Done(result) => result,
+            ApplyResult::Delayed => {
+                self.delayed.push(entry.clone());
+                Ok(())
+            }
+            ApplyResult::Superseded => {
+                self.common.counts.unmade.inc();
+                return self.complaint.record(&entry, "this node's file says otherwise by now");
+            }
+        };
+        let (node, life) = self.common.me;
+        if (entry.id.node, entry.id.life) == (node, life) {
+            self.common.waiting.complete(entry.id, &result);
+        } else if let Err(why) = result {
+            self.common.counts.unmade.inc();
+            self.complaint.record(&entry, &why);
+        }
+    }
+}
+
+/// Returns whether `entry` still applies: the local configuration matches the proposer's for the
+/// changed setting, or does not define it.
+fn base_matches(plan: &Plan, entry: &Entry) -> bool {
+    let own = if entry.base == 0 { 0 } else { entry.change.base(plan) };
+    own == 0 || own == entry.base
+}

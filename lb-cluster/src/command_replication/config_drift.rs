@@ -1,0 +1,86 @@
+//! Publishes fingerprints of the local proxy sections and warns when they differ between nodes.
+
+use super::SharedState;
+use crate::raft::{Node, Seat};
+use crate::runtime::now;
+use crate::state::{Decision, Difference, Sections};
+use lb_core::process::Severity;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Interval between configuration comparisons.
+pub(super) const DRIFT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for committing this node's fingerprints; the next comparison retries.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of differences listed in one warning.
+const MAX_LISTED_DIFFERENCES: usize = 8;
+
+/// Detects configuration drift between nodes and tracks the differences already reported.
+pub(super) struct DriftDetector {
+    reported: BTreeSet<Difference>,
+    /// Names and fingerprints of the sections that the local engine has loaded.
+    sections: watch::Receiver<Option<Vec<(String, u64)>>>,
+    /// Log index and membership at the last comparison.
+    last_compared: Option<(u64, Vec<Seat>)>,
+}
+
+impl DriftDetector {
+    pub(super) fn new(common: &SharedState) -> Self {
+        Self { reported: BTreeSet::new(), sections: common.sections.subscribe(), last_compared: None }
+    }
+
+    /// Compares the configurations of all nodes if anything has changed. Local changes are
+    /// published first.
+    pub(super) async fn check(&mut self, node: &Node, common: &SharedState) {
+        let status = node.status();
+        let place = common.replica.look(|_, place| place);
+        let same = |(at, seats): &(u64, Vec<Seat>)| *at == place && *seats == status.seats;
+        if self.last_compared.as_ref().is_some_and(same) && !self.sections.has_changed().unwrap_or(true) {
+            return;
+        }
+        self.last_compared = None;
+        let Some(sections) = self.sections.borrow_and_update().clone() else { return };
+        let Some(seat) = status.seats.iter().find(|seat| seat.node == status.node) else { return };
+        let own = Sections::new(status.node, seat.member.name.clone(), sections);
+        let is_known = common.replica.look(|state, _| state.files().of(own.node) == Some(&own));
+        if !is_known {
+            // If the commit fails, the next comparison retries.
+            let _ = node.agree(Decision::Sections(own), now() + COMMIT_TIMEOUT).await;
+            return;
+        }
+        self.compare(&own, &status.seats, common);
+        self.last_compared = Some((place, status.seats));
+    }
+
+    fn compare(&mut self, own: &Sections, seats: &[Seat], common: &SharedState) {
+        let counts = |node| seats.iter().any(|seat| seat.node == node && !seat.member.witness);
+        let own_counts = counts(own.node) && !own.sections.is_empty();
+        let found: BTreeSet<_> = if own_counts {
+            common.replica.look(|state, _| state.files().differences(own, counts).into_iter().collect())
+        } else {
+            BTreeSet::new()
+        };
+        if found == self.reported {
+            return;
+        }
+        let before = std::mem::replace(&mut self.reported, found);
+        if self.reported.is_empty() {
+            let text = "the nodes have the same proxy sections again.";
+            return common.events.tell(Severity::Notice, text.to_owned());
+        }
+        let new: Vec<_> = self.reported.difference(&before).collect();
+        if new.is_empty() {
+            return;
+        }
+        let named =
+            new.iter().take(MAX_LISTED_DIFFERENCES).map(|one| format!("{} ({})", one.section, one.node));
+        let named: Vec<_> = named.collect();
+        let more = if new.len() > MAX_LISTED_DIFFERENCES { ", and others" } else { "" };
+        let text = format!(
+            "the nodes do not have the same proxy sections: {}{more}; 'show cluster config' tells all.",
+            named.join(", ")
+        );
+        common.events.tell(Severity::Warning, text);
+    }
+}

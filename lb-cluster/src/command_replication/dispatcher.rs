@@ -1,0 +1,75 @@
+//! Serves requests from runtime API sessions on the cluster thread.
+
+use super::RequestQueue;
+use super::config_drift::{DRIFT_CHECK_INTERVAL, DriftDetector};
+use crate::raft::{Node, Undecided};
+use crate::runtime::{now, sleep, sleep_coarse};
+use crate::state::{Decision, Outcome};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// Maximum number of requests processed concurrently; further requests stay queued.
+const MAX_CONCURRENT_REQUESTS: usize = 64;
+/// Timeout of each attempt to obtain the read index at start-up.
+const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Request from a runtime API session to the cluster thread.
+pub(crate) enum SessionRequest {
+    /// Commits `decision` through Raft.
+    Commit {
+        decision: Decision,
+        deadline: Instant,
+        answer: oneshot::Sender<Result<(u64, Outcome), Undecided>>,
+    },
+    /// Obtains the leader's read index.
+    ReadIndex { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
+}
+
+/// Serves requests while the node runs. Dropping the future cancels all requests in flight.
+pub(crate) async fn serve(node: Arc<Node>, questions: RequestQueue) {
+    let RequestQueue { common, mut requests } = questions;
+    let mut work = FuturesUnordered::new();
+    let arrive = async {
+        loop {
+            if let Ok(place) = node.read_place(now() + READ_INDEX_TIMEOUT).await {
+                return common.set_live_after(place);
+            }
+            sleep(READ_INDEX_TIMEOUT / 20).await;
+        }
+    };
+    let mut arrive = std::pin::pin!(arrive);
+    let mut arrived = false;
+    let compare = async {
+        let mut agreement = DriftDetector::new(&common);
+        loop {
+            sleep_coarse(DRIFT_CHECK_INTERVAL).await;
+            agreement.check(&node, &common).await;
+        }
+    };
+    let mut compare = std::pin::pin!(compare);
+    loop {
+        tokio::select! {
+            () = &mut arrive, if !arrived => arrived = true,
+            () = &mut compare => {}
+            ask = requests.recv(), if work.len() < MAX_CONCURRENT_REQUESTS => match ask {
+                Some(ask) => work.push(answer(&node, ask)),
+                None => return,
+            },
+            Some(()) = work.next() => {}
+        }
+    }
+}
+
+async fn answer(node: &Node, ask: SessionRequest) {
+    // Send errors are ignored: the requesting session may have ended.
+    match ask {
+        SessionRequest::Commit { decision, deadline, answer } => {
+            let _ = answer.send(node.agree(decision, deadline).await);
+        }
+        SessionRequest::ReadIndex { deadline, answer } => {
+            let _ = answer.send(node.read_place(deadline).await);
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Rate-limited warnings about committed changes that this node cannot apply.
+
+use crate::state::{Entry, describe};
+use std::time::{Duration, Instant};
+
+/// Minimum interval between warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Summary of the apply failures that have not been logged yet.
+#[derive(Debug, Default)]
+pub(super) struct FailureLog {
+    last_warning: Option<Instant>,
+    count: u64,
+    last: String,
+}
+
+impl FailureLog {
+    /// Records a change that could not be applied.
+    pub(super) fn record(&mut self, entry: &Entry, why: &str) {
+        self.count += 1;
+        self.last = format!("{}: {}", describe(&entry.change), why.trim_end_matches('.'));
+    }
+
+    /// Returns when the next warning is due, or `None` if no failure is pending.
+    pub(super) fn due(&self) -> Option<Instant> {
+        (self.count > 0).then(|| self.last_warning.map_or_else(Instant::now, |told| told + WARNING_INTERVAL))
+    }
+
+    /// Returns the warning if one is due, and resets the summary.
+    pub(super) fn take_warning(&mut self) -> Option<String> {
+        if self.due()? > Instant::now() {
+            return None;
+        }
+        self.last_warning = Some(Instant::now());
+        let (count, last) = (std::mem::take(&mut self.count), std::mem::take(&mut self.last));
+        Some(match count {
+            1 => format!("a change of the cluster is not made on this node: {last}."),
+            _ => format!("{count} changes of the cluster are not made on this node, at last: {last}."),
+        })
+    }
+}

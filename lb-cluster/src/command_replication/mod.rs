@@ -1,0 +1,273 @@
+//! Replication of runtime API commands.
+//!
+//! A change is proposed, committed, and applied to every node's engine in log order. The client
+//! receives its response once the local node has applied the change. A read first waits for the
+//! node to catch up with the leader's read index.
+//!
+//! Three components take part: runtime API sessions on the traffic threads; [`dispatcher`] on the cluster
+//! thread, which communicates with the other nodes; and [`applier`], which updates the engine on its
+//! own thread because large pattern lists are slow to rebuild.
+
+mod applier;
+mod config_drift;
+mod dispatcher;
+mod failure_log;
+mod pending;
+
+#[doc(hidden)]
+pub use crate::compat::command_replication::*;
+pub use applier::Applier;
+pub(crate) use dispatcher::{SessionRequest, serve};
+
+use crate::counts::Counts;
+use crate::events::Events;
+use crate::raft::{Replica, Undecided};
+use crate::runtime::{incarnation_id, wall_millis};
+use crate::secret_replication::SecretReplicator;
+use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
+use crate::table_replication::TableReplicator;
+use applier::ApplierCommand;
+use async_trait::async_trait;
+use lb_core::admin::{ActivePlan, Applied, Authority, Change, Requester};
+use lb_core::compile::{Plan, sections};
+use lb_core::tls::FileCopy;
+use pending::PendingRequests;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// Capacity of the request channel to the cluster thread.
+const REQUEST_QUEUE_CAPACITY: usize = 256;
+/// Maximum time a reload waits for runtime changes to be reapplied.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// State shared by the sessions, the cluster thread and the applier.
+#[derive(Debug)]
+pub(crate) struct SharedState {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) events: Events,
+    /// This node's ID and incarnation.
+    me: (NodeId, u64),
+    waiting: PendingRequests,
+    /// Log index up to which changes have been applied to the engine.
+    applied_index: watch::Sender<u64>,
+    /// Read index obtained at start-up. Later entries are live changes; earlier ones are replayed
+    /// history.
+    live_after_index: AtomicU64,
+    /// Names and fingerprints of the local configuration sections, or `None` until the engine has
+    /// started.
+    sections: watch::Sender<Option<Vec<(String, u64)>>>,
+}
+
+impl SharedState {
+    /// Records the log index after which entries are live changes. Only the first call has an
+    /// effect.
+    fn set_live_after(&self, place: u64) {
+        let _ = self.live_after_index.compare_exchange(u64::MAX, place, Ordering::AcqRel, Ordering::Acquire);
+    }
+}
+
+/// `Authority` of a cluster node, which replicates changes through the Raft log.
+pub struct CommandReplicator {
+    common: Arc<SharedState>,
+    requests: mpsc::Sender<SessionRequest>,
+    applier_tx: Mutex<Option<mpsc::UnboundedSender<ApplierCommand>>>,
+    /// Table, secret and configuration replication, which also need access to the engine.
+    shares: TableReplicator,
+}
+
+/// Receiving end of the sessions' requests, owned by the cluster thread.
+pub(crate) struct RequestQueue {
+    pub(crate) common: Arc<SharedState>,
+    pub(crate) requests: mpsc::Receiver<SessionRequest>,
+}
+
+impl CommandReplicator {
+    /// Creates the authority and the request queue that must be passed to [`serve`].
+    pub(crate) fn new(
+        node: NodeId,
+        replica: Arc<Replica>,
+        counts: Arc<Counts>,
+        events: Events,
+    ) -> (Self, RequestQueue) {
+        let (requests, asked) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+        let common = Arc::new(SharedState {
+            replica,
+            counts,
+            events,
+            me: (node, incarnation_id()),
+            waiting: PendingRequests::default(),
+            applied_index: watch::Sender::new(0),
+            live_after_index: AtomicU64::new(u64::MAX),
+            sections: watch::Sender::new(None),
+        });
+        let questions = RequestQueue { common: Arc::clone(&common), requests: asked };
+        (
+            Self { common, requests, applier_tx: Mutex::default(), shares: TableReplicator::default() },
+            questions,
+        )
+    }
+
+    /// Attaches table, secret and configuration replication.
+    pub(crate) fn with_replication(self, shares: TableReplicator) -> Self {
+        Self { shares, ..self }
+    }
+
+    async fn request<T>(
+        &self,
+        make: impl FnOnce(oneshot::Sender<T>) -> SessionRequest,
+    ) -> Result<T, Undecided> {
+        let (answer, response) = oneshot::channel();
+        if self.requests.try_send(make(answer)).is_err() {
+            return Err(Undecided::Not("this node has too much to do, or is ending".to_owned()));
+        }
+        // The request may already have been forwarded to the leader.
+        response.await.map_err(|_| Undecided::Unknown("this node is ending".to_owned()))
+    }
+
+    /// Waits until the engine has applied all entries up to log index `place`.
+    async fn wait_applied(&self, place: u64, deadline: Instant) -> Result<(), String> {
+        let mut made = self.common.applied_index.subscribe();
+        let reached = made.wait_for(|made| *made >= place);
+        match tokio::time::timeout_at(deadline.into(), reached).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err("this node is behind the others".to_owned()),
+        }
+    }
+
+    async fn replicate(
+        &self,
+        plan: &Plan,
+        change: Change,
+        by: &Requester,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let common = &self.common;
+        if let Err(why) = change.check(plan) {
+            // Succeed if the same change was already committed through another node.
+            let holds = common.replica.look(|state, _| state.changes().holds(&change));
+            return if holds { Ok(()) } else { Err(Failure::Refused(why)) };
+        }
+        let (node, life) = common.me;
+        let place = common.waiting.register();
+        let proposal = Proposal {
+            id: RequestId { node, life, number: place.number() },
+            floor: place.floor(),
+            base: change.base(plan),
+            change,
+            by: by.clone(),
+            at: wall_millis(),
+        };
+        let decision = Decision::Change(Box::new(proposal));
+        let decided =
+            self.request(|answer| SessionRequest::Commit { decision, deadline, answer }).await.flatten();
+        let (at, outcome) = decided.map_err(|undecided| match undecided {
+            Undecided::Not(why) => Failure::NotCommitted(why),
+            Undecided::Unknown(why) => Failure::Unknown(why),
+        })?;
+        // Wait even if the change was rejected, so that a retry runs against the state that caused
+        // the rejection.
+        let reached = self.wait_applied(at, deadline + REPLAY_TIMEOUT).await;
+        if let Outcome::Refused(why) = outcome {
+            return Err(Failure::Refused(why));
+        }
+        reached.map_err(|_| Failure::NotYetApplied)?;
+        place.result().map_err(Failure::Refused)
+    }
+}
+
+/// Reason why a replicated command failed.
+#[derive(Debug)]
+enum Failure {
+    Refused(String),
+    NotCommitted(String),
+    Unknown(String),
+    NotYetApplied,
+}
+
+impl Failure {
+    fn text(self) -> String {
+        match self {
+            Self::Refused(why) => why,
+            Self::NotCommitted(why) => format!("Not committed: {why}. Nothing was changed."),
+            Self::Unknown(why) => {
+                format!(
+                    "It is not known whether this was committed: {why}. It is safe to repeat the command."
+                )
+            }
+            Self::NotYetApplied => "Committed, but not made on this node yet.".to_owned(),
+        }
+    }
+}
+
+#[async_trait]
+impl Authority for CommandReplicator {
+    async fn propose(
+        &self,
+        stage: &ActivePlan,
+        change: Change,
+        by: &Requester,
+        deadline: Instant,
+    ) -> Applied {
+        let begun = Instant::now();
+        let done = self.replicate(&stage.plan(), change, by, deadline).await;
+        let counts = &self.common.counts.proposals;
+        counts.took.observe(begun.elapsed());
+        match &done {
+            Ok(()) => counts.made.inc(),
+            Err(Failure::Refused(_)) => counts.refused.inc(),
+            Err(Failure::NotCommitted(_)) => counts.uncommitted.inc(),
+            Err(Failure::Unknown(_) | Failure::NotYetApplied) => counts.unknown.inc(),
+        }
+        done.map_err(Failure::text)
+    }
+
+    async fn catch_up(&self, deadline: Instant) -> Applied {
+        let asked = self.request(|answer| SessionRequest::ReadIndex { deadline, answer }).await;
+        let place = asked.map_err(Undecided::why)??;
+        self.wait_applied(place, deadline).await
+    }
+
+    fn is_shared(&self) -> bool {
+        true
+    }
+
+    fn spread(&self, copies: Vec<FileCopy>) {
+        if let Some(mirror) = self.shares.secrets() {
+            mirror.publish(copies);
+        }
+    }
+
+    fn speaks(&self) -> bool {
+        self.shares.secrets().is_none_or(SecretReplicator::is_leader)
+    }
+
+    fn begin(&self, stage: &Arc<ActivePlan>) {
+        self.common.sections.send_replace(Some(stage.with(sections)));
+        self.shares.attach_engine(stage);
+        let (orders, ordered) = mpsc::unbounded_channel();
+        *self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(orders);
+        let maker = Applier::new(Arc::clone(&self.common), Arc::clone(stage));
+        if let Err(error) = maker.start(ordered) {
+            let text = format!("no thread can be started for what commands change: {error}.");
+            self.common.events.tell(lb_core::process::Severity::Alert, text);
+        }
+    }
+
+    fn reloaded(&self) {
+        if let Some(mirror) = self.shares.secrets() {
+            mirror.reapply_all(REPLAY_TIMEOUT);
+        }
+        let (done, response) = std::sync::mpsc::sync_channel(1);
+        let orders = self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if orders.is_some_and(|orders| orders.send(ApplierCommand::Replay(done)).is_ok()) {
+            // On timeout, the applier continues the replay in the background.
+            let _ = response.recv_timeout(REPLAY_TIMEOUT);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

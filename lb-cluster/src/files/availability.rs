@@ -1,0 +1,68 @@
+//! Server availability per backend, compared before and after a configuration change. Servers
+//! without checks or in maintenance are ignored.
+
+use lb_core::compile::Plan;
+use lb_core::server::Server;
+use std::collections::BTreeMap;
+
+/// Per backend name: the number of servers up and the number of servers counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Availability(BTreeMap<String, (usize, usize)>);
+
+impl Availability {
+    /// Counts the servers that are currently up in each backend.
+    pub fn read(plan: &Plan) -> Self {
+        let backends = plan.backends.snapshot();
+        let levels = backends.iter().map(|backend| {
+            let servers = backend.servers.load();
+            let is_checked = |server: &Server| {
+                server.check.is_some() || server.agent.is_some() || server.tracked().is_some()
+            };
+            let counted = servers.iter().filter(|server| is_checked(server) && !server.in_maintenance());
+            let (up, down): (Vec<_>, Vec<_>) = counted.partition(|server| server.up());
+            (backend.name.clone(), (up.len(), up.len() + down.len()))
+        });
+        Self(levels.collect())
+    }
+
+    /// Describes the first backend whose availability is below both `min_up` per cent and its value
+    /// in `before`. A new backend's baseline is 100%.
+    pub fn find_regression(&self, before: &Self, min_up: u8) -> Option<String> {
+        self.0.iter().find_map(|(backend, (up, all))| {
+            let (was_up, was) = before.0.get(backend).copied().filter(|(_, all)| *all > 0).unwrap_or((1, 1));
+            let is_low = up * 100 < all * usize::from(min_up);
+            let is_lower = up * was < was_up * all;
+            let then = match before.0.get(backend) {
+                Some((up, all)) if *all > 0 => format!("; before, {up} of {all} were"),
+                _ => String::new(),
+            };
+            (is_low && is_lower).then(|| format!("of backend {backend}, {up} of {all} servers are up{then}"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn levels(all: &[(&str, usize, usize)]) -> Availability {
+        Availability(all.iter().map(|(name, up, all)| ((*name).to_owned(), (*up, *all))).collect())
+    }
+
+    #[test]
+    fn only_reduced_availability_is_a_regression() {
+        let before = levels(&[("a", 4, 4), ("b", 1, 4), ("c", 0, 0)]);
+        let fallen = |now: &[(&str, usize, usize)]| levels(now).find_regression(&before, 50);
+        assert_eq!(fallen(&[("a", 2, 4), ("b", 1, 4), ("c", 0, 0)]), None);
+        // One of three servers up is no worse than one of four.
+        assert_eq!(fallen(&[("b", 1, 3)]), None);
+        let text = "of backend a, 1 of 4 servers are up; before, 4 of 4 were";
+        assert_eq!(fallen(&[("a", 1, 4)]).as_deref(), Some(text));
+        assert!(fallen(&[("b", 0, 4)]).is_some());
+        for unknown in ["c", "d"] {
+            let text = format!("of backend {unknown}, 0 of 2 servers are up");
+            assert_eq!(fallen(&[(unknown, 0, 2)]), Some(text));
+        }
+        assert_eq!(levels(&[("a", 0, 4)]).find_regression(&before, 0), None);
+    }
+}

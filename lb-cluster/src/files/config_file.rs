@@ -1,0 +1,289 @@
+//! The configuration file on disk, managed by the privileged process. Replacement is atomic,
+//! preserves owner and mode, and keeps a backup of the previous configuration in the data
+//! directory.
+
+use super::MAX_TEXT;
+use super::register::Digest;
+use super::step::{Mark, Standing};
+#[doc(hidden)]
+pub use crate::compat::files_config_file::*;
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+/// Name of the backup in the data directory, and (below) of the install record.
+const BACKUP_FILE: &str = "config.before";
+const INSTALL_RECORD_FILE: &str = "config.mark";
+
+/// Configuration file with its backup and install record.
+#[derive(Debug)]
+pub struct ConfigFile {
+    path: PathBuf,
+    data_dir: PathBuf,
+    /// Content of the running configuration, or `None` if the file was unreadable or too large.
+    running: Option<Vec<u8>>,
+}
+
+impl ConfigFile {
+    /// Creates the handle for a file that was just loaded. Both paths are made absolute, so that
+    /// they survive a `chdir`.
+    pub fn new(path: &Path, folder: &Path) -> Self {
+        let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let mut shelf = Self { path: whole(path), data_dir: whole(folder), running: None };
+        shelf.loaded();
+        shelf
+    }
+
+    /// Records the file's current content as the running configuration.
+    pub fn loaded(&mut self) {
+        self.running = self.text().ok();
+    }
+
+    /// Reads the configuration file.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or too large.
+    pub fn text(&self) -> io::Result<Vec<u8>> {
+        read(&self.path)
+    }
+
+    /// Returns the file's digest and its install record.
+    ///
+    /// # Errors
+    /// Fails if the file or the install record is unreadable.
+    pub fn standing(&self) -> Result<Standing, String> {
+        let text = self.text().map_err(|error| path_error(&self.path, &error))?;
+        Ok(Standing { path: self.path.display().to_string(), digest: Digest::of(&text), mark: self.mark()? })
+    }
+
+    fn mark(&self) -> Result<Option<Mark>, String> {
+        let path = self.data_dir.join(INSTALL_RECORD_FILE);
+        match read(&path) {
+            Ok(text) => serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", path.display())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(path_error(&path, &error)),
+        }
+    }
+
+    /// Checks that the file could be replaced, without changing it.
+    ///
+    /// # Errors
+    /// Fails if the running configuration cannot be backed up or a temporary file cannot be
+    /// written.
+    pub fn rehearse(&self) -> Result<(), String> {
+        if self.running.is_none() {
+            return Err(format!(
+                "{}: what runs now cannot be kept: the file is no file, or longer than {MAX_TEXT} bytes",
+                self.path.display()
+            ));
+        }
+        let (path, temp) = self.resolve_paths()?;
+        write_temp_like(&path, &temp, b"").map_err(|error| path_error(&temp, &error))?;
+        fs::remove_file(&temp).map_err(|error| path_error(&temp, &error))
+    }
+
+    /// Backs up the running configuration and installs `text` as version `number`.
+    ///
+    /// # Errors
+    /// Fails on an I/O error, leaving the file unchanged.
+    pub fn install(&self, number: u64, text: &[u8]) -> Result<(), String> {
+        let Some(running) = &self.running else { return self.rehearse() };
+        let previous = self.mark()?.map(|mark| Box::new(Mark { previous: None, ..mark }));
+        let before = Digest::of(running);
+        let mark = Mark { number, digest: Digest::of(text), before, done: false, previous };
+        self.write_atomic(BACKUP_FILE, running)?;
+        self.write_mark(Some(&mark))?;
+        self.replace(text).inspect_err(|_| {
+            let _ = self.write_mark(mark.previous.as_deref());
+        })
+    }
+
+    /// Records that the installed version has been loaded.
+    ///
+    /// # Errors
+    /// Fails if the install record cannot be written.
+    pub fn settle(&self) -> Result<(), String> {
+        match self.mark()? {
+            Some(mark) => self.write_mark(Some(&Mark { done: true, ..mark })),
+            None => Ok(()),
+        }
+    }
+
+    /// Restores the configuration that ran before the last install.
+    ///
+    /// # Errors
+    /// Fails if there is no valid backup or a write fails. The file is never partly written.
+    pub fn restore(&self) -> Result<(), String> {
+        let Some(mark) = self.mark()? else { return Err("no version was put in place".to_owned()) };
+        let path = self.data_dir.join(BACKUP_FILE);
+        let text = read(&path).map_err(|error| path_error(&path, &error))?;
+        if Digest::of(&text) != mark.before {
+            return Err(format!("{}: this is not what ran before", path.display()));
+        }
+        self.replace(&text)?;
+        self.write_mark(mark.previous.as_deref())
+    }
+
+    fn write_mark(&self, mark: Option<&Mark>) -> Result<(), String> {
+        match mark {
+            Some(mark) => {
+                self.write_atomic(INSTALL_RECORD_FILE, &serde_json::to_vec(mark).unwrap_or_default())
+            }
+            None => {
+                let path = self.data_dir.join(INSTALL_RECORD_FILE);
+                fs::remove_file(&path).map_err(|error| path_error(&path, &error))
+            }
+        }
+    }
+
+    /// Atomically writes a file in the data directory.
+    fn write_atomic(&self, name: &str, text: &[u8]) -> Result<(), String> {
+        let (path, temp) = (self.data_dir.join(name), self.data_dir.join(format!("{name}.new")));
+        let write = || {
+            let mut file = create(&temp)?;
+            file.write_all(text)?;
+            file.sync_all()?;
+            rename(&temp, &path)
+        };
+        write().map_err(|error| path_error(&path, &error))
+    }
+
+    /// Returns the file's path with symlinks resolved, and a temporary path in the same directory.
+    fn resolve_paths(&self) -> Result<(PathBuf, PathBuf), String> {
+        let path = fs::canonicalize(&self.path).map_err(|error| path_error(&self.path, &error))?;
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        // Use a dotfile, which is skipped when a configuration directory is loaded.
+        let temp = path.with_file_name(format!(".{name}.new"));
+        Ok((path, temp))
+    }
+
+    fn replace(&self, text: &[u8]) -> Result<(), String> {
+        let (path, temp) = self.resolve_paths()?;
+        let written = write_temp_like(&path, &temp, text).and_then(|()| rename(&temp, &path));
+        written.map_err(|error| {
+            let _ = fs::remove_file(&temp);
+            path_error(&path, &error)
+        })
+    }
+}
+
+fn path_error(path: &Path, error: &io::Error) -> String {
+    format!("{}: {error}", path.display())
+}
+
+/// Reads a file of at most `MAX_TEXT` bytes.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut text = Vec::new();
+    File::open(path)?.take(MAX_TEXT as u64 + 1).read_to_end(&mut text)?;
+    if text.len() > MAX_TEXT {
+        return Err(io::Error::other(format!("longer than {MAX_TEXT} bytes")));
+    }
+    Ok(text)
+}
+
+/// Creates a file with mode 0600, replacing any left by an earlier attempt.
+fn create(path: &Path) -> io::Result<File> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Writes `text` to `temp` with the owner, group and mode of `path`.
+fn write_temp_like(path: &Path, temp: &Path, text: &[u8]) -> io::Result<()> {
+    let like = fs::metadata(path)?;
+    let mut file = create(temp)?;
+    let write = || {
+        fchown(&file, Some(like.uid()), Some(like.gid()))?;
+        file.set_permissions(Permissions::from_mode(like.mode() & 0o7777))?;
+        file.write_all(text)?;
+        file.sync_all()
+    };
+    let mut write = write;
+    write().inspect_err(|_| {
+        let _ = fs::remove_file(temp);
+    })
+}
+
+/// Renames a file and syncs its directory.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    to.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::super::step::{Step, next};
+    use super::*;
+
+    fn shelf(home: &Path) -> ConfigFile {
+        let path = home.join("haproxy.cfg");
+        if !path.exists() {
+            fs::write(&path, "first").unwrap();
+            fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
+            fs::create_dir(home.join("data")).unwrap();
+        }
+        ConfigFile::new(&path, &home.join("data"))
+    }
+
+    #[test]
+    fn install_and_restore_preserve_the_file_mode() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join("haproxy.cfg");
+        let mut shelf = shelf(home.path());
+        shelf.rehearse().unwrap();
+        assert_eq!(shelf.standing().unwrap().version(), (0, false));
+        for (number, text) in [(1, "second"), (2, "third")] {
+            shelf.install(number, text.as_bytes()).unwrap();
+            shelf.settle().unwrap();
+            shelf.loaded();
+            assert_eq!(fs::read_to_string(&path).unwrap(), text);
+            assert_eq!(shelf.standing().unwrap().version(), (number, false));
+        }
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
+        shelf.restore().unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "second");
+        assert_eq!(shelf.standing().unwrap().version(), (1, false));
+        let names = |folder: &Path| fs::read_dir(folder).unwrap().count();
+        assert_eq!((names(home.path()), names(&home.path().join("data"))), (2, 2), "nothing is left over");
+    }
+
+    #[test]
+    fn backup_holds_running_config_after_in_place_edit() {
+        let home = tempfile::tempdir().unwrap();
+        let shelf = shelf(home.path());
+        let path = home.path().join("haproxy.cfg");
+        fs::write(&path, "second").unwrap();
+        shelf.install(1, b"second").unwrap();
+        shelf.restore().unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "first");
+        assert_eq!(shelf.standing().unwrap().mark, None);
+    }
+
+    #[test]
+    fn symlink_is_preserved_and_interrupted_install_is_detected() {
+        let home = tempfile::tempdir().unwrap();
+        let (link, real) = (home.path().join("haproxy.cfg"), home.path().join("real.cfg"));
+        fs::write(&real, "first").unwrap();
+        std::os::unix::fs::symlink(&real, &link).unwrap();
+        let shelf = ConfigFile::new(&link, home.path());
+        shelf.install(1, b"second").unwrap();
+        assert_eq!(fs::read_to_string(&real).unwrap(), "second");
+        assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
+        // Simulate a crash after writing the install record but before replacing the file.
+        fs::write(&real, "first").unwrap();
+        assert_eq!(shelf.standing().unwrap().version(), (0, false));
+        assert_eq!(next(&Default::default(), "lb1", &shelf.standing().unwrap(), None), Step::Idle);
+    }
+
+    #[test]
+    fn dry_run_reports_an_unreplaceable_file() {
+        let home = tempfile::tempdir().unwrap();
+        let shelf = ConfigFile::new(home.path(), home.path());
+        assert!(shelf.rehearse().unwrap_err().contains("is no file"));
+        assert!(shelf.install(1, b"").is_err());
+    }
+}

@@ -1,0 +1,140 @@
+//! Staging area for pushed configurations. Only one push is validated at a time, so that two pushes
+//! cannot change the nodes concurrently.
+
+use super::availability::Availability;
+use super::messages::{CheckResult, ConfigResponse, PushId};
+use super::register::Digest;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Time without a request from the initiating node after which its push is considered abandoned.
+const RESERVATION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Number of configurations cached in memory: the running one and the next.
+const MAX_CACHED_CONFIGS: usize = 2;
+
+/// Content of a configuration file, shared between the tasks that send and validate it.
+pub type Text = Arc<Vec<u8>>;
+
+/// Configuration submitted to this node for validation.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    pub push: PushId,
+    /// Name of the node from which to fetch the content.
+    pub from: String,
+    pub digest: Digest,
+    pub length: usize,
+}
+
+#[derive(Debug)]
+struct Reservation {
+    candidate: Candidate,
+    last_polled: Instant,
+    started: bool,
+    result: Option<CheckResult>,
+}
+
+/// Cached configurations, the push being validated, and the results of recent installs.
+#[derive(Debug, Default)]
+pub struct StagingArea {
+    reservation: Option<Reservation>,
+    texts: Vec<(Digest, Text)>,
+    /// Version currently running.
+    pub version: u64,
+    /// Version that failed to load, with the error.
+    pub failed: Option<(u64, String)>,
+    /// Server availability just before the running version was installed.
+    pub before: Option<Availability>,
+}
+
+impl StagingArea {
+    /// Registers `candidate` for validation, or returns the progress of its validation.
+    pub fn submit(&mut self, candidate: Candidate, now: Instant) -> ConfigResponse {
+        match &mut self.reservation {
+            Some(held) if held.candidate.push == candidate.push => {
+                held.last_polled = now;
+                held.result.clone().map_or(ConfigResponse::Wait, ConfigResponse::Checked)
+            }
+            Some(held) if now.saturating_duration_since(held.last_polled) < RESERVATION_TIMEOUT => {
+                ConfigResponse::Busy
+            }
+            _ => {
+                self.reservation =
+                    Some(Reservation { candidate, last_polled: now, started: false, result: None });
+                ConfigResponse::Wait
+            }
+        }
+    }
+
+    /// Returns the candidate to validate, at most once per push.
+    pub fn next(&mut self) -> Option<Candidate> {
+        let held = self.reservation.as_mut().filter(|held| !held.started)?;
+        held.started = true;
+        Some(held.candidate.clone())
+    }
+
+    /// Stores the validation result for the initiating node to poll.
+    pub fn set_result(&mut self, push: PushId, checked: CheckResult) {
+        if let Some(held) = self.reservation.as_mut().filter(|held| held.candidate.push == push) {
+            held.result = Some(checked);
+        }
+    }
+
+    /// Releases the reservation of `push`, so that another push can be validated.
+    pub fn withdraw(&mut self, push: PushId) {
+        self.reservation.take_if(|held| held.candidate.push == push);
+    }
+
+    pub fn text(&self, digest: &Digest) -> Option<Text> {
+        self.texts.iter().find(|(of, _)| of == digest).map(|(_, text)| Arc::clone(text))
+    }
+
+    /// Caches a configuration, evicting the oldest one if the cache is full.
+    pub fn cache(&mut self, digest: Digest, text: Text) {
+        self.texts.retain(|(of, _)| *of != digest);
+        if self.texts.len() == MAX_CACHED_CONFIGS {
+            self.texts.remove(0);
+        }
+        self.texts.push((digest, text));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::NodeId;
+
+    fn candidate(number: u64) -> Candidate {
+        let digest = Digest::of(&number.to_le_bytes());
+        Candidate { push: (NodeId(1), number), from: "lb1".into(), digest, length: 8 }
+    }
+
+    #[test]
+    fn one_push_at_a_time_is_checked() {
+        let (mut staging, now) = (StagingArea::default(), Instant::now());
+        assert_eq!(staging.submit(candidate(1), now), ConfigResponse::Wait);
+        assert_eq!(staging.submit(candidate(2), now), ConfigResponse::Busy);
+        assert_eq!(staging.next().map(|next| next.push.1), Some(1));
+        assert!(staging.next().is_none());
+        staging.set_result((NodeId(1), 2), CheckResult::default());
+        assert_eq!(staging.submit(candidate(1), now), ConfigResponse::Wait);
+        staging.set_result((NodeId(1), 1), CheckResult::default());
+        assert_eq!(staging.submit(candidate(1), now), ConfigResponse::Checked(CheckResult::default()));
+        staging.withdraw((NodeId(1), 2));
+        assert_eq!(staging.submit(candidate(2), now), ConfigResponse::Busy);
+        staging.withdraw((NodeId(1), 1));
+        assert_eq!(staging.submit(candidate(2), now), ConfigResponse::Wait);
+        // The initiator of the pending push has died, so its reservation expires.
+        assert_eq!(staging.submit(candidate(3), now + RESERVATION_TIMEOUT), ConfigResponse::Wait);
+    }
+
+    #[test]
+    fn cache_keeps_two_configurations() {
+        let mut staging = StagingArea::default();
+        let digests = [b"a", b"b", b"c"].map(|text| Digest::of(text));
+        for digest in &digests {
+            staging.cache(digest.clone(), Text::default());
+            staging.cache(digest.clone(), Text::default());
+        }
+        assert_eq!(digests.map(|digest| staging.text(&digest).is_some()), [false, true, true]);
+    }
+}

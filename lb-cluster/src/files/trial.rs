@@ -1,0 +1,148 @@
+//! Decides whether a version on trial is kept or rolled back. This runs on the leader, so that a
+//! push survives the loss of the initiating node.
+
+use super::messages::TrialStatus;
+use super::register::Trial;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Maximum time for all nodes to load the version. A large configuration can take minutes.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// A node that is unreachable for longer than this may have crashed because of the new version.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Availability may stay low for 1/6 of the watch period, because some servers count as up only
+/// after their first checks.
+const LOW_AVAILABILITY_DIVISOR: u32 = 6;
+
+/// Outcome of a configuration trial.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// All nodes keep the version.
+    Keep,
+    /// All nodes roll back to their previous configuration, for the given reason.
+    Undo(String),
+}
+
+/// The leader's observations during one trial. A new leader starts from scratch.
+#[derive(Debug)]
+pub struct TrialMonitor {
+    begun: Instant,
+    /// Time at which all nodes were first found healthy on the new version.
+    loaded: Option<Instant>,
+    last_response: BTreeMap<String, Instant>,
+    low_since: BTreeMap<String, Instant>,
+}
+
+impl TrialMonitor {
+    pub fn new(now: Instant) -> Self {
+        Self { begun: now, loaded: None, last_response: BTreeMap::new(), low_since: BTreeMap::new() }
+    }
+
+    /// Evaluates the nodes' reports, where `None` is an unreachable node. Returns a verdict once
+    /// the trial is decided.
+    pub fn evaluate(
+        &mut self,
+        trial: &Trial,
+        told: &[(String, Option<TrialStatus>)],
+        now: Instant,
+    ) -> Option<Verdict> {
+        let number = trial.version.number;
+        let watch = Duration::from_secs(trial.watch);
+        let since = |at: Instant| now.saturating_duration_since(at);
+        let (mut all, mut fine) = (true, true);
+        for (node, condition) in told {
+            let Some(condition) = condition else {
+                let heard = self.last_response.get(node).copied().unwrap_or(self.begun);
+                if since(heard) > UNREACHABLE_TIMEOUT {
+                    return Some(Verdict::Undo(format!("{node} does not answer any more.")));
+                }
+                fine = false;
+                continue;
+            };
+            self.last_response.insert(node.clone(), now);
+            if let Some((_, why)) = condition.failed.as_ref().filter(|(failed, _)| *failed == number) {
+                return Some(Verdict::Undo(format!("{node} cannot load it:\n{}", why.trim_end())));
+            }
+            all &= condition.version == number;
+            match &condition.low {
+                Some(why) if condition.version == number => {
+                    fine = false;
+                    let begun = *self.low_since.entry(node.clone()).or_insert(now);
+                    if since(begun) >= watch / LOW_AVAILABILITY_DIVISOR {
+                        return Some(Verdict::Undo(format!("as {node} sees it, {why}.")));
+                    }
+                }
+                _ => drop(self.low_since.remove(node)),
+            }
+        }
+        if !all {
+            let late = since(self.begun) > LOAD_TIMEOUT;
+            return late.then(|| Verdict::Undo("not all nodes have loaded it in five minutes.".to_owned()));
+        }
+        if !fine {
+            return None;
+        }
+        let loaded = *self.loaded.get_or_insert(now);
+        (since(loaded) >= watch).then_some(Verdict::Keep)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::register::tests::{trial, version};
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn reports(conditions: [Option<TrialStatus>; 2]) -> Vec<(String, Option<TrialStatus>)> {
+        ["lb1", "lb2"].map(str::to_owned).into_iter().zip(conditions).collect()
+    }
+
+    fn runs(version: u64) -> Option<TrialStatus> {
+        Some(TrialStatus { version, ..TrialStatus::default() })
+    }
+
+    /// Returns the time in seconds and the verdict of a trial in which lb2 reports `second` from t
+    /// = 10 s.
+    fn after(second: &Option<TrialStatus>) -> (u32, Verdict) {
+        let (begun, trial) = (Instant::now(), trial(version(1, "a")));
+        let mut bench = TrialMonitor::new(begun);
+        let verdict = (0..1000).find_map(|at| {
+            let second = match at {
+                0 => runs(0),
+                1..10 => runs(1),
+                _ => second.clone(),
+            };
+            Some((at, bench.evaluate(&trial, &reports([runs(1), second]), begun + SECOND * at)?))
+        });
+        verdict.unwrap_or((0, Verdict::Keep))
+    }
+
+    #[test]
+    fn all_nodes_must_stay_healthy_for_the_watch_period() {
+        assert_eq!(after(&runs(1)), (61, Verdict::Keep));
+        let low = TrialStatus { version: 1, low: Some("all are down".into()), failed: None };
+        assert_eq!(after(&Some(low)), (20, Verdict::Undo("as lb2 sees it, all are down.".into())));
+        let failed = TrialStatus { version: 0, failed: Some((1, "[ALERT] x\n".into())), low: None };
+        assert_eq!(after(&Some(failed)), (10, Verdict::Undo("lb2 cannot load it:\n[ALERT] x".into())));
+        assert_eq!(after(&None), (25, Verdict::Undo("lb2 does not answer any more.".into())));
+        let earlier = TrialStatus { version: 0, failed: Some((0, String::new())), low: Some("x".into()) };
+        assert!(matches!(after(&Some(earlier)), (301, Verdict::Undo(_))));
+    }
+
+    #[test]
+    fn briefly_low_availability_is_tolerated() {
+        let (begun, trial) = (Instant::now(), trial(version(1, "a")));
+        let mut bench = TrialMonitor::new(begun);
+        let low = Some(TrialStatus { version: 1, low: Some("x".into()), failed: None });
+        for at in 0..100 {
+            let second = if at % 9 < 8 { low.clone() } else { runs(1) };
+            assert_ne!(
+                bench
+                    .evaluate(&trial, &reports([runs(1), second]), begun + SECOND * at)
+                    .map(|one| one == Verdict::Keep),
+                Some(false)
+            );
+        }
+    }
+}

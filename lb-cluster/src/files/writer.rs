@@ -1,0 +1,155 @@
+//! Request-response channel from a node to the privileged process that writes and reloads its
+//! configuration file.
+//!
+//! One request is in flight at a time. Requests contain no paths, so the node cannot choose which
+//! file is written.
+
+use super::MAX_TEXT;
+use super::step::Standing;
+#[doc(hidden)]
+pub use crate::compat::files_writer::*;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::{Mutex, TryLockError};
+use std::time::Duration;
+
+/// Maximum message size in bytes: a configuration plus diagnostics.
+const MAX_MESSAGE_SIZE: usize = MAX_TEXT + (256 << 10);
+/// Timeout for a response. Loading a large configuration can take minutes.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(330);
+/// Timeout for the remainder of a partly transferred message.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Request from the node to the config writer.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Order {
+    /// Returns the file's digest and its install record.
+    Look,
+    /// Returns the file's content.
+    Read,
+    /// Validates this configuration without changing anything.
+    Check(Vec<u8>),
+    /// Installs and loads this version number and content.
+    Install(u64, Vec<u8>),
+    /// Restores and loads the previous configuration.
+    Restore,
+}
+
+/// Response from the config writer.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Report {
+    /// The file's digest and its install record.
+    Standing(Standing),
+    /// The file's content.
+    Text(Vec<u8>),
+    /// Success, with any warnings logged while the request was executed.
+    Done(String),
+    /// Failure, with the reason.
+    Failed(String),
+}
+
+/// The node's end of the channel to the config writer.
+#[derive(Debug)]
+pub struct ConfigWriter(Mutex<UnixStream>);
+
+/// Creates the channel. The stream is the privileged end, for use with [`receive`] and [`answer`].
+///
+/// # Errors
+/// Fails if the socket pair cannot be created or configured.
+pub fn pair() -> io::Result<(ConfigWriter, UnixStream)> {
+    let (ours, theirs) = UnixStream::pair()?;
+    ours.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    ours.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
+    theirs.set_read_timeout(Some(MESSAGE_TIMEOUT))?;
+    theirs.set_write_timeout(Some(MESSAGE_TIMEOUT))?;
+    Ok((ConfigWriter(Mutex::new(ours)), theirs))
+}
+
+impl ConfigWriter {
+    /// Sends a request and blocks until the response arrives.
+    ///
+    /// # Errors
+    /// Fails if the request failed or another request is in flight.
+    pub fn ask(&self, order: &Order) -> Result<Report, String> {
+        let stream = match self.0.try_lock() {
+            Ok(stream) => stream,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return Err("this node has its file in hand already".to_owned()),
+        };
+        let asked = write(&stream, order).and_then(|()| read(&stream));
+        match asked {
+            Ok(Report::Failed(why)) => Err(why),
+            Ok(report) => Ok(report),
+            Err(error) => {
+                // Close the channel, or a late response would be matched to the next request.
+                let _ = stream.shutdown(std::net::Shutdown::Both);
+                Err(format!("nobody answers who may write the file: {error}"))
+            }
+        }
+    }
+}
+
+/// Reads one request. Call once the stream is readable.
+///
+/// # Errors
+/// Fails if the node has disconnected or the message is malformed.
+pub fn receive(stream: &UnixStream) -> io::Result<Order> {
+    read(stream)
+}
+
+/// Sends the response to a request.
+///
+/// # Errors
+/// Fails if the node has disconnected.
+pub fn answer(stream: &UnixStream, report: &Report) -> io::Result<()> {
+    write(stream, report)
+}
+
+fn write(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+    let body = postcard::to_allocvec(message).map_err(io::Error::other)?;
+    let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= MAX_MESSAGE_SIZE);
+    let length = length.ok_or_else(|| io::Error::other("too long"))?;
+    stream.write_all(&length.to_le_bytes())?;
+    stream.write_all(&body)
+}
+
+fn read<T: DeserializeOwned>(mut stream: &UnixStream) -> io::Result<T> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
+    if length > MAX_MESSAGE_SIZE {
+        return Err(io::Error::other("too long"));
+    }
+    let mut body = vec![0; length];
+    stream.read_exact(&mut body)?;
+    postcard::from_bytes(&body).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use std::thread;
+
+    #[test]
+    fn requests_get_responses_and_disconnect_is_reported() {
+        let (clerk, theirs) = pair().unwrap();
+        let responder = thread::spawn(move || {
+            for _ in 0..2 {
+                let report = match receive(&theirs).unwrap() {
+                    Order::Check(text) => Report::Done(text.len().to_string()),
+                    _ => Report::Failed("no".to_owned()),
+                };
+                answer(&theirs, &report).unwrap();
+            }
+        });
+        let text = vec![b'x'; MAX_TEXT];
+        let Report::Done(said) = clerk.ask(&Order::Check(text)).unwrap() else { panic!("not done") };
+        assert_eq!(said, MAX_TEXT.to_string());
+        assert_eq!(clerk.ask(&Order::Restore).unwrap_err(), "no");
+        responder.join().unwrap();
+        assert!(clerk.ask(&Order::Look).unwrap_err().starts_with("nobody answers"));
+    }
+}

@@ -1,0 +1,87 @@
+//! Assigns servers to probers by rendezvous hashing. All nodes compute the same ranking for a
+//! server, and the first node that trusts its own checks probes it. When a node joins or leaves,
+//! only its own servers move. No I/O.
+
+use crate::state::{NodeId, TargetId};
+use std::cmp::Reverse;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Sorts `nodes` by their priority as prober of `target`.
+pub fn order(target: TargetId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+    let mut nodes: Vec<_> = nodes.into_iter().collect();
+    nodes.sort_by_key(|node| Reverse((weight(target, *node), *node)));
+    nodes
+}
+
+fn weight(target: TargetId, node: NodeId) -> u64 {
+    let mut bytes = [0; 24];
+    let (one, other) = bytes.split_at_mut(16);
+    one.copy_from_slice(&target.0.to_le_bytes());
+    other.copy_from_slice(&node.0.to_le_bytes());
+    xxh3_64(&bytes)
+}
+
+/// The nodes that can check one server, from this node's point of view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProbeGroup {
+    /// This node's ID.
+    pub me: NodeId,
+    /// Reachable nodes that have the server, including this one, in priority order.
+    pub all: Vec<NodeId>,
+    /// Node responsible for checking the server.
+    pub prober: NodeId,
+    /// Whether a verdict on the server can be committed, which requires a quorum.
+    pub quorum: bool,
+}
+
+impl ProbeGroup {
+    /// Returns whether this node is the prober.
+    pub fn is_prober(&self) -> bool {
+        self.prober == self.me
+    }
+
+    /// Iterates over the other nodes in priority order.
+    pub fn others(&self) -> impl Iterator<Item = NodeId> {
+        self.all.iter().copied().filter(|node| *node != self.me)
+    }
+
+    /// Returns 0 for the prober, and otherwise the number of nodes ranked before this one, at
+    /// least 1.
+    pub fn rank(&self) -> u32 {
+        if self.is_prober() {
+            return 0;
+        }
+        let before = self.all.iter().take_while(|node| **node != self.me).count();
+        u32::try_from(before).unwrap_or(u32::MAX).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn servers_are_spread_evenly() {
+        let nodes = [NodeId(0x1234), NodeId(0x9999), NodeId(7)];
+        let mut counts = BTreeMap::<NodeId, usize>::new();
+        for target in 0..3000 {
+            *counts.entry(order(TargetId(target), nodes)[0]).or_default() += 1;
+        }
+        assert!(counts.values().all(|count| (900..1100).contains(count)), "{counts:?}");
+    }
+
+    proptest! {
+        /// Removing a node leaves the relative order of the others unchanged.
+        #[test]
+        fn removing_a_node_moves_only_its_servers(target: u128, nodes in prop::collection::btree_set(any::<u64>(), 2..7)) {
+            let before = order(TargetId(target), nodes.iter().copied().map(NodeId));
+            for gone in &before {
+                let after = order(TargetId(target), before.iter().copied().filter(|node| node != gone));
+                let kept: Vec<_> = before.iter().copied().filter(|node| node != gone).collect();
+                prop_assert_eq!(after, kept);
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Snapshots of shared health for status commands and metrics.
+
+use super::Health;
+use super::probes::standing;
+use crate::health::target::Target;
+use crate::health::view::{Standing, View};
+use crate::state::{Found, NodeId, Ruling, TargetId, Verdict};
+use std::collections::BTreeMap;
+use std::sync::Weak;
+
+/// Shared health status of one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seen {
+    /// Cluster-wide ID of the server's check.
+    pub target: TargetId,
+    /// Name in the form `BACKEND/SERVER`.
+    pub name: String,
+    /// Committed ruling.
+    pub ruling: Ruling,
+    /// Time of the verdict in milliseconds since the Unix epoch, or `None` if the server is up.
+    pub at: Option<u64>,
+    /// Node that checks the server, or `None` without a quorum.
+    pub prober: Option<NodeId>,
+    /// Latest known check result of each node.
+    pub views: Vec<(NodeId, View)>,
+    /// State that this node uses for load balancing.
+    pub state: Standing,
+}
+
+/// Snapshot of shared health on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shown {
+    /// Whether `shared-health` is enabled.
+    pub enabled: bool,
+    /// Whether verdicts are being shared, which requires a quorum.
+    pub shared: bool,
+    /// Whether this node trusts its own checks.
+    pub fit: bool,
+    /// Status of each server registered on this node.
+    pub servers: Vec<Seen>,
+    /// Verdicts on servers that this node does not have.
+    pub foreign: Vec<Verdict>,
+}
+
+/// Summary of shared health for metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tally {
+    /// Whether verdicts are being shared.
+    pub shares: bool,
+    /// Whether this node trusts its own checks.
+    pub fit: bool,
+    /// Number of local servers per ruling.
+    pub rulings: BTreeMap<Ruling, u64>,
+}
+
+impl Health {
+    /// Returns a snapshot of the shared health of all servers.
+    pub fn shown(&self) -> Shown {
+        let now = self.now();
+        let inside = self.lock();
+        let core = &inside.core;
+        let known = core.verdicts();
+        let seen = |(id, target): (TargetId, &Target)| Seen {
+            target: id,
+            name: target.name.clone(),
+            ruling: target.ruling(),
+            at: known.get(id).map(|verdict| verdict.at),
+            prober: core.has_quorum().then(|| core.probe_group(id, now).prober),
+            views: views(target, core.me(), known.get(id)),
+            // Prefer the engine's state; the core's copy may be one verdict behind.
+            state: inside
+                .servers
+                .get(&id)
+                .and_then(Weak::upgrade)
+                .map_or(target.state, |server| standing(&server)),
+        };
+        let servers: Vec<_> = core.targets().map(seen).collect();
+        let is_foreign = |(id, _): &(TargetId, &Verdict)| core.target(*id).is_none();
+        Shown {
+            enabled: self.0.enabled,
+            shared: core.has_quorum(),
+            fit: core.trusts_own_checks(),
+            foreign: known.iter().filter(is_foreign).map(|(_, verdict)| verdict.clone()).collect(),
+            servers,
+        }
+    }
+
+    /// Returns the number of servers per ruling, with the sharing and trust flags.
+    pub fn tally(&self) -> Tally {
+        let inside = self.lock();
+        let core = &inside.core;
+        let mut rulings = BTreeMap::new();
+        core.targets().for_each(|(_, target)| *rulings.entry(target.ruling()).or_default() += 1);
+        Tally { shares: self.0.enabled && core.has_quorum(), fit: core.trusts_own_checks(), rulings }
+    }
+}
+
+/// Returns each node's latest result, falling back to its vote in the committed verdict.
+fn views(target: &Target, me: NodeId, verdict: Option<&Verdict>) -> Vec<(NodeId, View)> {
+    let mut views: Vec<_> = target.views(me).map(|(node, view)| (node, view.clone())).collect();
+    for (node, good) in verdict.into_iter().flat_map(|verdict| &verdict.views) {
+        if views.iter().all(|(known, _)| known != node) {
+            let standing = if *good { Standing::Up } else { Standing::Down };
+            views.push((*node, View { good: *good, standing, found: Found::default() }));
+        }
+    }
+    views.sort_by_key(|(node, _)| *node);
+    views
+}

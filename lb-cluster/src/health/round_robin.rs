@@ -1,0 +1,66 @@
+//! Round-robin iteration over a set of servers, with bounded work per call and no starvation. No
+//! I/O.
+
+use crate::state::TargetId;
+use std::collections::BTreeSet;
+
+/// Set of servers with a round-robin cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RoundRobinSet {
+    all: BTreeSet<TargetId>,
+    cursor: TargetId,
+}
+
+impl RoundRobinSet {
+    /// Adds a server to the set.
+    pub fn insert(&mut self, id: TargetId) {
+        self.all.insert(id);
+    }
+
+    /// Removes a server from the set.
+    pub fn remove(&mut self, id: TargetId) {
+        self.all.remove(&id);
+    }
+
+    /// Returns the number of servers in the set.
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Returns up to `count` servers after the cursor and advances it, leaving them in the set.
+    pub fn next(&mut self, count: usize) -> Vec<TargetId> {
+        let mut next: Vec<_> = self.all.range(self.cursor..).take(count).copied().collect();
+        let rest = count - next.len();
+        next.extend(self.all.range(..self.cursor).take(rest));
+        if let Some(last) = next.last() {
+            self.cursor = TargetId(last.0.wrapping_add(1));
+        }
+        next
+    }
+
+    /// Removes and returns up to `count` servers after the cursor.
+    pub fn take(&mut self, count: usize) -> Vec<TargetId> {
+        let taken = self.next(count);
+        taken.iter().for_each(|id| self.remove(*id));
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reinserted_server_waits_for_the_others() {
+        let mut turns = RoundRobinSet::default();
+        (0..5).for_each(|id| turns.insert(TargetId(id)));
+        assert_eq!(turns.take(2), [TargetId(0), TargetId(1)]);
+        turns.insert(TargetId(0));
+        assert_eq!(turns.take(2), [TargetId(2), TargetId(3)]);
+        assert_eq!(turns.next(9), [TargetId(4), TargetId(0)]);
+        assert_eq!((turns.next(1), turns.len()), (vec![TargetId(4)], 2));
+        turns.remove(TargetId(0));
+        turns.insert(TargetId(u128::MAX));
+        assert_eq!(turns.next(2), [TargetId(u128::MAX), TargetId(4)]);
+    }
+}

@@ -1,0 +1,112 @@
+//! Cluster bootstrap. A cluster is created only when all configured nodes are reachable, have empty
+//! state and list the same members.
+
+use super::Raft;
+use super::network::{NodeInfo, Request, Response, send_request};
+use crate::events::Events;
+use crate::runtime::sleep;
+use crate::state::{Member, NodeId};
+use crate::transport::{Caller, Link};
+use lb_core::process::Severity;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Interval between bootstrap attempts.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Number of consecutive attempts that must hit the same obstacle before it is logged.
+const ATTEMPTS_BEFORE_WARNING: u32 = 5;
+/// Timeout for a peer's response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Result of checking the bootstrap preconditions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum BootstrapCheck {
+    /// No conflict was found. Contains the initial members, the first of which initialises the
+    /// cluster.
+    Ready(BTreeMap<NodeId, Member>),
+    /// The named node is already in a cluster, so this node must wait to be added.
+    Exists(String),
+    /// The named node is configured with a different member list.
+    Differs(String),
+    /// The two named nodes have the same ID, because a data directory was copied.
+    Copied(String, String),
+}
+
+/// Checks the bootstrap preconditions against the nodes' responses, including this node's own.
+pub(super) fn check_preconditions(answers: &[(Member, NodeInfo)]) -> BootstrapCheck {
+    let mut founders = BTreeMap::<NodeId, Member>::new();
+    let listed = answers.first().map(|(_, census)| sorted(&census.listed)).unwrap_or_default();
+    for (member, census) in answers {
+        if !census.empty {
+            return BootstrapCheck::Exists(member.name.clone());
+        }
+        if sorted(&census.listed) != listed {
+            return BootstrapCheck::Differs(member.name.clone());
+        }
+        if let Some(other) = founders.insert(census.node, member.clone()) {
+            return BootstrapCheck::Copied(other.name, member.name.clone());
+        }
+    }
+    BootstrapCheck::Ready(founders)
+}
+
+fn sorted(members: &[Member]) -> Vec<Member> {
+    let mut members = members.to_vec();
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    members
+}
+
+/// Selects the node that initialises the cluster: the most preferred one, then the lowest ID.
+pub(super) fn first(founders: &BTreeMap<NodeId, Member>, preferred: &[String]) -> Option<NodeId> {
+    let rank = |member: &Member| preferred.iter().position(|name| *name == member.name);
+    let best = founders.iter().min_by_key(|(node, member)| (rank(member).unwrap_or(preferred.len()), **node));
+    best.map(|(node, _)| *node)
+}
+
+/// Polls the configured nodes until this node initialises a cluster or is added to one. The most
+/// preferred node initialises it and thereby becomes the first leader.
+pub(super) async fn bootstrap_cluster(
+    raft: Raft,
+    caller: Caller,
+    me: NodeInfo,
+    preferred: Vec<String>,
+    events: Events,
+) {
+    let others = me.listed.iter().filter(|member| member.name != caller.me.name);
+    let mut links: Vec<_> =
+        others.map(|member| (member.clone(), Link::new(caller.clone(), member.clone()))).collect();
+    // Most recent obstacle and the number of consecutive times it occurred.
+    let mut last = (None, 0);
+    while !raft.is_initialized().await.unwrap_or(true) {
+        let mut answers = vec![(caller.me.clone(), me.clone())];
+        for (member, link) in &mut links {
+            if let Ok(Response::NodeInfo(census)) =
+                send_request(link, None, Request::Census, REQUEST_TIMEOUT).await
+            {
+                answers.push((member.clone(), census));
+            }
+        }
+        let complete = answers.len() == links.len() + 1;
+        let verdict = check_preconditions(&answers);
+        let why = match &verdict {
+            BootstrapCheck::Ready(founders) => {
+                if complete && first(founders, &preferred) == Some(me.node) {
+                    // Fails harmlessly if another node has initialised this one in the meantime.
+                    let _ = raft.initialize(founders.clone()).await;
+                }
+                None
+            }
+            BootstrapCheck::Exists(name) => {
+                Some(format!("{name} is in a cluster already; this node waits to be added"))
+            }
+            BootstrapCheck::Differs(name) => Some(format!("{name} lists other nodes; no cluster is created")),
+            BootstrapCheck::Copied(one, two) => Some(format!("{one} and {two} have copies of one data-dir")),
+        };
+        last = if why == last.0 { (last.0, last.1 + 1) } else { (why, 1) };
+        // Delay the warning: a cluster created a moment ago is about to include this node.
+        if let (Some(why), ATTEMPTS_BEFORE_WARNING) = &last {
+            events.tell(Severity::Warning, format!("{why}."));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,138 @@
+//! Alternating heartbeat schedule. The leader and half of its followers form a quorum, so while all
+//! respond, each heartbeat goes to one half in turn. The lease is renewed just as often, at half
+//! the cost.
+
+use super::Types;
+use crate::state::NodeId;
+use openraft::RaftMetrics;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Number of heartbeats sent to all followers after one of them fails to respond in time.
+const FULL_ROUNDS_AFTER_MISS: u32 = 20;
+
+/// Shared handle to a leader's heartbeat schedule.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HeartbeatSchedule(Arc<Mutex<ScheduleState>>);
+
+#[derive(Debug, Default)]
+struct ScheduleState {
+    /// Whether the heartbeat interval is too long for any follower to be skipped.
+    never_skip: bool,
+    /// Remaining number of heartbeats that go to all followers.
+    full_rounds_left: u32,
+    /// Selects the half of the followers that was skipped last.
+    odd: bool,
+    /// Followers skipped in the current heartbeat.
+    skipped: BTreeSet<NodeId>,
+    /// Followers that have not yet responded to the current heartbeat.
+    awaiting: BTreeSet<NodeId>,
+}
+
+impl HeartbeatSchedule {
+    /// Creates a schedule. Followers are skipped only if each still receives three heartbeats per
+    /// maximum election timeout.
+    pub(super) fn new(heartbeat: Duration, election: Duration) -> Self {
+        Self(Arc::new(Mutex::new(ScheduleState {
+            never_skip: heartbeat * 2 * 3 > election,
+            ..ScheduleState::default()
+        })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ScheduleState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts a heartbeat round. `others` lists the other voters, or is empty if skipping half of
+    /// them is unsafe.
+    pub(super) fn start_round(&self, others: &[NodeId]) {
+        self.lock().start_round(others);
+    }
+
+    /// Returns whether to skip `node` in the current round. Returns true at most once per round.
+    pub(super) fn should_skip(&self, node: NodeId) -> bool {
+        self.lock().skipped.remove(&node)
+    }
+
+    /// Records a heartbeat response from `node`.
+    pub(super) fn record_response(&self, node: NodeId) {
+        self.lock().awaiting.remove(&node);
+    }
+}
+
+impl ScheduleState {
+    fn start_round(&mut self, others: &[NodeId]) {
+        let all_well = self.awaiting.is_empty() && !others.is_empty() && !self.never_skip;
+        self.full_rounds_left =
+            if all_well { self.full_rounds_left.saturating_sub(1) } else { FULL_ROUNDS_AFTER_MISS };
+        self.odd = !self.odd;
+        let is_off = |index: usize| self.full_rounds_left == 0 && (index % 2 == 1) == self.odd;
+        let (off, on): (Vec<_>, Vec<_>) = others.iter().enumerate().partition(|(index, _)| is_off(*index));
+        self.skipped = off.into_iter().map(|(_, node)| *node).collect();
+        self.awaiting = on.into_iter().map(|(_, node)| *node).collect();
+    }
+}
+
+/// Returns the other voters if half of them plus this node form a quorum, and an empty list
+/// otherwise. That requires an odd number of voters and no joint consensus.
+pub(super) fn others(metrics: &RaftMetrics<Types>) -> Vec<NodeId> {
+    let [voters] = metrics.membership_config.membership().get_joint_config().as_slice() else {
+        return Vec::new();
+    };
+    let is_fair = voters.contains(&metrics.id) && voters.len() % 2 == 1;
+    voters.iter().copied().filter(|node| is_fair && *node != metrics.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Starts a round and returns the IDs of the nodes that receive the heartbeat.
+    fn beat(schedule: &HeartbeatSchedule, others: &[NodeId]) -> Vec<u64> {
+        schedule.start_round(others);
+        others.iter().filter(|node| !schedule.should_skip(**node)).map(|node| node.0).collect()
+    }
+
+    fn answer(schedule: &HeartbeatSchedule, nodes: &[u64]) {
+        nodes.iter().for_each(|node| schedule.record_response(NodeId(*node)));
+    }
+
+    #[test]
+    fn halves_alternate_while_all_followers_respond() {
+        let (schedule, others) = (HeartbeatSchedule::default(), [2, 3, 4, 5].map(NodeId));
+        let mut heard = Vec::new();
+        for _ in 0..4 {
+            heard.push(beat(&schedule, &others));
+            answer(&schedule, &heard[heard.len() - 1]);
+        }
+        assert_eq!(heard, [[2, 4], [3, 5], [2, 4], [3, 5]]);
+    }
+
+    #[test]
+    fn missed_response_disables_skipping() {
+        let (schedule, others) = (HeartbeatSchedule::default(), [2, 3].map(NodeId));
+        assert_eq!(beat(&schedule, &others), [2]);
+        for _ in 0..FULL_ROUNDS_AFTER_MISS {
+            assert_eq!(beat(&schedule, &others), [2, 3]);
+            answer(&schedule, &[2, 3]);
+        }
+        assert_eq!(beat(&schedule, &others).len(), 1);
+    }
+
+    #[test]
+    fn long_heartbeat_interval_disables_skipping() {
+        let (others, election) = ([2, 3].map(NodeId), Duration::from_millis(300));
+        for (heartbeat, heard) in [(50, 1), (51, 2), (100, 2)] {
+            let schedule = HeartbeatSchedule::new(Duration::from_millis(heartbeat), election);
+            assert_eq!(beat(&schedule, &others).len(), heard, "{heartbeat}");
+        }
+    }
+
+    #[test]
+    fn follower_is_skipped_once_per_round() {
+        let (schedule, others) = (HeartbeatSchedule::default(), [2, 3].map(NodeId));
+        schedule.start_round(&others);
+        assert!(schedule.should_skip(NodeId(3)) && !schedule.should_skip(NodeId(3)));
+    }
+}

@@ -1,0 +1,306 @@
+//! In-memory replication of certificates, certificate lists and TLS ticket keys.
+//!
+//! The data includes private keys, so it never enters the Raft log or reaches a disk. A starting
+//! node fetches it from its peers.
+
+mod records;
+
+pub use records::SyncMessage;
+
+use crate::cluster::View;
+use crate::raft::{Line, Node, Role};
+use crate::runtime::{Tasks, now, since, sleep, sleep_coarse, wall_millis};
+use crate::state::{Member, NodeId};
+use lb_core::admin::ActivePlan;
+use lb_core::process::{self, Severity};
+use lb_core::tls::{FileCopy, Seeds};
+use records::{Body, Record, Records};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+use tokio::sync::{oneshot, watch};
+
+/// Interval between membership polls, and delay before retrying an unreachable peer.
+const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between anti-entropy comparisons. Changes are pushed immediately, so a comparison only
+/// repairs lost messages.
+const ANTI_ENTROPY_INTERVAL: Duration = Duration::from_secs(3);
+/// Timeout for a peer's response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time a new leader waits to sync with its peers before it rotates the ticket secrets.
+const LEADER_SYNC_DELAY: Duration = Duration::from_secs(5);
+/// Rotation period of the ticket secrets, in seconds. One of the three secrets encrypts new tickets
+/// at any time.
+const TICKET_ROTATION_SECS: i64 = 8 * 3600;
+/// Name of the record that holds the secrets from which ticket keys are derived.
+const TICKET_SEEDS_RECORD: &str = "seeds";
+
+/// Shared handle to this node's replicated TLS records.
+#[derive(Clone, Default)]
+pub(crate) struct SecretReplicator(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    notes: Mutex<Records>,
+    me: Mutex<Option<NodeId>>,
+    /// Records not yet applied to the engine, by name. The flag marks a live change rather than
+    /// catch-up.
+    due: Mutex<BTreeMap<String, (Body, bool)>>,
+    /// Wakes the thread that applies pending records.
+    bell: Mutex<Option<mpsc::SyncSender<CompletionSender>>>,
+    written: watch::Sender<()>,
+    is_leader: AtomicBool,
+    /// Whether the initial sync with a peer is complete. Records received afterwards are live
+    /// changes.
+    is_level: AtomicBool,
+}
+
+/// Optional channel that is signalled once the pending records have been processed.
+type CompletionSender = Option<mpsc::SyncSender<()>>;
+
+/// Capacity of the wake-up channel. The pending records themselves are stored in `due`.
+const WAKE_CHANNEL_CAPACITY: usize = 8;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl SecretReplicator {
+    /// Starts the thread that applies existing and future records to the engine.
+    pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
+        let (wake_tx, wake_rx) = mpsc::sync_channel::<CompletionSender>(WAKE_CHANNEL_CAPACITY);
+        let (inner, stage) = (Arc::downgrade(&self.0), Arc::clone(stage));
+        let work = move || {
+            while let Ok(done) = wake_rx.recv()
+                && let Some(inner) = inner.upgrade()
+            {
+                apply_pending(&inner, &stage);
+                if let Some(done) = done {
+                    let _ = done.send(());
+                }
+            }
+        };
+        let started = std::thread::Builder::new().name("lb-cluster-tls".into()).spawn(work);
+        if let Err(error) = started {
+            let text = format!("no thread can be started for certificates of other nodes: {error}.");
+            return process::report(Severity::Alert, &text);
+        }
+        *lock(&self.0.bell) = Some(wake_tx);
+        self.reapply_all(Duration::ZERO);
+    }
+
+    /// Reapplies all records after a reload, since the new plan lacks runtime changes. Blocks for
+    /// at most `limit`.
+    pub(crate) fn reapply_all(&self, limit: Duration) {
+        {
+            let (records, mut pending) = (lock(&self.0.notes), lock(&self.0.due));
+            for (name, body) in records.bodies() {
+                pending.entry(name.clone()).or_insert_with(|| (body.clone(), false));
+            }
+        }
+        let (done, done_rx) = mpsc::sync_channel(1);
+        self.wake(Some(done));
+        let _ = done_rx.recv_timeout(limit);
+    }
+
+    /// Queues a record to be applied to the engine.
+    fn enqueue(&self, name: String, body: Body, is_new: bool) {
+        lock(&self.0.due).insert(name, (body, is_new));
+        self.wake(None);
+    }
+
+    fn wake(&self, done: CompletionSender) {
+        if let Some(wake_tx) = &*lock(&self.0.bell) {
+            // A full channel means that a wake-up is already pending.
+            let _ = wake_tx.try_send(done);
+        }
+    }
+
+    /// Replicates TLS files changed by a local runtime API command.
+    pub(crate) fn publish(&self, copies: Vec<FileCopy>) {
+        for copy in copies {
+            self.write(copy.key(), Body::File(copy));
+        }
+    }
+
+    fn write(&self, name: String, body: Body) {
+        let me = lock(&self.0.me).unwrap_or_default();
+        let written = lock(&self.0.notes).write(me, wall_millis(), name.clone(), body);
+        match written {
+            Ok(()) => {
+                self.0.written.send_replace(());
+            }
+            Err(why) => process::report(
+                Severity::Warning,
+                &format!("other nodes do not hear of the change of '{name}': {why}."),
+            ),
+        }
+    }
+
+    /// Returns whether this node was the leader at the last status poll.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.0.is_leader.load(Ordering::Relaxed)
+    }
+
+    /// Merges a peer's sync message and returns the response.
+    pub(crate) fn handle_sync(&self, message: &SyncMessage) -> SyncMessage {
+        self.merge(message);
+        lock(&self.0.notes).sync_message(Some(message))
+    }
+
+    fn merge(&self, message: &SyncMessage) {
+        let mut records = lock(&self.0.notes);
+        let is_new = self.0.is_level.load(Ordering::Relaxed);
+        let mut made = Vec::new();
+        for (name, note) in &message.notes {
+            if records.put(name.clone(), Record::clone(note)) {
+                made.push((name.clone(), note.body.clone()));
+            }
+        }
+        if records.digest() == message.digest {
+            self.0.is_level.store(true, Ordering::Relaxed);
+        }
+        drop(records);
+        if !made.is_empty() {
+            self.0.written.send_replace(());
+        }
+        made.into_iter().for_each(|(name, body)| self.enqueue(name, body, is_new));
+    }
+
+    /// Rotates the ticket secrets if due. `age` is the time since this node became leader.
+    fn rotate(&self, age: Duration) {
+        let now = unix_seconds();
+        let known = match lock(&self.0.notes).get(TICKET_SEEDS_RECORD) {
+            Some(Body::Seeds(seeds, made)) => Some((*seeds, *made)),
+            _ => None,
+        };
+        if age < LEADER_SYNC_DELAY || known.is_some_and(|(_, made)| (now - made).abs() < TICKET_ROTATION_SECS)
+        {
+            return;
+        }
+        let Some(next) = lb_core::tls::secret() else { return };
+        let seeds: Seeds = match known {
+            // The newest secret encrypts nothing until the next rotation, by when all nodes have
+            // it.
+            Some(([_, second, last], _)) => [second, last, next],
+            None => match (lb_core::tls::secret(), lb_core::tls::secret()) {
+                (Some(first), Some(second)) => [first, second, next],
+                _ => return,
+            },
+        };
+        let body = Body::Seeds(seeds, now);
+        self.write(TICKET_SEEDS_RECORD.to_owned(), body.clone());
+        self.enqueue(TICKET_SEEDS_RECORD.to_owned(), body, true);
+    }
+}
+
+fn unix_seconds() -> i64 {
+    i64::try_from(wall_millis() / 1000).unwrap_or(i64::MAX)
+}
+
+/// Applies pending records to the engine. Records that fail stay pending, because a certificate
+/// list may arrive before one of its certificates.
+fn apply_pending(inner: &Inner, stage: &ActivePlan) {
+    let mut left = std::mem::take(&mut *lock(&inner.due));
+    loop {
+        let before = left.len();
+        left.retain(|name, (body, is_new)| {
+            let made = stage.with(|plan| match body {
+                Body::File(copy) => plan.store.take(copy, *is_new).map(drop),
+                Body::Seeds(seeds, _) => {
+                    plan.store.seed(seeds);
+                    Ok(())
+                }
+            });
+            if let Err(why) = &made {
+                tracing::warn!("cluster: {name} cannot be as on other nodes: {why}");
+            }
+            made.is_err()
+        });
+        // Repeat while there is progress: an applied record may be a dependency of another.
+        if left.is_empty() || left.len() == before {
+            break;
+        }
+    }
+    let mut pending = lock(&inner.due);
+    for (name, body) in left {
+        pending.entry(name).or_insert(body);
+    }
+}
+
+/// Synchronises TLS records with all peers until the future is dropped.
+pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::Receiver<Option<View>>) {
+    let mut talks = Tasks::new();
+    let mut peers: BTreeMap<NodeId, (Member, oneshot::Sender<Infallible>)> = BTreeMap::new();
+    let mut led: Option<Instant> = None;
+    loop {
+        if let Some(View { status, .. }) = view.borrow().clone() {
+            let me = status.node;
+            *lock(&mirror.0.me) = Some(me);
+            let leads = status.role == Role::Leader;
+            mirror.0.is_leader.store(leads, Ordering::Relaxed);
+            led = led.filter(|_| leads).or_else(|| leads.then(now));
+            let seats = status.seats.into_iter();
+            let seats = seats.filter(|seat| seat.voter && !seat.member.witness && seat.node != me);
+            let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member)).collect();
+            peers.retain(|id, (member, _)| others.get(id) == Some(member));
+            for (id, member) in others {
+                peers.entry(id).or_insert_with(|| {
+                    let (stays, gone) = oneshot::channel();
+                    let talk = sync_peer(node.line(id, member.clone()), mirror.clone());
+                    talks.spawn(async move {
+                        tokio::select! {
+                            biased;
+                            _ = gone => {}
+                            () = talk => {}
+                        }
+                    });
+                    (member, stays)
+                });
+            }
+        }
+        if let Some(led) = led {
+            mirror.rotate(since(led));
+        }
+        tokio::select! {
+            biased;
+            Some(_) = talks.join_next() => {}
+            () = sleep_coarse(PEER_POLL_INTERVAL) => {}
+        }
+    }
+}
+
+/// Synchronises with one peer, immediately after each change and periodically otherwise.
+async fn sync_peer(mut line: Line, mirror: SecretReplicator) {
+    let mut written = mirror.0.written.subscribe();
+    let mut last_response: Option<SyncMessage> = None;
+    // Both digests in the previous round. If neither changes, one node is at capacity and retrying
+    // is futile.
+    let mut before = None;
+    loop {
+        written.borrow_and_update();
+        let message = lock(&mirror.0.notes).sync_message(last_response.as_ref());
+        match line.sync_secrets(message, REQUEST_TIMEOUT).await {
+            Ok(answer) => {
+                mirror.merge(&answer);
+                let now = (lock(&mirror.0.notes).digest(), answer.digest);
+                last_response = Some(answer).filter(|_| now.0 != now.1);
+                if last_response.is_some() && before.replace(now) != Some(now) {
+                    continue;
+                }
+            }
+            Err(error) => {
+                tracing::debug!("cluster: {error}");
+                last_response = None;
+                sleep(PEER_POLL_INTERVAL).await;
+            }
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = written.changed() => {}
+            () = sleep_coarse(ANTI_ENTROPY_INTERVAL) => {}
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Last-writer-wins map of named records, replicated outside the Raft log. No I/O.
+
+use crate::state::NodeId;
+use lb_core::tls::{FileCopy, Seeds};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Limits on the number of records and (below, in bytes) on total size, record size and name
+/// length. A sync message with the full index and one batch of records must fit in a frame.
+const MAX_RECORDS: usize = 2000;
+const MAX_TOTAL_SIZE: usize = 32 << 20;
+const MAX_RECORD_SIZE: usize = 256 << 10;
+const MAX_NAME_LENGTH: usize = 255;
+/// Batch size of a sync message in bytes. The last record may exceed it.
+const BATCH_SIZE: usize = 128 << 10;
+
+/// Version of a record. The higher node ID breaks ties, so that all nodes pick the same winner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Version {
+    count: u64,
+    node: NodeId,
+}
+
+/// Content of a record. Variant order is part of the wire format: only append.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Body {
+    /// TLS file changed by a runtime API command.
+    File(FileCopy),
+    /// Secrets from which ticket keys are derived, and their creation time in seconds since the
+    /// Unix epoch.
+    Seeds(Seeds, i64),
+}
+
+/// Omits all secret material.
+impl fmt::Debug for Body {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(copy) => write!(f, "File({:?})", copy.key()),
+            Self::Seeds(_, made) => write!(f, "Seeds({made})"),
+        }
+    }
+}
+
+/// Replicated record with its version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub version: Version,
+    pub body: Body,
+}
+
+/// All replicated records on one node.
+#[derive(Debug, Default)]
+pub struct Records {
+    all: BTreeMap<String, (Record, usize)>,
+    size: usize,
+    /// Digest of all names and versions, equal on nodes that are in sync.
+    digest: u64,
+}
+
+/// Sync request or response between two nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncMessage {
+    /// Digest of the sender's record names and versions.
+    pub digest: u64,
+    /// The sender's record names and versions, included if the digests differ.
+    pub index: Option<Vec<(String, Version)>>,
+    /// Records that the receiver lacks.
+    pub notes: Vec<(String, Record)>,
+}
+
+/// Hashes a record's name and version for inclusion in the digest.
+fn version_hash(name: &str, version: Version) -> u64 {
+    let Version { count, node } = version;
+    lb_core::compile::fingerprint(&(name, count, node))
+}
+
+fn length(name: &str, note: &Record) -> usize {
+    name.len() + postcard::to_allocvec(note).map_or(usize::MAX, |bytes| bytes.len())
+}
+
+impl Records {
+    /// Writes a local record. `now`, in milliseconds, is the minimum version, so that a restarted
+    /// node that has not synced yet still supersedes earlier writes.
+    ///
+    /// # Errors
+    /// Fails if a size or count limit would be exceeded.
+    pub fn write(&mut self, node: NodeId, now: u64, name: String, body: Body) -> Result<(), String> {
+        let before = self.all.get(&name).map_or(0, |(note, _)| note.version.count);
+        let count = now.max(before.saturating_add(1));
+        let note = Record { version: Version { count, node }, body };
+        match self.put(name, note) {
+            true => Ok(()),
+            false => Err(format!(
+                "nodes have room for {MAX_RECORDS} files of {} KiB, and {} MiB together",
+                MAX_RECORD_SIZE >> 10,
+                MAX_TOTAL_SIZE >> 20
+            )),
+        }
+    }
+
+    /// Stores a record. Returns false if it is not newer than the existing one or exceeds a limit.
+    pub fn put(&mut self, name: String, note: Record) -> bool {
+        let before = self.all.get(&name).map(|(known, length)| (known.version, *length));
+        let length = length(&name, &note);
+        let size = (self.size - before.map_or(0, |(_, length)| length)).saturating_add(length);
+        let is_late = before.is_some_and(|(version, _)| version >= note.version);
+        let fits = name.len() <= MAX_NAME_LENGTH && length <= MAX_RECORD_SIZE && size <= MAX_TOTAL_SIZE;
+        if is_late || !fits || before.is_none() && self.all.len() == MAX_RECORDS {
+            return false;
+        }
+        self.size = size;
+        self.digest ^=
+            before.map_or(0, |(version, _)| version_hash(&name, version)) ^ version_hash(&name, note.version);
+        self.all.insert(name, (note, length));
+        true
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Body> {
+        self.all.get(name).map(|(note, _)| &note.body)
+    }
+
+    pub fn bodies(&self) -> impl Iterator<Item = (&String, &Body)> {
+        self.all.iter().map(|(name, (note, _))| (name, &note.body))
+    }
+
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    fn index(&self) -> Vec<(String, Version)> {
+        self.all.iter().map(|(name, (note, _))| (name.clone(), note.version)).collect()
+    }
+
+    /// Builds a sync message in reply to `received`. It contains only the digest unless the digests
+    /// differ.
+    pub fn sync_message(&self, received: Option<&SyncMessage>) -> SyncMessage {
+        let digest = self.digest;
+        let Some(received) = received.filter(|received| received.digest != digest) else {
+            return SyncMessage { digest, ..SyncMessage::default() };
+        };
+        SyncMessage { digest, index: Some(self.index()), notes: self.missing(received) }
+    }
+
+    /// Returns one batch of the records that the sender of `received` lacks.
+    fn missing(&self, received: &SyncMessage) -> Vec<(String, Record)> {
+        let Some(index) = &received.index else { return Vec::new() };
+        let known: BTreeMap<&str, Version> = index.iter().map(|(name, at)| (name.as_str(), *at)).collect();
+        let mut room = BATCH_SIZE;
+        let mut missing = Vec::new();
+        for (name, (note, length)) in &self.all {
+            if known.get(name.as_str()).is_some_and(|version| *version >= note.version) {
+                continue;
+            }
+            missing.push((name.clone(), note.clone()));
+            room = room.saturating_sub(*length);
+            if room == 0 {
+                break;
+            }
+        }
+        missing
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn body(at: i64) -> Body {
+        Body::Seeds([[0; 32]; 3], at)
+    }
+
+    /// Synchronises two nodes and returns the number of additional round trips needed.
+    fn synchronise(one: &mut Records, other: &mut Records) -> usize {
+        let mut received = None;
+        for letters in 0..100 {
+            let letter = one.sync_message(received.as_ref());
+            for (name, note) in &letter.notes {
+                other.put(name.clone(), note.clone());
+            }
+            let answer = other.sync_message(Some(&letter));
+            for (name, note) in &answer.notes {
+                one.put(name.clone(), note.clone());
+            }
+            if one.digest() == other.digest() {
+                return letters;
+            }
+            received = Some(answer);
+        }
+        usize::MAX
+    }
+
+    #[test]
+    fn records_converge() {
+        let (mut one, mut other) = (Records::default(), Records::default());
+        assert_eq!(synchronise(&mut one, &mut other), 0);
+        assert_eq!(one.write(NodeId(1), 5, "a".into(), body(1)), Ok(()));
+        assert_eq!(other.write(NodeId(2), 5, "a".into(), body(2)), Ok(()));
+        assert_eq!(other.write(NodeId(2), 5, "b".into(), body(3)), Ok(()));
+        assert!(synchronise(&mut one, &mut other) < 3);
+        // Both versions of `a` have the same timestamp, so the higher node ID wins.
+        assert_eq!((one.get("a"), one.get("b")), (Some(&body(2)), Some(&body(3))));
+        assert_eq!(one.write(NodeId(1), 5, "a".into(), body(4)), Ok(()));
+        assert!(synchronise(&mut other, &mut one) < 3);
+        assert_eq!(other.get("a"), Some(&body(4)));
+    }
+
+    #[test]
+    fn record_count_is_bounded() {
+        let mut notes = Records::default();
+        for number in 0..MAX_RECORDS {
+            assert_eq!(notes.write(NodeId(1), 5, number.to_string(), body(0)), Ok(()));
+        }
+        assert!(notes.write(NodeId(1), 5, "more".into(), body(0)).is_err());
+        assert_eq!(notes.write(NodeId(1), 5, "7".into(), body(1)), Ok(()));
+        assert!(notes.size < MAX_TOTAL_SIZE);
+    }
+}

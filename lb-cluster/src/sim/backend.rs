@@ -1,0 +1,250 @@
+//! Instrumented VIP backend, which checks invariants and may kill or pause the process between any
+//! two operations.
+
+use super::world::MS;
+use super::{base, executor, machine, pause, with};
+use crate::raft::Role;
+use crate::vip::kernel::{Connection, VipLocation};
+use crate::vip::{DefaultVipBackend, Lease, VipBackend, VipStatus};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// One process's VIP backend, wrapped with fault injection and invariant checks.
+#[derive(Debug)]
+pub(super) struct InstrumentedBackend {
+    machine: usize,
+    process: usize,
+    grip: DefaultVipBackend,
+    /// Name of the previous backend operation.
+    last: &'static str,
+    announced: bool,
+    until: Option<Instant>,
+    fenced: u64,
+}
+
+impl InstrumentedBackend {
+    pub(super) fn new(machine: usize, process: usize, grip: DefaultVipBackend) -> Self {
+        Self { machine, process, grip, last: "nothing", announced: false, until: None, fenced: 0 }
+    }
+
+    /// Fault injection point before each backend operation: may kill or pause the process.
+    fn fault_point(&mut self, next: &'static str) {
+        let fate = with(|sim| {
+            let (now, last) = (sim.executor.now(), std::mem::replace(&mut self.last, next));
+            if sim.world.faults_ended || now < 700 * MS {
+                return None;
+            }
+            let pause_odds = if sim.world.options.disabled_rule.is_some() { 60 } else { 40 };
+            if sim.world.one_in(pause_odds) {
+                sim.world.coverage.count("pause between holder steps");
+                let time =
+                    if sim.world.random.bool() { sim.world.ms(1.0, 60.0) } else { sim.world.ms(60.0, 700.0) };
+                sim.trace(|| {
+                    format!("{} pauses for {} ms between {last} and {next}", self.machine, time / MS)
+                });
+                return Some(now + time);
+            }
+            if sim.world.one_in(30) {
+                let between = match (last, next) {
+                    ("rebuild", "guard") => "crash between rebuild and guard",
+                    ("guard", "address") => "crash between guard and address",
+                    ("address", "announce") => "crash between address and announce",
+                    ("announce", _) => "crash after announce",
+                    ("close", "remove") => "crash between close and remove",
+                    _ => return None,
+                };
+                sim.world.coverage.count(between);
+                sim.trace(|| format!("{}: {between}", self.machine));
+                return Some(0);
+            }
+            None
+        });
+        match fate {
+            Some(0) => self.die(),
+            Some(until) => {
+                pause(until);
+                // If the process was killed during the pause, it still has to unwind from here.
+                if !with(|sim| sim.executor.is_alive(self.process)) {
+                    executor::die();
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn die(&self) -> ! {
+        let (alone, later) =
+            with(|sim| (sim.world.random.bool(), sim.executor.now() + sim.world.ms(5.0, 700.0)));
+        if alone || with(|sim| sim.world.machines[self.machine].kernel.is_unguarded()) {
+            machine::kill(self.machine);
+        } else {
+            machine::kill_all(self.machine);
+        }
+        let machine = self.machine;
+        with(|sim| sim.executor.at(later, move || machine::start(machine)));
+        executor::die();
+    }
+
+    fn wake_agent(&self) {
+        super::kernel::wake_agent(self.machine);
+    }
+}
+
+impl VipBackend for InstrumentedBackend {
+    fn rebuild(&mut self) {
+        self.fault_point("rebuild");
+        self.grip.rebuild();
+        self.wake_agent();
+    }
+
+    fn guard(&mut self, until: Instant) {
+        self.fault_point("guard");
+        with(|sim| sim.check_renewal(self.machine, until, self.until.is_none()));
+        self.until = Some(until);
+        self.grip.guard(until);
+        self.wake_agent();
+    }
+
+    fn close(&mut self) {
+        self.fault_point("close");
+        let left = self.until.take().map(|until| until.saturating_duration_since(crate::runtime::now()));
+        with(|sim| {
+            sim.trace(|| format!("{} lets go", self.machine));
+            let leads = sim.world.machines[self.machine].leads();
+            if leads && !sim.world.machines[self.machine].kernel.carrier {
+                sim.world.coverage.count("unfit holder gives away");
+            }
+            if leads && left.is_some_and(|left| left.as_millis() < 60) {
+                sim.world.coverage.count("transfer racing expiry");
+            }
+        });
+        // Safety rule 6: release the VIPs before transferring leadership.
+        self.grip.close();
+        self.wake_agent();
+        self.announced = false;
+    }
+
+    fn address(&mut self) {
+        self.fault_point("address");
+        self.grip.address();
+        self.wake_agent();
+    }
+
+    fn remove(&mut self) {
+        self.fault_point("remove");
+        self.grip.remove();
+        self.wake_agent();
+    }
+
+    fn announce(&mut self) {
+        self.fault_point("announce");
+        // Safety rule 4: announcements are repeated. With the rule disabled, only the first is
+        // sent.
+        if !std::mem::replace(&mut self.announced, true) || !super::is_rule_disabled(4) {
+            self.grip.announce();
+            self.wake_agent();
+        }
+    }
+
+    fn sense(&mut self) -> VipStatus {
+        let sense = self.grip.sense();
+        if sense.fenced > std::mem::replace(&mut self.fenced, sense.fenced) {
+            with(|sim| sim.world.coverage.count("guard set too late"));
+        }
+        // Safety rule 6: wait until the guard is confirmed closed. With the rule disabled, always
+        // report that it is.
+        VipStatus { settled: sense.settled || super::is_rule_disabled(6), ..sense }
+    }
+
+    fn may_leave(&mut self, since: Duration) -> bool {
+        self.grip.may_leave(since)
+    }
+
+    fn spares(&self) -> bool {
+        true
+    }
+
+    fn places(&mut self) -> Vec<VipLocation> {
+        vec![VipLocation { ip: IpAddr::from([10, 0, 0, 1]), mac: [2; 6] }]
+    }
+
+    fn drain(&mut self, until: Instant) {
+        self.fault_point("drain");
+        if self.until.take().is_some() {
+            with(|sim| sim.world.coverage.count("connections run on"));
+        }
+        self.grip.drain(until);
+        self.wake_agent();
+        self.announced = false;
+    }
+
+    fn refuse(&mut self, refuses: bool) {
+        self.grip.refuse(refuses);
+    }
+
+    fn relay(&mut self, places: &[VipLocation]) {
+        self.grip.relay(places);
+        self.wake_agent();
+    }
+
+    fn name(&mut self, connections: &[Connection]) {
+        self.grip.name(connections);
+        self.wake_agent();
+    }
+
+    fn settle(&mut self) {
+        self.grip.settle();
+        self.wake_agent();
+    }
+
+    fn relay_no_more(&mut self, places: &[VipLocation]) {
+        self.grip.relay_no_more(places);
+        self.wake_agent();
+    }
+}
+
+impl super::Sim {
+    /// Checks a lease renewal. I2: the guard is never requested beyond the lease. I3: each new
+    /// holder has a higher term than the previous one. A witness never holds VIPs.
+    fn check_renewal(&mut self, index: usize, until: Instant, begins: bool) {
+        let Some(status) = self.world.machines[index].status() else { return };
+        let machine = &mut self.world.machines[index];
+        let until = until.saturating_duration_since(base());
+        let lease = Lease::new(machine.election.1);
+        machine.granted = Some(until);
+        let acked = status.quorum_acked.map(|acked| acked.saturating_duration_since(base()));
+        let ends = acked.map(|acked| lease.end(acked));
+        let witness = machine.member.witness;
+        // Skip this check when a rule is deliberately disabled, so that the run fails on the
+        // consequences instead.
+        if self.world.options.disabled_rule.is_none() && ends.is_none_or(|ends| until > ends) {
+            self.record_violation(format!(
+                "I2: {index} asks for the guard until {until:?}, and its lease ends at {ends:?}"
+            ));
+        }
+        if witness {
+            self.record_violation(format!("rule 8: the witness {index} holds"));
+        }
+        if self.world.machines[index].node.upgrade().is_some_and(|node| node.is_in_joint_consensus()) {
+            self.world.coverage.count("joint membership while holding");
+        }
+        // A process that was paused may request a deadline that has already passed, which opens
+        // nothing.
+        let now = self.executor.now();
+        let expired = self.world.machines[index].clock.at(now) >= until;
+        if !begins || expired || status.role != Role::Leader {
+            return;
+        }
+        self.world.coverage.count("acquisitions");
+        self.trace(|| format!("{index} takes the addresses in term {}", status.term));
+        let last = self.world.acquired.replace((status.term, index));
+        if let Some((term, whose)) = last
+            && (term > status.term || term == status.term && whose != index)
+        {
+            self.record_violation(format!(
+                "I3: {index} acquires in term {} after {whose} in term {term}",
+                status.term
+            ));
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Operator actions injected as faults: step-downs, membership changes and misconfiguration.
+
+use super::{is_exempt, start_later};
+use crate::cluster::DriverCommand;
+use crate::sim::disk::Disk;
+use crate::sim::world::{ELECTION, MS};
+use crate::sim::{Sim, machine, with};
+
+pub(super) fn step_down(index: usize) {
+    with(|sim| {
+        if sim.world.faults_ended {
+            return;
+        }
+        sim.record_fault(index, "step down ordered", None);
+        sim.order(index, DriverCommand::StepDown);
+        if sim.world.one_in(3) && !sim.world.machines[index].kernel.is_unguarded() {
+            // Pause the VIP agent, so that it is slow to close the guard.
+            let until = sim.executor.now() + sim.world.ms(5.0, 150.0);
+            let post = &mut sim.world.machines[index].agent;
+            post.paused_until = post.paused_until.max(until);
+        }
+    });
+}
+
+/// Requests a step-down just as the node's lease is about to expire.
+pub(super) fn step_down_late(index: usize) {
+    with(|sim| {
+        let now = sim.executor.now();
+        let until = now + sim.world.ms(200.0, 600.0);
+        for other in 0..sim.world.machines.len() {
+            sim.cut(other, index, until);
+        }
+        let at = now + sim.world.ms(130.0, 240.0);
+        sim.executor.at(at, move || step_down(index));
+    });
+}
+
+/// Wipes a machine's disk, so that it restarts as a new node that must be added again.
+pub(super) fn wipe_disk(index: usize) {
+    let empties = with(|sim| {
+        let this = &sim.world.machines[index];
+        let founder = index < sim.world.founders && !this.outside;
+        if sim.world.to_admit.is_some()
+            || !founder
+            || this.kernel.is_unguarded()
+            || this.node.strong_count() == 0
+        {
+            return false;
+        }
+        sim.record_fault(index, "node emptied", None);
+        sim.world.to_admit = Some(index);
+        true
+    });
+    if empties {
+        machine::kill_all(index);
+        with(|sim| {
+            let id = sim.world.random.u64(1..);
+            let this = &mut sim.world.machines[index];
+            // Safety rule 9: a node ID is never reused. With the rule disabled, keep the old ID.
+            let id = if sim.world.options.disabled_rule == Some(9) { this.id().0 } else { id };
+            this.disk = Disk::new(id);
+        });
+        start_later(index, 5.0, 300.0);
+    }
+}
+
+/// Starts a spare machine and has it added to the cluster.
+pub(super) fn add(_: usize) {
+    let spare = with(|sim| {
+        let spare =
+            sim.world.machines.iter().position(|machine| machine.outside && machine.process.is_none())?;
+        if sim.world.to_admit.is_some() || spare < sim.world.founders || sim.world.removed.contains(&spare) {
+            return None;
+        }
+        sim.world.to_admit = Some(spare);
+        sim.world.machines[spare].outside = false;
+        Some(spare)
+    });
+    if let Some(spare) = spare {
+        machine::start(spare);
+    }
+}
+
+/// Permanently removes a follower from the cluster.
+pub(super) fn remove(index: usize) {
+    with(|sim| {
+        let Some(leader) = sim.world.machines.iter().position(machine::Machine::leads) else { return };
+        let Some(status) = sim.world.machines[leader].status() else { return };
+        let count = sim.world.machines.len();
+        let others = (0..count).map(|step| (index + step) % count);
+        let is_there = |index: &usize| *index != leader && !sim.world.machines[*index].outside;
+        let Some(index) = others.into_iter().find(is_there) else { return };
+        let id = sim.world.machines[index].id();
+        let voters = status.seats.iter().filter(|seat| seat.voter).count();
+        let all_well =
+            sim.world.machines.iter().all(|machine| machine.outside || machine.node.strong_count() > 0);
+        if voters < 4 || sim.world.to_admit.is_some() || !all_well {
+            return;
+        }
+        let (answer, done) = tokio::sync::oneshot::channel();
+        sim.order(leader, DriverCommand::Remove(id, answer));
+        let work = async move {
+            if matches!(done.await, Ok(Ok(()))) {
+                with(|sim| {
+                    sim.record_fault(index, "node removed", None);
+                    sim.world.removed.push(index);
+                    sim.world.machines[index].outside = true;
+                    let now = sim.executor.now();
+                    sim.executor.at(now, move || machine::kill(index));
+                });
+            }
+        };
+        if let Some(life) = sim.world.machines[leader].process {
+            sim.executor.spawn(life, Box::pin(work));
+        }
+    });
+}
+
+/// Restarts a node with election timeouts that differ from the rest of the cluster.
+pub(super) fn mismatch_timeouts(index: usize) {
+    if is_exempt(index) || with(|sim| sim.world.machines.iter().any(|machine| machine.election != ELECTION)) {
+        return;
+    }
+    machine::kill_all(index);
+    with(|sim| sim.world.machines[index].election = (ELECTION.0 * 3, ELECTION.1 * 3));
+    start_later(index, 1.0, 50.0);
+    with(|sim| {
+        let now = sim.executor.now();
+        let at = now + sim.world.ms(1500.0, 3500.0);
+        sim.executor.at(at, move || restore_timeouts(index));
+        // Force step-downs, so that the misconfigured node would get the VIPs if its peers accepted
+        // it.
+        for _ in 0..4 {
+            let at = now + sim.world.ms(1150.0, 2200.0);
+            sim.executor.at(at, || {
+                let leader = with(|sim| sim.world.machines.iter().position(machine::Machine::leads));
+                leader.into_iter().for_each(step_down);
+            });
+        }
+    });
+    cut_off_once_it_holds(index);
+}
+
+/// Isolates the misconfigured node once it holds the VIP, because its lease would outlast its
+/// peers' election timeout.
+fn cut_off_once_it_holds(index: usize) {
+    with(|sim| {
+        if sim.world.faults_ended || sim.world.machines[index].election == ELECTION {
+            return;
+        }
+        if sim.holds(index) {
+            return sim.isolate(index, 700.0, 1000.0);
+        }
+        let at = sim.executor.now() + 20 * MS;
+        sim.executor.at(at, move || cut_off_once_it_holds(index));
+    });
+}
+
+pub(super) fn restore_timeouts(index: usize) {
+    if with(|sim| sim.world.machines[index].election != ELECTION) {
+        machine::kill_all(index);
+        with(|sim| sim.world.machines[index].election = ELECTION);
+        start_later(index, 1.0, 20.0);
+    }
+}
+
+impl Sim {
+    pub(super) fn order(&mut self, index: usize, order: DriverCommand) {
+        if let Some(orders) = &self.world.machines[index].orders {
+            let _ = orders.try_send(order);
+        }
+    }
+}

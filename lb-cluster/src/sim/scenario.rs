@@ -1,0 +1,201 @@
+//! One simulation run from start to finish, with the final liveness and durability checks.
+
+use super::coverage::Coverage;
+use super::machine::{self, Machine};
+use super::world::{ELECTION, MS, RunOptions, new_sim};
+use super::{faults, history, install, limits, operator, run, try_with, with};
+use crate::state::Member;
+
+/// Start of fault injection. Faults last for `FAULTS_DURATION`, and the cluster must then recover within
+/// `RECOVERY_TIMEOUT`, five maximum election timeouts.
+const FAULTS_START: u64 = 900 * MS;
+const FAULTS_DURATION: u64 = 3500 * MS;
+const RECOVERY_TIMEOUT: u64 = 5 * ELECTION.1.as_nanos() as u64;
+
+/// Result of one simulation run.
+pub(super) struct RunResult {
+    pub(super) violation: Option<String>,
+    pub(super) coverage: Coverage,
+    pub(super) trace: Vec<String>,
+    /// Number of operations of the linearizability workload that received a response.
+    pub(super) completed_operations: usize,
+    /// Peak number of requests admitted by the rate limit workload.
+    pub(super) admitted: u64,
+}
+
+/// Runs one simulation and returns its result.
+pub(super) fn simulate(options: RunOptions) -> RunResult {
+    let before = install(Some(new_sim(options)));
+    assert!(before.is_none(), "a simulation in a simulation");
+    let long = create_machines();
+    let kinds = faults::pick_faults();
+    run(FAULTS_START);
+    let at = with(|sim| {
+        let now = sim.executor.now();
+        sim.executor.at(now, operator::run_workload);
+        if sim.world.options.check_linearizability {
+            sim.executor.at(now, history::run_workload);
+        }
+        if sim.world.options.check_rate_limit {
+            let at = now + sim.world.ms(0.0, 1500.0);
+            sim.executor.at(at, limits::run_workload);
+        }
+        sim.executor.at(now, move || faults::inject_next(kinds));
+        now
+    });
+    run_until(at + FAULTS_DURATION);
+    faults::heal_all();
+    // Wait for freshly restarted nodes to leave their startup quarantine.
+    let silent = |sim: &mut super::Sim| sim.world.machines.iter().any(Machine::is_in_quarantine);
+    while with(|sim| {
+        sim.executor.now() < at + FAULTS_DURATION + 1500 * MS && silent(sim) && sim.world.violation.is_none()
+    }) {
+        run_until(with(|sim| sim.executor.now()) + 10 * MS);
+    }
+    let settled = with(|sim| sim.executor.now()) + RECOVERY_TIMEOUT;
+    run_until(settled);
+    check_liveness();
+    let history = with(|sim| std::mem::take(&mut sim.world.history));
+    if let Some(wrong) = history.find_violation() {
+        with(|sim| sim.record_violation(wrong));
+    }
+    if long {
+        run_until(settled + 12_000 * MS);
+        check_preferred_node();
+    }
+    for life in 0..with(|sim| sim.executor.processes()) {
+        let gone = try_with(|sim| sim.executor.kill(life));
+        drop(gone);
+    }
+    let Some(sim) = install(None) else { unreachable!("it was there") };
+    let (world, executor) = (sim.world, sim.executor);
+    drop(executor);
+    RunResult {
+        violation: world.violation,
+        coverage: world.coverage,
+        trace: world.trace,
+        completed_operations: history.completed(),
+        admitted: world.admitted.peak,
+    }
+}
+
+/// Runs the simulation until the given time or the first invariant violation.
+fn run_until(until: u64) {
+    loop {
+        let (now, broken) = with(|sim| {
+            if let Some(panicked) = sim.executor.panicked() {
+                sim.record_violation(format!("a task panicked: {panicked}"));
+            }
+            (sim.executor.now(), sim.world.violation.is_some())
+        });
+        if broken || now >= until {
+            return;
+        }
+        run(until.min(now + 10 * MS));
+        with(super::Sim::sample_coverage);
+    }
+}
+
+/// Creates the machines and schedules their start. Returns `true` for a long run, which also tests
+/// preferred nodes.
+fn create_machines() -> bool {
+    let (count, long) = with(|sim| {
+        let world = &mut sim.world;
+        let founders = if world.one_in(3) { 5 } else { 3 };
+        let spares = usize::from(world.one_in(3));
+        let witness = world.one_in(4).then(|| world.random.usize(..founders));
+        let long = world.one_in(40) && witness.is_none();
+        for index in 0..founders + spares {
+            let name = format!("lb{index}");
+            let address = ([10, 0, 0, index as u8 + 1], 7000).into();
+            let member = Member { name, address, witness: witness == Some(index) };
+            let machine = Machine::new(member, &mut world.random);
+            world.machines.push(machine);
+        }
+        world.founders = founders;
+        let all: Vec<_> = world.machines.iter().map(|machine| machine.member.clone()).collect();
+        for (index, machine) in world.machines.iter_mut().enumerate() {
+            machine.listed = all[..founders].to_vec();
+            if index >= founders {
+                machine.listed.push(machine.member.clone());
+                machine.outside = true;
+            }
+            if long {
+                machine.preferred = vec!["lb1".into(), "lb2".into()];
+            }
+        }
+        (world.network.loss_one_in, world.network.delay_one_in) = (200, 100);
+        (founders, long)
+    });
+    for index in 0..count {
+        with(|sim| {
+            let at = sim.world.ms(0.0, 60.0);
+            sim.executor.at(at, move || machine::start(index));
+        });
+    }
+    long
+}
+
+impl super::Sim {
+    /// Samples the cluster's state periodically for the coverage counters.
+    fn sample_coverage(&mut self) {
+        let leads = |machine: &Machine| machine.member.witness && machine.leads();
+        if self.world.machines.iter().any(leads) {
+            self.world.coverage.count("witness leads");
+        }
+        let now = self.executor.now();
+        for holder in self.world.serving_machines(now) {
+            if self.world.machines[holder].node.upgrade().is_some_and(|node| node.is_in_joint_consensus()) {
+                self.world.coverage.count("joint membership while holding");
+            }
+        }
+    }
+}
+
+/// Checks liveness: exactly one healthy VIP holder, to which neighbours send traffic and which has
+/// every acknowledged change.
+fn check_liveness() {
+    if with(|sim| sim.world.violation.is_some()) {
+        return;
+    }
+    let (node, numbers) = with(|sim| {
+        let now = sim.executor.now();
+        let answering = sim.world.serving_machines(now);
+        let [holder] = answering[..] else {
+            let roles: Vec<_> =
+                sim.world.machines.iter().map(|machine| machine.status().map(|s| (s.role, s.term))).collect();
+            sim.record_violation(format!(
+                "liveness: {answering:?} answer 5 E after the end of all faults: {roles:?}"
+            ));
+            return (None, Vec::new());
+        };
+        if sim.world.neighbour != Some(holder) {
+            let neighbour = sim.world.neighbour;
+            sim.record_violation(format!("liveness: {holder} answers, and neighbours send to {neighbour:?}"));
+        }
+        (sim.world.machines[holder].node.upgrade(), sim.world.acknowledged.keys().copied().collect())
+    });
+    if let Some(missing) = node.as_ref().and_then(|node| operator::missing(node, &numbers)) {
+        with(|sim| sim.record_violation(format!("I5: change {missing} is lost, which was acknowledged")));
+    }
+}
+
+/// Checks that the preferred node holds the VIPs again. Faults last less than the initial failback
+/// delay, so no earlier move has doubled that delay, and the second choice does not get the VIPs in
+/// the meantime.
+fn check_preferred_node() {
+    with(|sim| {
+        let now = sim.executor.now();
+        let seated = sim.world.removed.iter().all(|index| *index != 1);
+        match sim.world.serving_machines(now)[..] {
+            [1] => sim.world.coverage.count("transfer to a preferred node"),
+            ref other if seated && sim.world.violation.is_none() => {
+                let other = other.to_vec();
+                sim.record_violation(format!(
+                    "liveness: {other:?} answer, and not the preferred node, 12 s later"
+                ));
+            }
+            _ => {}
+        }
+    });
+}

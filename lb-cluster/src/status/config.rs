@@ -1,0 +1,143 @@
+//! `show cluster config`: reports which proxy sections differ between nodes.
+
+use super::Observer;
+use super::command::json;
+use crate::files::Files;
+use crate::state::{Difference, How};
+use serde::Serialize;
+use std::fmt::Write;
+
+/// Comparison of the other nodes' configurations with this node's.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct ConfigComparison {
+    /// Name of this node.
+    node: String,
+    /// Nodes that have published a summary of their configuration, including this one.
+    known: Vec<String>,
+    /// Cluster members that have not published a configuration summary.
+    unknown: Vec<String>,
+    /// Sections that differ from this node's configuration.
+    differences: Vec<Difference>,
+    /// Status of the last configuration push, or `None` if there has been none.
+    pushed: Option<PushStatus>,
+}
+
+/// Status of configuration pushes, identified by version number.
+#[derive(Clone, Debug, Default, Serialize)]
+struct PushStatus {
+    /// The accepted version, which all nodes should run.
+    version: Option<u64>,
+    /// Time when the accepted version was pushed, in seconds since the Unix epoch.
+    at: u64,
+    /// Name of the node that received the push command.
+    asked: String,
+    /// The version currently on trial.
+    tried: Option<u64>,
+    /// The last version that was rolled back, with the reason.
+    undone: Option<(u64, String)>,
+    /// The version that this node runs; 0 means its local configuration file.
+    runs: u64,
+}
+
+impl PushStatus {
+    fn of(files: &Files) -> Option<Self> {
+        let register = files.register();
+        let kept = register.kept.as_ref();
+        (register.turn() > 0).then(|| Self {
+            version: kept.map(|version| version.number),
+            at: kept.map_or(0, |version| version.at / 1000),
+            asked: kept.map(|version| version.asked.clone()).unwrap_or_default(),
+            tried: register.trial.as_ref().map(|trial| trial.version.number),
+            undone: register.undone.map(|undone| (undone.number, undone.why)),
+            runs: files.version(),
+        })
+    }
+
+    fn text(&self) -> String {
+        let mut out = String::new();
+        if let Some(version) = self.version {
+            let at = i64::try_from(self.at).ok().and_then(|at| jiff::Timestamp::from_second(at).ok());
+            let _ = writeln!(out, "pushed: version {version}, {}, at {}", at.unwrap_or_default(), self.asked);
+        }
+        if let Some(tried) = self.tried {
+            let _ = writeln!(out, "tried: version {tried}");
+        }
+        if let Some((undone, why)) = &self.undone {
+            let why = why.lines().collect::<Vec<_>>().join(" | ");
+            let _ = writeln!(out, "taken back: version {undone}: {why}");
+        }
+        let runs = if self.runs == 0 { "its own file".to_owned() } else { format!("version {}", self.runs) };
+        out + &format!("this node runs: {runs}\n")
+    }
+}
+
+impl ConfigComparison {
+    /// Builds the comparison from this node's replicated state.
+    pub(super) fn of(observer: &Observer) -> Self {
+        let status = observer.view().map(|view| view.status);
+        let (me, seats) = status.map(|status| (status.node, status.seats)).unwrap_or_default();
+        let counts = |node| seats.iter().any(|seat| seat.node == node && !seat.member.witness);
+        let agreement = observer.replica.look(|state, _| {
+            let files = state.files();
+            let own = files.of(me).cloned().unwrap_or_default();
+            let nodes = seats.iter().filter(|seat| !seat.member.witness);
+            let (known, unknown): (Vec<_>, Vec<_>) = nodes.partition(|seat| files.of(seat.node).is_some());
+            let names = |seats: Vec<&crate::raft::Seat>| {
+                seats.into_iter().map(|seat| seat.member.name.clone()).collect()
+            };
+            Self {
+                node: observer.about.me.name.clone(),
+                pushed: None,
+                known: names(known),
+                unknown: names(unknown),
+                differences: if own.sections.is_empty() {
+                    Vec::new()
+                } else {
+                    files.differences(&own, counts)
+                },
+            }
+        });
+        Self { pushed: PushStatus::of(&observer.files), ..agreement }
+    }
+
+    /// Returns the number of differing sections for each other node.
+    pub(super) fn counts(&self) -> Vec<(String, usize)> {
+        let others = self.known.iter().filter(|name| **name != self.node);
+        let of = |name: &String| self.differences.iter().filter(|one| one.node == *name).count();
+        others.map(|name| (name.clone(), of(name))).collect()
+    }
+}
+
+/// Formats the text output of `show cluster config`.
+pub(super) fn text(observer: &Observer) -> Result<String, String> {
+    let ConfigComparison { node, known, unknown, differences, pushed } = ConfigComparison::of(observer);
+    let mut out = format!("node: {node}\nknown: {}\n", known.join(" "));
+    if !unknown.is_empty() {
+        let _ = writeln!(out, "unknown: {}", unknown.join(" "));
+    }
+    let alike = match (known.contains(&node), differences.is_empty()) {
+        // This node's own summary is not committed yet, so there is nothing to compare with.
+        (false, _) => "unknown",
+        (true, true) => "yes",
+        (true, false) => "no",
+    };
+    let _ = writeln!(out, "alike: {alike}");
+    out.push_str(&pushed.map(|pushed| pushed.text()).unwrap_or_default());
+    if !differences.is_empty() {
+        out.push_str("# node how section\n");
+    }
+    for Difference { node, section, how } in differences {
+        let how = match how {
+            How::Differs => "differs",
+            How::Missing => "missing",
+            How::Added => "added",
+        };
+        let _ = writeln!(out, "{node} {how} {section}");
+    }
+    Ok(out)
+}
+
+/// Formats the JSON output of `show cluster config`.
+pub(super) fn as_json(observer: &Observer) -> Result<String, String> {
+    json(&ConfigComparison::of(observer))
+}

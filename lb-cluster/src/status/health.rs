@@ -1,0 +1,236 @@
+//! Status of shared health checks: `show cluster health`, metrics and the statistics page section.
+
+use super::Observer;
+use super::metrics::{Labels, bool_value, counter, gauge, histogram, number, one};
+use crate::health::{Seen, Shown, Standing, View};
+use crate::state::{NodeId, Ruling};
+use lb_core::check::Status;
+use lb_core::extension::{Metric, Panel, Reading, RowStatus};
+use serde::Serialize;
+use std::fmt::Write;
+
+/// Maximum number of servers on the statistics page. Those that are not `up` are listed first.
+const MAX_ROWS: usize = 100;
+const RULINGS: [Ruling; 5] = [Ruling::Up, Ruling::Stopping, Ruling::Down, Ruling::Disputed, Ruling::Held];
+
+/// One node's view of server health. Times are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Report {
+    /// State of health sharing: `on`, `off`, or `alone` while there is no quorum.
+    pub sharing: &'static str,
+    /// Whether this node trusts the results of its own health checks.
+    pub trusts_itself: bool,
+    /// Servers in this node's configuration.
+    pub servers: Vec<Server>,
+    /// Verdicts on servers that only other nodes' configurations contain.
+    pub elsewhere: Vec<ForeignServer>,
+}
+
+/// Shared health status of one server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Server {
+    /// Server name, as `BACKEND/SERVER`.
+    pub name: String,
+    /// Identifier shared by all nodes that check this server with the same settings.
+    pub id: String,
+    /// Health verdict that the cluster has agreed on.
+    pub verdict: &'static str,
+    /// Time of the verdict since the Unix epoch; `None` for a server that is up.
+    pub since: Option<u64>,
+    /// State that this node uses to route traffic.
+    pub here: &'static str,
+    /// Node responsible for checking the server.
+    pub prober: Option<String>,
+    /// Observations of the nodes that currently check the server.
+    pub views: Vec<Observation>,
+}
+
+/// One node's health check result for a server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Observation {
+    /// Name of the observing node.
+    pub node: String,
+    /// Server state derived from that node's checks.
+    pub sees: &'static str,
+    /// Whether the last check passed.
+    pub passed: bool,
+    /// Status code of the last check, such as `L4OK`.
+    pub status: &'static str,
+}
+
+/// A server that is configured only on other nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ForeignServer {
+    /// Server name, as `BACKEND/SERVER`.
+    pub name: String,
+    /// Health verdict that the cluster has agreed on.
+    pub verdict: &'static str,
+    /// Node that proposed the verdict.
+    pub by: String,
+}
+
+impl Report {
+    pub(super) fn new(observer: &Observer) -> Self {
+        let view = observer.view();
+        let name =
+            |node: NodeId| view.as_ref().map_or_else(|| node.to_string(), |view| view.status.name(node));
+        let Shown { enabled, shared, fit, servers, foreign } = observer.health.shown();
+        let servers = servers.into_iter().map(|seen| server(seen, shared, &name)).collect::<Vec<_>>();
+        let mut report = Self {
+            sharing: match (enabled, shared) {
+                (false, _) => "off",
+                (true, false) => "alone",
+                (true, true) => "on",
+            },
+            trusts_itself: fit,
+            servers,
+            elsewhere: foreign
+                .into_iter()
+                .map(|verdict| ForeignServer {
+                    verdict: verdict.ruling.name(),
+                    by: name(verdict.by),
+                    name: verdict.name,
+                })
+                .collect(),
+        };
+        report.servers.sort_by(|a, b| a.name.cmp(&b.name));
+        report
+    }
+}
+
+fn server(seen: Seen, shared: bool, name: &impl Fn(NodeId) -> String) -> Server {
+    let observation = |(node, view): (NodeId, View)| Observation {
+        node: name(node),
+        sees: sees(view.standing),
+        passed: view.good,
+        status: Status::of(view.found.status).unwrap_or_default().code(),
+    };
+    Server {
+        id: seen.target.to_string(),
+        verdict: if shared { seen.ruling.name() } else { "own" },
+        since: seen.at,
+        here: sees(seen.state),
+        prober: seen.prober.map(name),
+        views: seen.views.into_iter().map(observation).collect(),
+        name: seen.name,
+    }
+}
+
+fn sees(standing: Standing) -> &'static str {
+    standing.ruling().name()
+}
+
+/// Formats each node's observation as `lb1=up(L4OK)`, adding `?` if the last check contradicts the
+/// state.
+fn views(server: &Server) -> String {
+    let observation = |observation: &Observation| {
+        let doubt = if observation.passed == (observation.sees != "down") { "" } else { "?" };
+        format!("{}={}{doubt}({})", observation.node, observation.sees, observation.status)
+    };
+    server.views.iter().map(observation).collect::<Vec<_>>().join(" ")
+}
+
+/// Formats the text output of `show cluster health`.
+pub(super) fn text(report: &Report) -> String {
+    let trust = if report.trusts_itself { "" } else { "; this node distrusts itself" };
+    let mut out = format!("sharing: {}{trust}\n# server verdict here prober views\n", report.sharing);
+    for server in &report.servers {
+        let prober = server.prober.as_deref().unwrap_or("-");
+        let _ =
+            writeln!(out, "{} {} {} {prober} {}", server.name, server.verdict, server.here, views(server));
+    }
+    for ForeignServer { name, verdict, by } in &report.elsewhere {
+        let _ = writeln!(out, "{name} {verdict} - {by} (not in this node's file)");
+    }
+    out
+}
+
+/// Builds the statistics page section, or returns `None` if sharing is off or there are no servers.
+pub(super) fn panel(report: &Report) -> Option<Panel> {
+    if report.sharing == "off" || report.servers.is_empty() {
+        return None;
+    }
+    let mut servers: Vec<_> = report.servers.iter().collect();
+    servers.sort_by_key(|server| server.verdict == "up");
+    let rows = servers.iter().take(MAX_ROWS).map(|server| {
+        let look = match server.here {
+            "down" => RowStatus::Bad,
+            _ if server.verdict == "disputed" => RowStatus::Unknown,
+            _ => RowStatus::Good,
+        };
+        let prober = server.prober.as_deref().unwrap_or("-");
+        let cells = [&server.name, server.verdict, server.here, prober, &views(server)];
+        (look, cells.map(str::to_owned).to_vec())
+    });
+    let how = match report.sharing {
+        "on" => "each server is checked by one node",
+        _ => "no majority is reached: this node checks every server",
+    };
+    let trust = if report.trusts_itself { "" } else { "; this node distrusts its own checks" };
+    let cut = report.servers.len().saturating_sub(MAX_ROWS);
+    let more = if cut > 0 { format!("; {cut} more in show cluster health") } else { String::new() };
+    Some(Panel {
+        title: "shared health".to_owned(),
+        summary: format!("{how}{trust}{more}"),
+        head: vec!["Server", "Verdict", "Here", "Checked by", "Views"],
+        rows: rows.collect(),
+    })
+}
+
+/// Returns the metrics for shared health checks.
+pub(super) fn metrics(observer: &Observer) -> Vec<Metric> {
+    let (counts, tally) = (&observer.counts.health, observer.health.tally());
+    let of = |ruling| tally.rulings.get(&ruling).copied().unwrap_or_default();
+    let verdicts: Vec<(Labels, Reading)> = RULINGS
+        .iter()
+        .map(|ruling| (vec![("verdict", ruling.name().to_owned())], Reading::Number(number(of(*ruling)))))
+        .collect();
+    vec![
+        gauge(
+            "lb_cluster_health_shared",
+            "Verdicts on servers are shared with other nodes",
+            one(bool_value(tally.shares)),
+        ),
+        gauge(
+            "lb_cluster_health_trusted",
+            "This node trusts what its own checks find",
+            one(bool_value(tally.fit)),
+        ),
+        gauge("lb_cluster_health_servers", "Servers of this node, by what the nodes agreed on", verdicts),
+        counter(
+            "lb_cluster_probes_total",
+            "Health checks that this node made",
+            one(number(counts.made.get())),
+        ),
+        counter(
+            "lb_cluster_probes_saved_total",
+            "Health checks that were due here and that another node made",
+            one(number(counts.saved.get())),
+        ),
+        counter(
+            "lb_cluster_confirmations_total",
+            "Servers that failed here, and that were then agreed upon",
+            one(number(counts.confirmations.get())),
+        ),
+        counter(
+            "lb_cluster_disputes_total",
+            "Servers that nodes began to see differently",
+            one(number(counts.disputes.get())),
+        ),
+        histogram(
+            "lb_cluster_verdict_seconds",
+            "How long servers had been failing here when they were agreed to be down",
+            &counts.latency,
+        ),
+        histogram(
+            "lb_cluster_verdict_commit_seconds",
+            "How long verdicts took to be committed",
+            &counts.commits,
+        ),
+        counter(
+            "lb_cluster_verdicts_uncommitted_total",
+            "Verdicts of this node that were not committed",
+            one(number(counts.uncommitted.get())),
+        ),
+    ]
+}

@@ -1,0 +1,57 @@
+//! `cluster add-node` and `cluster remove-node`: membership changes in a running cluster.
+
+use super::command::{ResponseFuture, require_leadership};
+use super::{Observer, Report};
+use crate::cluster::{DriverCommand, MembershipReply};
+use crate::state::{Member, NodeId};
+use tokio::sync::oneshot;
+
+/// Handles `cluster add-node NAME IP:PORT [witness]`.
+pub(super) fn add(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
+    let words: Vec<_> = args.iter().map(String::as_str).collect();
+    let (name, address, witness) = match words[..] {
+        [name, address] => (name, address, false),
+        [name, address, "witness"] => (name, address, true),
+        _ => return Err("Expects a name, an address with a port, and maybe 'witness'.".to_owned()),
+    };
+    let address = address.parse().map_err(|_| {
+        format!("'{address}' is no IP address with a port; write it as 192.0.2.1:7000 or [2001:db8::1]:7000.")
+    })?;
+    need_leader(&observer.report())?;
+    let member = Member { name: name.to_owned(), address, witness };
+    submit(observer, |answer| DriverCommand::Admit(member, answer))
+}
+
+/// Handles `cluster remove-node NAME`.
+pub(super) fn remove(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
+    let [name] = args else { return Err("Expects the name of a node.".to_owned()) };
+    let report = observer.report();
+    need_leader(&report)?;
+    if report.leader.as_ref() == Some(name) {
+        return Err(format!("{name} leads; 'cluster step-down' first, then remove it."));
+    }
+    let known = report.nodes.iter().find(|node| node.name == *name);
+    let id = known.and_then(|node| u64::from_str_radix(node.id.as_deref()?, 16).ok());
+    let id = id.ok_or_else(|| format!("The cluster has no node '{name}'."))?;
+    submit(observer, |answer| DriverCommand::Remove(NodeId(id), answer))
+}
+
+/// Fails if there is no known leader to forward the change to.
+fn need_leader(report: &Report) -> Result<(), String> {
+    if report.leader.is_some() { Ok(()) } else { require_leadership(report) }
+}
+
+/// Submits a command to the driver immediately and returns a future for its result.
+fn submit(
+    observer: &Observer,
+    order: impl FnOnce(MembershipReply) -> DriverCommand,
+) -> Result<ResponseFuture, String> {
+    let (answer, result_rx) = oneshot::channel();
+    observer.send_order(order(answer))?;
+    Ok(Box::pin(async move {
+        match result_rx.await {
+            Ok(done) => done.map(|()| String::new()),
+            Err(_) => Err("The node has stopped; ask another whether it is done.".to_owned()),
+        }
+    }))
+}

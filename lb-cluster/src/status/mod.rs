@@ -1,0 +1,115 @@
+//! Operator interface of a cluster node: runtime API commands, metrics and statistics page
+//! sections.
+
+mod command;
+mod config;
+mod health;
+mod membership;
+mod metrics;
+mod panel;
+mod push;
+mod report;
+mod spread;
+
+pub use report::{About, Report};
+
+use crate::cluster::{DriverCommand, View};
+use crate::counts::Counts;
+use crate::events::{Event, Events};
+use crate::files::Files;
+use crate::health::Health;
+use crate::raft::Replica;
+use crate::state::NodeId;
+use lb_core::extension::Extension;
+use lb_core::process::Severity;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::{mpsc, watch};
+
+/// Cloneable handle for reading a running node's status and sending it commands such as step-down.
+#[derive(Clone)]
+pub struct Observer {
+    pub(crate) about: Arc<About>,
+    pub(crate) view: watch::Receiver<Option<View>>,
+    pub(crate) orders: mpsc::Sender<DriverCommand>,
+    /// Additional VIP groups, which nodes other than the leader may hold.
+    pub(crate) groups: Arc<[Group]>,
+    pub(crate) events: Events,
+    pub(crate) counts: Arc<Counts>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) health: Health,
+    pub(crate) files: Files,
+}
+
+/// A group of VIPs with its own holder.
+pub(crate) struct Group {
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) view: watch::Receiver<Option<View>>,
+    pub(crate) orders: mpsc::Sender<DriverCommand>,
+}
+
+impl Observer {
+    /// Returns a snapshot of the node's current status.
+    pub fn report(&self) -> Report {
+        let groups: Vec<_> =
+            self.groups.iter().map(|group| (&group.addresses[..], group.view.borrow().clone())).collect();
+        Report::new(&self.about, self.view().as_ref(), &groups)
+    }
+
+    /// Returns the command channels of the main cluster driver and of each additional VIP group.
+    pub(crate) fn command_senders(&self) -> impl Iterator<Item = &mpsc::Sender<DriverCommand>> {
+        std::iter::once(&self.orders).chain(self.groups.iter().map(|group| &group.orders))
+    }
+
+    /// Returns a copy of the current view, because holding a borrow would block the driver.
+    fn view(&self) -> Option<View> {
+        self.view.borrow().clone()
+    }
+
+    /// Returns cluster events and replicated runtime API changes, oldest first.
+    pub(crate) fn history(&self) -> Vec<Event> {
+        let view = self.view();
+        let name =
+            |node: NodeId| view.as_ref().map_or_else(|| node.to_string(), |view| view.status.name(node));
+        let mut all = self.events.list();
+        self.replica.look(|state, _| {
+            all.extend(state.told().map(|told| {
+                let node = name(told.node);
+                let by = [&*node, &told.by.socket, &told.by.peer].into_iter().filter(|part| !part.is_empty());
+                let text = format!("{} (asked: {})", told.what, by.collect::<Vec<_>>().join(", "));
+                let at = UNIX_EPOCH + Duration::from_millis(told.at);
+                Event { at, severity: Severity::Notice, text }
+            }));
+        });
+        all.sort_by_key(|event| event.at);
+        all
+    }
+
+    fn send_order(&self, order: DriverCommand) -> Result<(), String> {
+        send_order(&self.orders, order)
+    }
+
+    /// Returns the commands, metrics and statistics page sections to register with the engine.
+    pub fn extension(&self) -> Extension {
+        let (metrics, panel) = (self.clone(), self.clone());
+        Extension {
+            commands: command::all(self),
+            metrics: Some(Box::new(move || {
+                let shared = health::metrics(&metrics);
+                metrics::read(&metrics.report(), &metrics).into_iter().chain(shared).collect()
+            })),
+            panels: Some(Box::new(move || {
+                let servers = health::panel(&health::Report::new(&panel));
+                [panel::panel(&panel.report(), &panel)].into_iter().chain(servers).collect()
+            })),
+        }
+    }
+}
+
+fn send_order(orders: &mpsc::Sender<DriverCommand>, order: DriverCommand) -> Result<(), String> {
+    orders.try_send(order).map_err(|_| "The node is stopping, or has too much to do.".to_owned())
+}
+
+#[cfg(test)]
+mod tests;

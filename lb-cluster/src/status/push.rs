@@ -1,0 +1,53 @@
+//! `cluster config push`: distributes one configuration file to all nodes.
+
+use super::Observer;
+use super::command::ResponseFuture;
+use crate::files::{MIN_UP, PushRequest, WATCH};
+use std::ops::RangeInclusive;
+use tokio::sync::oneshot;
+
+/// Valid range of the `watch` argument, in seconds.
+const WATCH_RANGE: RangeInclusive<u64> = 1..=3600;
+
+/// Handles `cluster config push [min-up PERCENT] [watch SECONDS] [force] <<`.
+pub(super) fn push(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
+    // Only the payload can contain a newline, which distinguishes it from an argument.
+    let Some((text, mut words)) =
+        args.split_last().filter(|(text, _)| text.is_empty() || text.contains('\n'))
+    else {
+        return Err(
+            "Expects the file behind the command: '<<EOF' ends the command's line, and 'EOF' the file."
+                .to_owned(),
+        );
+    };
+    let (answer, result_rx) = oneshot::channel();
+    let mut wish = PushRequest { text: text.clone(), min_up: MIN_UP, watch: WATCH, force: false, answer };
+    while let [word, rest @ ..] = words {
+        words = match (word.as_str(), rest) {
+            ("force", rest) => {
+                wish.force = true;
+                rest
+            }
+            ("min-up", [percent, rest @ ..]) => {
+                let percent = percent.strip_suffix('%').unwrap_or(percent).parse().ok();
+                wish.min_up =
+                    percent.filter(|percent| *percent <= 100).ok_or("'min-up' expects 0 to 100.")?;
+                rest
+            }
+            ("watch", [seconds, rest @ ..]) => {
+                let seconds = seconds.strip_suffix('s').unwrap_or(seconds).parse().ok();
+                let seconds = seconds.filter(|seconds| WATCH_RANGE.contains(seconds));
+                wish.watch = seconds.ok_or("'watch' expects 1 to 3600 seconds.")?;
+                rest
+            }
+            _ => return Err(format!("'{word}' means nothing here, or a value is missing behind it.")),
+        }
+    }
+    observer.files.submit_push(wish)?;
+    Ok(Box::pin(async move {
+        result_rx.await.unwrap_or_else(|_| {
+            Err("The node is stopping; what was decided goes on: ask another by 'show cluster config'."
+                .to_owned())
+        })
+    }))
+}

@@ -1,0 +1,472 @@
+//! Stick table replication. Each node sends its updates to the others in batches, a few
+//! milliseconds late. Updates bypass the Raft log and never delay a request.
+//!
+//! Nodes also acknowledge each other's batches, which lets limits apply cluster-wide
+//! (`lb_core::table::AckTracker`): a node assumes that each peer may have counted as much as its own
+//! unacknowledged updates. A dead peer stops holding back acknowledgement after a timeout, but only
+//! on nodes that have a quorum.
+
+mod outbox;
+
+use crate::cluster::View;
+#[doc(hidden)]
+pub use crate::compat::table_replication::*;
+use crate::events::Events;
+use crate::files::Files;
+use crate::raft::{Line, Node};
+use crate::runtime::{Tasks, incarnation_id, now, since, sleep};
+use crate::secret_replication::SecretReplicator;
+use crate::state::{Member, NodeId};
+use lb_core::admin::ActivePlan;
+use lb_core::process::Severity;
+use lb_core::table::{FullSync, MOST_NODES, Tables};
+use outbox::{Outbox, Progress};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, oneshot, watch};
+
+/// Delay for batching table updates.
+const BATCH_DELAY: Duration = Duration::from_millis(2);
+/// Interval of membership polls and keepalives, and delay before retrying an unreachable peer.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between membership polls until this node has joined a cluster.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout for a peer's response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time without contact after which a peer's connection counts and its share of the limits are
+/// dropped.
+const PEER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time without a quorum after which this node considers itself isolated. Longer than a leader
+/// change seen by one poll, and shorter than [`PEER_TIMEOUT`], after which it would treat its peers as
+/// dead.
+const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// Batch of stick table updates sent to a peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableUpdates {
+    /// ID of the sender.
+    pub from: NodeId,
+    /// Incarnation of the sender. It changes on every restart, when the sender's tables start
+    /// empty.
+    pub life: u64,
+    /// Set during a full sync: whether this is its first batch, and whether it is its last.
+    pub lesson: Option<(bool, bool)>,
+    /// Encoded table updates.
+    pub messages: Vec<Vec<u8>>,
+}
+
+/// Batch of stick table updates together with acknowledgements.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableUpdatesWithAck {
+    /// The table updates.
+    pub parcel: TableUpdates,
+    /// Number of the last batch that the sender has now sent completely, or 0 if unknown.
+    pub told: u64,
+    /// Acknowledgement of the receiver's incarnation and last batch. The sender has sent all
+    /// updates that it counted before receiving that batch.
+    pub heard: (u64, u64),
+}
+
+/// Shared handle to this node's stick table replication. It also owns the secret replication and
+/// configuration push state.
+#[derive(Clone, Default)]
+pub struct TableReplicator(Option<Arc<Inner>>);
+
+struct Inner {
+    secrets: SecretReplicator,
+    files: Files,
+    life: u64,
+    events: Events,
+    /// Number of other non-witness nodes in the configuration.
+    listed: usize,
+    /// Signalled when a peer's batch number or acknowledgement advances.
+    peer_progress: Notify,
+    stage: Mutex<Option<Arc<ActivePlan>>>,
+    /// Tables used by tests that run a node without an engine.
+    #[cfg(test)]
+    test_tables: Mutex<Option<Arc<Tables>>>,
+    /// Peers, indexed by their node number in the tables minus one.
+    nodes: Mutex<Vec<Option<PeerState>>>,
+}
+
+/// Replication state of one peer, as seen by the receiving side.
+struct PeerState {
+    node: NodeId,
+    incarnation: u64,
+    /// Time of the peer's last message.
+    last_received: Instant,
+    /// Generation of the local shared tables when the peer's current full sync started.
+    sync_generation: u64,
+    /// Generation of the local shared tables covered by the peer's last completed full sync, or 0
+    /// if none.
+    synced_generation: u64,
+    /// Last batch received completely from the peer.
+    received_batch: u64,
+    /// Last local batch acknowledged by the peer, or `None` if its version sends no
+    /// acknowledgements.
+    acked_batch: Option<u64>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl TableReplicator {
+    /// Creates the replication state for this run of the node. `others` is the number of other
+    /// non-witness nodes in the configuration.
+    ///
+    /// In contrast, the `Default` value replicates nothing.
+    pub fn new(others: usize, events: Events) -> Self {
+        let (stage, nodes, peer_progress) = (Mutex::default(), Mutex::default(), Notify::new());
+        Self(Some(Arc::new(Inner {
+            secrets: SecretReplicator::default(),
+            files: Files::new(events.clone()),
+            life: incarnation_id(),
+            events,
+            listed: others,
+            peer_progress,
+            stage,
+            #[cfg(test)]
+            test_tables: Mutex::default(),
+            nodes,
+        })))
+    }
+
+    /// Creates the replication state for a test node without an engine.
+    #[cfg(test)]
+    pub(crate) fn of(tables: Arc<Tables>, others: usize) -> Self {
+        let shares = Self::new(others, Events::default());
+        tables.heard.expect(others);
+        if let Some(inner) = &shares.0 {
+            *lock(&inner.test_tables) = Some(tables);
+        }
+        shares
+    }
+
+    /// Returns the replicator of certificates and ticket secrets.
+    pub(crate) fn secrets(&self) -> Option<&SecretReplicator> {
+        self.0.as_ref().map(|inner| &inner.secrets)
+    }
+
+    /// Returns the configuration push state.
+    pub fn files(&self) -> Option<&Files> {
+        self.0.as_ref().map(|inner| &inner.files)
+    }
+
+    /// Returns whether replication is enabled, which it is except for the `Default` value.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Attaches the engine once it has started.
+    pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
+        if let Some(inner) = &self.0 {
+            // Until the membership is known, divide the limits among the configured nodes.
+            stage.plan().tables.heard.expect(inner.listed);
+            *lock(&inner.stage) = Some(Arc::clone(stage));
+            inner.secrets.attach_engine(stage);
+            inner.files.attach_engine(stage);
+        }
+    }
+
+    /// Applies a peer's updates and acknowledgements. Returns true to request a full sync from it.
+    pub(crate) fn receive_with_ack(&self, tally: &TableUpdatesWithAck) -> bool {
+        let wanted = self.receive(&tally.parcel);
+        // While a full sync is needed, ignore the batch numbers: they may refer to updates sent to
+        // this node's previous incarnation.
+        let Some(inner) = self.0.as_ref().filter(|_| !wanted) else { return wanted };
+        let mut nodes = lock(&inner.nodes);
+        if let Some(known) = nodes.iter_mut().flatten().find(|known| known.node == tally.parcel.from) {
+            let (incarnation, batch) = tally.heard;
+            let batch = if incarnation == inner.life { batch } else { 0 };
+            let (told, heard) =
+                (known.received_batch.max(tally.told), Some(known.acked_batch.unwrap_or(0).max(batch)));
+            if (told, heard) != (known.received_batch, known.acked_batch) {
+                (known.received_batch, known.acked_batch) = (told, heard);
+                inner.peer_progress.notify_one();
+            }
+        }
+        wanted
+    }
+
+    /// Applies a peer's updates without acknowledgements. Returns true to request a full sync from
+    /// it.
+    pub(crate) fn receive(&self, parcel: &TableUpdates) -> bool {
+        let Some(inner) = &self.0 else { return false };
+        let Some(tables) = inner.tables() else { return false };
+        let newest = tables.newest_shared();
+        let mut nodes = lock(&inner.nodes);
+        let known =
+            nodes.iter().position(|known| known.as_ref().is_some_and(|known| known.node == parcel.from));
+        let Some(place) = known.or_else(|| free_slot(&mut nodes)) else { return false };
+        let Some(slot) = nodes.get_mut(place) else { return false };
+        if slot.as_ref().is_none_or(|known| known.incarnation != parcel.life) {
+            tables.forget(place + 1, false);
+            let (node, incarnation) = (parcel.from, parcel.life);
+            *slot = Some(PeerState {
+                node,
+                incarnation,
+                last_received: now(),
+                sync_generation: 0,
+                synced_generation: 0,
+                received_batch: 0,
+                acked_batch: None,
+            });
+        }
+        let Some(known) = slot else { return false };
+        known.last_received = now();
+        if parcel.lesson.is_some_and(|(first, _)| first) {
+            known.sync_generation = newest;
+        }
+        for message in &parcel.messages {
+            if tables.hear(place + 1, parcel.lesson.is_some(), message).is_none() {
+                tracing::debug!("cluster: a node tells nonsense of its tables");
+                break;
+            }
+        }
+        if parcel.lesson.is_some_and(|(_, last)| last) {
+            known.synced_generation = known.sync_generation;
+        }
+        known.synced_generation != newest
+    }
+}
+
+/// Returns a free slot for a new peer, or `None` if the tables' node limit is reached.
+fn free_slot(nodes: &mut Vec<Option<PeerState>>) -> Option<usize> {
+    if let Some(free) = nodes.iter().position(Option::is_none) {
+        return Some(free);
+    }
+    if nodes.len() == MOST_NODES {
+        return None;
+    }
+    nodes.push(None);
+    Some(nodes.len() - 1)
+}
+
+impl Inner {
+    /// Returns the engine's tables if any of them is shared.
+    fn tables(&self) -> Option<Arc<Tables>> {
+        #[cfg(test)]
+        if let Some(tables) = lock(&self.test_tables).clone() {
+            return Some(tables);
+        }
+        let stage = lock(&self.stage).clone()?;
+        let tables = Arc::clone(&stage.plan().tables);
+        (tables.newest_shared() != 0).then_some(tables)
+    }
+
+    /// Returns each peer's incarnation and the last batch received from it.
+    fn received_batches(&self) -> BTreeMap<NodeId, (u64, u64)> {
+        let nodes = lock(&self.nodes);
+        nodes.iter().flatten().map(|known| (known.node, (known.incarnation, known.received_batch))).collect()
+    }
+
+    /// Returns the last batch acknowledged by all peers. A silent peer is excluded after `PEER_TIMEOUT`,
+    /// but only while this node has a quorum.
+    fn acked_by_all(&self, peers: &BTreeMap<NodeId, PeerTask>, quorum: bool, made: u64) -> u64 {
+        let nodes = lock(&self.nodes);
+        let heard = |(id, talk): (&NodeId, &PeerTask)| {
+            let known = nodes.iter().flatten().find(|known| known.node == *id);
+            let silent = since(known.map_or(talk.started, |known| known.last_received));
+            match known {
+                _ if quorum && silent > PEER_TIMEOUT => None,
+                Some(known) => known.acked_batch,
+                None => Some(0),
+            }
+        };
+        peers.iter().filter_map(heard).min().unwrap_or(made)
+    }
+
+    /// Logs that limits have become node-local for lack of a quorum, or cluster-wide again.
+    fn log_isolation(&self, isolated: bool) {
+        let (severity, text) = match isolated {
+            true => (
+                Severity::Warning,
+                "no majority of the nodes is reached: limits on tables that nodes share let through this node's own share.",
+            ),
+            false => (Severity::Notice, "limits on tables that nodes share hold for all nodes again."),
+        };
+        self.events.tell(severity, text.to_owned());
+    }
+
+    /// Drops the state of removed peers and the connection counts of silent ones.
+    fn expire_peers(&self, tables: &Tables, others: &BTreeMap<NodeId, Member>) {
+        for (number, slot) in (1..).zip(lock(&self.nodes).iter_mut()) {
+            let Some(known) = slot else { continue };
+            if !others.contains_key(&known.node) {
+                tables.forget(number, false);
+                *slot = None;
+            } else if known.synced_generation != 0 && since(known.last_received) > PEER_TIMEOUT {
+                tables.forget(number, true);
+                // Request a full sync when the peer returns.
+                known.synced_generation = 0;
+            }
+        }
+    }
+}
+
+/// Handle to the task that sends updates to one peer. Dropping it stops the task.
+struct PeerTask {
+    member: Member,
+    /// Time at which the task was started.
+    started: Instant,
+    outbox: Arc<Outbox>,
+    _cancel: oneshot::Sender<Infallible>,
+}
+
+/// Replicates stick tables until the future is dropped.
+pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::Receiver<Option<View>>) {
+    let Some(inner) = &shares.0 else { return };
+    let mut peer_tasks = Tasks::new();
+    let mut peers: BTreeMap<NodeId, PeerTask> = BTreeMap::new();
+    let mut last_poll: Option<Instant> = None;
+    let (mut last_quorum, mut isolated, mut is_member) = (now(), false, false);
+    loop {
+        let Some(tables) = inner.tables() else {
+            peers.clear();
+            sleep(KEEPALIVE_INTERVAL).await;
+            continue;
+        };
+        let mut counted = tables.counted();
+        let pace = if is_member { KEEPALIVE_INTERVAL } else { JOIN_POLL_INTERVAL };
+        if last_poll.is_none_or(|at| since(at) >= pace) {
+            last_poll = Some(now());
+            let view = view.borrow().clone();
+            if let Some(view) = view {
+                if view.quorum {
+                    last_quorum = now();
+                }
+                if std::mem::replace(&mut isolated, since(last_quorum) > QUORUM_LOSS_TIMEOUT) != isolated {
+                    inner.log_isolation(isolated);
+                }
+                let me = view.status.node;
+                let is_in = view.status.seats.iter().any(|seat| seat.node == me);
+                let seats = view.status.seats.into_iter();
+                let seats = seats.filter(|seat| seat.voter && !seat.member.witness && seat.node != me);
+                let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member)).collect();
+                peers.retain(|id, talk| others.get(id) == Some(&talk.member));
+                inner.expire_peers(&tables, &others);
+                // A node that is not a member keeps using the configured node count.
+                if is_in {
+                    is_member = true;
+                    tables.heard.expect(others.len());
+                }
+                for (id, member) in others {
+                    peers.entry(id).or_insert_with(|| {
+                        let (stays, gone) = oneshot::channel();
+                        let outbox = Arc::<Outbox>::default();
+                        let line = node.line(id, member.clone());
+                        let talk = sync_peer(line, me, Arc::clone(inner), Arc::clone(&outbox));
+                        peer_tasks.spawn(async move {
+                            tokio::select! {
+                                biased;
+                                _ = gone => {}
+                                () = talk => {}
+                            }
+                        });
+                        PeerTask { member, started: now(), outbox, _cancel: stays }
+                    });
+                }
+            }
+        }
+        // Read the acknowledgements before collecting updates, so that each follows all updates
+        // counted before it.
+        let received = inner.received_batches();
+        let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
+        let sent = tables.heard.made();
+        for (id, talk) in &peers {
+            talk.outbox
+                .put(&updates, Progress { sent, received: received.get(id).copied().unwrap_or_default() });
+        }
+        if is_member {
+            tables.heard.settle(inner.acked_by_all(&peers, !isolated, sent));
+        }
+        if !updates.is_empty() {
+            // Wait briefly so that simultaneous updates share a batch.
+            sleep(BATCH_DELAY).await;
+            continue;
+        }
+        tokio::select! {
+            biased;
+            () = inner.peer_progress.notified() => {}
+            Ok(()) = counted.changed() => sleep(BATCH_DELAY).await,
+            Some(_) = peer_tasks.join_next() => {}
+            () = sleep(pace) => {}
+        }
+    }
+}
+
+/// Sends a full sync to one peer, then incremental updates.
+async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
+    let mut full_sync = Some((true, FullSync::default()));
+    loop {
+        if outbox.take_overflow() {
+            full_sync = Some((true, FullSync::default()));
+        }
+        let (messages, place) = outbox.take();
+        let mut parcel = TableUpdates { from: me, life: inner.life, lesson: None, messages };
+        if parcel.messages.is_empty()
+            && let Some((first, full_sync)) = &mut full_sync
+            && let Some(tables) = inner.tables()
+        {
+            parcel.messages.extend(tables.teach(full_sync));
+            parcel.lesson = Some((std::mem::take(first), parcel.messages.is_empty()));
+        }
+        let ends = parcel.lesson.is_some_and(|(_, last)| last);
+        // Batch numbers are meaningful only once the full sync is complete.
+        let place = place.filter(|_| full_sync.is_none() || ends).unwrap_or_default();
+        let tally = TableUpdatesWithAck { parcel, told: place.sent, heard: place.received };
+        match line.send_table_updates(tally, REQUEST_TIMEOUT).await {
+            Ok(wanted) => {
+                if ends {
+                    full_sync = None;
+                }
+                if wanted && full_sync.is_none() {
+                    full_sync = Some((true, FullSync::default()));
+                }
+            }
+            Err(error) => {
+                tracing::debug!("cluster: {error}");
+                outbox.clear();
+                full_sync = Some((true, FullSync::default()));
+                sleep(KEEPALIVE_INTERVAL).await;
+            }
+        }
+        if full_sync.is_none() && outbox.is_empty() {
+            tokio::select! {
+                biased;
+                () = outbox.filled() => {}
+                () = sleep(KEEPALIVE_INTERVAL) => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_slot_beyond_the_node_limit() {
+        let mut nodes = Vec::new();
+        for place in 0..MOST_NODES {
+            assert_eq!(free_slot(&mut nodes), Some(place));
+            nodes[place] = Some(PeerState {
+                node: NodeId(1),
+                incarnation: 1,
+                last_received: now(),
+                sync_generation: 0,
+                synced_generation: 0,
+                received_batch: 0,
+                acked_batch: None,
+            });
+        }
+        assert_eq!(free_slot(&mut nodes), None);
+        assert_eq!(free_slot(&mut nodes), None, "asking again makes no room");
+        nodes[3] = None;
+        assert_eq!(free_slot(&mut nodes), Some(3));
+    }
+}

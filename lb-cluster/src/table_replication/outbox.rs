@@ -1,0 +1,108 @@
+//! Per-peer queue of stick table updates waiting to be sent.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+
+/// Payload size per request in bytes. The last message may exceed it.
+const BATCH_SIZE: usize = 48 << 10;
+/// Maximum number of queued messages. On overflow, the queue is dropped and the peer gets a full
+/// sync.
+const MAX_QUEUED_MESSAGES: usize = 512;
+
+/// Replication progress between this node and a peer, in batch numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// Last batch that this node has sent.
+    pub(super) sent: u64,
+    /// The peer's incarnation and the last batch received from it.
+    pub(super) received: (u64, u64),
+}
+
+#[derive(Default)]
+pub(super) struct Outbox {
+    inner: Mutex<Inner>,
+    filled: Notify,
+}
+
+#[derive(Default)]
+struct Inner {
+    messages: VecDeque<Arc<Vec<u8>>>,
+    /// Whether messages were dropped, so that a full sync is needed.
+    overflowed: bool,
+    /// Progress to report once all queued messages have been sent.
+    place: Progress,
+}
+
+impl Outbox {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues updates together with the progress to report after them.
+    pub(super) fn put(&self, updates: &[Arc<Vec<u8>>], progress: Progress) {
+        let mut inner = self.lock();
+        if updates.is_empty() && inner.place == progress {
+            return;
+        }
+        inner.messages.extend(updates.iter().cloned());
+        inner.place = progress;
+        if inner.messages.len() > MAX_QUEUED_MESSAGES {
+            inner.messages.clear();
+            inner.overflowed = true;
+        }
+        self.filled.notify_one();
+    }
+
+    /// Dequeues one request's worth of messages. Also returns the progress if that completes the
+    /// queue without loss.
+    pub(super) fn take(&self) -> (Vec<Vec<u8>>, Option<Progress>) {
+        let mut inner = self.lock();
+        let (mut taken, mut length) = (Vec::new(), 0);
+        while length < BATCH_SIZE
+            && let Some(message) = inner.messages.pop_front()
+        {
+            length += message.len();
+            taken.push(Arc::unwrap_or_clone(message));
+        }
+        let is_all = inner.messages.is_empty() && !inner.overflowed;
+        (taken, is_all.then_some(inner.place))
+    }
+
+    /// Returns whether messages were dropped since the last call.
+    pub(super) fn take_overflow(&self) -> bool {
+        std::mem::take(&mut self.lock().overflowed)
+    }
+
+    /// Discards all queued messages.
+    pub(super) fn clear(&self) {
+        self.lock().messages.clear();
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().messages.is_empty()
+    }
+
+    /// Waits until updates or new progress are queued.
+    pub(super) async fn filled(&self) {
+        self.filled.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_is_reported_only_after_all_preceding_updates() {
+        let outbox = Outbox::default();
+        let progress = |sent| Progress { sent, received: (7, 1) };
+        let long = Arc::new(vec![0; BATCH_SIZE]);
+        outbox.put(&[Arc::clone(&long), long], progress(1));
+        assert_eq!((outbox.take().1, outbox.take().1), (None, Some(progress(1))));
+        let updates: Vec<_> = (0..=MAX_QUEUED_MESSAGES).map(|_| Arc::new(vec![1])).collect();
+        outbox.put(&updates, progress(2));
+        assert_eq!(outbox.take(), (Vec::new(), None), "what is dropped leads nowhere");
+        assert!(outbox.take_overflow() && !outbox.take_overflow());
+    }
+}

@@ -1,0 +1,261 @@
+//! The VIP agent, which applies the VIP state machine's actions to the kernel.
+//!
+//! It needs privileges, so with separate processes it runs in the monitor. It takes the VIPs from
+//! the configuration; commands cannot choose them.
+//!
+//! The agent does not trust its client. A command to open the guard carries a deadline on the
+//! system's monotonic clock, at most one lease ahead. The agent releases the VIPs by itself when
+//! the deadline passes, the guard is lost or the client disconnects.
+
+mod rate_limit;
+mod remote;
+mod serve;
+mod wire;
+
+#[doc(hidden)]
+pub use crate::compat::vip_agent::*;
+pub use remote::Remote;
+pub use serve::{Service, pair};
+#[cfg(test)]
+pub(crate) use serve::{report, run_iteration};
+pub use wire::{Order, Report};
+
+use super::Moment;
+use super::kernel::{Kernel, KernelEvents};
+use rate_limit::RateLimiter;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Maximum time that opening the guard may take. The kernel's own closing delay comes on top.
+const MAX_OPEN_DURATION: Duration = Duration::from_millis(3);
+/// Maximum number of attempts to open the guard within `MAX_OPEN_DURATION`.
+const MAX_OPEN_ATTEMPTS: u32 = 3;
+/// Delay before retrying a failed guard installation.
+const REBUILD_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Maximum drain time granted by one command.
+const MAX_DRAIN_EXTENSION: Duration = Duration::from_secs(2);
+/// Minimum guard timeout, since the kernel counts in milliseconds.
+const MIN_GUARD_TIMEOUT: Duration = Duration::from_millis(1);
+
+/// State of the VIP agent, which executes commands on a `Kernel`.
+#[derive(Debug)]
+pub struct VipAgent<K> {
+    kernel: K,
+    /// Maximum time for which the guard is opened.
+    lease: Duration,
+    /// Deadline of the open guard.
+    until: Option<Moment>,
+    /// Deadline for established connections that drain after the VIPs were released.
+    drains: Option<Moment>,
+    /// Whether the guard is installed.
+    built: bool,
+    /// Whether the last guard command failed or the agent released the VIPs by itself.
+    failed: bool,
+    /// Time of the next attempt to install the guard, after a failure.
+    retry: Option<Moment>,
+    pace: RateLimiter,
+    pending: VecDeque<usize>,
+    report: Report,
+}
+
+impl<K: Kernel> VipAgent<K> {
+    /// Creates an agent that has not yet changed the kernel's state.
+    pub fn new(kernel: K, lease: Duration) -> Self {
+        let report = Report { carrier: kernel.carrier(), able: true, ..Report::default() };
+        Self {
+            kernel,
+            lease,
+            until: None,
+            drains: None,
+            built: false,
+            failed: false,
+            retry: None,
+            pace: RateLimiter::default(),
+            pending: VecDeque::new(),
+            report,
+        }
+    }
+
+    /// Returns the kernel interface.
+    pub fn kernel(&mut self) -> &mut K {
+        &mut self.kernel
+    }
+
+    /// Executes one command.
+    pub fn obey(&mut self, order: Order) {
+        self.report.done += 1;
+        match order {
+            Order::Rebuild => self.build(),
+            Order::Guard(until) => self.open(until),
+            Order::Close => {
+                self.close();
+                self.failed = false;
+            }
+            Order::Address if self.is_open() => {
+                if self.kernel.add().is_err() {
+                    self.force_release();
+                }
+            }
+            Order::Announce if self.is_open() => {
+                // The new set of frames includes any that were still pending.
+                self.pending = (0..self.kernel.frames()).collect();
+                self.send();
+            }
+            // Ignored while the guard is closed; the reported guard failure ends the lease term.
+            Order::Address | Order::Announce => {}
+            Order::Remove => {
+                self.pending.clear();
+                self.kernel.remove();
+            }
+            Order::Drain(until) => self.drain(until),
+            Order::Relay(places) => log_relay_error("relayed", self.kernel.relay(&places)),
+            Order::Name(connections) => log_relay_error("named", self.kernel.name(&connections)),
+            Order::Settle => self.kernel.settle(),
+            Order::RelayNoMore(places) => self.kernel.relay_no_more(&places),
+        }
+    }
+
+    /// Handles kernel events: a lost guard or address, link changes and address conflicts.
+    pub fn hear(&mut self, told: KernelEvents) {
+        let held = self.until.is_some();
+        if told.guard_lost {
+            self.force_release();
+            self.build();
+            self.failed = true;
+        }
+        let is_needed = self.is_open() || self.drains.is_some();
+        if told.address_lost && is_needed && self.kernel.add().is_err() {
+            self.force_release();
+        }
+        self.report.carrier = self.kernel.carrier();
+        let stirred = told.address_lost || told.link_up || told.claims > 0;
+        self.report.stirred += u64::from(stirred && held);
+        self.report.claims += u64::from(if held { told.claims } else { 0 });
+    }
+
+    /// Handles expired deadlines, retries the guard installation and sends pending announcements.
+    pub fn tick(&mut self) {
+        let now = self.kernel.now();
+        if self.until.is_some_and(|until| now >= until) {
+            self.force_release();
+        }
+        if self.drains.is_some_and(|until| now >= until) {
+            self.close();
+            self.kernel.remove();
+        }
+        if self.retry.is_some_and(|retry| now >= retry) {
+            self.build();
+            self.failed = true;
+        }
+        self.send();
+    }
+
+    /// Returns the time at which `tick` must be called next.
+    pub fn due(&self) -> Option<Moment> {
+        let frames = (!self.pending.is_empty()).then(|| self.pace.next());
+        [self.until, self.drains, self.retry, frames].into_iter().flatten().min()
+    }
+
+    /// Removes the relay, the VIPs and the guard at shutdown. The guard stays, closed, if a VIP
+    /// cannot be removed.
+    pub fn end(&mut self) {
+        self.close();
+        self.pending.clear();
+        self.kernel.relay_no_more(&[]);
+        if self.kernel.remove() {
+            self.kernel.demolish();
+        }
+    }
+
+    /// Returns the status to send to the client.
+    pub fn report(&self) -> Report {
+        Report { guarded: self.built && !self.failed, ..self.report }
+    }
+
+    fn is_open(&self) -> bool {
+        self.until.is_some()
+    }
+
+    fn build(&mut self) {
+        (self.until, self.drains) = (None, None);
+        self.failed = false;
+        self.built = match self.kernel.build() {
+            Ok(()) => true,
+            Err(error) => {
+                tracing::debug!("cluster: the guard is not built: {error}");
+                false
+            }
+        };
+        self.report.able = self.built;
+        self.retry = (!self.built).then(|| self.kernel.now() + REBUILD_RETRY_DELAY);
+        self.report.carrier = self.kernel.carrier();
+    }
+
+    fn open(&mut self, until: Moment) {
+        if !self.built || self.failed {
+            return;
+        }
+        for _ in 0..MAX_OPEN_ATTEMPTS {
+            let now = self.kernel.now();
+            let Some(time) = until.checked_sub(now).filter(|time| *time >= MIN_GUARD_TIMEOUT) else { break };
+            if time > self.lease || self.kernel.open(time).is_err() {
+                break;
+            }
+            // If the process was paused during the call, the guard is open for too long and must be
+            // set again.
+            if self.kernel.now() <= now + MAX_OPEN_DURATION {
+                (self.until, self.drains) = (Some(until), None);
+                return;
+            }
+        }
+        self.report.fenced += 1;
+        self.force_release();
+    }
+
+    fn close(&mut self) {
+        (self.until, self.drains) = (None, None);
+        self.kernel.close();
+    }
+
+    /// Releases the VIPs but lets established connections continue. Does nothing if the guard was
+    /// lost, which has already cut them off.
+    fn drain(&mut self, until: Moment) {
+        if !self.built || self.failed {
+            return;
+        }
+        let time = until.saturating_sub(self.kernel.now()).min(MAX_DRAIN_EXTENSION);
+        if time >= MIN_GUARD_TIMEOUT && self.kernel.drain(time).is_ok() && self.kernel.add().is_ok() {
+            (self.until, self.drains) = (None, Some(until));
+            self.pending.clear();
+        } else {
+            self.force_release();
+        }
+    }
+
+    /// Releases the VIPs without a command from the client and marks the guard as failed.
+    fn force_release(&mut self) {
+        self.close();
+        self.pending.clear();
+        self.kernel.remove();
+        self.failed = true;
+    }
+
+    fn send(&mut self) {
+        let now = self.kernel.now();
+        while !self.pending.is_empty() && self.pace.take(now) {
+            if let Some(frame) = self.pending.pop_front() {
+                self.kernel.announce(frame);
+            }
+        }
+    }
+}
+
+/// Logs a relay failure. It only breaks existing connections, as an unplanned failover would.
+fn log_relay_error(what: &str, done: std::io::Result<()>) {
+    if let Err(error) = done {
+        tracing::debug!("cluster: connections are not {what}: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,284 @@
+//! Client of the VIP agent. Commands are sent without waiting, and status reports arrive
+//! asynchronously.
+
+use super::wire::{CONNECTIONS_PER_COMMAND, MAX_REPORT_SIZE, encode};
+use super::{Order, Report, Service};
+use crate::runtime::{now, since};
+use crate::vip::kernel::{
+    Connection, InterfaceAddress, MAX_RELAYED_CONNECTIONS, VipLocation, connections, on_clock, places,
+};
+use crate::vip::lease::MAX_GUARD_DELAY;
+use crate::vip::{VipBackend, VipStatus};
+use nix::errno::Errno;
+use nix::sys::socket::{MsgFlags, Shutdown, recv, send, shutdown};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::{Duration, Instant};
+
+/// Time for which a guard whose installation is unconfirmed counts as installed.
+const BUILD_GRACE: Duration = Duration::from_millis(100);
+/// Time within which a healthy agent acknowledges a command.
+const ACK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Client of a VIP agent. Dropping it stops the agent and joins its thread if it owns it.
+#[derive(Debug)]
+pub struct Remote {
+    socket: OwnedFd,
+    sent: u64,
+    last_report: Report,
+    /// Sequence number and send time of the last command to install the guard.
+    building: (u64, Option<Instant>),
+    /// Value of [`Report::stirred`] at the last poll.
+    stirred: u64,
+    /// Latest time until which the guard may be open, even if the agent has died.
+    open_until: Option<Instant>,
+    /// Sequence number and send time of the oldest unacknowledged command.
+    oldest_unacked: Option<(u64, Instant)>,
+    /// Whether the channel to the agent has failed.
+    lost: bool,
+    service: Option<Service>,
+    /// VIPs and their interfaces, if their connections can survive a handover.
+    placed: Vec<InterfaceAddress>,
+}
+
+impl Remote {
+    pub(super) fn new(socket: OwnedFd) -> Self {
+        let last_report = Report::default();
+        Self {
+            socket,
+            sent: 0,
+            last_report,
+            building: (0, None),
+            stirred: 0,
+            open_until: None,
+            oldest_unacked: None,
+            lost: false,
+            service: None,
+            placed: Vec::new(),
+        }
+    }
+
+    /// Takes ownership of an agent thread in this process, to join it on drop.
+    pub fn with(mut self, service: Service) -> Self {
+        self.service = Some(service);
+        self
+    }
+
+    /// Lets connections to these VIPs continue on this node after a handover.
+    pub fn at(mut self, placed: Vec<InterfaceAddress>) -> Self {
+        self.placed = placed;
+        self
+    }
+
+    fn send_command(&mut self, order: &Order) {
+        match send(self.socket.as_raw_fd(), &encode(order), MsgFlags::MSG_NOSIGNAL) {
+            Ok(_) => {
+                self.sent += 1;
+                self.oldest_unacked.get_or_insert_with(|| (self.sent, now()));
+            }
+            Err(error) => {
+                tracing::debug!("cluster: an order to the keeper is lost: {error}");
+                self.lost = true;
+            }
+        }
+    }
+
+    fn receive_reports(&mut self) {
+        let mut packet = [0; MAX_REPORT_SIZE];
+        loop {
+            match recv(self.socket.as_raw_fd(), &mut packet, MsgFlags::empty()) {
+                Ok(0) => return self.lost = true,
+                Ok(length) => match postcard::from_bytes(packet.get(..length).unwrap_or_default()) {
+                    Ok(report) => {
+                        self.last_report = report;
+                        self.oldest_unacked = self.oldest_unacked.filter(|(number, _)| report.done < *number);
+                    }
+                    Err(_) => return self.lost = true,
+                },
+                Err(Errno::EINTR) => {}
+                Err(Errno::EAGAIN) => return,
+                Err(_) => return self.lost = true,
+            }
+        }
+    }
+
+    /// Returns whether the agent has executed all commands or its last lease has expired. In the
+    /// latter case the kernel has closed the guard, even if the agent is dead or stalled.
+    fn is_settled(&self) -> bool {
+        let done = !self.lost && self.last_report.done == self.sent;
+        done || self.open_until.is_none_or(|until| now() >= until + MAX_GUARD_DELAY)
+    }
+
+    /// Returns whether the agent appears stalled, having left a command unacknowledged for
+    /// `ACK_TIMEOUT`.
+    fn is_stalled(&self) -> bool {
+        self.oldest_unacked.is_some_and(|(_, begun)| since(begun) >= ACK_TIMEOUT)
+    }
+
+    fn is_guarded(&self) -> bool {
+        let (number, begun) = self.building;
+        let is_acked = self.last_report.done >= number;
+        let is_new = begun.is_some_and(|begun| since(begun) < BUILD_GRACE);
+        !self.lost && if is_acked { self.last_report.guarded } else { is_new }
+    }
+}
+
+impl Drop for Remote {
+    fn drop(&mut self) {
+        if let Some(service) = self.service.take() {
+            let _ = shutdown(self.socket.as_raw_fd(), Shutdown::Both);
+            service.wait();
+        }
+    }
+}
+
+impl VipBackend for Remote {
+    fn rebuild(&mut self) {
+        self.send_command(&Order::Rebuild);
+        self.building = (self.sent, Some(now()));
+    }
+
+    fn guard(&mut self, until: Instant) {
+        self.open_until = self.open_until.max(Some(until));
+        self.send_command(&Order::Guard(on_clock(until)));
+    }
+
+    fn close(&mut self) {
+        self.send_command(&Order::Close);
+    }
+
+    fn address(&mut self) {
+        self.send_command(&Order::Address);
+    }
+
+    fn remove(&mut self) {
+        self.send_command(&Order::Remove);
+    }
+
+    fn announce(&mut self) {
+        self.send_command(&Order::Announce);
+    }
+
+    fn spares(&self) -> bool {
+        !self.lost && !self.placed.is_empty()
+    }
+
+    fn places(&mut self) -> Vec<VipLocation> {
+        places(&self.placed)
+    }
+
+    fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+        let addresses: Vec<_> = self.placed.iter().map(|placed| placed.ip).collect();
+        Box::new(move || {
+            connections(&addresses, MAX_RELAYED_CONNECTIONS).unwrap_or_else(|error| {
+                tracing::warn!("cluster: connections cannot be listed: {error}");
+                Vec::new()
+            })
+        })
+    }
+
+    fn drain(&mut self, until: Instant) {
+        self.send_command(&Order::Drain(on_clock(until)));
+    }
+
+    fn relay(&mut self, places: &[VipLocation]) {
+        self.send_command(&Order::Relay(places.to_vec()));
+    }
+
+    fn name(&mut self, connections: &[Connection]) {
+        connections
+            .chunks(CONNECTIONS_PER_COMMAND)
+            .for_each(|some| self.send_command(&Order::Name(some.to_vec())));
+    }
+
+    fn settle(&mut self) {
+        self.send_command(&Order::Settle);
+    }
+
+    fn relay_no_more(&mut self, places: &[VipLocation]) {
+        self.send_command(&Order::RelayNoMore(places.to_vec()));
+    }
+
+    fn sense(&mut self) -> VipStatus {
+        self.receive_reports();
+        let stirred =
+            self.last_report.stirred != std::mem::replace(&mut self.stirred, self.last_report.stirred);
+        VipStatus {
+            guarded: self.is_guarded(),
+            settled: self.is_settled(),
+            fit: !self.lost && !self.is_stalled() && self.last_report.able && self.last_report.carrier,
+            stirred,
+            claims: self.last_report.claims,
+            fenced: self.last_report.fenced,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::super::pair;
+    use super::*;
+
+    #[test]
+    fn guard_counts_as_built_until_the_agent_reports() {
+        let (mut remote, agent) = pair().unwrap();
+        assert!(!remote.sense().guarded && !remote.sense().fit);
+        remote.close();
+        remote.rebuild();
+        remote.guard(Instant::now());
+        assert!(remote.sense().guarded);
+        let send_report = |report: Report| {
+            send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
+        };
+        // A report that predates the rebuild command does not affect the guard status.
+        send_report(Report { done: 1, carrier: true, able: true, ..Report::default() });
+        assert!(remote.sense().guarded && remote.sense().fit);
+        send_report(Report { done: 2, ..Report::default() });
+        assert!(!remote.sense().guarded && !remote.sense().fit);
+        send_report(Report { done: 3, guarded: true, stirred: 1, ..Report::default() });
+        assert!(remote.sense().guarded && remote.sense().settled);
+        remote.close();
+        assert!(!remote.sense().settled);
+        drop(agent);
+        assert!(!remote.sense().guarded);
+    }
+
+    /// After the agent dies, the kernel keeps the guard open until the lease expires.
+    #[test]
+    fn dead_agent_is_settled_once_its_lease_expires() {
+        let (mut remote, agent) = pair().unwrap();
+        remote.guard(Instant::now() + Duration::from_millis(60));
+        drop(agent);
+        remote.close();
+        let begun = Instant::now();
+        assert!(!remote.sense().settled && !remote.sense().fit);
+        while !remote.sense().settled {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        assert!(begun.elapsed() >= Duration::from_millis(60));
+    }
+
+    #[test]
+    fn unresponsive_agent_makes_the_node_unhealthy() {
+        let (mut remote, agent) = pair().unwrap();
+        let send_report = |done| {
+            let report = Report { done, able: true, carrier: true, ..Report::default() };
+            send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
+        };
+        send_report(0);
+        remote.address();
+        assert!(remote.sense().fit);
+        std::thread::sleep(ACK_TIMEOUT);
+        assert!(!remote.sense().fit);
+        send_report(1);
+        assert!(remote.sense().fit);
+    }
+
+    #[test]
+    fn reannounce_request_is_reported_once() {
+        let (mut remote, agent) = pair().unwrap();
+        let report = Report { stirred: 2, ..Report::default() };
+        send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
+        assert!(remote.sense().stirred && !remote.sense().stirred);
+    }
+}

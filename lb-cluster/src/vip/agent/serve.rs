@@ -1,0 +1,125 @@
+//! Event loop of the VIP agent's thread: waits for commands, kernel events and deadlines.
+
+use super::wire::{MAX_COMMAND_SIZE, encode};
+use super::{Order, Remote, Report, VipAgent};
+use crate::urgency;
+use crate::vip::Moment;
+use crate::vip::kernel::{Kernel, KernelEvents, Linux};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, socketpair};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// Creates the channel between the cluster thread and the VIP agent. Its two ends may be used in
+/// different processes.
+///
+/// # Errors
+/// Fails if the socket pair cannot be created.
+pub fn pair() -> io::Result<(Remote, OwnedFd)> {
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
+    Ok((Remote::new(ours), theirs))
+}
+
+/// Handle to the VIP agent's thread, which cleans up and exits when the client disconnects.
+#[derive(Debug)]
+pub struct Service(JoinHandle<()>);
+
+impl Service {
+    /// Spawns an agent that never opens the guard for longer than `lease`.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be spawned.
+    pub fn start(orders: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
+        let work = move || {
+            urgency::raise_priority();
+            let mut agent = VipAgent::new(linux, lease);
+            if let Err(error) = serve(&orders, &mut agent) {
+                tracing::debug!("cluster: the keeper of addresses ends: {error}");
+            }
+            agent.end();
+        };
+        Ok(Self(thread::Builder::new().name("lb-address".into()).spawn(work)?))
+    }
+
+    /// Waits for the agent's thread to exit.
+    pub fn wait(self) {
+        let _ = self.0.join();
+    }
+}
+
+/// Runs the agent's event loop until the client disconnects.
+fn serve(orders: &OwnedFd, agent: &mut VipAgent<Linux>) -> io::Result<()> {
+    let mut last = Report::default();
+    loop {
+        report(orders, agent, &mut last)?;
+        wait(orders, agent)?;
+        let events = agent.kernel().told();
+        run_iteration(orders, agent, events)?;
+    }
+}
+
+/// Runs one iteration of the agent: kernel events, deadlines, then queued commands.
+pub(crate) fn run_iteration<K: Kernel>(
+    orders: &OwnedFd,
+    agent: &mut VipAgent<K>,
+    events: KernelEvents,
+) -> io::Result<()> {
+    // Handle kernel events first, since they can invalidate queued commands.
+    agent.hear(events);
+    agent.tick();
+    while let Some(order) = receive_command(orders)? {
+        agent.obey(order);
+    }
+    Ok(())
+}
+
+/// Sends the agent's status to the client if it differs from `last`.
+pub(crate) fn report<K: Kernel>(orders: &OwnedFd, agent: &VipAgent<K>, last: &mut Report) -> io::Result<()> {
+    let report = agent.report();
+    if report != *last {
+        match send(orders.as_raw_fd(), &encode(&report), MsgFlags::MSG_NOSIGNAL) {
+            Ok(_) => *last = report,
+            // Retry on the next iteration. A client that reads this slowly loses its lease by
+            // timeout.
+            Err(Errno::EAGAIN) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+fn wait(orders: &OwnedFd, agent: &mut VipAgent<Linux>) -> io::Result<()> {
+    let timeout = match agent.due() {
+        Some(due) => timeout(due.saturating_sub(agent.kernel().now())),
+        None => PollTimeout::NONE,
+    };
+    let mut sources = vec![PollFd::new(orders.as_fd(), PollFlags::POLLIN)];
+    sources.extend(agent.kernel().sources().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
+    match poll(&mut sources, timeout) {
+        Ok(_) | Err(Errno::EINTR) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Converts a duration to a poll timeout, rounding up to whole milliseconds.
+fn timeout(time: Moment) -> PollTimeout {
+    PollTimeout::try_from(time.as_millis().saturating_add(1)).unwrap_or(PollTimeout::MAX)
+}
+
+/// Receives the next command, or returns `None` if none is queued.
+fn receive_command(orders: &OwnedFd) -> io::Result<Option<Order>> {
+    let mut packet = [0; MAX_COMMAND_SIZE];
+    match recv(orders.as_raw_fd(), &mut packet, MsgFlags::empty()) {
+        Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
+        Ok(length) => {
+            let order = postcard::from_bytes(packet.get(..length).unwrap_or_default());
+            order.map(Some).map_err(|_| io::ErrorKind::InvalidData.into())
+        }
+        Err(Errno::EAGAIN | Errno::EINTR) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}

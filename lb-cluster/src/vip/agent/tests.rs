@@ -1,0 +1,260 @@
+#![allow(clippy::unwrap_used)]
+
+use super::{Order, VipAgent};
+use crate::vip::Moment;
+use crate::vip::kernel::{Connection, Kernel, KernelEvents, VipLocation};
+use std::io;
+use std::time::Duration;
+
+const fn ms(ms: u64) -> Moment {
+    Duration::from_millis(ms)
+}
+
+const LEASE: Duration = ms(225);
+
+/// Fake kernel that records operations and can simulate faults.
+#[derive(Debug, Default)]
+struct FakeKernel {
+    now: Moment,
+    done: Vec<String>,
+    broken: bool,
+    /// Duration of successive `open` calls, taken from the end.
+    slow: Vec<Duration>,
+    remove_fails: bool,
+    no_carrier: bool,
+}
+
+impl FakeKernel {
+    fn outcome(&mut self, what: &str) -> io::Result<()> {
+        self.done.push(what.to_owned());
+        if self.broken { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
+    }
+}
+
+impl Kernel for FakeKernel {
+    fn now(&self) -> Moment {
+        self.now
+    }
+
+    fn build(&mut self) -> io::Result<()> {
+        self.outcome("build")
+    }
+
+    fn open(&mut self, time: Duration) -> io::Result<()> {
+        self.now += self.slow.pop().unwrap_or_default();
+        self.outcome(&format!("open {}", time.as_millis()))
+    }
+
+    fn close(&mut self) {
+        self.done.push("close".into());
+    }
+
+    fn add(&mut self) -> io::Result<()> {
+        self.outcome("add")
+    }
+
+    fn remove(&mut self) -> bool {
+        self.done.push("remove".into());
+        !self.remove_fails
+    }
+
+    fn drain(&mut self, time: Duration) -> io::Result<()> {
+        self.outcome(&format!("drain {}", time.as_millis()))
+    }
+
+    fn relay(&mut self, places: &[VipLocation]) -> io::Result<()> {
+        self.outcome(&format!("relay {}", places.len()))
+    }
+
+    fn name(&mut self, connections: &[Connection]) -> io::Result<()> {
+        self.outcome(&format!("name {}", connections.len()))
+    }
+
+    fn settle(&mut self) {
+        self.done.push("settle".into());
+    }
+
+    fn relay_no_more(&mut self, _: &[VipLocation]) {
+        self.done.push("relay no more".into());
+    }
+
+    fn demolish(&mut self) {
+        self.done.push("demolish".into());
+    }
+
+    fn frames(&self) -> usize {
+        2
+    }
+
+    fn announce(&mut self, frame: usize) {
+        self.done.push(format!("frame {frame}"));
+    }
+
+    fn carrier(&self) -> bool {
+        !self.no_carrier
+    }
+}
+
+fn keeper() -> VipAgent<FakeKernel> {
+    VipAgent::new(FakeKernel { now: ms(1000), ..FakeKernel::default() }, LEASE)
+}
+
+/// Returns the kernel operations recorded since the last call.
+fn done(agent: &mut VipAgent<FakeKernel>) -> Vec<String> {
+    std::mem::take(&mut agent.kernel().done)
+}
+
+/// Returns an agent that holds the VIPs until t = 1200 ms.
+fn holding() -> VipAgent<FakeKernel> {
+    let mut agent = keeper();
+    for order in [Order::Rebuild, Order::Guard(ms(1200)), Order::Address, Order::Announce] {
+        agent.obey(order);
+    }
+    assert_eq!(done(&mut agent), ["build", "open 200", "add", "frame 0", "frame 1"]);
+    assert!(agent.report().guarded);
+    agent
+}
+
+#[test]
+fn commands_are_executed_in_order() {
+    let mut agent = holding();
+    assert_eq!(agent.due(), Some(ms(1200)));
+    agent.obey(Order::Close);
+    agent.obey(Order::Remove);
+    assert_eq!(done(&mut agent), ["close", "remove"]);
+    assert_eq!((agent.due(), agent.report().done, agent.report().guarded), (None, 6, true));
+}
+
+#[test]
+fn drain_lasts_until_its_extended_deadline() {
+    let mut agent = holding();
+    agent.obey(Order::Drain(ms(2000)));
+    assert_eq!(done(&mut agent), ["drain 1000", "add"]);
+    assert_eq!((agent.due(), agent.report().guarded), (Some(ms(2000)), true));
+    // Announcements are ignored while draining.
+    agent.obey(Order::Announce);
+    agent.kernel().now = ms(1900);
+    agent.obey(Order::Drain(ms(9999)));
+    assert_eq!(done(&mut agent), ["drain 2000", "add"]);
+    agent.kernel().now = ms(9999);
+    agent.tick();
+    assert_eq!(done(&mut agent), ["close", "remove"]);
+    assert_eq!(agent.due(), None);
+}
+
+#[test]
+fn vips_can_be_reacquired_while_draining() {
+    let mut agent = holding();
+    agent.obey(Order::Drain(ms(1500)));
+    agent.obey(Order::Guard(ms(1200)));
+    agent.obey(Order::Address);
+    assert_eq!(done(&mut agent), ["drain 500", "add", "open 200", "add"]);
+    assert_eq!(agent.due(), Some(ms(1200)));
+}
+
+#[test]
+fn vips_are_not_added_or_announced_without_open_guard() {
+    let mut agent = keeper();
+    for order in [Order::Guard(ms(1200)), Order::Address, Order::Announce] {
+        agent.obey(order);
+    }
+    assert_eq!(done(&mut agent), [""; 0]);
+    assert!(!agent.report().guarded);
+}
+
+#[test]
+fn agent_releases_vips_when_the_lease_expires() {
+    let mut agent = holding();
+    agent.kernel().now = ms(1199);
+    agent.tick();
+    assert_eq!(done(&mut agent), [""; 0]);
+    agent.kernel().now = ms(1200);
+    agent.tick();
+    assert_eq!(done(&mut agent), ["close", "remove"]);
+    assert!(!agent.report().guarded);
+    // The guard must be rebuilt before it can be opened again.
+    agent.obey(Order::Guard(ms(1300)));
+    assert_eq!(done(&mut agent), [""; 0]);
+    agent.obey(Order::Rebuild);
+    agent.obey(Order::Guard(ms(1300)));
+    assert_eq!(done(&mut agent), ["build", "open 100"]);
+}
+
+#[test]
+fn lost_guard_removes_vips_before_rebuilding() {
+    let mut agent = holding();
+    agent.hear(KernelEvents { guard_lost: true, ..KernelEvents::default() });
+    assert_eq!(done(&mut agent), ["close", "remove", "build"]);
+    let report = agent.report();
+    assert!(!report.guarded && report.able);
+}
+
+#[test]
+fn failed_guard_build_is_reported_and_retried() {
+    let mut agent = holding();
+    agent.kernel().broken = true;
+    agent.hear(KernelEvents { guard_lost: true, ..KernelEvents::default() });
+    assert!(!agent.report().able);
+    assert_eq!(agent.due(), Some(ms(2000)));
+    done(&mut agent);
+    (agent.kernel().broken, agent.kernel().now) = (false, ms(2000));
+    agent.tick();
+    assert_eq!(done(&mut agent), ["build"]);
+    assert!(agent.report().able && !agent.report().guarded);
+    agent.obey(Order::Rebuild);
+    assert!(agent.report().guarded);
+}
+
+#[test]
+fn slow_guard_open_is_retried_then_fenced() {
+    let mut agent = holding();
+    agent.kernel().slow = vec![ms(0), ms(10)];
+    agent.obey(Order::Guard(ms(1220)));
+    assert_eq!(done(&mut agent), ["open 220", "open 210"]);
+    assert!(agent.report().guarded);
+    agent.kernel().slow = vec![ms(4); 3];
+    agent.obey(Order::Guard(ms(1230)));
+    assert_eq!(done(&mut agent), ["open 220", "open 216", "open 212", "close", "remove"]);
+    assert_eq!((agent.report().guarded, agent.report().fenced), (false, 1));
+}
+
+#[test]
+fn deadline_beyond_the_lease_or_in_the_past_is_rejected() {
+    for until in [1226, 1000, 900] {
+        let mut agent = holding();
+        agent.obey(Order::Guard(ms(until)));
+        assert_eq!(done(&mut agent), ["close", "remove"], "{until}");
+    }
+}
+
+#[test]
+fn externally_removed_vip_is_restored() {
+    let mut agent = holding();
+    agent.hear(KernelEvents { address_lost: true, ..KernelEvents::default() });
+    assert_eq!(done(&mut agent), ["add"]);
+    assert_eq!(agent.report().stirred, 1);
+    let mut resting = self::keeper();
+    resting.hear(KernelEvents { address_lost: true, claims: 3, ..KernelEvents::default() });
+    assert_eq!(done(&mut resting), [""; 0]);
+    assert_eq!((resting.report().stirred, resting.report().claims), (0, 0));
+}
+
+#[test]
+fn conflicts_and_link_changes_are_reported() {
+    let mut agent = holding();
+    agent.kernel().no_carrier = true;
+    agent.hear(KernelEvents { link: true, claims: 2, ..KernelEvents::default() });
+    let report = agent.report();
+    assert_eq!((report.carrier, report.claims, report.stirred), (false, 2, 1));
+}
+
+#[test]
+fn shutdown_keeps_the_guard_only_if_a_vip_remains() {
+    let mut agent = holding();
+    agent.end();
+    assert_eq!(done(&mut agent), ["close", "relay no more", "remove", "demolish"]);
+    let mut stuck = holding();
+    stuck.kernel().remove_fails = true;
+    stuck.end();
+    assert_eq!(done(&mut stuck), ["close", "relay no more", "remove"]);
+}

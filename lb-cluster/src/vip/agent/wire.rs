@@ -1,0 +1,93 @@
+//! Messages between the VIP agent and its client, one per packet. Both ends run the same build on
+//! one machine, so the format is not versioned.
+
+use crate::vip::Moment;
+use crate::vip::kernel::{Connection, VipLocation};
+use serde::{Deserialize, Serialize};
+
+/// Maximum encoded size of a report, in bytes.
+pub(super) const MAX_REPORT_SIZE: usize = 64;
+/// Maximum encoded size of a command, in bytes.
+pub(super) const MAX_COMMAND_SIZE: usize = 24 << 10;
+/// Maximum number of connections per command.
+pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
+
+/// Command to the VIP agent. Commands cannot choose which VIPs the agent manages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// Installs the guard in the closed state.
+    Rebuild,
+    /// Opens the guard until the given time on the system's monotonic clock.
+    Guard(Moment),
+    /// Closes the guard.
+    Close,
+    /// Adds the VIPs to their interfaces or refreshes them, if the guard is open.
+    Address,
+    /// Removes the VIPs from their interfaces.
+    Remove,
+    /// Announces the VIPs, if the guard is open.
+    Announce,
+    /// Closes the guard except for TCP connections, which may drain until the given time.
+    Drain(Moment),
+    /// Starts relaying packets of non-local connections to the previous holder at these locations.
+    Relay(Vec<VipLocation>),
+    /// Registers connections that remain on the previous holder.
+    Name(Vec<Connection>),
+    /// Marks the list of relayed connections as complete.
+    Settle,
+    /// Stops relaying to the node at these locations, or to all nodes if the list is empty.
+    RelayNoMore(Vec<VipLocation>),
+}
+
+/// Status report from the VIP agent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Number of commands executed so far.
+    pub done: u64,
+    /// Whether the guard is installed and accepted the last command.
+    pub guarded: bool,
+    /// Whether the guard can be installed.
+    pub able: bool,
+    /// Whether all interfaces have carrier.
+    pub carrier: bool,
+    /// Number of events that required announcing the VIPs again.
+    pub stirred: u64,
+    /// Number of frames in which another host claimed a VIP held by this node.
+    pub claims: u64,
+    /// Number of commands to open the guard that came too late, so that it was closed instead.
+    pub fenced: u64,
+}
+
+/// Serialises a command or report into a packet.
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    // Cannot fail: the messages contain only plain data.
+    postcard::to_allocvec(value).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn largest_messages_fit_their_buffers() {
+        let end = "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535".parse().unwrap();
+        let connections = vec![Connection { client: end, address: end }; CONNECTIONS_PER_COMMAND];
+        for order in [Order::Guard(Moment::MAX), Order::Name(connections)] {
+            assert!(encode(&order).len() < MAX_COMMAND_SIZE);
+            assert_eq!(postcard::from_bytes::<Order>(&encode(&order)).unwrap(), order);
+        }
+        let all = u64::MAX;
+        let report = Report {
+            done: all,
+            guarded: true,
+            able: true,
+            carrier: true,
+            stirred: all,
+            claims: all,
+            fenced: all,
+        };
+        assert!(encode(&report).len() < MAX_REPORT_SIZE);
+        assert_eq!(postcard::from_bytes::<Report>(&encode(&report)).unwrap(), report);
+    }
+}

@@ -1,0 +1,174 @@
+//! The VIP backend of a node: the engine's listen lease, plus a VIP agent if the VIPs are added to
+//! interfaces.
+//!
+//! The listen lease expires on its own, but only this process enforces it. `bind-only` VIPs
+//! therefore satisfy every invariant except I1 while the process is paused: a stopped process keeps
+//! its listening sockets, and the kernel accepts connections that go unanswered until they are
+//! reset.
+
+use super::agent::Remote;
+use super::drain::{GracefulDrain, Step};
+use super::kernel::{Connection, VipLocation};
+use super::{VipBackend, VipStatus};
+use crate::runtime::now;
+use crate::track::Watch;
+use lb_core::listen::ListenLease;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// VIP backend that combines the engine's listen lease with an optional VIP agent.
+#[derive(Debug)]
+pub struct DefaultVipBackend {
+    listen_lease: ListenLease,
+    agent: Option<Remote>,
+    /// Status of the `track-script` commands, which must pass for this node to hold the VIPs.
+    scripts: Option<Arc<Mutex<Watch>>>,
+    /// Whether the listen lease was revoked because it had already expired when granted.
+    late: bool,
+    /// Number of listen leases revoked for being granted too late.
+    fenced: u64,
+    graceful_drain: GracefulDrain,
+}
+
+impl DefaultVipBackend {
+    /// Creates a backend that holds no VIPs. Without `agent`, it never changes an interface.
+    pub fn new(listen_lease: ListenLease, agent: Option<Remote>) -> Self {
+        Self {
+            listen_lease,
+            agent,
+            scripts: None,
+            late: false,
+            fenced: 0,
+            graceful_drain: GracefulDrain::default(),
+        }
+    }
+
+    /// Makes the node healthy only while the scripts behind `watch` pass.
+    pub fn watching(self, watch: Option<Watch>) -> Self {
+        self.watching_with(watch.map(|watch| Arc::new(Mutex::new(watch))))
+    }
+
+    /// Makes the node healthy only while the scripts behind `watch` pass, sharing them with other
+    /// VIP groups.
+    pub fn watching_with(mut self, watch: Option<Arc<Mutex<Watch>>>) -> Self {
+        self.scripts = watch;
+        self
+    }
+
+    fn scripts_pass(&self) -> bool {
+        let watch = self.scripts.as_ref().map(|watch| watch.lock().unwrap_or_else(PoisonError::into_inner));
+        watch.is_none_or(|mut watch| watch.is_well())
+    }
+}
+
+impl VipBackend for DefaultVipBackend {
+    fn rebuild(&mut self) {
+        self.late = false;
+        self.agent.iter_mut().for_each(VipBackend::rebuild);
+    }
+
+    fn guard(&mut self, until: Instant) {
+        // Start listening before the guard admits packets to the VIPs.
+        self.listen_lease.grant(until);
+        if let Some(keeper) = &mut self.agent {
+            keeper.guard(until);
+        }
+        // If the process was paused, the lease just granted may already have expired.
+        if now() >= until {
+            self.listen_lease.withdraw();
+            self.late = true;
+            self.fenced += 1;
+        }
+    }
+
+    fn close(&mut self) {
+        self.agent.iter_mut().for_each(VipBackend::close);
+        self.listen_lease.withdraw();
+    }
+
+    fn address(&mut self) {
+        self.agent.iter_mut().for_each(VipBackend::address);
+    }
+
+    fn remove(&mut self) {
+        self.agent.iter_mut().for_each(VipBackend::remove);
+    }
+
+    fn announce(&mut self) {
+        self.agent.iter_mut().for_each(VipBackend::announce);
+    }
+
+    fn sense(&mut self) -> VipStatus {
+        let all_well = VipStatus { guarded: true, settled: true, fit: true, ..VipStatus::default() };
+        let sense = self.agent.as_mut().map_or(all_well, VipBackend::sense);
+        VipStatus {
+            guarded: sense.guarded && !self.late,
+            fit: sense.fit && self.listen_lease.is_served() && self.scripts_pass(),
+            fenced: sense.fenced + self.fenced,
+            ..sense
+        }
+    }
+
+    fn look(&mut self) {
+        self.listen_lease.ask();
+    }
+
+    fn may_leave(&mut self, since: Duration) -> bool {
+        let (earlier, all) = self.listen_lease.running();
+        let step = self.graceful_drain.step(since, earlier, all);
+        if step == Step::Refuse {
+            self.listen_lease.refuse();
+        }
+        step == Step::Release
+    }
+
+    fn spares(&self) -> bool {
+        self.agent.as_ref().is_some_and(VipBackend::spares)
+    }
+
+    fn places(&mut self) -> Vec<VipLocation> {
+        self.agent.as_mut().map(VipBackend::places).unwrap_or_default()
+    }
+
+    fn drain(&mut self, until: Instant) {
+        self.agent.iter_mut().for_each(|keeper| keeper.drain(until));
+        self.listen_lease.part();
+        self.listen_lease.grant(until);
+    }
+
+    fn part(&mut self) {
+        self.listen_lease.part();
+    }
+
+    fn refuse(&mut self, refuses: bool) {
+        if refuses {
+            self.listen_lease.refuse();
+        } else {
+            self.listen_lease.admit();
+        }
+    }
+
+    fn running(&self) -> usize {
+        self.listen_lease.running().1
+    }
+
+    fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+        self.agent.as_ref().map_or_else(|| Box::new(Vec::new) as Box<_>, VipBackend::lister)
+    }
+
+    fn relay(&mut self, places: &[VipLocation]) {
+        self.agent.iter_mut().for_each(|keeper| keeper.relay(places));
+    }
+
+    fn name(&mut self, connections: &[Connection]) {
+        self.agent.iter_mut().for_each(|keeper| keeper.name(connections));
+    }
+
+    fn settle(&mut self) {
+        self.agent.iter_mut().for_each(VipBackend::settle);
+    }
+
+    fn relay_no_more(&mut self, places: &[VipLocation]) {
+        self.agent.iter_mut().for_each(|keeper| keeper.relay_no_more(places));
+    }
+}

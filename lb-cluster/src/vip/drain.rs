@@ -1,0 +1,85 @@
+//! Graceful drain before the VIPs are released.
+//!
+//! Existing connections get time to finish while new clients are still served. New SYNs are then
+//! dropped briefly, so that connections opened in the meantime can finish too. Clients retransmit a
+//! dropped SYN after a second.
+
+use std::time::Duration;
+
+/// Maximum wait for the connections that were open when the drain started.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time for which new connections are refused before the VIPs are released.
+const MAX_REFUSE_TIME: Duration = Duration::from_millis(200);
+/// Minimum time for which new connections are refused, so that handshakes in progress are served.
+const MIN_REFUSE_TIME: Duration = Duration::from_millis(20);
+
+/// Next action of a drain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Keep waiting.
+    Wait,
+    /// Stop accepting new connections.
+    Refuse,
+    /// Release the VIPs.
+    Release,
+}
+
+/// Progress of a graceful drain.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct GracefulDrain {
+    /// Time since the start of the drain at which new connections were first refused.
+    refused: Option<Duration>,
+}
+
+impl GracefulDrain {
+    /// Returns the next action. `since` is the drain's age, `earlier` the number of connections
+    /// that predate it, and `all` the total.
+    pub(super) fn step(&mut self, since: Duration, earlier: usize, all: usize) -> Step {
+        match self.refused {
+            Some(at) if since >= at + if all == 0 { MIN_REFUSE_TIME } else { MAX_REFUSE_TIME } => {
+                Step::Release
+            }
+            Some(_) => Step::Wait,
+            None if earlier > 0 && since < DRAIN_TIMEOUT => Step::Wait,
+            None => {
+                self.refused = Some(since);
+                Step::Refuse
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn old_connections_finish_before_new_ones_are_refused() {
+        let mut drain = GracefulDrain::default();
+        assert_eq!(drain.step(ms(0), 2, 2), Step::Wait);
+        assert_eq!(drain.step(ms(80), 1, 9), Step::Wait);
+        assert_eq!(drain.step(ms(120), 0, 7), Step::Refuse);
+        assert_eq!(drain.step(ms(124), 0, 3), Step::Wait);
+        assert_eq!(drain.step(ms(128), 0, 0), Step::Wait);
+        assert_eq!(drain.step(ms(140), 0, 0), Step::Release);
+    }
+
+    #[test]
+    fn both_drain_phases_time_out() {
+        let mut drain = GracefulDrain::default();
+        assert_eq!(drain.step(ms(4999), 1, 1), Step::Wait);
+        assert_eq!(drain.step(ms(5000), 1, 4), Step::Refuse);
+        assert_eq!(drain.step(ms(5199), 1, 2), Step::Wait);
+        assert_eq!(drain.step(ms(5200), 1, 1), Step::Release);
+    }
+
+    #[test]
+    fn drain_without_connections_is_fast() {
+        let mut drain = GracefulDrain::default();
+        assert_eq!([drain.step(ms(0), 0, 0), drain.step(ms(20), 0, 0)], [Step::Refuse, Step::Release]);
+    }
+}

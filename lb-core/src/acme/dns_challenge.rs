@@ -1,0 +1,88 @@
+//! Tracks `dns-01` records until they are reported as deployed (management guide 9.3 "acme
+//! challenge_ready").
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
+
+/// Domains to validate, by certificate name. The flag is set once the domain's record is deployed.
+#[derive(Debug, Default)]
+pub(super) struct PendingRecords {
+    names: Mutex<HashMap<String, Vec<(String, bool)>>>,
+    changed: watch::Sender<()>,
+}
+
+impl PendingRecords {
+    fn names(&self) -> MutexGuard<'_, HashMap<String, Vec<(String, bool)>>> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers a pending record. A domain and its wildcard each need their own.
+    pub(super) fn add(&self, certificate: &str, name: &str) {
+        self.names().entry(certificate.to_owned()).or_default().push((name.to_owned(), false));
+    }
+
+    /// Removes all pending records of a certificate.
+    pub(super) fn forget(&self, certificate: &str) {
+        self.names().remove(certificate);
+    }
+
+    /// Waits until all records of a certificate are deployed.
+    pub(super) async fn wait_all(&self, certificate: &str) {
+        let mut changed = self.changed.subscribe();
+        let is_there = |names: &Vec<(String, bool)>| names.iter().all(|(_, ready)| *ready);
+        while !self.names().get(certificate).is_none_or(is_there) {
+            // Cannot fail: `self` owns the sender.
+            let _ = changed.changed().await;
+        }
+    }
+
+    /// Marks the records for `name` as deployed and returns HAProxy's CLI response, or `None` if
+    /// the domain has no challenge.
+    pub(super) fn mark_ready(&self, certificate: &str, name: &str) -> Option<Result<String, String>> {
+        let mut all = self.names();
+        let names = all.get_mut(certificate)?;
+        let mut of_name = names.iter_mut().filter(|(known, _)| known == name).peekable();
+        of_name.peek()?;
+        let mut count = 0;
+        for (_, ready) in of_name.filter(|(_, ready)| !ready) {
+            (*ready, count) = (true, count + 1);
+        }
+        if count == 0 {
+            return Some(Err(format!(
+                "ACME challenge for crt \"{certificate}\" and dns \"{name}\" was already READY !"
+            )));
+        }
+        let begin = format!("{count} '{name}' challenge(s) ready!");
+        let rest = names.iter().filter(|(_, ready)| !ready).count();
+        drop(all);
+        self.changed.send_replace(());
+        Some(Ok(match rest {
+            0 => format!("{begin} All challenges ready, starting challenges validation!"),
+            rest => format!("{begin} Remaining challenges to deploy: {rest}"),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected responses were recorded from HAProxy 3.2.26.
+    #[tokio::test]
+    async fn all_records_are_waited_for() {
+        let awaited = PendingRecords::default();
+        ["a.test", "a.test", "b.test"].into_iter().for_each(|name| awaited.add("c", name));
+        assert!(awaited.mark_ready("c", "d.test").is_none() && awaited.mark_ready("d", "a.test").is_none());
+        let said = |name: &str| awaited.mark_ready("c", name);
+        let first = Ok("2 'a.test' challenge(s) ready! Remaining challenges to deploy: 1".to_owned());
+        assert_eq!(said("a.test"), Some(first));
+        let again = Err("ACME challenge for crt \"c\" and dns \"a.test\" was already READY !".to_owned());
+        assert_eq!(said("a.test"), Some(again));
+        let ((), last) = tokio::join!(awaited.wait_all("c"), async { said("b.test") });
+        let end = "1 'b.test' challenge(s) ready! All challenges ready, starting challenges validation!";
+        assert_eq!(last, Some(Ok(end.to_owned())));
+        awaited.forget("c");
+        assert!(said("a.test").is_none());
+    }
+}

@@ -1,0 +1,130 @@
+//! Activity statistics of the traffic threads.
+
+use crate::connect::pool;
+use crate::http::work;
+use crate::plan::Plan;
+use crate::process::live;
+use crate::proxy::ProxyCounters;
+use crate::sessions;
+use crate::thread;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::{TimeVal, TimeValLike};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// A snapshot of one traffic thread's activity.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ThreadActivity {
+    /// Number of live tasks.
+    pub tasks: u64,
+    /// Number of client connections, including idle ones, plus the number of accept loops.
+    pub woken: u64,
+    /// Number of active HTTP exchanges, TCP sessions and runtime API sessions.
+    pub sessions: u64,
+    /// Number of idle server connections.
+    pub idle_servers: u64,
+    /// Number of pooled buffer sets available for HTTP exchanges.
+    pub sets: u64,
+    /// Number of pooled large buffers available for long bodies.
+    pub large: u64,
+    /// CPU time consumed since the thread started.
+    pub cpu: Duration,
+    /// Number of voluntary context switches.
+    pub waits: u64,
+    /// Number of involuntary context switches.
+    pub preempted: u64,
+}
+
+/// Returns the activity statistics of the calling thread.
+pub fn thread_activity() -> ThreadActivity {
+    let (sets, large) = work::pooled();
+    let usage = getrusage(UsageWho::RUSAGE_THREAD).ok();
+    let micros = |time: TimeVal| Duration::from_micros(time.num_microseconds().unsigned_abs());
+    let count = |count: Option<i64>| count.unwrap_or_default().unsigned_abs();
+    ThreadActivity {
+        tasks: tokio::runtime::Handle::current().metrics().num_alive_tasks() as u64,
+        woken: thread::phase_watchers() as u64,
+        sessions: sessions::count().0 as u64,
+        idle_servers: pool::idle() as u64,
+        sets: sets as u64,
+        large: large as u64,
+        cpu: usage.map(|usage| micros(usage.user_time()) + micros(usage.system_time())).unwrap_or_default(),
+        waits: count(usage.map(|usage| usage.voluntary_context_switches())),
+        preempted: count(usage.map(|usage| usage.involuntary_context_switches())),
+    }
+}
+
+/// One thread's current contribution to the process-wide totals.
+#[derive(Debug, Default)]
+pub(crate) struct ActivityReporter {
+    tasks: u64,
+    queue: u64,
+    streams: u64,
+    streams_started: u64,
+    idle: u64,
+    sent: ByteRate,
+    compressing: ByteRate,
+    compressed: ByteRate,
+    buffers: u64,
+    buffers_in_use: u64,
+    /// Time of the last update, and the thread's total busy time at that point.
+    last: Option<(Instant, Duration)>,
+}
+
+impl ActivityReporter {
+    /// Updates the process-wide totals. Call this about once per second.
+    pub(crate) fn update(&mut self, plan: &Plan) {
+        let metrics = tokio::runtime::Handle::current().metrics();
+        let (now, busy) = (Instant::now(), metrics.worker_total_busy_duration(0));
+        let idle = self.last.map_or(100, |(at, before)| {
+            let (passed, worked) = (now.duration_since(at), busy.saturating_sub(before));
+            100_u64.saturating_sub((worked.as_micros() * 100).div_ceil(passed.as_micros().max(1)) as u64)
+        });
+        let passed = self.last.map_or(Duration::ZERO, |(at, _)| now.duration_since(at));
+        self.last = Some((now, busy));
+        let total = |read: fn(&ProxyCounters) -> u64| {
+            plan.frontends.iter().map(|one| read(one.stats.counters.mine())).sum::<u64>()
+        };
+        let (kept, large) = work::pooled();
+        let set = 2 * plan.bufsize as u64;
+        let lent = work::in_use() as u64 * set;
+        let (running, begun) = sessions::count();
+        let sums = &live().threads;
+        add(&sums.tasks, &mut self.tasks, metrics.num_alive_tasks() as u64);
+        add(&sums.queue, &mut self.queue, metrics.global_queue_depth() as u64);
+        add(&sums.streams, &mut self.streams, running as u64);
+        add(&sums.begun, &mut self.streams_started, begun);
+        add(&sums.idle, &mut self.idle, idle);
+        self.sent.add(&sums.sent, total(|counters| counters.bout.get()), passed);
+        self.compressing.add(&sums.compressing, total(|counters| counters.comp_in.get()), passed);
+        self.compressed.add(&sums.compressed, total(|counters| counters.comp_out.get()), passed);
+        add(&sums.buffers, &mut self.buffers, lent + kept as u64 * set + (large * work::LARGE_BUFFER) as u64);
+        add(&sums.lent, &mut self.buffers_in_use, lent);
+    }
+}
+
+/// Converts a per-thread byte counter into a rate.
+#[derive(Debug, Default)]
+struct ByteRate {
+    /// Value of the byte counter at the last update.
+    total: u64,
+    /// This thread's contribution to the process-wide rate, in bytes per second.
+    rate: u64,
+}
+
+impl ByteRate {
+    /// Updates the rate from the byte counter `total`. `passed` is the time since the last update,
+    /// or zero on the first call.
+    fn add(&mut self, sum: &AtomicU64, total: u64, passed: Duration) {
+        // The total can decrease when a reload removes a frontend.
+        let delta = total.saturating_sub(self.total);
+        self.total = total;
+        let rate = if passed.is_zero() { 0 } else { delta * 1000 / crate::proxy::millis(passed).max(1) };
+        add(sum, &mut self.rate, rate);
+    }
+}
+
+fn add(sum: &AtomicU64, before: &mut u64, now: u64) {
+    sum.fetch_add(now.wrapping_sub(*before), Ordering::Relaxed);
+    *before = now;
+}

@@ -1,0 +1,40 @@
+//! Tests of commands that arrive while a reload replaces the plan.
+
+use super::{context_for, run_as};
+use crate::admin::Level;
+use crate::compile::{Plan, succeed};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+fn plan(previous: Option<&Plan>) -> Arc<Plan> {
+    let text = "defaults\n mode http\n timeout client 5s\n timeout server 5s\n timeout connect 5s\n\
+                frontend f\n bind 127.0.0.1:80\n http-request deny if { path /a }\n";
+    Arc::new(crate::testing::plan(text, previous).unwrap())
+}
+
+fn keys(plan: &Plan) -> Vec<String> {
+    plan.references[0].versions().entries().map(|entry| entry.key.to_string()).collect()
+}
+
+#[test]
+fn command_during_reload_is_not_lost() {
+    let old = plan(None);
+    let context = Arc::new(context_for(Arc::clone(&old)));
+    let new = plan(Some(&old));
+    let (done_tx, done) = mpsc::channel();
+    let mut client = None;
+    context.stage.replace(&new, |before, after| {
+        succeed(before, after);
+        let context = Arc::clone(&context);
+        client = Some(std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let answer = runtime.block_on(run_as(&context, Level::Admin, "add acl #0 /b\n"));
+            let _ = done_tx.send(());
+            answer
+        }));
+        // A command that bypassed the lock would be applied to the old plan within this time.
+        let _ = done.recv_timeout(Duration::from_millis(100));
+    });
+    assert_eq!(client.map(|client| client.join().unwrap()).as_deref(), Some("\n"));
+    assert_eq!((keys(&old), keys(&new)), (vec!["/a".to_owned()], vec!["/a".to_owned(), "/b".to_owned()]));
+}

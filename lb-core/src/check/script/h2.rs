@@ -1,0 +1,151 @@
+//! HTTP checks over HTTP/2. Requests and responses are translated from and to HTTP/1 text.
+
+use crate::connect::H2Io;
+use crate::http::h1::{Connection, ConnectionHeader, Parsed, parse_request, write_response};
+use crate::http::h2::{Limits, Shared, Stream};
+use crate::http::message::{Framing, Request, Response};
+use crate::net::{Buffer, Deadline, Fail, Io};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::task::{Context, Poll};
+
+/// An HTTP/2 connection used for a check.
+pub(super) struct H2Check {
+    wire: H2Io,
+    stream: Option<Stream>,
+    /// Unread part of the response head, serialised as HTTP/1.
+    head: Vec<u8>,
+    has_response: bool,
+}
+
+impl H2Check {
+    pub(super) fn new(io: Io, limits: Limits) -> Self {
+        let wire = H2Io::new(Shared::to_server(Limits { total: 0, ..limits }, io));
+        Self { wire, stream: None, head: Vec::new(), has_response: false }
+    }
+
+    /// Makes the connection close with a reset.
+    pub(super) fn abandon(&self) {
+        if let Some(io) = self.wire.connection.io() {
+            io.reset_on_close();
+        }
+    }
+
+    /// Sends a request given as HTTP/1 text.
+    ///
+    /// # Errors
+    /// Fails on timeout, or if the text cannot be converted to an HTTP/2 request.
+    pub(super) async fn send(&mut self, text: &[u8], deadline: &mut Deadline) -> Result<(), Fail> {
+        let mut request = Request::default();
+        let invalid = || Fail::Io(io::ErrorKind::InvalidInput.into());
+        let text = &as_http11(text);
+        let max_headers = text.len();
+        let Parsed::Complete(head) =
+            parse_request(text, max_headers, &mut request, &mut Connection::default())
+        else {
+            return Err(invalid());
+        };
+        let mut body = &text[head..];
+        let stream = self.wire.connection.open().ok_or(io::ErrorKind::ConnectionReset);
+        let stream = stream.map_err(|kind| Fail::Io(kind.into()))?;
+        if request.framing == Framing::None {
+            body = b"";
+        }
+        if !stream.send_request(&request, body.is_empty()) {
+            return Err(invalid());
+        }
+        (self.has_response, self.head) = (false, Vec::new());
+        let wire = &mut self.wire;
+        poll_fn(|cx| {
+            loop {
+                if !body.is_empty() {
+                    match stream.poll_write(cx, &[IoSlice::new(body)]) {
+                        Poll::Ready(Ok(length)) => body = &body[length..],
+                        // Reading the response will report the error.
+                        Poll::Ready(Err(_)) => return Poll::Ready(Ok(())),
+                        Poll::Pending => {}
+                    }
+                    if body.is_empty() {
+                        stream.finish(b"");
+                    }
+                }
+                if wire.poll_flush(cx).is_ready() && body.is_empty() {
+                    return Poll::Ready(Ok(()));
+                }
+                if !poll_receive(wire, cx) {
+                    return if deadline.poll(cx) { Poll::Ready(Err(Fail::Timeout)) } else { Poll::Pending };
+                }
+            }
+        })
+        .await?;
+        self.stream = Some(stream);
+        Ok(())
+    }
+
+    /// Reads response data into `input`. Returns 0 at the end of the response.
+    ///
+    /// # Errors
+    /// Fails on timeout, or if the stream ends without a response.
+    pub(super) async fn read(&mut self, input: &mut Buffer, deadline: &mut Deadline) -> Result<usize, Fail> {
+        let Self { wire, stream, head, has_response } = self;
+        let Some(stream) = stream else { return Ok(0) };
+        poll_fn(|cx| {
+            loop {
+                // Flush pending WINDOW_UPDATE frames and SETTINGS acknowledgements.
+                let _ = wire.poll_flush(cx);
+                if !*has_response {
+                    let mut response = Response::default();
+                    match stream.poll_answer(cx, &mut response) {
+                        Poll::Ready(Ok(_)) => {
+                            write_response(&response, ConnectionHeader::None, head);
+                            *has_response = true;
+                        }
+                        Poll::Ready(Err(_)) => {
+                            return Poll::Ready(Err(Fail::Io(io::ErrorKind::ConnectionReset.into())));
+                        }
+                        Poll::Pending => {}
+                    }
+                }
+                if !head.is_empty() {
+                    let length = input.fill(head);
+                    head.drain(..length);
+                    return Poll::Ready(Ok(length));
+                }
+                if *has_response && let Poll::Ready(read) = stream.poll_read(cx, input.space()) {
+                    return Poll::Ready(read.map_err(Fail::Io).inspect(|length| input.advance(*length)));
+                }
+                if !poll_receive(wire, cx) {
+                    return if deadline.poll(cx) { Poll::Ready(Err(Fail::Timeout)) } else { Poll::Pending };
+                }
+            }
+        })
+        .await
+    }
+}
+
+/// Replaces the version in the request line, which HTTP/2 does not send, by one that the parser accepts.
+fn as_http11(request: &[u8]) -> Vec<u8> {
+    let (line, rest) = request.split_at(memchr::memchr(b'\r', request).unwrap_or(request.len()));
+    let version = memchr::memrchr(b' ', line).unwrap_or(line.len());
+    [&line[..version], b" HTTP/1.1", rest].concat()
+}
+
+/// Returns whether the connection uses HTTP/2, either by configuration or through ALPN.
+pub(super) fn uses_h2(io: &Io, protocol: Option<bool>) -> bool {
+    protocol.unwrap_or_else(|| match io {
+        Io::Tls(tls) => tls.ssl().selected_alpn_protocol() == Some(b"h2"),
+        Io::Tcp(_) | Io::Lazy(_) | Io::Unix(_) => false,
+    })
+}
+
+/// Reads from the connection. Returns `false` if no data is available yet.
+fn poll_receive(wire: &mut H2Io, cx: &mut Context<'_>) -> bool {
+    match wire.poll_receive(cx) {
+        Poll::Ready(true) => true,
+        Poll::Ready(false) => {
+            wire.connection.lock().lose();
+            true
+        }
+        Poll::Pending => false,
+    }
+}

@@ -1,0 +1,53 @@
+//! Determines the HTTP version used towards a server from its `proto`, `alpn` and `ws` options.
+
+use super::{Context, http2};
+use crate::connect::HttpVersions;
+use crate::http::h2;
+use crate::tls::Protocols;
+use haproxy_cfg_parser::model::{Address, ServerLine};
+
+/// Compiles the HTTP version settings of a `server` line.
+///
+/// # Errors
+/// Fails if lb does not support the requested protocol.
+pub(super) fn http_version(line: &ServerLine, context: &Context<'_>) -> Result<HttpVersions, String> {
+    let option =
+        |name: &str| line.others.iter().rfind(|(known, _)| *known == name)?.1.first().map(String::as_str);
+    let read = |name| match option(name) {
+        None | Some("none") => Ok(None),
+        Some("h1") => Ok(Some(false)),
+        Some("h2") => Ok(Some(true)),
+        Some(other) => Err(format!("'{name}' : '{other}' is not supported by lb yet.")),
+    };
+    let is_reversed = matches!(&line.address, Address::Other(kind, _) if kind == "rhttp");
+    // Reverse HTTP always uses HTTP/2.
+    let protocol = if is_reversed { Some(true) } else { read("proto")? };
+    let negotiated = option("alpn").filter(|_| line.ssl && protocol.is_none());
+    let offers = |name| negotiated.is_some_and(|list| list.split(',').any(|one| one == name));
+    // By default, WebSocket uses HTTP/1.1 whenever ALPN offers it.
+    let websockets = match option("ws") {
+        Some("h1") => Some(false),
+        Some("h2") => Some(true),
+        _ if offers("http/1.1") => Some(false),
+        _ => protocol,
+    };
+    let offered = match (negotiated, websockets) {
+        (Some(_), Some(true)) => Some("h2"),
+        (Some(_), Some(false)) => Some("http/1.1"),
+        _ => None,
+    };
+    let limits = http2(&context.config.global, "be");
+    let total = line.max_reuse.and_then(|most| u32::try_from(most).ok());
+    Ok(HttpVersions {
+        protocol,
+        websockets,
+        checks: read("check-proto")?.or(protocol),
+        offered: offered.map(|name| Protocols::read(name, false)).transpose()?,
+        may_share: protocol == Some(true) || websockets == Some(true) || offers("h2"),
+        limits: h2::Limits {
+            total: total.map_or(0, |most| most.saturating_add(1)),
+            streams: limits.streams.max(1),
+            ..limits
+        },
+    })
+}

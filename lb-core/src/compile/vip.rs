@@ -1,0 +1,158 @@
+//! Checks listeners against the VIPs. An unguarded VIP needs its own socket, so that it can be
+//! released independently.
+
+use super::Options;
+use haproxy_cfg_parser::model::{Address, Bind, Config, Host};
+use haproxy_cfg_parser::{Diagnostic, Severity};
+use std::net::IpAddr;
+
+/// A virtual IP address (VIP), which this node holds only part of the time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Vip {
+    /// The IP address of the VIP.
+    pub ip: IpAddr,
+    /// Whether an nftables guard drops packets to the VIP while this node has no lease, which makes
+    /// wildcard listeners safe.
+    pub guarded: bool,
+}
+
+/// Reports `bind` and `stats socket` addresses that would accept connections to a VIP even without
+/// its lease.
+pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
+    if options.held.is_empty() {
+        return Vec::new();
+    }
+    let mut findings = Vec::new();
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        for bind in &proxy.binds {
+            findings
+                .extend(check_line(bind, "bind", options, |held| format!("write `bind {held}:PORT` for it")));
+        }
+    }
+    for socket in &config.global.stats_sockets {
+        let help = |_| "give it an address of the node's own".to_owned();
+        findings.extend(check_line(&socket.bind, "stats socket", options, help));
+        let own = socket.bind.addresses.iter().filter_map(|(address, text)| {
+            let Address::Inet { host: Host::Ip(ip), .. } = address else { return None };
+            let is_held = options.held.iter().any(|held| held.ip == *ip);
+            is_held.then(|| vip_conflict(&socket.bind, "stats socket", text, *ip, &help(*ip)))
+        });
+        findings.extend(own);
+    }
+    findings
+}
+
+/// Reports wildcard addresses and hostnames on one line that cover an unguarded VIP.
+fn check_line(
+    bind: &Bind,
+    keyword: &str,
+    options: &Options<'_>,
+    help: impl Fn(IpAddr) -> String,
+) -> Vec<Diagnostic> {
+    let covered = |address: &Address| -> Option<IpAddr> {
+        let Address::Inet { host, .. } = address else { return None };
+        let find = |which: &dyn Fn(&IpAddr) -> bool| {
+            let mut alone = options.held.iter().filter(|held| !held.guarded).map(|held| held.ip);
+            alone.find(|ip| which(ip))
+        };
+        let v4 = || find(&|ip| ip.is_ipv4());
+        // A dual-stack wildcard covers VIPs of both families.
+        let v6 = || find(&|ip| ip.is_ipv6() || bind.options.v4v6 && !bind.options.v6only);
+        match host {
+            Host::Any | Host::AnyV4 => v4(),
+            Host::AnyV6 => v6(),
+            Host::Ip(IpAddr::V4(ip)) if ip.is_unspecified() => v4(),
+            Host::Ip(IpAddr::V6(ip)) if ip.is_unspecified() => v6(),
+            Host::Ip(_) => None,
+            Host::Name(name) => {
+                let known = options.world.addresses(name).unwrap_or_default();
+                find(&|ip| known.contains(ip))
+            }
+        }
+    };
+    let found = bind.addresses.iter().filter_map(|(address, text)| Some((covered(address)?, text)));
+    found.map(|(ip, text)| vip_conflict(bind, keyword, text, ip, &help(ip))).collect()
+}
+
+fn vip_conflict(bind: &Bind, keyword: &str, text: &str, held: IpAddr, help: &str) -> Diagnostic {
+    let place = &bind.place;
+    Diagnostic {
+        severity: Severity::Alert,
+        place: Some(place.clone()),
+        span: None,
+        message: format!(
+            "config : parsing [{place}] : '{keyword} {text}' would answer for the virtual address {held} also while \
+             another node holds it; {help}."
+        ),
+        help: Some(help.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::Vip;
+    use crate::compile::{Options, Plan, compile};
+    use crate::testing::options;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
+    use std::sync::Arc;
+
+    /// Compiles `lines` on a node with the VIPs 127.0.9.9 and ::9, returning the plan or the error
+    /// messages.
+    fn compiled(lines: &str) -> Result<Plan, String> {
+        compiled_with(lines, false)
+    }
+
+    fn compiled_with(lines: &str, guarded: bool) -> Result<Plan, String> {
+        let held = ["127.0.9.9", "::9"].map(|ip| Vip { ip: ip.parse().unwrap(), guarded });
+        let text = format!("{lines}\ndefaults\n timeout client 1s\n");
+        let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
+        compile(&Arc::new(config), &Options { held: &held, ..options(None) })
+            .map(|(plan, _)| plan)
+            .map_err(|found| found.iter().map(|finding| finding.message.clone() + "\n").collect())
+    }
+
+    #[test]
+    fn listeners_that_ignore_the_lease_are_rejected() {
+        let wrong = |lines: &str| compiled(lines).map(drop).unwrap_err();
+        for line in ["bind :80", "bind *:80", "bind 0.0.0.0:80", "bind :::80 v4v6"] {
+            let error = wrong(&format!("frontend f\n {line}"));
+            assert!(
+                error.contains("config : parsing [a.cfg:2] : 'bind ") && error.contains(" 127.0.9.9 "),
+                "{line}: {error}"
+            );
+            assert!(error.contains("write `bind 127.0.9.9:PORT` for it."), "{line}: {error}");
+        }
+        let error = wrong("frontend f\n bind :::80 v6only");
+        assert!(error.contains("for the virtual address ::9 "), "{error}");
+        for socket in ["127.0.9.9:99", "*:99"] {
+            let error = wrong(&format!("global\n stats socket {socket}\nfrontend f\n bind 127.0.0.1:80"));
+            assert!(error.contains("'stats socket "), "{error}");
+        }
+    }
+
+    #[test]
+    fn guarded_vips_allow_wildcard_listeners() {
+        let plan = compiled_with("frontend f\n bind :80\n bind 127.0.9.9:81", true).unwrap();
+        let needs_lease: Vec<_> = plan.binds.iter().map(|spec| spec.listener.permit.is_some()).collect();
+        assert_eq!(needs_lease, [false, true]);
+        let covers: Vec<_> = plan.binds.iter().map(|spec| spec.listener.covered.is_some()).collect();
+        assert_eq!(covers, [true, false], "its connections to the address end with it all the same");
+        let error = compiled_with("global\n stats socket 127.0.9.9:99\nfrontend f\n bind :80", true);
+        assert!(error.is_err(), "its socket would be bound without leave");
+    }
+
+    #[test]
+    fn only_vip_listeners_need_a_lease() {
+        let plan = compiled("frontend f\n bind 127.0.9.9:80,127.0.9.1:80\n bind ::9:80").unwrap();
+        let needs_lease: Vec<_> = plan.binds.iter().map(|spec| spec.listener.permit.is_some()).collect();
+        assert_eq!(needs_lease, [true, false, true]);
+        plan.permit.grant(std::time::Instant::now() + std::time::Duration::from_secs(60));
+        assert!(
+            plan.binds.iter().all(|spec| {
+                spec.listener.permit.as_ref().is_none_or(crate::lease::ListenLease::is_granted)
+            })
+        );
+    }
+}

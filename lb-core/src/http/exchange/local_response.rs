@@ -1,0 +1,280 @@
+//! Locally generated responses: errors, replies from rules, and `monitor-uri`.
+
+use super::{After, Run};
+use crate::clock;
+use crate::exchange::{Cause, Phase};
+use crate::http::End;
+use crate::http::h1::{Body, ConnectionHeader, FramingHeader, Progress, write_framed, write_response};
+use crate::http::message::{Framing, Method, Version};
+use crate::net::Fail;
+use crate::otel::Event as Traced;
+use crate::rule::{Message, Replies, Reply, error_reply};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Run<'_> {
+    /// Rejects an invalid request, with the frontend's error page if it has one, and closes the
+    /// connection.
+    pub(super) async fn refuse(&mut self, status: u16, log: bool) {
+        self.close = true;
+        self.exchange.response.status = status;
+        self.count_bad_request();
+        self.work.out.clear();
+        if self.client.link.stream().is_some() {
+            return self.refuse_stream(status).await;
+        }
+        match self.exchange.frontend.replies.custom(status, &self.exchange) {
+            Some(page) if page.silent => {}
+            Some(page) => {
+                let response = &mut self.exchange.response;
+                page.write(response);
+                write_response(response, ConnectionHeader::None, &mut self.work.out);
+                self.work.out.extend_from_slice(&page.body);
+                // Log the error's status, without the page's headers.
+                response.clear();
+                response.status = status;
+            }
+            None => write_refusal(&Replies::builtin(status), &mut self.work.out),
+        }
+        // Ignore write errors: the connection closes anyway.
+        let _ = self.send_out().await;
+        if log {
+            self.log();
+        }
+        self.linger().await;
+    }
+
+    /// Rejects an invalid request on an HTTP/2 stream, using a regular error response.
+    async fn refuse_stream(&mut self, status: u16) {
+        let message = error_reply(&self.exchange, status);
+        if !message.silent {
+            message.write(&mut self.exchange.response);
+            self.put_head(FramingHeader::Length(message.body.len() as u64), ConnectionHeader::None, false);
+            self.work.out.extend_from_slice(&message.body);
+            // Ignore write errors: the stream ends anyway.
+            let _ = self.send_out().await;
+            self.client.link.finish(b"");
+        }
+        self.exchange.response.clear();
+        self.exchange.response.status = status;
+        self.log();
+    }
+
+    /// Sends the error page for `status`, honouring `errorfile`.
+    pub(super) async fn respond_with_status(&mut self, status: u16) -> After {
+        let message = error_reply(&self.exchange, status);
+        self.send_message(&message).await
+    }
+
+    /// Sends the reply of a rule.
+    pub(super) async fn respond_with_reply(&mut self, reply: &Reply) -> After {
+        if reply.denied {
+            self.capture_cookie();
+            self.count_denied(reply.phase);
+        } else {
+            self.exchange.frontend.stats.counters.mine().intercepted.inc();
+        }
+        self.terminate(reply.cause, reply.phase);
+        self.send_message(&reply.message).await
+    }
+
+    /// Returns whether the request targets `monitor-uri`.
+    pub(super) fn is_monitor(&self) -> bool {
+        let request = &self.exchange.request;
+        let monitored = |uri: &[u8]| request.target() == uri || request.path_and_query() == uri;
+        self.exchange.frontend.monitor_uri.as_deref().is_some_and(monitored)
+    }
+
+    /// Responds to a `monitor-uri` request with 200, or 503 if a `monitor fail` condition matches.
+    pub(super) async fn respond_to_monitor(&mut self) -> After {
+        let frontend = Arc::clone(self.frontend());
+        let failed = frontend.monitor_fail.iter().any(|condition| condition.holds(&self.exchange));
+        self.terminate(Cause::Local, Phase::Request);
+        self.exchange.log_level = Some(None);
+        self.decide_keep_alive();
+        frontend.stats.counters.mine().intercepted.inc();
+        self.respond_with_status(if failed { 503 } else { 200 }).await
+    }
+
+    /// Sends a local response. Applies `http-after-response` and keeps the connection alive if
+    /// possible.
+    pub(super) async fn send_message(&mut self, message: &Message) -> After {
+        if message.silent {
+            message.write(&mut self.exchange.response);
+            self.close = true;
+            self.finish();
+            return After::Close;
+        }
+        message.write(&mut self.exchange.response);
+        self.send_written(message).await
+    }
+
+    /// Sends a local response whose head is already in the exchange, possibly modified by rules.
+    pub(super) async fn send_written(&mut self, message: &Message) -> After {
+        self.begin_message();
+        self.exchange.bytes_out += self.exchange.response.counted_size() + close_header_size(message);
+        let body = self.write_response_head();
+        if body != Framing::None {
+            self.work.out.extend_from_slice(&message.body);
+            self.exchange.bytes_out += message.body.len() as u64;
+        }
+        if self.send_out().await.is_err() {
+            self.close = true;
+        }
+        self.end_message().await
+    }
+
+    /// Writes the response head for the client and returns the framing of its body.
+    pub(super) fn write_response_head(&mut self) -> Framing {
+        let is_leaving = self.is_draining();
+        let response = &mut self.exchange.response;
+        let (mut frame, mut body) = FramingHeader::of_response(response, self.original_method);
+        if frame == FramingHeader::Chunked
+            && response.version == Version::Http2
+            && self.exchange.request.version == Version::Http10
+        {
+            (frame, body) = (FramingHeader::Silent, Framing::UntilClose);
+        }
+        // A rule can close the client connection by setting `Connection: close`.
+        self.close |= response.headers.take_close();
+        // If rules turned the final response into a 1xx, the client would wait forever for another,
+        // so close.
+        self.close |= (body == Framing::UntilClose && self.client.link.stream().is_none())
+            || response.status < 200
+            || is_leaving;
+        // After a 2xx response to CONNECT, the client treats the connection as a tunnel.
+        self.close |= self.original_method == Method::Connect && (200..300).contains(&response.status);
+        let header = self.client_header();
+        self.put_head(frame, header, body == Framing::None);
+        body
+    }
+
+    /// Sends the response head on an HTTP/2 stream, or buffers it in `out` for HTTP/1. `ends` means
+    /// that no body follows.
+    pub(super) fn put_head(&mut self, frame: FramingHeader, header: ConnectionHeader, ends: bool) {
+        self.work.out.clear();
+        match self.client.link.stream() {
+            Some(stream) => stream.send_head(&self.exchange.response, frame, ends),
+            None => {
+                write_framed(&self.exchange.response, frame, header, &mut self.work.out);
+                if let Some(cases) = &self.exchange.frontend.cases {
+                    cases.apply(&mut self.work.out);
+                }
+            }
+        }
+    }
+
+    /// Prepares a local response: runs `http-after-response` rules and checks for an unread request
+    /// body.
+    pub(super) fn begin_message(&mut self) {
+        let exchange = &mut self.exchange;
+        if exchange.service.is_none() {
+            exchange.trace_events(&[Traced::HttpReply]);
+        }
+        let frontend = Arc::clone(&exchange.frontend);
+        if let Some(backend) = exchange.backend.clone() {
+            backend.rules.http_after_response.run(exchange);
+        }
+        frontend.rules.http_after_response.run(exchange);
+        exchange.trace_events(&[Traced::HttpHeadersResponse]);
+        if exchange.request.framing != Framing::None && !self.body_read && !self.discard_buffered_body() {
+            // A client that is waiting for `100 Continue` may never send its body.
+            self.close |= self.connection.expect_continue;
+            self.must_drain_body = true;
+        }
+    }
+
+    /// Finishes the exchange after the last byte of a local response.
+    pub(super) async fn end_message(&mut self) -> After {
+        self.finish();
+        if self.client.link.stream().is_some() {
+            self.client.link.finish(b"");
+            return After::Close;
+        }
+        // Drain the request body, because a reset could keep a client that is still sending from
+        // reading the response.
+        let read = !self.must_drain_body || (!self.connection.expect_continue && self.skip_body().await);
+        if self.close || !read {
+            self.linger().await;
+            return After::Close;
+        }
+        After::KeepAlive
+    }
+
+    /// Reads and discards the rest of the request body. Returns `false` if its end cannot be
+    /// reached.
+    async fn skip_body(&mut self) -> bool {
+        let mut body = Body::new(self.exchange.request.framing);
+        loop {
+            match body.step(self.work.client.filled()) {
+                Ok(Progress::Skip(n) | Progress::Data(n)) => self.work.client.consume(n),
+                Ok(Progress::End(lines, blank)) => {
+                    self.work.client.consume(lines + blank);
+                    return true;
+                }
+                Ok(Progress::More) if !self.work.client.is_full() => {
+                    self.client.deadline.after(clock::now(), self.exchange.client_timeout());
+                    match self.client.link.read(&mut self.work.client, &mut self.client.deadline).await {
+                        Ok(n) if n > 0 => {}
+                        _ => return false,
+                    }
+                }
+                Ok(Progress::More) | Err(_) => return false,
+            }
+            if body.is_done() {
+                return true;
+            }
+        }
+    }
+
+    /// Discards the request body if it is completely buffered, and returns whether it was.
+    fn discard_buffered_body(&mut self) -> bool {
+        let mut body = Body::new(self.exchange.request.framing);
+        super::buffering::drain_buffered(&mut body, &mut self.work.client)
+    }
+
+    /// Sends the contents of `out` to the client.
+    pub(super) async fn send_out(&mut self) -> Result<(), Fail> {
+        self.client.deadline.after(clock::now(), self.exchange.client_timeout());
+        self.client.link.write_all(&self.work.out, &mut self.client.deadline).await
+    }
+
+    /// Shuts down the write side and briefly keeps reading. Otherwise data still in flight would
+    /// turn the close into a reset, and the client could lose the response (RFC 9112 9.6).
+    pub(super) async fn linger(&mut self) {
+        let link = &mut self.client.link;
+        if link.stream().is_some() || std::future::poll_fn(|cx| link.poll_shutdown(cx)).await.is_err() {
+            return;
+        }
+        self.client.deadline.set(clock::now().checked_add(Duration::from_millis(200)));
+        for _ in 0..64 {
+            self.work.client.clear();
+            match self.client.link.read(&mut self.work.client, &mut self.client.deadline).await {
+                Ok(n) if n > 0 => {}
+                _ => break,
+            }
+        }
+        self.work.client.clear();
+    }
+}
+
+/// Writes the built-in response to an invalid request, in the format of HAProxy's HTTP/1
+/// multiplexer.
+fn write_refusal(message: &Message, out: &mut Vec<u8>) {
+    out.extend_from_slice(format!("HTTP/1.1 {} ", message.status).as_bytes());
+    out.extend_from_slice(&message.reason);
+    // Only these HAProxy pages have the header, although the connection closes after all of them.
+    let close = if matches!(message.status, 400 | 408) { "Connection: close\r\n" } else { "" };
+    let head = format!(
+        "\r\nContent-length: {}\r\nCache-Control: no-cache\r\n{close}Content-Type: text/html\r\n\r\n",
+        message.body.len()
+    );
+    out.extend_from_slice(head.as_bytes());
+    out.extend_from_slice(&message.body);
+}
+
+/// Returns the extra bytes that HAProxy counts for the `Connection: close` header in its 400 and
+/// 408 pages.
+fn close_header_size(message: &Message) -> u64 {
+    if matches!(message.status, 400 | 408) { "connectionclose".len() as u64 } else { 0 }
+}

@@ -1,0 +1,132 @@
+//! `http-response wait-for-body`: buffers the response body before the remaining rules run.
+
+use super::buffering::{Buffered, buffering_outcome, copy_data};
+use super::{After, Run};
+use crate::clock;
+use crate::connect::Upstream;
+use crate::exchange::{Cause, Phase};
+use crate::http::End;
+use crate::http::message::Framing;
+use crate::http::relay::{Pump, PumpError};
+use crate::rule::{Room, Ruleset, Verdict, Wait};
+use crate::sessions::Stage;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+/// Reason why response rules ended without a verdict.
+pub(super) enum Interrupted {
+    /// The exchange is already finished.
+    Done(After),
+    /// The response is unusable. Holds the termination cause and the status to send to the client.
+    Unusable(Cause, u16),
+}
+
+impl Run<'_> {
+    /// Runs response rules to a verdict, performing any waits that they request. The rest of the
+    /// request body is forwarded meanwhile.
+    #[inline]
+    pub(super) async fn response_rules(
+        &mut self,
+        rules: &Ruleset,
+        upstream: &mut Upstream,
+        upload: &mut Pump,
+    ) -> Result<Verdict, Interrupted> {
+        let mut next = 0;
+        loop {
+            match rules.resume(&mut next, &mut self.exchange) {
+                Verdict::Wait(Wait::Body { time, at_least }) => {
+                    // Boxed so that this rarely used feature does not enlarge every exchange
+                    // future.
+                    Box::pin(self.wait_for_response(upstream, upload, time, at_least)).await?;
+                }
+                Verdict::Wait(wait) => self.wait(wait).await.map_err(Interrupted::Done)?,
+                verdict => {
+                    self.client.link.mark(std::mem::take(&mut self.exchange.marking));
+                    return Ok(verdict);
+                }
+            }
+        }
+    }
+
+    /// Buffers the response body until it is complete, the buffer is full, or `at_least` bytes have
+    /// arrived (0 for no such limit).
+    async fn wait_for_response(
+        &mut self,
+        upstream: &mut Upstream,
+        upload: &mut Pump,
+        time: Duration,
+        at_least: usize,
+    ) -> Result<(), Interrupted> {
+        match self.buffer_response(upstream, upload, time, at_least).await {
+            Buffered::TimedOut if self.was_killed() => return Err(Interrupted::Done(self.finish_killed())),
+            Buffered::TimedOut => return Err(Interrupted::Unusable(Cause::ServerTimeout, 504)),
+            Buffered::Broken => {
+                self.exchange.times.response = None;
+                return Err(Interrupted::Unusable(Cause::Proxy, 502));
+            }
+            // A truncated body is detected later, when it is forwarded.
+            Buffered::Whole | Buffered::Part | Buffered::Ended => {}
+        }
+        self.expose_response_body();
+        let exchange = &mut self.exchange;
+        let head = usize::try_from(exchange.response.counted_size()).unwrap_or(usize::MAX);
+        let plan = &self.client.plan;
+        exchange.response_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.server.len());
+        Ok(())
+    }
+
+    /// Copies the buffered response payload into the exchange for rules to inspect.
+    pub(super) fn expose_response_body(&mut self) {
+        let exchange = &mut self.exchange;
+        copy_data(exchange.response.framing, &self.work.server, &mut exchange.response_body);
+    }
+
+    async fn buffer_response(
+        &mut self,
+        upstream: &mut Upstream,
+        upload: &mut Pump,
+        time: Duration,
+        at_least: usize,
+    ) -> Buffered {
+        let framing = self.exchange.response.framing;
+        if framing == Framing::None {
+            return Buffered::Whole;
+        }
+        self.set_stage(Stage::Data);
+        let (client, work) = (&mut *self.client, &mut *self.work);
+        client.deadline.after(clock::now(), Some(time));
+        let mut upload_over = upload.is_done();
+        loop {
+            if let Some(state) = buffering_outcome(framing, at_least, &mut work.server) {
+                return state;
+            }
+            let read = poll_fn(|cx| {
+                while !upload_over {
+                    match upload.poll(cx, &mut client.link, &mut work.client, &mut upstream.io) {
+                        Poll::Ready(Err(PumpError::WriteFailed)) => upload.discard(),
+                        // An upload error is detected again when the response is forwarded.
+                        Poll::Ready(_) => upload_over = true,
+                        Poll::Pending => break,
+                    }
+                }
+                match upstream.io.poll_read(cx, work.server.space()) {
+                    Poll::Ready(read) => return Poll::Ready(Some(read)),
+                    Poll::Pending => upstream.io.acknowledge(),
+                }
+                if client.deadline.poll(cx) { Poll::Ready(None) } else { Poll::Pending }
+            });
+            match read.await {
+                Some(Ok(n)) if n > 0 => work.server.advance(n),
+                Some(_) => return Buffered::Ended,
+                None => return Buffered::TimedOut,
+            }
+        }
+    }
+
+    /// Sends an error page in place of an unusable response.
+    pub(super) async fn respond_to_unusable(&mut self, cause: Cause, status: u16) -> After {
+        self.terminate(cause, Phase::Headers);
+        self.respond_with_status(status).await
+    }
+}

@@ -1,0 +1,102 @@
+//! A BPF socket filter that silently drops SYN packets. The client retransmits after a second and
+//! then reaches the new VIP holder.
+
+use socket2::{SockFilter, Socket};
+use std::io;
+use std::net::IpAddr;
+
+/// Classic BPF opcodes.
+const LOAD_BYTE: u16 = 0x30;
+const LOAD_WORD: u16 = 0x20;
+const AND: u16 = 0x54;
+const JUMP: u16 = 0x05;
+const JUMP_IF_EQUAL: u16 = 0x15;
+const JUMP_IF_SET: u16 = 0x45;
+const RETURN: u16 = 0x06;
+
+/// Offset of the flags byte in the TCP header, and the SYN bit.
+const FLAGS: u32 = 13;
+const SYN: u32 = 2;
+/// Offset at which a filter finds the IP header (`SKF_NET_OFF`).
+const IP: u32 = 0xfff0_0000;
+/// Filter return values: accept the whole packet, or drop it.
+const ALL: u32 = u32::MAX;
+const NOTHING: u32 = 0;
+
+/// Makes a listening TCP socket drop SYNs addressed to `to`, or all SYNs if `to` is empty.
+///
+/// # Errors
+/// Fails if the filter cannot be attached.
+pub(super) fn drop_syns(socket: &Socket, to: &[IpAddr]) -> io::Result<()> {
+    socket.attach_filter(&program(to))
+}
+
+fn program(to: &[IpAddr]) -> Vec<SockFilter> {
+    let step = SockFilter::new;
+    let mut all = vec![step(LOAD_BYTE, 0, 0, FLAGS), step(JUMP_IF_SET, 1, 0, SYN), step(RETURN, 0, 0, ALL)];
+    if to.is_empty() {
+        all.push(step(RETURN, 0, 0, NOTHING));
+        return all;
+    }
+    let (mut four, mut six) = (vec![step(LOAD_WORD, 0, 0, IP + 16)], Vec::new());
+    for address in to {
+        match address {
+            IpAddr::V4(ip) => {
+                four.extend([step(JUMP_IF_EQUAL, 0, 1, ip.to_bits()), step(RETURN, 0, 0, NOTHING)]);
+            }
+            IpAddr::V6(ip) => {
+                for (offset, part) in (0..4_u8).zip(ip.octets().chunks_exact(4)) {
+                    let part = part.iter().fold(0, |word, byte| word << 8 | u32::from(*byte));
+                    // On a mismatch, skip the remaining words of this address and its return
+                    // instruction.
+                    let past = 7 - 2 * offset;
+                    six.push(step(LOAD_WORD, 0, 0, IP + 24 + 4 * u32::from(offset)));
+                    six.push(step(JUMP_IF_EQUAL, 0, past, part));
+                }
+                six.push(step(RETURN, 0, 0, NOTHING));
+            }
+        }
+    }
+    four.push(step(RETURN, 0, 0, ALL));
+    six.push(step(RETURN, 0, 0, ALL));
+    all.extend([step(LOAD_BYTE, 0, 0, IP), step(AND, 0, 0, 0xf0), step(JUMP_IF_EQUAL, 0, 1, 0x60)]);
+    all.push(step(JUMP, 0, 0, u32::try_from(four.len()).unwrap_or(0)));
+    all.append(&mut four);
+    all.append(&mut six);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use std::net::{SocketAddr, TcpListener, TcpStream};
+    use std::time::Duration;
+
+    /// Returns true if a connection succeeds quickly. Any failure must be a timeout.
+    fn connects(to: &str, port: u16) -> bool {
+        let to = SocketAddr::new(to.parse().unwrap(), port);
+        match TcpStream::connect_timeout(&to, Duration::from_millis(100)) {
+            Ok(_) => true,
+            Err(error) => {
+                assert_eq!(error.kind(), io::ErrorKind::TimedOut, "{to}");
+                false
+            }
+        }
+    }
+
+    #[test]
+    fn clients_of_some_addresses_or_of_all_get_no_answer() {
+        let listener = TcpListener::bind("[::]:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let socket = Socket::from(listener);
+        let some: Vec<IpAddr> =
+            ["127.0.0.9", "2001:db8::1", "::1", "127.0.0.7"].iter().map(|ip| ip.parse().unwrap()).collect();
+        drop_syns(&socket, &some).unwrap();
+        let answered =
+            ["127.0.0.1", "127.0.0.7", "127.0.0.8", "127.0.0.9", "::1"].map(|ip| connects(ip, port));
+        assert_eq!(answered, [true, false, true, false, false]);
+        drop_syns(&socket, &[]).unwrap();
+        assert!(!connects("127.0.0.1", port));
+    }
+}

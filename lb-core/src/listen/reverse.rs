@@ -1,0 +1,119 @@
+//! Active reverse HTTP (manual 5.1 "rhttp@", "nbconn"): lb opens connections and then serves the
+//! requests that arrive on them. The remote proxy treats lb as one of its servers.
+
+use crate::arrival::Arrival;
+use crate::compile::constant_sni;
+use crate::connect::{ConnectParams, Header};
+use crate::http::client;
+use crate::log::{LEVEL_ERR, LEVEL_NOTICE};
+use crate::net::{Deadline, Io, ServerAddress};
+use crate::plan::{Plan, current};
+use crate::proxy::{Calls, Frontend, Listener};
+use crate::thread::{self, Phase, phase, watch_phase};
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// Minimum interval between connection attempts.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Spawns one task for each of the `nbconn` connections assigned to this thread.
+pub(super) fn start(listener: &Arc<Listener>, calls: &Calls) {
+    let Some(threads) = current::plan().map(|plan| plan.threads.max(1)) else { return };
+    let mine = (0..calls.connections as usize).filter(|number| number % threads == thread::index() % threads);
+    mine.for_each(|_| drop(crate::task::spawn(maintain_connection(Arc::clone(listener)))));
+}
+
+/// Keeps one reverse connection open until its `bind` line is removed or the process stops.
+async fn maintain_connection(mut listener: Arc<Listener>) {
+    let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+    let mut pause = Deadline::default();
+    log_status(&mut listener, ReverseStatus::Initiating);
+    loop {
+        let Some(frontend) = Listener::current(&mut listener) else { return };
+        if listener.is_retired() || phase() >= Phase::Draining {
+            return;
+        }
+        let since = Instant::now();
+        if let Some(arrival) = connect_reverse(&listener, frontend).await {
+            serve(&mut listener, arrival).await;
+        }
+        if phase() < Phase::Draining {
+            log_status(&mut listener, ReverseStatus::Error);
+        }
+        pause.after(since, Some(RECONNECT_INTERVAL));
+        poll_fn(|cx| {
+            let is_over = listener.is_retired() || phase() >= Phase::Draining || pause.poll(cx);
+            if is_over { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
+
+/// Serves requests on a reverse connection until it closes.
+async fn serve(listener: &mut Arc<Listener>, arrival: Arrival) {
+    let connected = Arc::clone(listener);
+    let Some(calls) = &connected.reverse_http else { return };
+    if calls.standing.fetch_add(1, Relaxed) + 1 >= calls.connections {
+        log_status(listener, ReverseStatus::Running);
+    }
+    client::run(Box::new(arrival)).await;
+    calls.standing.fetch_sub(1, Relaxed);
+}
+
+/// Connects to the remote server and presents the connection as if a client had opened it.
+async fn connect_reverse(listener: &Arc<Listener>, frontend: Arc<Frontend>) -> Option<Arrival> {
+    let plan = current::plan()?;
+    let (io, to) = open(&plan, listener.reverse_http.as_ref()?).await?;
+    let ends = (to, io.near());
+    Some(Arrival::new(plan, Arc::clone(listener), frontend, io, ends, None))
+}
+
+async fn open(plan: &Plan, calls: &Calls) -> Option<(Io, Option<SocketAddr>)> {
+    let backend = plan.backends.load().named(&calls.backend).cloned()?;
+    let server = backend.servers.find(&calls.server)?;
+    let to = server.address();
+    let at = match &to {
+        ServerAddress::Inet(address) => Some(*address),
+        _ => None,
+    };
+    let header = server.introduces.map_or(Header::None, Header::Own);
+    let opening =
+        ConnectParams { header, ..server.way.internal_connection(to, constant_sni(&server.config).as_ref()) };
+    let mut deadline = Deadline::default();
+    deadline.after(Instant::now(), backend.timeouts.connect);
+    let (io, _) = opening.connect(b"", &mut deadline).await.ok()?;
+    Some((io, at))
+}
+
+/// The state of a reverse listener, as reported in the log.
+#[derive(Clone, Copy)]
+#[repr(u8)]
+enum ReverseStatus {
+    Initiating = 1,
+    Running,
+    Error,
+}
+
+/// Logs a state change to the frontend's log in HAProxy's wording. Repeats of the same state are
+/// suppressed.
+fn log_status(listener: &mut Arc<Listener>, status: ReverseStatus) {
+    let Some(frontend) = Listener::current(listener) else { return };
+    let Some(calls) = &listener.reverse_http else { return };
+    let (Some(logger), true) = (&frontend.log.logger, calls.told.swap(status as u8, Relaxed) != status as u8)
+    else {
+        return;
+    };
+    let (level, text) = match status {
+        ReverseStatus::Initiating => (LEVEL_NOTICE, "Initiating.".to_owned()),
+        ReverseStatus::Running => {
+            (LEVEL_NOTICE, format!("Running with nbconn {} reached.", calls.connections))
+        }
+        ReverseStatus::Error => (LEVEL_ERR, "Error encountered.".to_owned()),
+    };
+    let text = format!("preconnect {}::{}/{}: {text}", frontend.name, calls.backend, calls.server);
+    logger.send(level, text.as_bytes());
+}

@@ -1,0 +1,90 @@
+//! Refreshes OCSP responses before they expire (manual 3.12.1 "ocsp-update").
+
+use crate::http_client::Request;
+use crate::log::{Logger, process_logger};
+use crate::plan::Plan;
+use crate::process;
+use crate::tls::{Store, Update};
+use haproxy_cfg_parser::Severity;
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// Callback that installs a DER-encoded OCSP response for the certificate it covers.
+pub(crate) type InstallResponse = Rc<dyn Fn(Vec<u8>) -> Result<(), String>>;
+
+/// Syslog level of the update messages.
+const NOTICE: u8 = 5;
+/// Maximum interval between scans for due updates, in seconds.
+const MAX_SCAN_INTERVAL: i64 = 60;
+/// Limit on the size of a response, in bytes.
+const MAX_RESPONSE: usize = 1 << 20;
+
+/// Background task that refreshes the OCSP responses of a plan's certificate store.
+#[derive(Default)]
+pub(crate) struct OcspUpdater {
+    generation: Option<u64>,
+    running: Option<JoinHandle<()>>,
+}
+
+impl OcspUpdater {
+    /// Starts the update task for `plan` and aborts the previous plan's task.
+    pub(crate) fn serve(&mut self, plan: &Plan, install: &InstallResponse) {
+        if self.generation.replace(plan.generation) == Some(plan.generation) {
+            return;
+        }
+        let logger = process_logger(plan);
+        let next =
+            crate::task::spawn_local(run_updates(Arc::downgrade(&plan.store), logger, Rc::clone(install)));
+        if let Some(before) = self.running.replace(next) {
+            before.abort();
+        }
+    }
+}
+
+impl Drop for OcspUpdater {
+    fn drop(&mut self) {
+        self.running.iter().for_each(JoinHandle::abort);
+    }
+}
+
+async fn run_updates(store: Weak<Store>, logger: Option<Logger>, install: InstallResponse) {
+    while let Some(store) = store.upgrade() {
+        for due in store.updates.due() {
+            let done = update(&store, &due, &install).await;
+            let (code, text) = match &done {
+                Ok(()) => (1, "Update successful"),
+                Err((code, _)) => (*code, crate::tls::OUTCOMES[usize::from(*code)]),
+            };
+            let (good, bad) = store.record_ocsp_update(&due.name, code);
+            let why = done.err().map(|(_, why)| format!(" ({why})")).unwrap_or_default();
+            let message = format!("<OCSP-UPDATE> {} {code} \"{text}\" {bad} {good}{why}", due.name);
+            process::report(Severity::Notice, &message);
+            if let Some(logger) = &logger {
+                logger.send(NOTICE, message.as_bytes());
+            }
+        }
+        let pause = store.updates.seconds_until_due().clamp(1, MAX_SCAN_INTERVAL);
+        let bell = Arc::clone(&store.updates.wakeup);
+        drop(store);
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(pause.unsigned_abs())) => {}
+            () = bell.notified() => {}
+        }
+    }
+}
+
+/// Fetches, verifies and installs an OCSP response. Fails with an outcome code and the reason.
+async fn update(store: &Store, due: &Update, install: &InstallResponse) -> Result<(), (u8, String)> {
+    let answer = Request::post(&due.url, "application/ocsp-request", &due.request).send(MAX_RESPONSE).await;
+    let answer = answer.map_err(|why| (2, why))?;
+    if answer.status != 200 {
+        return Err((2, format!("status {}", answer.status)));
+    }
+    if answer.header("content-type").is_none_or(|kind| !kind.starts_with("application/ocsp-response")) {
+        return Err((3, String::new()));
+    }
+    store.verify_ocsp(&due.name, &answer.body).map_err(|why| (4, why.to_owned()))?;
+    install(answer.body).map_err(|why| (4, why))
+}

@@ -1,0 +1,237 @@
+//! Assigns DNS records to servers.
+
+use super::{Service, cache};
+use haproxy_cfg_parser::model::ResolveOptions;
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::time::Instant;
+
+/// Chooses an address for a server. Prefers, in order: an address in a preferred network, one
+/// unused by other servers of the backend, and the current address. Ties go to the first candidate.
+pub(super) fn address(
+    candidates: impl Iterator<Item = IpAddr>,
+    current: Option<IpAddr>,
+    taken: impl Fn(IpAddr) -> bool,
+    options: &ResolveOptions,
+) -> Option<IpAddr> {
+    let mut best: Option<((bool, bool, bool), IpAddr)> = None;
+    for ip in candidates {
+        let free = !taken(ip);
+        if !options.allow_duplicates && !free {
+            continue;
+        }
+        let preferred = options.networks.iter().any(|network| contains(*network, ip));
+        let score = (preferred, free, current == Some(ip));
+        if best.is_none_or(|(known, _)| score > known) {
+            best = Some((score, ip));
+        }
+    }
+    best.map(|(_, ip)| ip)
+}
+
+/// Chooses among the addresses that came with an SRV record, trying the preferred family first.
+pub(super) fn additional_address(
+    service: &Service,
+    current: Option<IpAddr>,
+    taken: impl Fn(IpAddr) -> bool,
+    options: &ResolveOptions,
+) -> Option<IpAddr> {
+    let of_family = |v4: bool| service.addresses.iter().copied().filter(move |ip| ip.is_ipv4() == v4);
+    let first = options.prefer_ipv4;
+    address(of_family(first), current, &taken, options)
+        .or_else(|| address(of_family(!first), current, &taken, options))
+}
+
+/// Returns whether `ip` is in the network.
+fn contains((network, bits): (IpAddr, u8), ip: IpAddr) -> bool {
+    let (network, ip, width) = match (network, ip) {
+        (IpAddr::V4(network), IpAddr::V4(ip)) => {
+            (u128::from(network.to_bits()), u128::from(ip.to_bits()), 32)
+        }
+        (IpAddr::V6(network), IpAddr::V6(ip)) => (network.to_bits(), ip.to_bits(), 128),
+        _ => return false,
+    };
+    let shift = u32::from(width - bits.min(width));
+    network.checked_shr(shift).unwrap_or(0) == ip.checked_shr(shift).unwrap_or(0)
+}
+
+/// A change to a server's SRV record assignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Assignment {
+    /// The server's record has disappeared.
+    Leave(usize),
+    /// The server takes an unassigned record.
+    Take(usize, Service),
+    /// The server keeps its record, whose weight may have changed.
+    Stay(usize, Service),
+}
+
+/// A server's assigned SRV target and port, or the time since which it has been free.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SrvSlot {
+    pub(super) record: Option<(String, u16)>,
+    pub(super) free_since: Option<Instant>,
+}
+
+/// Assigns sorted SRV records to servers. A server keeps its record while that exists. New records
+/// go to the server that has been free the longest; a server whose record disappeared becomes free
+/// at that record's position in the order. Surplus records stay unassigned.
+pub(super) fn services(servers: &[SrvSlot], records: &[Service]) -> Vec<Assignment> {
+    let mut moves = Vec::new();
+    let mut free: Vec<usize> = Vec::new();
+    let mut unplaced: Vec<&Service> = records.iter().collect();
+    // Pending work, in record order: a record to assign (`Ok`) or a server to release (`Err`).
+    let mut steps: Vec<(u32, Result<&Service, usize>)> = Vec::new();
+    for (index, server) in servers.iter().enumerate() {
+        let Some((target, port)) = &server.record else {
+            free.push(index);
+            continue;
+        };
+        match unplaced.iter().position(|record| record.target == *target && record.port == *port) {
+            Some(found) => moves.push(Assignment::Stay(index, unplaced.remove(found).clone())),
+            None => steps.push((cache::target_sort_key(target), Err(index))),
+        }
+    }
+    steps.extend(unplaced.into_iter().map(|record| (cache::target_sort_key(&record.target), Ok(record))));
+    steps.sort_by_key(|(place, _)| *place);
+    free.sort_by_key(|index| servers.get(*index).and_then(|server| server.free_since));
+    let mut free = VecDeque::from(free);
+    let mut late = Vec::new();
+    for (_, step) in steps {
+        match step {
+            Err(index) => {
+                moves.push(Assignment::Leave(index));
+                free.push_back(index);
+            }
+            Ok(record) => match free.pop_front() {
+                Some(index) => moves.push(Assignment::Take(index, record.clone())),
+                None => late.push(record),
+            },
+        }
+    }
+    moves.extend(free.into_iter().zip(late).map(|(index, record)| Assignment::Take(index, record.clone())));
+    moves
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use proptest::prelude::*;
+
+    fn ip(last: u8) -> IpAddr {
+        [127, 0, 0, last].into()
+    }
+
+    #[test]
+    fn addresses_are_chosen() {
+        let plain = ResolveOptions::default();
+        let all = || [ip(1), ip(2), ip(3)].into_iter();
+        assert_eq!(address(all(), None, |_| false, &plain), Some(ip(1)));
+        assert_eq!(address(all(), Some(ip(2)), |_| false, &plain), Some(ip(2)));
+        assert_eq!(address(all(), None, |one| one == ip(1), &plain), Some(ip(2)));
+        assert_eq!(address(all(), Some(ip(9)), |_| true, &plain), None);
+        let shared = ResolveOptions { allow_duplicates: true, ..plain.clone() };
+        assert_eq!(address(all(), None, |_| true, &shared), Some(ip(1)));
+        assert_eq!(address(all(), Some(ip(1)), |one| one == ip(1), &shared), Some(ip(2)));
+        let near = ResolveOptions { networks: vec![(ip(3), 32)], ..plain };
+        assert_eq!(address(all(), Some(ip(1)), |_| false, &near), Some(ip(3)));
+    }
+
+    #[test]
+    fn addresses_that_came_with_a_record() {
+        let (any, four) =
+            (ResolveOptions::default(), ResolveOptions { prefer_ipv4: true, ..ResolveOptions::default() });
+        let six: IpAddr = "::9".parse().unwrap();
+        let service = Service { addresses: vec![ip(1), six, ip(2)], ..record(80) };
+        assert_eq!(additional_address(&service, None, |_| false, &any), Some(six));
+        assert_eq!(additional_address(&service, None, |_| false, &four), Some(ip(1)));
+        assert_eq!(additional_address(&service, Some(ip(2)), |_| false, &four), Some(ip(2)));
+        assert_eq!(additional_address(&service, None, |one| one.is_ipv4(), &four), Some(six));
+        assert_eq!(additional_address(&record(80), None, |_| false, &any), None);
+    }
+
+    #[test]
+    fn networks_hold_addresses() {
+        assert!(contains((ip(0), 8), ip(77)));
+        assert!(!contains((ip(0), 30), ip(4)));
+        assert!(contains((ip(0), 0), [9, 9, 9, 9].into()));
+        assert!(contains(("::".parse().unwrap(), 0), "fe80::1".parse().unwrap()));
+        assert!(!contains(("::".parse().unwrap(), 0), ip(1)));
+    }
+
+    fn record(port: u16) -> Service {
+        Service { target: format!("h{port}.test"), port, weight: 0, addresses: Vec::new() }
+    }
+
+    /// Each case gives successive responses and the resulting assignment in HAProxy 3.2, with one
+    /// letter per host.
+    #[test]
+    fn srv_assignment_matches_haproxy() {
+        for (count, answers) in [
+            (3, &[("abcde", "dec"), ("defgh", "deg")][..]),
+            (4, &[("abcdef", "deca"), ("defgh", "degf")]),
+            (2, &[("abcdefgh", "hd"), ("abcdefg", "ed"), ("abcdefgh", "ed"), ("abc", "ac")]),
+            (8, &[("abcd", "dcab----"), ("cdefgh", "dc--hegf")]),
+            (3, &[("ab", "ab-"), ("b", "-b-"), ("bc", "-bc")]),
+        ] {
+            let mut servers = vec![SrvSlot::default(); count];
+            for (hosts, expected) in answers {
+                let host = |host: char| Service { target: format!("{host}.test"), ..record(80) };
+                let mut records: Vec<Service> = hosts.chars().map(host).collect();
+                records.sort_by_key(|record| cache::target_sort_key(&record.target));
+                for step in services(&servers.clone(), &records) {
+                    match step {
+                        Assignment::Leave(index) => {
+                            servers[index] = SrvSlot { record: None, free_since: Some(Instant::now()) };
+                        }
+                        Assignment::Take(index, service) => {
+                            servers[index].record = Some((service.target, service.port));
+                        }
+                        Assignment::Stay(..) => {}
+                    }
+                }
+                let found = servers.iter().map(|server| match &server.record {
+                    Some((target, _)) => target.chars().next().unwrap(),
+                    None => '-',
+                });
+                assert_eq!(found.collect::<String>(), *expected, "{hosts} of {answers:?}");
+            }
+        }
+    }
+
+    proptest! {
+        /// After every update, as many servers as possible have a record, no two share one, and
+        /// surviving records do not move.
+        #[test]
+        fn srv_assignment_is_complete_unique_and_stable(rounds in proptest::collection::vec(proptest::collection::btree_set(1..9u16, 0..9), 1..9), count in 1..6usize) {
+            let mut servers = vec![SrvSlot::default(); count];
+            for ports in rounds {
+                let records: Vec<Service> = ports.iter().map(|port| record(*port)).collect();
+                let before = servers.clone();
+                for step in services(&servers.clone(), &records) {
+                    match step {
+                        Assignment::Leave(index) => servers[index] = SrvSlot { record: None, free_since: Some(Instant::now()) },
+                        Assignment::Take(index, service) => {
+                            prop_assert!(servers[index].record.is_none());
+                            servers[index].record = Some((service.target, service.port));
+                        }
+                        Assignment::Stay(index, service) => {
+                            prop_assert_eq!(&before[index].record, &Some((service.target, service.port)));
+                        }
+                    }
+                }
+                let mut held: Vec<u16> = servers.iter().flat_map(|server| &server.record).map(|(_, port)| *port).collect();
+                prop_assert_eq!(held.len(), count.min(records.len()));
+                held.sort_unstable();
+                held.dedup();
+                prop_assert_eq!(held.len(), count.min(records.len()));
+                for (old, new) in before.iter().zip(&servers) {
+                    if let Some((_, port)) = &old.record && ports.contains(port) {
+                        prop_assert_eq!(&old.record, &new.record);
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Obtains a server connection for an HTTP request or TCP session: server selection, queueing,
+//! connecting and retries.
+
+use super::{Admission, Attempts, KillHandle, Refusal, Server, Slot, Turn, admit};
+use crate::check::Event;
+use crate::clock;
+use crate::connect::{ConnectError, ConnectFailure, ConnectParams, OpenError, Upstream, pool};
+use crate::exchange::{Cause, Exchange, Phase};
+use crate::http::Link;
+use crate::net::{Deadline, Io};
+use crate::proxy::Backend;
+use crate::sessions::{Entry, Stage};
+use std::future::{Future, pending};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Reason why no server connection was obtained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoConnection {
+    /// No server is available, or the queue was full or timed out.
+    Refused(Refusal),
+    /// The client disconnected during the given phase.
+    Aborted(Phase),
+    /// All attempts failed, the last one with a timeout.
+    TimedOut,
+    /// All attempts failed.
+    Failed,
+    /// A local resource, such as sockets, is exhausted.
+    Resource,
+    /// An operator killed the exchange.
+    Killed,
+}
+
+impl NoConnection {
+    /// Returns the termination state for the log.
+    pub(crate) fn termination(self) -> (Cause, Phase) {
+        match self {
+            Self::Refused(Refusal::NoServer) | Self::Failed => (Cause::Server, Phase::Connect),
+            Self::Refused(Refusal::QueueFull) => (Cause::Server, Phase::Queue),
+            Self::Refused(Refusal::QueueTimeout) => (Cause::ServerTimeout, Phase::Queue),
+            Self::TimedOut => (Cause::ServerTimeout, Phase::Connect),
+            Self::Resource => (Cause::Resource, Phase::Connect),
+            Self::Aborted(phase) => (Cause::Client, phase),
+            Self::Killed => (Cause::Killed, Phase::Done),
+        }
+    }
+
+    /// Returns whether the request timed out or was aborted while queued.
+    pub(crate) fn is_from_queue(self) -> bool {
+        matches!(self, Self::Refused(Refusal::QueueTimeout) | Self::Aborted(Phase::Queue))
+    }
+}
+
+/// Maximum delay before retrying a server that refused the connection, as in HAProxy.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// An exchange's share of a server connection: the whole connection or one stream.
+pub(crate) trait ServerConnection {
+    /// Registers the connection to be shut down on a server state change (`on-marked-down`,
+    /// `on-marked-up`).
+    fn tie(&self, server: &Arc<Server>) -> Option<KillHandle>;
+}
+
+impl ServerConnection for Io {
+    #[inline]
+    fn tie(&self, server: &Arc<Server>) -> Option<KillHandle> {
+        server.tie(self.fd())
+    }
+}
+
+impl ServerConnection for Link {
+    #[inline]
+    fn tie(&self, server: &Arc<Server>) -> Option<KillHandle> {
+        self.with_io(|io| server.tie(io.fd())).flatten()
+    }
+}
+
+/// An exchange that needs a server connection, together with its client side.
+pub(crate) trait Waiter {
+    /// The connection or stream that the exchange uses.
+    type ServerConnection: ServerConnection;
+
+    /// Returns the exchange that needs the connection.
+    fn exchange(&mut self) -> &mut Exchange;
+
+    /// Returns the exchange's entry in the session table.
+    fn entry(&self) -> Option<&Entry>;
+
+    /// Awaits `wanted` while monitoring the client. Returns `None` if `limit` elapses first.
+    ///
+    /// # Errors
+    /// Fails if the client disconnects or an operator kills the exchange.
+    async fn wait_watching_client<T>(
+        &mut self,
+        backend: &Backend,
+        phase: Phase,
+        limit: Option<Duration>,
+        wanted: impl Future<Output = T>,
+    ) -> Result<Option<T>, NoConnection>;
+
+    /// Called when `server` is selected for the next attempt.
+    fn on_server_selected(&mut self, _server: &Arc<Server>) {}
+
+    /// Returns an existing connection to the server that the exchange may reuse.
+    fn reuse(&mut self, _backend: &Backend, _server: &Arc<Server>) -> Option<Self::ServerConnection> {
+        None
+    }
+
+    /// Turns a new connection into the connection or stream that carries the exchange.
+    fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Self::ServerConnection;
+}
+
+/// Connects to a server, retrying while attempts remain. Returns the connection and the number of
+/// bytes of `first` already sent. `direct` is the server required by a rule or cookie.
+///
+/// # Errors
+/// Returns the reason why no connection was obtained.
+pub(crate) async fn connect_to_server<W: Waiter>(
+    waiter: &mut W,
+    backend: &Arc<Backend>,
+    direct: Option<&Arc<Server>>,
+    attempts: &mut Attempts,
+    first: &[u8],
+) -> Result<(Box<Upstream<W::ServerConnection>>, usize), NoConnection> {
+    loop {
+        let (wanted, avoid) = (attempts.direct(direct), attempts.avoid());
+        let slot = acquire_slot(waiter, backend, wanted.as_ref(), avoid.as_deref()).await?;
+        let Some(server) = slot.server().cloned() else {
+            return Err(NoConnection::Refused(Refusal::NoServer));
+        };
+        let now = clock::now();
+        let moved = attempts.count(backend, &server, clock::at(now));
+        waiter.on_server_selected(&server);
+        let exchange = waiter.exchange();
+        // Retries on the same server do not count as queue time.
+        if moved || exchange.times.dequeued.is_none() {
+            exchange.times.dequeued = Some(now);
+        }
+        exchange.redispatched |= moved;
+        exchange.server = Some(Arc::clone(&server));
+        let retries = exchange.retries;
+        if let Some(entry) = waiter.entry() {
+            entry.at_server(&server, retries);
+        }
+        let in_use = pool::begin(&server);
+        if let Some(io) = waiter.reuse(backend, &server) {
+            waiter.exchange().times.connected = Some(now);
+            server.counters.mine().reuse.inc();
+            backend.stats.counters.mine().reuse.inc();
+            return Ok((upstream(waiter.exchange(), &server, (io, true), in_use, slot), 0));
+        }
+        if server.connects_itself() {
+            // A reverse HTTP server opens the connections itself, so there is nothing to connect
+            // to.
+            server.counters.mine().econ.inc();
+            backend.stats.counters.mine().econ.inc();
+            return Err(NoConnection::Failed);
+        }
+        set_stage(waiter, Stage::Connect);
+        server.counters.mine().connect.inc();
+        backend.stats.counters.mine().connect.inc();
+        let limit = waiter.exchange().connect_timeout(backend);
+        let opening = ConnectParams::of(&server, waiter.exchange());
+        // The waiter enforces the connect timeout.
+        let mut never = Deadline::default();
+        // Send the request while connecting only for HTTP/1; HTTP/2 needs its preface first.
+        let first = if server.way.speech.requires_h2(waiter.exchange()) == Some(false) { first } else { b"" };
+        let opened = {
+            // Pinned here so that the waiter's future does not store it twice.
+            let opened = pin!(opening.connect(first, &mut never));
+            waiter.wait_watching_client(backend, Phase::Connect, limit, opened).await?
+        };
+        let failure = match opened.unwrap_or(Err(OpenError::Connection(ConnectError::Timeout))) {
+            Ok((io, sent)) => {
+                if let Some(probes) = &backend.probes {
+                    probes.apply(&io);
+                }
+                let exchange = waiter.exchange();
+                exchange.server_marking.apply(&io);
+                // A connect to a nearby server can finish within one poll, so read the precise
+                // clock.
+                exchange.times.connected = Some(Instant::now());
+                exchange.server_connection.unopened = None;
+                server.observe(Event::Connected);
+                let io = waiter.wrap_connection(backend, &server, io);
+                let exchange = waiter.exchange();
+                return Ok((upstream(exchange, &server, (io, false), in_use, slot), sent));
+            }
+            Err(failure) => {
+                waiter.exchange().server_connection.unopened = Some(Arc::new(ConnectFailure::of(&failure)));
+                ConnectError::from(failure)
+            }
+        };
+        drop((in_use, slot));
+        server.observe(Event::NotConnected);
+        if attempts.left == 0 || !backend.retry_on.conn_failure {
+            server.counters.mine().econ.inc();
+            backend.stats.counters.mine().econ.inc();
+            return Err(match failure {
+                failure if failure.is_timeout() => NoConnection::TimedOut,
+                ConnectError::Resource(_) => NoConnection::Resource,
+                _ => NoConnection::Failed,
+            });
+        }
+        let pauses = failure.is_refusal() && !server.is_on_socket();
+        let exchange = waiter.exchange();
+        exchange.retries += 1;
+        attempts.fail(server, exchange.retries, backend);
+        let at_once = attempts.redispatch && backend.servers.load().len() > 1;
+        let pause = limit.map_or(MAX_RETRY_DELAY, |limit| limit.min(MAX_RETRY_DELAY));
+        if !at_once && pauses && !pause.is_zero() {
+            waiter.wait_watching_client(backend, Phase::Connect, Some(pause), pending::<()>()).await?;
+        }
+    }
+}
+
+/// Updates the exchange's stage in the session table.
+fn set_stage(waiter: &impl Waiter, stage: Stage) {
+    if let Some(entry) = waiter.entry() {
+        entry.enter(stage);
+    }
+}
+
+/// Bundles a connection with its slot and kill handle.
+fn upstream<P: ServerConnection>(
+    exchange: &mut Exchange,
+    server: &Arc<Server>,
+    (io, reused): (P, bool),
+    in_use: pool::InUse,
+    slot: Slot,
+) -> Box<Upstream<P>> {
+    let tie = io.tie(server);
+    exchange.severed = tie.as_ref().map(|tie| Arc::clone(tie.severed()));
+    Box::new(Upstream { tie, io, in_use, slot, reused })
+}
+
+/// Obtains a slot on a server, queueing if necessary.
+async fn acquire_slot<W: Waiter>(
+    waiter: &mut W,
+    backend: &Backend,
+    direct: Option<&Arc<Server>>,
+    avoid: Option<&Server>,
+) -> Result<Slot, NoConnection> {
+    let mut direct = direct;
+    loop {
+        let mut waiting = match admit(backend, waiter.exchange(), direct, avoid) {
+            Admission::Slot(slot) => return Ok(slot),
+            Admission::Refused(refusal) => return Err(NoConnection::Refused(refusal)),
+            Admission::Wait(waiting) => waiting,
+        };
+        set_stage(waiter, Stage::Queue);
+        let limit = waiter.exchange().queue_timeout(backend);
+        let turn = {
+            let turn = pin!(waiting.turn());
+            waiter.wait_watching_client(backend, Phase::Queue, limit, turn).await
+        };
+        let position = match &turn {
+            Ok(Some(Turn::Slot(_, position) | Turn::Again(position))) => *position,
+            _ => waiting.position(),
+        };
+        let exchange = waiter.exchange();
+        if waiting.server().is_some() {
+            exchange.server_queue += position;
+        } else {
+            exchange.backend_queue += position;
+        }
+        match turn?.ok_or(NoConnection::Refused(Refusal::QueueTimeout))? {
+            Turn::Slot(slot, _) => return Ok(slot),
+            Turn::Again(_) => direct = None,
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Shuts down connections when their server goes down, or when an active server replaces their
+//! backup (manual 5.2 "on-marked-down", "on-marked-up").
+
+use super::Server;
+use crate::exchange::Cause;
+use nix::sys::socket::{Shutdown, shutdown};
+use std::collections::HashMap;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Registry of a server's connections that may be shut down on a state change. Exists only where
+/// configured.
+#[derive(Debug, Default)]
+pub struct KillRegistry(Mutex<HashMap<RawFd, RegisteredConnection>>);
+
+/// A registered connection and the number of exchanges it carries.
+#[derive(Debug, Default)]
+struct RegisteredConnection {
+    severed: Arc<KillStatus>,
+    exchanges: usize,
+}
+
+/// Records whether and why a connection was shut down by a server state change.
+#[derive(Debug, Default)]
+pub struct KillStatus(AtomicU8);
+
+impl KillStatus {
+    /// Returns the termination cause, or `None` if the connection was not shut down.
+    pub fn cause(&self) -> Option<Cause> {
+        match self.0.load(Ordering::Acquire) {
+            b'D' => Some(Cause::Down),
+            b'U' => Some(Cause::Up),
+            _ => None,
+        }
+    }
+}
+
+/// Kill handle that keeps a connection in its server's registry. Must be dropped before the
+/// connection is closed.
+#[derive(Debug)]
+pub struct KillHandle {
+    server: Arc<Server>,
+    fd: RawFd,
+    severed: Arc<KillStatus>,
+}
+
+impl KillHandle {
+    /// Returns the shared shutdown flag, for the exchange that uses the connection.
+    pub fn severed(&self) -> &Arc<KillStatus> {
+        &self.severed
+    }
+}
+
+impl Drop for KillHandle {
+    fn drop(&mut self) {
+        if let Some(ties) = self.server.ties.get() {
+            let mut ties = ties.0.lock().unwrap_or_else(PoisonError::into_inner);
+            // A connection that was shut down is already unregistered, and its descriptor number
+            // may have been reused.
+            if let Some(held) = ties.get_mut(&self.fd)
+                && Arc::ptr_eq(&held.severed, &self.severed)
+            {
+                held.exchanges -= 1;
+                if held.exchanges == 0 {
+                    ties.remove(&self.fd);
+                }
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Registers a connection, if this server's connections may be shut down on a state change.
+    #[inline]
+    pub fn tie(self: &Arc<Self>, connection: BorrowedFd<'_>) -> Option<KillHandle> {
+        let ties = self.ties.get()?;
+        let fd = connection.as_raw_fd();
+        let severed = {
+            let mut ties = ties.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let held = ties.entry(fd).or_default();
+            held.exchanges += 1;
+            Arc::clone(&held.severed)
+        };
+        // The server may have gone down between its selection and this registration.
+        if !self.up() {
+            self.end_sessions();
+        }
+        Some(KillHandle { server: Arc::clone(self), fd, severed })
+    }
+
+    /// Shuts down all registered connections.
+    fn shut_down_connections(&self, cause: Cause) {
+        let Some(ties) = self.ties.get() else { return };
+        // Hold the lock throughout, so that no descriptor can be closed and reused before it is
+        // shut down.
+        for (fd, held) in ties.0.lock().unwrap_or_else(PoisonError::into_inner).drain() {
+            held.severed.0.store(cause as u8, Ordering::Release);
+            // An error means that the socket is already disconnected.
+            let _ = shutdown(fd, Shutdown::Both);
+        }
+    }
+
+    /// Applies `on-marked-down shutdown-sessions`.
+    pub(super) fn end_sessions(&self) {
+        if self.config.check.shutdown_sessions {
+            self.shut_down_connections(Cause::Down);
+        }
+    }
+
+    /// Applies `on-marked-up shutdown-backup-sessions`.
+    pub(super) fn end_backup_sessions(&self) {
+        if !self.config.check.shutdown_backup_sessions || self.config.backup || !self.usable() {
+            return;
+        }
+        let servers = self.farm.announcer().and_then(|announcer| announcer.servers.upgrade());
+        for server in servers.iter().flat_map(|servers| Vec::clone(&servers.load())) {
+            if server.config.backup {
+                server.shut_down_connections(Cause::Up);
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! A backend's server list, including servers added and removed at run time.
+
+use super::Server;
+use arc_swap::{ArcSwap, Guard};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// A backend's servers, in order. Reads are lock-free.
+#[derive(Debug, Default)]
+pub struct ServerList {
+    now: ArcSwap<Vec<Arc<Server>>>,
+    editing: Mutex<()>,
+}
+
+impl ServerList {
+    /// Creates a list of `servers`.
+    pub fn new(servers: Vec<Arc<Server>>) -> Self {
+        Self { now: ArcSwap::from_pointee(servers), editing: Mutex::new(()) }
+    }
+
+    /// Returns a snapshot of the current servers.
+    #[inline]
+    pub fn load(&self) -> Guard<Arc<Vec<Arc<Server>>>> {
+        self.now.load()
+    }
+
+    /// Finds a server by name.
+    pub fn find(&self, name: &str) -> Option<Arc<Server>> {
+        self.load().iter().find(|server| server.name == name).cloned()
+    }
+
+    /// Applies `change` to a copy of the list and publishes it. Edits are serialised.
+    ///
+    /// # Errors
+    /// Returns the error of `change` and leaves the list unchanged.
+    pub(crate) fn edit<T>(
+        &self,
+        change: impl FnOnce(&mut Vec<Arc<Server>>) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let _editing = self.editing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut servers = Vec::clone(&self.now.load());
+        let done = change(&mut servers)?;
+        self.now.store(Arc::new(servers));
+        Ok(done)
+    }
+}

@@ -1,0 +1,208 @@
+//! State shared by the servers of one backend: its load, a change counter and the request queues.
+
+use super::Server;
+use super::queue::{Priority, QueueEntry, QueueId, Queues, Rank, Slot, Turn, Waiting};
+use crate::check::Announcer;
+use crate::proxy::ProxyStats;
+use arc_swap::ArcSwapOption;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+
+/// State shared by the servers of one backend. Like the servers, it survives reloads.
+#[derive(Debug)]
+pub struct ServerPool {
+    /// Incremented on each weight or state change, so that the balancer rebuilds its table.
+    changes: AtomicU64,
+    /// `fullconn`; 0 keeps the limits at `maxconn`.
+    fullconn: AtomicU32,
+    /// Whether requests queued on a server that goes down are redispatched (`option redispatch`
+    /// without `persist`).
+    redispatch: AtomicBool,
+    /// The backend's statistics, including its load and queue length.
+    stats: Arc<ProxyStats>,
+    queues: Mutex<Queues>,
+    /// Reporter of server state changes.
+    announcer: ArcSwapOption<Announcer>,
+}
+
+impl ServerPool {
+    /// Creates an empty server pool.
+    pub fn new(stats: Arc<ProxyStats>, fullconn: u32, redispatch: bool) -> Arc<Self> {
+        Arc::new(Self {
+            changes: AtomicU64::new(1),
+            fullconn: AtomicU32::new(fullconn),
+            redispatch: AtomicBool::new(redispatch),
+            stats,
+            queues: Mutex::default(),
+            announcer: ArcSwapOption::empty(),
+        })
+    }
+
+    /// Applies the settings of a new plan and drops empty server queues. A removed server's queue
+    /// is kept while requests wait in it.
+    pub fn configure(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
+        self.fullconn.store(fullconn, Ordering::Relaxed);
+        self.redispatch.store(redispatch, Ordering::Relaxed);
+        self.announcer.store(Some(Arc::clone(announcer)));
+        self.lock().remove_empty();
+        self.changed();
+    }
+
+    /// Returns the reporter of state changes, or `None` if nothing is reported.
+    pub fn announcer(&self) -> Option<Arc<Announcer>> {
+        self.announcer.load_full()
+    }
+
+    /// Returns the number of weight and state changes so far.
+    #[inline]
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    /// Records a change of a server's weight or state, which invalidates the balancing table.
+    pub fn changed(&self) {
+        self.changes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Returns the number of requests in the backend's queue.
+    pub fn waiting(&self) -> u32 {
+        self.stats.queued.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of the backend's sessions that are not in its queue.
+    pub(crate) fn sessions(&self) -> u32 {
+        self.stats.current.load(Ordering::Relaxed).saturating_sub(self.waiting())
+    }
+
+    /// Returns whether all of the backend's requests are queued, so that no completion will ever
+    /// dequeue one.
+    pub(crate) fn is_fully_queued(&self) -> bool {
+        self.waiting() >= self.stats.current.load(Ordering::Relaxed)
+    }
+
+    /// Scales the connection limit between `minconn` and `maxconn` by the backend's load.
+    pub(crate) fn dynamic_limit(&self, minconn: u32, maxconn: u32) -> u32 {
+        let (load, full) =
+            (self.stats.current.load(Ordering::Relaxed), self.fullconn.load(Ordering::Relaxed));
+        if load >= full {
+            return maxconn;
+        }
+        let scaled = u64::from(load) * u64::from(maxconn) / u64::from(full);
+        u32::try_from(scaled).unwrap_or(maxconn).max(minconn)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queues> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a request for one specific server.
+    pub(crate) fn wait_for(self: &Arc<Self>, server: &Arc<Server>, priority: Priority) -> Waiting {
+        let waiting = self.enqueue(QueueId::Server(server.clone()), priority);
+        self.dispatch(server);
+        waiting
+    }
+
+    /// Queues a request for the first of `servers` that has capacity.
+    pub(crate) fn wait_for_any(self: &Arc<Self>, servers: &[Arc<Server>], priority: Priority) -> Waiting {
+        let waiting = self.enqueue(QueueId::Backend, priority);
+        let mut usable = servers.iter().filter(|server| server.usable()).peekable();
+        if usable.peek().is_none() {
+            // The last usable server has just gone down.
+            self.flush_backend_queue();
+        }
+        for server in usable {
+            self.dispatch(server);
+        }
+        waiting
+    }
+
+    fn enqueue(self: &Arc<Self>, place: QueueId, priority: Priority) -> Waiting {
+        let (sender, receiver) = oneshot::channel();
+        let mut queues = self.lock();
+        let rank = queues.push(&place, priority, sender);
+        // Sequentially consistent, so that either a thread releasing a slot sees this request
+        // queued, or this thread sees the free slot.
+        let (now, max) = match &place {
+            QueueId::Server(server) => (&server.queued, &server.queued_max),
+            QueueId::Backend => (&self.stats.queued, &self.stats.queued_max),
+        };
+        max.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::Relaxed);
+        drop(queues);
+        Waiting::new(self.clone(), place, rank, receiver)
+    }
+
+    /// Removes a request from its queue. Returns `None` if it has already been dequeued.
+    pub(crate) fn leave(&self, place: &QueueId, rank: Rank) -> Option<QueueEntry> {
+        let waiter = self.lock().queue(place)?.waiters.remove(&rank)?;
+        self.count_leave(place);
+        Some(waiter)
+    }
+
+    /// Returns the number of requests dequeued since this one was queued, plus one for itself.
+    pub(crate) fn position(&self, place: &QueueId, rank: Rank) -> u32 {
+        self.lock().queue(place).map_or(0, |line| line.position(rank))
+    }
+
+    fn count_leave(&self, place: &QueueId) {
+        match place {
+            QueueId::Server(server) => &server.queued,
+            QueueId::Backend => &self.stats.queued,
+        }
+        .fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Assigns the free slots of `server` to requests from its own queue and the backend's, in
+    /// priority order. Returns the number of requests dequeued.
+    pub fn dispatch(&self, server: &Arc<Server>) -> u32 {
+        if server.queued.load(Ordering::SeqCst) == 0 && self.stats.queued.load(Ordering::SeqCst) == 0 {
+            return 0;
+        }
+        let mut count = 0;
+        // Backup servers serve the backend's queue only while they are in use.
+        let takes_any = server.usable() && (!server.config.backup || server.rotating.load(Ordering::Relaxed));
+        let mut queues = self.lock();
+        while let Some(place) = queues.first(server, takes_any) {
+            let Some(slot) = Slot::take(server) else { break };
+            let Some((waiter, position)) = queues.pop(&place) else {
+                slot.release_without_dispatch();
+                break;
+            };
+            self.count_leave(&place);
+            count += 1;
+            if let Err(Turn::Slot(slot, _)) = waiter.tell.send(Turn::Slot(slot, position)) {
+                // The request has just gone. Release the slot without its `Drop`, which would
+                // re-enter this function.
+                slot.release_without_dispatch();
+            }
+        }
+        count
+    }
+
+    /// Makes the requests queued on a failed server select another, if redispatch is enabled.
+    /// Returns their number.
+    pub(crate) fn redistribute(&self, server: &Arc<Server>) -> u32 {
+        if server.queued.load(Ordering::SeqCst) == 0 || !self.redispatch.load(Ordering::Relaxed) {
+            return 0;
+        }
+        self.flush_queue(&QueueId::Server(server.clone()))
+    }
+
+    /// Flushes the backend's queue when no server is left. Returns the number of requests.
+    pub(crate) fn flush_backend_queue(&self) -> u32 {
+        if self.stats.queued.load(Ordering::SeqCst) == 0 { 0 } else { self.flush_queue(&QueueId::Backend) }
+    }
+
+    /// Empties a queue, making each of its requests select a server again.
+    fn flush_queue(&self, place: &QueueId) -> u32 {
+        let mut count = 0;
+        let mut queues = self.lock();
+        while let Some((waiter, position)) = queues.pop(place) {
+            self.count_leave(place);
+            // The request may have just gone.
+            let _ = waiter.tell.send(Turn::Again(position));
+            count += 1;
+        }
+        count
+    }
+}

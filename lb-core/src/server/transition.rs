@@ -1,0 +1,310 @@
+//! Server state transitions and their effects on queued requests, logs and tracking servers.
+
+use super::{Operational, Server, ServerState, admin};
+use crate::check::{Announcer, Moved, Report};
+use crate::clock;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+
+/// Cause of an operational state change.
+#[derive(Clone, Copy, Debug)]
+pub enum Cause<'a> {
+    /// A check result.
+    Check(&'a Report),
+    /// A textual reason, such as `changed from CLI`.
+    Reason(&'a str),
+    /// No reason to log: it has been logged already, or the change comes from a tracked server.
+    Unsaid,
+}
+
+impl Server {
+    /// Sets the operational state for a runtime API command. Returns whether it changed.
+    pub fn set_operational(self: &Arc<Self>, state: Operational) -> bool {
+        if let Some(probe) = &self.check {
+            probe.set_health(|health| match state {
+                Operational::Stopped => health.set(0),
+                _ => health.set(health.top()),
+            });
+        }
+        self.turn(state, Cause::Reason("changed from CLI"))
+    }
+
+    /// Sets the operational state and returns whether it changed. Has no effect during maintenance.
+    pub fn turn(self: &Arc<Self>, to: Operational, cause: Cause<'_>) -> bool {
+        let turning = self.lock_state();
+        let from = self.state();
+        let same = match to {
+            Operational::Starting | Operational::Running => {
+                matches!(from, Operational::Starting | Operational::Running)
+            }
+            other => from == other,
+        };
+        if same || self.in_maintenance() {
+            return false;
+        }
+        let to = self.with_slow_start(to);
+        let was_stopping = from == Operational::Stopping || self.admin.load(Relaxed) & admin::DRAIN != 0;
+        let announcer = self.farm.announcer();
+        let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
+        let requests = self.enter_state(from, to);
+        if to == Operational::Stopped {
+            self.downs.fetch_add(1, Relaxed);
+        }
+        if let Some(announcer) = &announcer {
+            announcer.log_operational_change(self, was_stopping, to, &cause, Moved { requests, before });
+        }
+        drop(turning);
+        for follower in self.live_trackers() {
+            follower.turn(to, Cause::Unsaid);
+        }
+        true
+    }
+
+    /// Sets the administrative state requested by an operator or agent. Returns whether it changed.
+    pub fn administer(self: &Arc<Self>, state: ServerState) -> bool {
+        use admin::{FORCED_DRAIN, FORCED_MAINT};
+        let (set, clear) = match state {
+            ServerState::Ready | ServerState::Enabled => (0, FORCED_MAINT | FORCED_DRAIN),
+            ServerState::Drain => (FORCED_DRAIN, FORCED_MAINT),
+            ServerState::Maint | ServerState::Disabled => (FORCED_MAINT, FORCED_DRAIN),
+        };
+        self.set_admin(set, clear)
+    }
+
+    /// Sets and clears [`admin`] bits and returns whether any changed. A server that leaves
+    /// maintenance comes up unless its checks consider it down.
+    pub fn set_admin(self: &Arc<Self>, set: u8, clear: u8) -> bool {
+        self.set_admin_for(set, clear, "")
+    }
+
+    /// Like [`Server::set_admin`], with a `cause` to log on entering maintenance, such as
+    /// `" (DNS NX status)"`.
+    pub(crate) fn set_admin_for(self: &Arc<Self>, set: u8, clear: u8, cause: &str) -> bool {
+        let turning = self.lock_state();
+        let from = self.admin.load(Relaxed);
+        let to = from & !clear | set;
+        if from == to {
+            return false;
+        }
+        self.change_admin(from, to, cause);
+        drop(turning);
+        // Tracking servers inherit maintenance and drain.
+        let inherit = |bits: u8, inherited: u8| if to & bits != 0 { (inherited, 0) } else { (0, inherited) };
+        let (set_maint, clear_maint) = inherit(admin::MAINT, admin::INHERITED_MAINT);
+        let (set_drain, clear_drain) = inherit(admin::DRAIN, admin::INHERITED_DRAIN);
+        for follower in self.live_trackers() {
+            follower.set_admin_for(set_maint | set_drain, clear_maint | clear_drain, cause);
+        }
+        true
+    }
+
+    fn change_admin(self: &Arc<Self>, from: u8, to: u8, cause: &str) {
+        let announcer = self.farm.announcer();
+        let announcer = announcer.as_deref();
+        let before = announcer.map_or((0, 0), Announcer::in_use);
+        let state = self.state();
+        let was_stopping = state == Operational::Stopping || from & admin::DRAIN != 0;
+        let maint = |bits: u8| bits & admin::MAINT != 0;
+        let drain = |bits: u8| bits & admin::DRAIN != 0;
+        let via = match self.tracked() {
+            Some(tracked)
+                if to & (admin::FORCED_MAINT | admin::FORCED_DRAIN) == 0
+                    || to & !from & admin::INHERITED_MAINT != 0 =>
+            {
+                format!(" via {}/{}", tracked.backend, tracked.name)
+            }
+            _ => String::new(),
+        };
+        let report = |words: &str, alert: bool, moved: Option<(Operational, Moved)>| {
+            if let Some(announcer) = announcer {
+                announcer.log_admin_change(self, words, alert, moved);
+            }
+        };
+        self.admin.store(to, Relaxed);
+        match (maint(from), maint(to)) {
+            (false, true) => {
+                self.pause_checks();
+                if state == Operational::Stopped {
+                    self.farm.changed();
+                    report(&format!("was DOWN and now enters maintenance{cause}{via}"), false, None);
+                } else {
+                    let requests = self.enter_state(state, Operational::Stopped);
+                    self.downs.fetch_add(1, Relaxed);
+                    let moved = Some((Operational::Stopped, Moved { requests, before }));
+                    report(&format!("is going DOWN for maintenance{cause}{via}"), !was_stopping, moved);
+                }
+            }
+            (true, false) => {
+                self.resume_checks();
+                let allowed = [&self.check, &self.agent].into_iter().flatten().all(|probe| probe.allows_up());
+                match self.tracked().map(|tracked| tracked.state()) {
+                    Some(Operational::Stopped) => self.farm.changed(),
+                    _ if !allowed => self.farm.changed(),
+                    Some(Operational::Stopping) => drop(self.enter_state(state, Operational::Stopping)),
+                    _ => drop(self.enter_state(state, self.with_slow_start(Operational::Running))),
+                }
+                let up = if self.state() == Operational::Stopped { "DOWN" } else { "UP" };
+                let ready = if drain(to) { "DRAIN" } else { "READY" };
+                let (name, how) = match from & !to {
+                    gone if gone & admin::FORCED_MAINT != 0 => (String::new(), "leaving forced maintenance"),
+                    gone if gone & admin::RESOLUTION_MAINT != 0 => (self.quoted_hostname(), "resolves again"),
+                    _ => (String::new(), "leaving maintenance"),
+                };
+                report(&format!("{name}is {up}/{ready} ({how})"), false, None);
+                if to & admin::FORCED_DRAIN != 0 {
+                    report("remains in forced drain mode", false, None);
+                }
+            }
+            (true, true) if from & !to & admin::FORCED_MAINT != 0 => {
+                report(
+                    &format!("is leaving forced maintenance but remains in maintenance{via}"),
+                    false,
+                    None,
+                );
+            }
+            (true, true) if from & !to & admin::INHERITED_MAINT != 0 => {
+                report("remains in forced maintenance", false, None);
+            }
+            (true, true) if from & !to & admin::RESOLUTION_MAINT != 0 => {
+                report(
+                    &format!("{}resolves again but remains in maintenance", self.quoted_hostname()),
+                    false,
+                    None,
+                );
+            }
+            _ => {}
+        }
+        if !maint(to) {
+            let forced = from & !to & admin::FORCED_DRAIN != 0;
+            match (drain(from), drain(to)) {
+                (false, true) => {
+                    let requests = self.update_queues();
+                    let moved = Some((self.state(), Moved { requests, before }));
+                    report(&format!("enters drain state{via}"), false, moved);
+                }
+                (true, false) => {
+                    self.update_queues();
+                    let up = if self.state() == Operational::Stopped { "DOWN" } else { "UP" };
+                    let how = if forced {
+                        "leaving forced drain".to_owned()
+                    } else {
+                        format!("leaving drain){via}")
+                    };
+                    let close = if forced { ")" } else { "" };
+                    report(&format!("is {up} ({how}{close}"), false, None);
+                }
+                (true, true) if forced => {
+                    report(&format!("is leaving forced drain but remains in drain mode{via}"), false, None);
+                }
+                (true, true) if from & !to & admin::INHERITED_DRAIN != 0 => {
+                    report("remains in forced drain mode", false, None);
+                }
+                _ => {}
+            }
+        }
+        if let Some(announcer) = announcer {
+            announcer.update_availability(before);
+        }
+    }
+
+    /// Formats the host name for log messages, as in `('a.test') `.
+    fn quoted_hostname(&self) -> String {
+        format!("('{}') ", self.hostname().as_deref().map_or("", String::as_str))
+    }
+
+    /// Maps running to starting if the server has `slowstart`.
+    fn with_slow_start(&self, to: Operational) -> Operational {
+        match to {
+            Operational::Running if self.config.slowstart.is_some() => Operational::Starting,
+            other => other,
+        }
+    }
+
+    /// Stores the new state and updates queues and sessions. Returns the number of requests
+    /// dequeued.
+    fn enter_state(self: &Arc<Self>, from: Operational, to: Operational) -> u32 {
+        if from == Operational::Stopped && to != Operational::Stopped {
+            self.downtime.fetch_add(clock::since(&self.changed), Relaxed);
+        }
+        self.operational.store(to as u8, Relaxed);
+        let requests = self.update_queues();
+        match (from, to) {
+            (_, Operational::Stopped) => self.end_sessions(),
+            (Operational::Stopped, Operational::Starting | Operational::Running) => {
+                self.end_backup_sessions()
+            }
+            _ => {}
+        }
+        requests
+    }
+
+    /// Serves or redistributes queued requests after a state change, and returns their number. A
+    /// draining server keeps its queue, which holds persistent clients.
+    fn update_queues(self: &Arc<Self>) -> u32 {
+        self.changed.store(clock::millis(), Relaxed);
+        self.farm.changed();
+        let requests = if self.up() { self.farm.dispatch(self) } else { self.farm.redistribute(self) };
+        match self.farm.announcer() {
+            Some(servers) if servers.in_use() == (0, 0) => requests + self.farm.flush_backend_queue(),
+            _ => requests,
+        }
+    }
+
+    pub(super) fn pause_checks(&self) {
+        if let Some(probe) = &self.check {
+            probe.paused.store(true, Relaxed);
+            probe.set_health(|health| health.set(0));
+        }
+    }
+
+    /// Resumes health checks, with the counter reset to its initial state.
+    fn resume_checks(&self) {
+        if let Some(probe) = &self.check {
+            probe.paused.store(false, Relaxed);
+        }
+        self.apply_init_state();
+    }
+
+    /// Returns the server whose state this one tracks (`track`).
+    pub fn tracked(&self) -> Option<Arc<Self>> {
+        self.tracked.load_full()
+    }
+
+    /// Sets the server whose state this one tracks.
+    pub(crate) fn set_tracked(&self, tracked: Option<Arc<Self>>) {
+        self.tracked.store(tracked);
+    }
+
+    /// Replaces the list of servers that track this one.
+    pub(crate) fn set_trackers(&self, trackers: Vec<Weak<Self>>) {
+        self.trackers.store(Arc::new(trackers));
+    }
+
+    /// Adds a server that tracks this one.
+    pub(crate) fn add_tracker(&self, tracker: &Arc<Self>) {
+        self.trackers.rcu(|known| {
+            let mut all = Vec::clone(known);
+            all.push(Arc::downgrade(tracker));
+            all
+        });
+    }
+
+    /// Removes a server that no longer tracks this one.
+    pub(crate) fn remove_tracker(&self, tracker: &Self) {
+        self.trackers.rcu(|known| {
+            let mut all = Vec::clone(known);
+            all.retain(|one| one.upgrade().is_some_and(|one| one.uid != tracker.uid));
+            all
+        });
+    }
+
+    /// Returns the tracking servers, most recently added first, as in HAProxy.
+    fn live_trackers(&self) -> Vec<Arc<Self>> {
+        self.trackers.load().iter().rev().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Takes the lock that serialises state changes.
+    fn lock_state(&self) -> MutexGuard<'_, ()> {
+        self.state_lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,50 @@
+//! Allocates process-wide server indices. They are reused to keep them small, because threads index
+//! arrays with them.
+
+use std::sync::{Mutex, PoisonError};
+
+static NUMBERS: Mutex<Numbers> = Mutex::new(Numbers { next: 0, free: Vec::new() });
+
+struct Numbers {
+    next: usize,
+    free: Vec<usize>,
+}
+
+/// A server index that is unique until this value is dropped.
+#[derive(Debug)]
+pub(super) struct UidLease(usize);
+
+impl UidLease {
+    pub(super) fn take() -> Self {
+        let mut numbers = NUMBERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = numbers.free.pop().unwrap_or_else(|| {
+            numbers.next += 1;
+            numbers.next - 1
+        });
+        Self(number)
+    }
+
+    pub(super) fn number(&self) -> usize {
+        self.0
+    }
+}
+
+impl Drop for UidLease {
+    fn drop(&mut self) {
+        NUMBERS.lock().unwrap_or_else(PoisonError::into_inner).free.push(self.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_unique_while_they_are_held() {
+        let held: Vec<UidLease> = (0..100).map(|_| UidLease::take()).collect();
+        let mut numbers: Vec<usize> = held.iter().map(UidLease::number).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        assert_eq!(numbers.len(), 100);
+    }
+}

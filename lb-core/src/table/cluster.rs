@@ -1,0 +1,425 @@
+//! Stick tables shared by all cluster nodes (`stick-table ... cluster`).
+//!
+//! Each node counts locally and replicates its counts, and an entry's value is their sum.
+//! Concurrent updates are therefore never lost, and no request waits for another node.
+//!
+//! An entry has one block of words per node: first this node's, then the last values received from
+//! each other node. For values that are not counters (tags, servers), the last write wins.
+//! Overwriting a counter discards all nodes' earlier counts.
+
+use super::column::Cell;
+use super::wire::{DICTIONARY_SIZE, Definition, ReceivedValue, put_varint, take_bytes, take_varint};
+use super::{Data, Entry, Key, Table, Tables, Timestamp, acks};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::watch;
+
+/// Size in bytes at which a replication message is considered full.
+const MESSAGE_SIZE: usize = 32 << 10;
+/// Maximum number of other nodes whose counts are stored.
+pub const MAX_OTHER_NODES: usize = 15;
+
+/// Sequence number for the next table created.
+static NEXT_TABLE_NUMBER: AtomicU64 = AtomicU64::new(1);
+
+/// Allocates the sequence number of a new table.
+pub(super) fn number() -> u64 {
+    NEXT_TABLE_NUMBER.fetch_add(1, Relaxed)
+}
+
+/// Progress of a full sync, which sends all of this node's counts to another node.
+#[derive(Debug, Default)]
+pub struct FullSync {
+    table: usize,
+    part: usize,
+    entries: Vec<Arc<Entry>>,
+}
+
+impl Tables {
+    fn shared(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.all().iter().filter(|table| table.spec.cluster)
+    }
+
+    /// Returns the sequence number of the newest cluster table, or 0 if there is none. A change
+    /// means that a table was recreated and lacks the other nodes' counts.
+    pub fn newest_shared(&self) -> u64 {
+        self.shared().map(|table| table.number).max().unwrap_or(0)
+    }
+
+    /// Returns a receiver that is signalled when this process changes a cluster table.
+    pub fn counted(&self) -> watch::Receiver<()> {
+        self.cluster_notify.subscribe()
+    }
+
+    /// Encodes the changes since the previous call as messages for all other nodes. If there are
+    /// any, they form a new batch.
+    pub fn news(&self) -> Vec<Vec<u8>> {
+        let (mut messages, mut batch) = (Vec::new(), None);
+        for table in self.shared() {
+            let mut changes = table.changes();
+            while !changes.is_empty() {
+                let batch = *batch.get_or_insert_with(|| self.heard.next());
+                messages.push(table.message(&mut changes, Some(batch)));
+            }
+        }
+        messages
+    }
+
+    /// Returns the next message of a full sync, or `None` once it is complete.
+    pub fn teach(&self, lesson: &mut FullSync) -> Option<Vec<u8>> {
+        loop {
+            let table = self.shared().nth(lesson.table)?;
+            if !lesson.entries.is_empty() {
+                return Some(table.message(&mut lesson.entries, None));
+            }
+            match table.partition_entries(lesson.part) {
+                Some(entries) => (lesson.entries, lesson.part) = (entries, lesson.part + 1),
+                None => *lesson = FullSync { table: lesson.table + 1, ..FullSync::default() },
+            }
+        }
+    }
+
+    /// Applies a message from another node, identified locally by a number from 1 to [`MAX_OTHER_NODES`].
+    /// `lesson` marks the message as part of a full sync. Returns `None` if it is malformed.
+    pub fn hear(&self, node: usize, lesson: bool, mut message: &[u8]) -> Option<()> {
+        let rest = &mut message;
+        let length = usize::try_from(take_varint(rest)?).ok()?;
+        let definition = Definition::parse(take_bytes(rest, length)?)?;
+        // Ignore unknown tables, because the nodes' configurations may differ.
+        let Some(table) = self.shared().find(|table| table.spec.name == definition.name) else {
+            return Some(());
+        };
+        let mut strings = [const { None }; DICTIONARY_SIZE];
+        while !rest.is_empty() {
+            let mut marks = Vec::new();
+            for _ in 0..take_varint(rest)? {
+                marks.push((take_varint(rest)?, take_varint(rest)?));
+            }
+            let left = take_varint(rest)?;
+            let (key, values) = definition.entry(rest, &mut strings)?;
+            if let Some(key) = table.local_key(&definition, key) {
+                table.apply_update(node.clamp(1, MAX_OTHER_NODES), lesson, &marks, left, &key, &values);
+            }
+        }
+        Some(())
+    }
+
+    /// Discards a node's counts, or only its `conn_cur` if `open` is set.
+    pub fn forget(&self, node: usize, open: bool) {
+        for table in self.shared() {
+            let cell = table.layout.cell(Data::ConnCur, 0).map(|cell| cell.for_node(node));
+            if open {
+                let Some(cell) = cell else { continue };
+                table.each(|entry| cell.set(&mut entry.words(), 0, 0));
+                continue;
+            }
+            let blocks = table.layout.blocks;
+            table.each(|entry| {
+                if let Some(words) = entry.words().get_mut(blocks.begin(node)..blocks.begin(node + 1)) {
+                    words.fill(0);
+                }
+            });
+        }
+    }
+}
+
+impl Table {
+    /// Encodes one message, popping entries from the end of `entries` until it is full.
+    fn message(&self, entries: &mut Vec<Arc<Entry>>, batch: Option<u64>) -> Vec<u8> {
+        let (mut out, mut definition) = (Vec::with_capacity(1024), Vec::new());
+        self.encode_definition(0, &mut definition);
+        put_varint(&mut out, definition.len() as u64);
+        out.append(&mut definition);
+        while out.len() < MESSAGE_SIZE
+            && let Some(entry) = entries.pop()
+        {
+            if !entry.is_removed() {
+                self.encode_update(&entry, batch, &mut out);
+            }
+        }
+        out
+    }
+
+    fn encode_update(&self, entry: &Entry, batch: Option<u64>, out: &mut Vec<u8>) {
+        let mut words = entry.words();
+        if let (Some(batch), Some(unheard)) = (batch, self.layout.unacked_words(&mut words)) {
+            acks::mark_sent(unheard, batch, &self.heard);
+        }
+        let marked: Vec<(u32, u32)> = self.layout.take_marks(&mut words);
+        put_varint(out, marked.len() as u64);
+        for (bit, index) in marked {
+            put_varint(out, bit.into());
+            put_varint(out, index.into());
+        }
+        put_varint(out, self.left(entry).unwrap_or(0));
+        self.encode_locked_entry(entry, &words, out);
+    }
+
+    /// Stores another node's values for a key. `marks` lists the values that the node overwrote.
+    fn apply_update(
+        &self,
+        node: usize,
+        lesson: bool,
+        marks: &[(u64, u64)],
+        left: u64,
+        key: &Key,
+        values: &[ReceivedValue],
+    ) {
+        let now = Timestamp::now();
+        // Drop the update if the table is full.
+        let Some(entry) = self.find_or_add(key, now, false) else { return };
+        if self.spec.expire.is_some() {
+            entry.expires_at.fetch_max(now.0.saturating_add(left.saturating_mul(1000)), Relaxed);
+        }
+        let mut words = entry.words();
+        let needed = self.layout.blocks.begin(node + 1);
+        if words.len() < needed {
+            let mut longer = std::mem::take(&mut *words).into_vec();
+            longer.resize(needed, 0);
+            *words = longer.into();
+        }
+        for ReceivedValue { shape, index, value } in values {
+            let Some(cell) = self.layout.cell(shape.data, *index) else { continue };
+            let is_set = marks.contains(&(u64::from(shape.data.bit()), u64::from(*index)));
+            if cell.is_summed() {
+                if is_set {
+                    self.layout.reset(cell, &mut words);
+                }
+                self.store_value(cell.for_node(node), &mut words, now, shape, value);
+            } else if is_set || (lesson && cell.own(&words, 0) == 0) {
+                self.store_value(cell, &mut words, now, shape, value);
+            }
+        }
+    }
+}
+
+/// Overwrites a value. In a cluster table, also resets the other nodes' counts and marks the
+/// overwrite for replication.
+pub(super) fn replace(table: &Table, words: &mut [u32], now: u32, cell: Cell, value: u64) {
+    if table.spec.cluster {
+        table.layout.reset(cell, words);
+        table.layout.mark(words, cell);
+    }
+    cell.set(words, now, value);
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::super::tests::{spec, tables};
+    use super::super::{Event, Tracker};
+    use super::*;
+    use std::collections::VecDeque;
+
+    /// Simulated cluster whose nodes exchange all updates reliably.
+    struct Nodes(Vec<Tables>);
+
+    impl Nodes {
+        fn new(count: usize, names: &[&'static str]) -> Self {
+            let shared = || {
+                let mut spec = spec(1000, names);
+                spec.cluster = true;
+                tables(spec)
+            };
+            Self((0..count).map(|_| shared()).collect())
+        }
+
+        fn table(&self, node: usize) -> &Arc<Table> {
+            &self.0[node].all()[0]
+        }
+
+        /// Returns the number by which node `on` identifies node `of`.
+        fn number(of: usize, on: usize) -> usize {
+            if of < on { of + 1 } else { of }
+        }
+
+        fn exchange_updates(&self) {
+            for (from, tables) in self.0.iter().enumerate() {
+                for message in tables.news() {
+                    for (to, other) in self.0.iter().enumerate().filter(|(to, _)| *to != from) {
+                        other.hear(Self::number(from, to), false, &message).unwrap();
+                    }
+                }
+            }
+        }
+
+        fn read(&self, key: &[u8], data: Data) -> Vec<u64> {
+            let read = |table: &Arc<Table>| table.read(&table.find(key).unwrap(), data, 0).unwrap();
+            (0..self.0.len()).map(|node| read(self.table(node))).collect()
+        }
+    }
+
+    #[test]
+    fn entry_value_is_the_sum_over_all_nodes() {
+        let nodes = Nodes::new(3, &["http_req_cnt", "http_req_rate", "conn_cur", "gpc0", "gpt0"]);
+        let track = |node: usize, events| Tracker::new(nodes.table(node), b"a", events).unwrap();
+        let open = [track(0, &[(Event::Request, 3)]), track(1, &[(Event::Request, 4)])];
+        nodes.exchange_updates();
+        open[0].count(&[(Event::Request, 1)]);
+        nodes.exchange_updates();
+        for data in [Data::HttpReqCnt, Data::HttpReqRate] {
+            assert_eq!(nodes.read(b"a", data), [8, 8, 8], "{data:?}");
+        }
+        assert_eq!(nodes.read(b"a", Data::ConnCur), [2, 2, 2]);
+        drop(open);
+        nodes.exchange_updates();
+        assert_eq!(nodes.read(b"a", Data::ConnCur), [0, 0, 0]);
+        // Overwriting a counter discards all nodes' earlier counts.
+        let entry = |node: usize| nodes.table(node).find(b"a").unwrap();
+        for node in 0..3 {
+            nodes.table(node).add(&entry(node), Data::Gpc0, 0, 5);
+            nodes.table(node).touch(&entry(node));
+        }
+        nodes.exchange_updates();
+        nodes.table(2).set(&entry(2), Data::Gpc0, 0, 1);
+        nodes.table(2).set(&entry(2), Data::Gpt0, 0, 9);
+        nodes.table(2).touch(&entry(2));
+        nodes.exchange_updates();
+        nodes.table(0).add(&entry(0), Data::Gpc0, 0, 1);
+        nodes.table(0).touch(&entry(0));
+        nodes.exchange_updates();
+        assert_eq!((nodes.read(b"a", Data::Gpc0), nodes.read(b"a", Data::Gpt0)), (vec![2; 3], vec![9; 3]));
+        assert!(nodes.table(1).clear(&entry(1)), "a command clears it for all");
+        nodes.exchange_updates();
+        assert_eq!(
+            (nodes.read(b"a", Data::Gpc0), nodes.read(b"a", Data::HttpReqCnt)),
+            (vec![0; 3], vec![0; 3])
+        );
+    }
+
+    /// Updates in transit, with the sender's last batch and the last batch it received from the
+    /// recipient.
+    struct InFlight {
+        news: Vec<Vec<u8>>,
+        told: u64,
+        heard: u64,
+    }
+
+    /// Three simulated nodes that enforce a shared limit over delayed links.
+    struct DelayedCluster {
+        nodes: Nodes,
+        links: [[VecDeque<InFlight>; 3]; 3],
+        /// Per node: the last batch received from each other node.
+        received: [[u64; 3]; 3],
+        /// Per node: the last batch that each other node has acknowledged.
+        acked: [[u64; 3]; 3],
+        limit: u64,
+    }
+
+    impl DelayedCluster {
+        fn new(limit: u64) -> Self {
+            let nodes = Nodes::new(3, &["gpc0"]);
+            nodes.0.iter().for_each(|tables| tables.heard.expect(2));
+            Self { nodes, links: Default::default(), received: [[0; 3]; 3], acked: [[0; 3]; 3], limit }
+        }
+
+        /// Counts a client request on a node and returns whether it is within the limit.
+        fn admit(&self, node: usize) -> bool {
+            let table = self.nodes.table(node);
+            let entry = table.enter(b"a").unwrap();
+            table.add(&entry, Data::Gpc0, 0, 1).unwrap() <= self.limit
+        }
+
+        /// Sends a node's pending updates to the other nodes.
+        fn write(&mut self, node: usize) {
+            let (come, tables) = (self.received[node], &self.nodes.0[node]);
+            let (updates, batch) = (tables.news(), tables.heard.made());
+            for to in (0..3).filter(|to| *to != node) {
+                self.links[node][to].push_back(InFlight {
+                    news: updates.clone(),
+                    told: batch,
+                    heard: come[to],
+                });
+            }
+            let ack = (0..3).filter(|by| *by != node).map(|by| self.acked[node][by]).min();
+            tables.heard.settle(ack.unwrap());
+        }
+
+        /// Delivers the oldest in-flight message from one node to another.
+        fn read(&mut self, from: usize, to: usize) {
+            let Some(letter) = self.links[from][to].pop_front() else { return };
+            for message in &letter.news {
+                self.nodes.0[to].hear(Nodes::number(from, to), false, message).unwrap();
+            }
+            self.received[to][from] = letter.told;
+            self.acked[to][from] = letter.heard;
+        }
+    }
+
+    #[test]
+    fn limit_is_never_exceeded_despite_delays() {
+        let mut most = 0;
+        for seed in 0..300 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let mut late = DelayedCluster::new(rng.u64(3..200));
+            let (busy, mut passed) = (rng.usize(1..12), 0);
+            for _ in 0..3000 {
+                let (one, other) = (rng.usize(..3), rng.usize(..3));
+                match rng.usize(..busy + 8) {
+                    0..3 => late.write(one),
+                    3..8 => late.read(one, other),
+                    _ => passed += u64::from(late.admit(one)),
+                }
+            }
+            assert!(passed <= late.limit, "{seed}: {passed} of {}", late.limit);
+            most = most.max(passed * 100 / late.limit);
+        }
+        assert!(most >= 90, "{most} %");
+    }
+
+    #[test]
+    fn limit_is_nearly_reached_when_updates_are_prompt() {
+        let mut late = DelayedCluster::new(50);
+        let mut passed = 0;
+        for round in 0..60 {
+            passed += usize::from(late.admit(round % 3));
+            for _ in 0..3 {
+                (0..3).for_each(|node| late.write(node));
+                for (from, to) in (0..9).map(|pair| (pair / 3, pair % 3)) {
+                    late.read(from, to);
+                }
+            }
+        }
+        // The last requests may be denied, because they could have hit all nodes at once.
+        assert!((48..=50).contains(&passed), "{passed}");
+    }
+
+    #[test]
+    fn new_node_gets_a_full_sync_and_departed_node_is_dropped() {
+        let nodes = Nodes::new(2, &["http_req_cnt", "conn_cur", "gpt0"]);
+        for key in 0..500_u32 {
+            let tracked = Tracker::new(nodes.table(0), &key.to_be_bytes(), &[(Event::Request, 2)]).unwrap();
+            nodes.table(0).set(&tracked.entry, Data::Gpt0, 0, 7);
+            std::mem::forget(tracked);
+        }
+        nodes.0[0].news();
+        let (mut lesson, mut messages) = (FullSync::default(), 0);
+        while let Some(message) = nodes.0[0].teach(&mut lesson) {
+            nodes.0[1].hear(1, true, &message).unwrap();
+            messages += 1;
+        }
+        assert!((1..=2).contains(&messages), "{messages}");
+        let read = |data| nodes.read(&77_u32.to_be_bytes(), data);
+        let all = || [Data::HttpReqCnt, Data::ConnCur, Data::Gpt0].map(read);
+        assert_eq!((nodes.table(1).used(), all()), (500, [vec![2, 2], vec![1, 1], vec![7, 7]]));
+        nodes.0[1].forget(1, true);
+        assert_eq!(all(), [vec![2, 2], vec![1, 0], vec![7, 7]]);
+        nodes.0[1].forget(1, false);
+        assert_eq!(all(), [vec![2, 0], vec![1, 0], vec![7, 7]]);
+    }
+
+    #[test]
+    fn malformed_messages_are_rejected() {
+        let nodes = Nodes::new(1, &["gpc0"]);
+        nodes.table(0).enter(b"a").unwrap();
+        let message = nodes.0[0].teach(&mut FullSync::default()).unwrap();
+        assert_eq!(nodes.0[0].hear(1, true, &message), Some(()));
+        for length in 0..message.len() {
+            // Truncation at an entry boundary yields a valid message, so ignore the result.
+            let _ = nodes.0[0].hear(1, true, &message[..length]);
+        }
+        assert_eq!(nodes.0[0].hear(1, true, &message[..message.len() - 1]), None);
+        assert_eq!(nodes.0[0].hear(1, true, b"\xff\xff\xff"), None);
+    }
+}

@@ -1,0 +1,118 @@
+//! A partition of a stick table: entries indexed by key and ordered by expiry.
+
+use super::Entry;
+use hashbrown::HashTable;
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Maximum number of entries examined per eviction, which bounds the delay to a request.
+const MAX_EVICTION_TRIES: usize = 64;
+
+/// Delay before retrying the removal of an entry that was still tracked, in microseconds.
+const TRACKED_RETRY_MICROS: u64 = 1_000_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Partition {
+    entries: HashTable<Arc<Entry>>,
+    /// Expiry queue with one item per entry, keyed by its expiry when queued. The actual expiry may
+    /// be later.
+    queue: BinaryHeap<QueueItem>,
+}
+
+/// An item of the expiry queue, ordered in reverse so that the heap yields the earliest first.
+#[derive(Debug)]
+struct QueueItem(u64, Arc<Entry>);
+
+impl Ord for QueueItem {
+    fn cmp(&self, other: &Self) -> Ordering {
+        other.0.cmp(&self.0)
+    }
+}
+
+impl PartialOrd for QueueItem {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for QueueItem {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for QueueItem {}
+
+impl Partition {
+    #[inline]
+    pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<Arc<Entry>> {
+        self.entries.find(hash, |entry| entry.key[..] == *key).cloned()
+    }
+
+    /// Inserts an entry whose key is not present yet.
+    pub(super) fn add(&mut self, entry: Arc<Entry>) {
+        if self.queue.len() > 2 * self.entries.len() + MAX_EVICTION_TRIES {
+            // Most queued items refer to entries removed by the runtime API, so prune them.
+            self.queue.retain(|due| !due.1.removed.load(Relaxed));
+        }
+        self.queue.push(QueueItem(entry.expires_at.load(Relaxed), Arc::clone(&entry)));
+        self.entries.insert_unique(entry.hash, entry, |entry| entry.hash);
+    }
+
+    /// Removes an entry. Returns false if it is tracked or already removed.
+    pub(super) fn remove(&mut self, entry: &Arc<Entry>) -> bool {
+        if entry.trackers() > 0 {
+            return false;
+        }
+        match self.entries.find_entry(entry.hash, |other| Arc::ptr_eq(other, entry)) {
+            Ok(found) => {
+                found.remove();
+                entry.removed.store(true, Relaxed);
+                true
+            }
+            Err(_) => false,
+        }
+    }
+
+    /// Removes up to `most` entries that have expired by `now`, and returns their number.
+    pub(super) fn expire(&mut self, now: u64, most: usize) -> usize {
+        let mut count = 0;
+        for _ in 0..most.saturating_mul(MAX_EVICTION_TRIES) {
+            if count == most || self.queue.peek().is_none_or(|due| due.0 > now) {
+                break;
+            }
+            let Some(QueueItem(_, entry)) = self.queue.pop() else { break };
+            let due = entry.expires_at.load(Relaxed);
+            if due > now {
+                self.queue.push(QueueItem(due, entry));
+            } else if self.remove(&entry) {
+                count += 1;
+            } else if !entry.removed.load(Relaxed) {
+                self.queue.push(QueueItem(now + TRACKED_RETRY_MICROS, entry));
+            }
+        }
+        count
+    }
+
+    /// Evicts the entry with the earliest expiry. Returns false if none can be evicted.
+    pub(super) fn drop_oldest(&mut self, now: u64) -> bool {
+        for tries in 1..=MAX_EVICTION_TRIES {
+            let Some(QueueItem(queued, entry)) = self.queue.pop() else { return false };
+            let due = entry.expires_at.load(Relaxed);
+            if due > queued && tries < MAX_EVICTION_TRIES {
+                self.queue.push(QueueItem(due, entry));
+            } else if self.remove(&entry) {
+                return true;
+            } else if !entry.removed.load(Relaxed) {
+                self.queue.push(QueueItem(due.max(now + TRACKED_RETRY_MICROS), entry));
+            }
+        }
+        false
+    }
+
+    pub(super) fn entries(&self) -> Vec<Arc<Entry>> {
+        self.entries.iter().cloned().collect()
+    }
+}

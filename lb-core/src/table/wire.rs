@@ -1,0 +1,394 @@
+//! Wire encoding of HAProxy's peers protocol 2.1: varints, table definitions and entry values.
+
+use super::column::StorageFormat;
+use super::{Cell, Data, Entry, Key, Table, Timestamp, rate};
+use haproxy_cfg_parser::model::KeyType;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Writes a varint: one byte below 240, otherwise 4 bits in the first byte and 7 in each following
+/// one.
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    if value < 0xf0 {
+        out.push(value as u8);
+        return;
+    }
+    out.push(value as u8 | 0xf0);
+    value = (value - 0xf0) >> 4;
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value = (value - 0x80) >> 7;
+    }
+    out.push(value as u8);
+}
+
+/// Reads a varint and advances `bytes`. Returns `None` if it is truncated or too long.
+pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let (first, mut rest) = bytes.split_first()?;
+    let mut value = u64::from(*first);
+    if value >= 0xf0 {
+        let mut shift = 4;
+        loop {
+            let (next, behind) = rest.split_first()?;
+            rest = behind;
+            value = value.checked_add(u64::from(*next).checked_shl(shift)?)?;
+            shift += 7;
+            if *next < 0x80 {
+                break;
+            }
+            if shift > 60 {
+                return None;
+            }
+        }
+    }
+    *bytes = rest;
+    Some(value)
+}
+
+/// Reads `length` bytes and advances `bytes`.
+pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
+    let (taken, rest) = bytes.split_at_checked(length)?;
+    *bytes = rest;
+    Some(taken)
+}
+
+/// Reads a big-endian `u32` and advances `bytes`.
+pub(crate) fn take_u32(bytes: &mut &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(take_bytes(bytes, 4)?.try_into().ok()?))
+}
+
+/// Wire codes of the key types.
+const KEY_TYPES: [(u64, KeyType); 5] =
+    [(2, KeyType::Integer), (4, KeyType::Ip), (5, KeyType::Ipv6), (6, KeyType::String), (7, KeyType::Binary)];
+
+/// Size of the dictionary of strings that a peer can refer to by ID.
+pub(crate) const DICTIONARY_SIZE: usize = 128;
+
+/// A data type in a peer's table, with its array length and rate period.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RemoteColumn {
+    pub(super) data: Data,
+    count: u32,
+    period: u32,
+}
+
+/// A table definition received from a peer.
+#[derive(Debug)]
+pub(crate) struct Definition {
+    /// The peer's ID for the table.
+    pub(crate) id: u64,
+    /// Table name as used in the peers protocol.
+    pub(crate) name: String,
+    key: KeyType,
+    length: usize,
+    columns: Vec<RemoteColumn>,
+}
+
+impl Definition {
+    /// Parses a table definition. Returns `None` if it is malformed or uses unknown data types.
+    pub(crate) fn parse(mut bytes: &[u8]) -> Option<Self> {
+        let bytes = &mut bytes;
+        let id = take_varint(bytes)?;
+        let length = usize::try_from(take_varint(bytes)?).ok()?;
+        let name = String::from_utf8(take_bytes(bytes, length)?.to_vec()).ok()?;
+        let kind = take_varint(bytes)?;
+        let key = KEY_TYPES.iter().find(|(number, _)| *number == kind)?.1;
+        let length = usize::try_from(take_varint(bytes)?).ok()?;
+        let types = take_varint(bytes)?;
+        take_varint(bytes)?;
+        let mut columns: Vec<RemoteColumn> =
+            Data::all().filter(|data| types >> data.bit() & 1 == 1).map(RemoteColumn::of).collect();
+        if columns.len() != types.count_ones() as usize {
+            return None;
+        }
+        // Arrays and rates are followed by their length and period.
+        while let Some(bit) = take_varint(bytes) {
+            let shape = columns.iter_mut().find(|shape| u64::from(shape.data.bit()) == bit)?;
+            if shape.data.is_array() {
+                shape.count = u32::try_from(take_varint(bytes)?).ok().filter(|count| *count <= 100)?;
+            }
+            if shape.data.format() == StorageFormat::Rate {
+                shape.period = u32::try_from(take_varint(bytes)?).ok()?;
+            }
+        }
+        Some(Self { id, name, key, length, columns })
+    }
+
+    /// Reads an entry's key and values and advances `bytes`. Returns `None` if they are malformed.
+    /// `strings` is the peer's string dictionary.
+    pub(super) fn entry<'a>(
+        &self,
+        bytes: &mut &'a [u8],
+        strings: &mut [Option<Arc<str>>; DICTIONARY_SIZE],
+    ) -> Option<(&'a [u8], Vec<ReceivedValue>)> {
+        let length = match self.key {
+            KeyType::String => usize::try_from(take_varint(bytes)?).ok()?,
+            KeyType::Integer => 4,
+            _ => self.length,
+        };
+        let key = take_bytes(bytes, length)?;
+        let mut values = Vec::new();
+        for shape in &self.columns {
+            for index in 0..shape.count {
+                values.push(ReceivedValue {
+                    shape: *shape,
+                    index,
+                    value: value(shape.data.format(), bytes, strings)?,
+                });
+            }
+        }
+        Some((key, values))
+    }
+}
+
+impl RemoteColumn {
+    fn of(data: Data) -> Self {
+        Self { data, count: 1, period: 0 }
+    }
+}
+
+impl Table {
+    /// Returns the table's name in the peers protocol. It starts with a slash if the table is
+    /// declared in a `peers` section.
+    pub(crate) fn wire_name(&self) -> &str {
+        self.spec.name.find('/').and_then(|at| self.spec.name.get(at..)).unwrap_or(&self.spec.name)
+    }
+
+    /// Encodes the table's definition under the local ID `id`.
+    pub(crate) fn encode_definition(&self, id: u64, out: &mut Vec<u8>) {
+        let name = self.wire_name();
+        put_varint(out, id);
+        put_varint(out, name.len() as u64);
+        out.extend_from_slice(name.as_bytes());
+        let key = self.spec.key;
+        put_varint(out, KEY_TYPES.iter().find(|(_, known)| *known == key).map_or(0, |(number, _)| *number));
+        // HAProxy's key length includes a string's terminating NUL.
+        put_varint(out, self.spec.length as u64 + u64::from(key == KeyType::String));
+        put_varint(out, self.layout.columns().fold(0, |types, column| types | 1 << column.data.bit()));
+        put_varint(out, self.spec.expire.map_or(0, |expire| expire.as_millis() as u64));
+        for column in self.layout.columns() {
+            let is_rate = column.data.format() == StorageFormat::Rate;
+            if column.data.is_array() || is_rate {
+                put_varint(out, column.data.bit().into());
+            }
+            if column.data.is_array() {
+                put_varint(out, column.count.into());
+            }
+            if is_rate {
+                put_varint(out, column.period.into());
+            }
+        }
+    }
+
+    /// Encodes an entry's key and values.
+    pub(crate) fn encode_entry(&self, entry: &Entry, out: &mut Vec<u8>) {
+        self.encode_locked_entry(entry, &entry.words(), out);
+    }
+
+    /// Encodes an entry whose data the caller has already locked.
+    pub(super) fn encode_locked_entry(&self, entry: &Entry, words: &[u32], out: &mut Vec<u8>) {
+        if self.spec.key == KeyType::String {
+            put_varint(out, entry.key.len() as u64);
+        }
+        out.extend_from_slice(&entry.key);
+        let now = Timestamp::now().millis();
+        for column in self.layout.columns() {
+            for cell in (0..column.count).filter_map(|index| column.cell(index)) {
+                match column.data.format() {
+                    StorageFormat::Rate => {
+                        let [began, count, before] = cell.rate(words);
+                        put_varint(out, super::rate::age(began, now).into());
+                        put_varint(out, count.into());
+                        put_varint(out, before.into());
+                    }
+                    StorageFormat::Name => {
+                        // Always use dictionary ID 1, so the name must be sent in full every time.
+                        let name = self.names.get(cell.own(words, now));
+                        let mut encoded = Vec::new();
+                        if let Some(name) = name {
+                            put_varint(&mut encoded, 1);
+                            put_varint(&mut encoded, name.len() as u64);
+                            encoded.extend_from_slice(name.as_bytes());
+                        }
+                        put_varint(out, encoded.len() as u64);
+                        out.extend_from_slice(&encoded);
+                    }
+                    StorageFormat::Number | StorageFormat::Long => put_varint(out, cell.own(words, now)),
+                }
+            }
+        }
+    }
+
+    /// Applies a peer's entry update. `left` is the entry's remaining lifetime in milliseconds, and
+    /// `strings` the peer's string dictionary. Returns `None` if the update is malformed.
+    pub(crate) fn apply_peer_update(
+        self: &Arc<Self>,
+        theirs: &Definition,
+        left: Option<u32>,
+        mut bytes: &[u8],
+        strings: &mut [Option<Arc<str>>; DICTIONARY_SIZE],
+    ) -> Option<()> {
+        let (key, values) = theirs.entry(&mut bytes, strings)?;
+        let Some(key) = self.local_key(theirs, key) else { return Some(()) };
+        self.store(&key, left, &values, |_| true);
+        if let Some(other) = self.write_to.load_full() {
+            // The `write-to` table keeps its own counters, so copy only servers and tags.
+            let is_plain = |data| matches!(data, Data::ServerId | Data::ServerKey | Data::Gpt0 | Data::Gpt);
+            other.store(&key, left, &values, is_plain);
+        }
+        Some(())
+    }
+
+    /// Converts a key received from a peer to the local key length. Returns `None` if the key types
+    /// differ.
+    pub(super) fn local_key(&self, theirs: &Definition, key: &[u8]) -> Option<Key> {
+        let mut own = Key::from_slice(key.get(..self.spec.length).unwrap_or(key));
+        if self.spec.key == KeyType::Binary {
+            own.resize(self.spec.length, 0);
+        }
+        (theirs.key == self.spec.key).then_some(own)
+    }
+
+    fn store(&self, key: &Key, left: Option<u32>, values: &[ReceivedValue], wanted: impl Fn(Data) -> bool) {
+        let now = Timestamp::now();
+        // Drop the update if the table is full.
+        let Some(entry) = self.find_or_add(key, now, false) else { return };
+        let due = match left.filter(|left| *left > 0 && self.spec.expire.is_some()) {
+            Some(left) => now.0 + u64::from(left) * 1000,
+            None => self.expires_at(now),
+        };
+        entry.expires_at.fetch_max(due, Relaxed);
+        let mut words = entry.words();
+        for ReceivedValue { shape, index, value } in values {
+            // Skip `conn_cur`: connections open on a peer are not open here.
+            if shape.data == Data::ConnCur || !wanted(shape.data) {
+                continue;
+            }
+            let Some(cell) = self.layout.cell(shape.data, *index) else { continue };
+            self.store_value(cell, &mut words, now, shape, value);
+        }
+    }
+
+    /// Stores a received value in an entry.
+    pub(super) fn store_value(
+        &self,
+        cell: Cell,
+        words: &mut [u32],
+        now: Timestamp,
+        shape: &RemoteColumn,
+        value: &Value,
+    ) {
+        match value {
+            Value::Number(number) => cell.set(words, now.millis(), *number),
+            Value::Name(name) => {
+                let number = name.as_ref().map_or(0, |name| self.names.intern(name));
+                cell.set(words, now.millis(), number);
+            }
+            Value::Rate([age, count, before]) if cell.period() == shape.period => {
+                cell.set_rate(words, [now.millis().wrapping_sub(*age), *count, *before]);
+            }
+            Value::Rate(_) => {}
+        }
+    }
+}
+
+/// A value received from a peer, with its data type.
+#[derive(Debug)]
+pub(super) struct ReceivedValue {
+    pub(super) shape: RemoteColumn,
+    /// Element index, for an array.
+    pub(super) index: u32,
+    pub(super) value: Value,
+}
+
+/// A decoded value of the peers protocol.
+#[derive(Clone, Debug)]
+pub(super) enum Value {
+    Number(u64),
+    /// A rate counter: age of the period, current count and previous count.
+    Rate([u32; rate::WORDS]),
+    Name(Option<Arc<str>>),
+}
+
+fn value(
+    form: StorageFormat,
+    bytes: &mut &[u8],
+    strings: &mut [Option<Arc<str>>; DICTIONARY_SIZE],
+) -> Option<Value> {
+    Some(match form {
+        StorageFormat::Number | StorageFormat::Long => Value::Number(take_varint(bytes)?),
+        StorageFormat::Rate => {
+            // Truncate to 32 bits, because the sender's clock may have wrapped.
+            let mut number = || take_varint(bytes).map(|number| number as u32);
+            Value::Rate([number()?, number()?, number()?])
+        }
+        StorageFormat::Name => {
+            let length = usize::try_from(take_varint(bytes)?).ok()?;
+            let mut encoded = take_bytes(bytes, length)?;
+            if encoded.is_empty() {
+                return Some(Value::Name(None));
+            }
+            let number = usize::try_from(take_varint(&mut encoded)?).ok()?.checked_sub(1)?;
+            let string = strings.get_mut(number)?;
+            if !encoded.is_empty() {
+                let length = usize::try_from(take_varint(&mut encoded)?).ok()?;
+                *string = Some(String::from_utf8_lossy(take_bytes(&mut encoded, length)?).into());
+            }
+            Value::Name(string.clone())
+        }
+    })
+}
+
+impl Cell {
+    fn rate(self, words: &[u32]) -> [u32; rate::WORDS] {
+        words.get(self.offset()..).and_then(|rest| rest.first_chunk().copied()).unwrap_or_default()
+    }
+
+    fn set_rate(self, words: &mut [u32], rate: [u32; rate::WORDS]) {
+        if let Some(place) = words.get_mut(self.offset()..).and_then(|rest| rest.first_chunk_mut()) {
+            *place = rate;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn varints_match_the_protocol_specification() {
+        let mut out = Vec::new();
+        put_varint(&mut out, 0x1234);
+        assert_eq!(out, [0xf4, 0x94, 0x01]);
+        assert_eq!(take_varint(&mut &[0xf4, 0x94][..]), None);
+        assert_eq!(take_varint(&mut &[0xff; 12][..]), None);
+    }
+
+    proptest! {
+        #[test]
+        fn varints_round_trip(value in any::<u64>(), shift in 0..64_u32) {
+            let value = value >> shift;
+            let mut out = Vec::new();
+            put_varint(&mut out, value);
+            out.push(7);
+            let mut rest = &out[..];
+            prop_assert_eq!(take_varint(&mut rest), Some(value));
+            prop_assert_eq!(rest, [7]);
+        }
+    }
+
+    /// Parses a table definition captured from HAProxy 3.2.
+    #[test]
+    fn haproxy_table_definition_is_parsed() {
+        let theirs = b"\x03\x03arr\x04\x04\xf0\xf1\xfen\x00\x16\x02\x17\x03\x18\x02\xf0\xe2\x03";
+        let definition = Definition::parse(theirs).unwrap();
+        assert_eq!((definition.id, &*definition.name, definition.key), (3, "arr", KeyType::Ip));
+        let shapes: Vec<_> =
+            definition.columns.iter().map(|shape| (shape.data, shape.count, shape.period)).collect();
+        assert_eq!(shapes, [(Data::Gpt, 2, 0), (Data::Gpc, 3, 0), (Data::GpcRate, 2, 10_000)]);
+        assert!(Definition::parse(b"\x03\x03arr\x09\x04\x00\x00").is_none(), "no such type of keys");
+        assert!(Definition::parse(b"\x03\x03arr").is_none());
+    }
+}

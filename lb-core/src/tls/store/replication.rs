@@ -1,0 +1,255 @@
+//! Replicates runtime changes of TLS files to other cluster nodes. The copies include private keys,
+//! so they are never logged or written to disk.
+
+use super::super::list::{CrtList, CrtListEntry};
+use super::super::pair::{self, CertificateDraft, CompanionFile};
+use super::super::tickets::Seeds;
+use super::edit::{Edit, Kind, Secret};
+use super::{Store, StoredCertificate, lock};
+use openssl::error::ErrorStack;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+/// One node's current content of a TLS file, for replication to other nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileCopy {
+    /// The file's name in the configuration and the runtime API.
+    pub name: String,
+    /// Hash of the on-disk file on the sending node, or 0 if there is none. A node whose file
+    /// differs treats its own as newer.
+    pub base: u64,
+    /// The file's current content.
+    pub content: Content,
+}
+
+/// Content of a replicated TLS file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Content {
+    /// A certificate with its chain and key, and its companion files by extension.
+    Certificate(Secret, Vec<(String, Vec<u8>)>),
+    /// CA certificates in PEM.
+    Authorities(String),
+    /// Certificate revocation lists in PEM.
+    Revoked(String),
+    /// The numbered lines of a crt-list, and the highest line number assigned so far.
+    List(Vec<(usize, String)>, usize),
+    /// Session ticket keys in base64.
+    Tickets(Vec<Secret>),
+    /// The file was deleted.
+    Gone(Kind),
+}
+
+/// File kind prefixes used in replication keys.
+const CERTIFICATE: &str = "certificate";
+const LIST: &str = "list";
+const TICKETS: &str = "tickets";
+
+fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Certificate => CERTIFICATE,
+        Kind::Authorities => "authorities",
+        Kind::Revoked => "revoked",
+    }
+}
+
+impl FileCopy {
+    /// Returns the replication key. A later copy with the same key replaces this one.
+    pub fn key(&self) -> String {
+        let kind = match &self.content {
+            Content::Certificate(..) => CERTIFICATE,
+            Content::Authorities(_) => kind_name(Kind::Authorities),
+            Content::Revoked(_) => kind_name(Kind::Revoked),
+            Content::List(..) => LIST,
+            Content::Tickets(_) => TICKETS,
+            Content::Gone(kind) => kind_name(*kind),
+        };
+        key(kind, &self.name)
+    }
+}
+
+fn key(kind: &str, name: &str) -> String {
+    format!("{kind} {name}")
+}
+
+impl Store {
+    /// Records the hash of a file's on-disk content, given as DER parts.
+    pub(super) fn record_file_hash(&self, kind: Kind, name: &str, parts: impl Iterator<Item = Vec<u8>>) {
+        let mut hash = Xxh3::new();
+        parts.for_each(|part| hash.update(&part));
+        lock(&self.file_hashes).insert(key(kind_name(kind), name), hash.digest());
+    }
+
+    /// Records the hash of a session ticket key file.
+    pub(super) fn record_tickets_hash(&self, name: &str, text: &str) {
+        lock(&self.file_hashes).insert(key(TICKETS, name), xxh3_64(text.as_bytes()));
+    }
+
+    /// Drops the file hash of an ACME certificate, whose copies are ordered by validity period
+    /// instead.
+    pub(super) fn forget_file_hash(&self, name: &str) {
+        lock(&self.file_hashes).remove(&key(CERTIFICATE, name));
+    }
+
+    /// Records the hash of a crt-list file.
+    pub(super) fn record_list_hash(&self, name: &str, text: &str) {
+        lock(&self.file_hashes).insert(key(LIST, name), xxh3_64(text.as_bytes()));
+    }
+
+    fn file_hash(&self, key: &str) -> u64 {
+        lock(&self.file_hashes).get(key).copied().unwrap_or(0)
+    }
+
+    /// Returns the copies that replicate an applied edit. Edits to an uncommitted transaction yield
+    /// none.
+    pub fn copies(&self, edit: &Edit) -> Vec<FileCopy> {
+        let all = match edit {
+            Edit::New(..) | Edit::Set(..) | Edit::Abort(..) => Vec::new(),
+            Edit::Commit(kind, name) | Edit::Delete(kind, name) => vec![self.copy(*kind, name)],
+            Edit::Replace(name, _) => vec![self.copy(Kind::Certificate, name)],
+            Edit::Enlist(list, _) | Edit::Strike(list, _) => {
+                vec![self.copy_of_list(list.trim_end_matches('/'))]
+            }
+            Edit::Vouch(response) => {
+                let files = self.files().clone();
+                let pairs = files.certificates.iter().filter_map(|(name, known)| Some((name, known.pair()?)));
+                let is_its = |ocsp: &Arc<Vec<u8>>| **ocsp == *response;
+                let vouched = pairs.filter(|(_, pair)| pair.ocsp.load_full().as_ref().is_some_and(is_its));
+                vouched.map(|(name, _)| self.copy(Kind::Certificate, name)).collect()
+            }
+            Edit::Ticket(name, _) => vec![self.copy_of_tickets(name)],
+        };
+        all.into_iter().flatten().collect()
+    }
+
+    fn copy(&self, kind: Kind, name: &str) -> Option<FileCopy> {
+        let files = self.files();
+        let content = match kind {
+            Kind::Certificate => match files.certificates.get(name) {
+                Some(StoredCertificate::Valid(pair)) => {
+                    let text = pair.parts.text().ok()?;
+                    let mut beside = pair.parts.companion_files();
+                    beside.retain(|(end, _)| end != "ocsp");
+                    beside.extend(pair.ocsp.load_full().map(|ocsp| ("ocsp".to_owned(), ocsp.to_vec())));
+                    Content::Certificate(Secret(text), beside)
+                }
+                Some(_) => return None,
+                None => Content::Gone(kind),
+            },
+            Kind::Authorities => match files.ca_files.get(name) {
+                Some(all) => Content::Authorities(pem(all.iter().map(|one| pair::ca_pem(one)))?),
+                None => Content::Gone(kind),
+            },
+            Kind::Revoked => match files.crls.get(name) {
+                Some(all) => Content::Revoked(pem(all.iter().map(|one| one.to_pem()))?),
+                None => Content::Gone(kind),
+            },
+        };
+        let base = self.file_hash(&key(kind_name(kind), name));
+        Some(FileCopy { name: name.to_owned(), base, content })
+    }
+
+    fn copy_of_list(&self, name: &str) -> Option<FileCopy> {
+        let list = self.files().lists.get(name).cloned()?;
+        let lines = list.items.iter().map(|item| (item.line, item.text())).collect();
+        let base = self.file_hash(&key(LIST, name));
+        Some(FileCopy { name: name.to_owned(), base, content: Content::List(lines, list.lines) })
+    }
+
+    fn copy_of_tickets(&self, name: &str) -> Option<FileCopy> {
+        let (_, keys) = self.find_ticket_keys(name)?;
+        let base = self.file_hash(&key(TICKETS, &keys.file));
+        let texts = keys.texts().map(Secret).to_vec();
+        Some(FileCopy { name: keys.file.clone(), base, content: Content::Tickets(texts) })
+    }
+
+    /// Applies a copy from another node. `is_new` marks a change that was just made, as opposed to
+    /// a replay. Returns `false` if a replayed copy is ignored because the local file is newer.
+    ///
+    /// # Errors
+    /// Fails if the copy is incompatible with this node's configuration.
+    pub fn take(&self, copy: &FileCopy, is_new: bool) -> Result<bool, String> {
+        let own = self.file_hash(&copy.key());
+        if !is_new && own != 0 && own != copy.base {
+            return Ok(false);
+        }
+        let name = copy.name.as_str();
+        match &copy.content {
+            Content::Certificate(text, beside) => {
+                let mut files = self.files().clone();
+                let known = files.pair(name).map(|pair| pair.parts.files.clone());
+                let mut draft = CertificateDraft::read(text.0.as_bytes(), name)?;
+                draft.files = known.unwrap_or_default();
+                for (end, content) in beside {
+                    let part = CompanionFile::ALL.iter().find(|(known, _)| known == end);
+                    if !part.is_some_and(|(_, part)| draft.add_companion(*part, content)) {
+                        return Err(format!("'{name}.{end}' cannot be read"));
+                    }
+                }
+                let (pair, _) = draft.finish(name)?;
+                if !is_new && own == 0 && files.pair(name).is_some_and(|known| known.supersedes(&pair)) {
+                    return Ok(false);
+                }
+                if self.updates.is_enabled(name) {
+                    pair.enable_stapling();
+                }
+                files.certificates.insert(name.into(), StoredCertificate::Valid(Arc::new(pair)));
+                self.renew(files, Kind::Certificate, name)?;
+            }
+            Content::Authorities(text) => {
+                let read = pair::certificates(text.as_bytes()).map_err(|error| error.to_string())?;
+                let mut files = self.files().clone();
+                files.ca_files.insert(name.into(), Arc::new(read));
+                self.renew(files, Kind::Authorities, name)?;
+            }
+            Content::Revoked(text) => {
+                let read = super::super::ca::parse_crls(text.as_bytes()).unwrap_or_default();
+                let mut files = self.files().clone();
+                files.crls.insert(name.into(), Arc::new(read));
+                self.renew(files, Kind::Revoked, name)?;
+            }
+            Content::List(lines, count) => self.take_list(name, lines, *count)?,
+            Content::Tickets(texts) => {
+                let keys = self.find_ticket_keys(name).map(|(_, keys)| keys);
+                if let Some(keys) = keys
+                    && !keys.replace(texts.iter().map(|text| text.0.as_str()))
+                {
+                    return Err(format!("keys of '{name}' have another size here"));
+                }
+            }
+            Content::Gone(kind) => {
+                if self.files().has(*kind, name) {
+                    self.delete(*kind, name, true)?;
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn take_list(&self, path: &str, lines: &[(usize, String)], count: usize) -> Result<(), String> {
+        let mut files = self.files().clone();
+        // Commands cannot create crt-lists, so an unknown list is not used on this node.
+        let Some(known) = files.lists.get(path).cloned() else { return Ok(()) };
+        let mut items = Vec::with_capacity(lines.len());
+        for (number, text) in lines {
+            let item = CrtListEntry::read(text, *number)?.unwrap_or_default();
+            if files.pair(&item.certificate).is_none() {
+                return Err(format!("certificate '{}' is not there yet", item.certificate));
+            }
+            items.push(item);
+        }
+        let list = CrtList { is_directory: known.is_directory, lines: count, items };
+        files.lists.insert(path.into(), Arc::new(list));
+        self.rebuild_list_users(files, path, true)
+    }
+
+    /// Sets the cluster-wide seeds for the ticket keys of `bind` lines without `tls-ticket-keys`.
+    pub fn seed(&self, seeds: &Seeds) {
+        self.derived_ticket_keys.seed(seeds);
+    }
+}
+
+fn pem(parts: impl Iterator<Item = Result<Vec<u8>, ErrorStack>>) -> Option<String> {
+    let parts: Result<Vec<_>, _> = parts.collect();
+    String::from_utf8(parts.ok()?.concat()).ok()
+}

@@ -1,0 +1,270 @@
+//! Client role of HTTP/2: sending requests to a server and receiving its responses.
+
+use super::connection::Connection;
+use super::encode_request::{self, Tunnel};
+use super::frame::{Code, DEFAULT_WINDOW, PREFACE, WINDOW_UPDATE, write_u32_frame};
+use super::response::{Follows, ResponseBuilder};
+use super::send::MAX_WINDOW_GROWTH;
+use super::settings::Limits;
+use super::stream::StreamState;
+use crate::http::h1;
+use crate::http::header::Headers;
+use crate::http::message::{Method, Request, Response};
+use std::collections::VecDeque;
+use std::task::{Context, Poll};
+
+/// Maximum number of unread response heads per stream, to bound a flood of 1xx responses.
+const MAX_QUEUED_HEADS: usize = 16;
+/// Maximum number of `Response` allocations that a connection keeps for reuse.
+const MAX_SPARE_RESPONSES: usize = 4;
+/// Highest valid stream ID.
+const MAX_STREAM_ID: u32 = 0x7fff_ffff;
+
+/// Reason why a stream received no response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Unanswered {
+    /// The stream was reset or its connection was lost.
+    #[default]
+    Lost,
+    /// The server did not process the request, so it can be retried.
+    Refused,
+    /// The response is malformed.
+    Malformed,
+}
+
+/// State of a request that lb has sent.
+#[derive(Debug, Default)]
+pub(super) struct SentRequest {
+    heads: VecDeque<Response>,
+    tunnel: Tunnel,
+    /// Whether the request method is HEAD.
+    is_head: bool,
+    /// Whether the final response head has arrived.
+    pub(super) has_final_response: bool,
+    failure: Unanswered,
+}
+
+impl StreamState {
+    /// Handles a reset by the peer. A complete response stays valid; only the rest of the request
+    /// is abandoned.
+    pub(super) fn on_reset(&mut self, code: u32) {
+        self.local_ended = true;
+        if self.remote_ended && self.sent_request.is_some() {
+            return self.wake_writer();
+        }
+        if code == Code::Refused as u32 {
+            self.refuse();
+        }
+        self.abort();
+    }
+
+    /// Marks the request as unprocessed, so that it can be retried.
+    fn refuse(&mut self) {
+        if let Some(asked) = &mut self.sent_request {
+            asked.failure = Unanswered::Refused;
+        }
+    }
+}
+
+impl Connection {
+    /// Creates a client connection to a server and queues the preface.
+    pub(super) fn to_server(limits: Limits) -> Self {
+        let mut connection = Self::new(limits);
+        connection.is_client = true;
+        connection.preface_received.0 = true;
+        connection.out.clear();
+        connection.out.extend_from_slice(PREFACE);
+        limits.write_for_server(&mut connection.out);
+        connection
+    }
+
+    /// Creates a reverse HTTP connection opened by a server, which sends the client preface
+    /// although lb sends the requests.
+    pub(super) fn from_server(limits: Limits) -> Self {
+        let mut connection = Self::new(limits);
+        connection.is_client = true;
+        connection
+    }
+
+    /// Creates a reverse HTTP connection opened by lb, which sends the client preface but receives
+    /// the requests.
+    pub(super) fn to_client(limits: Limits) -> Self {
+        let mut connection = Self::new(limits);
+        connection.preface_received.0 = true;
+        connection.out.splice(0..0, PREFACE.iter().copied());
+        connection
+    }
+
+    /// Returns whether the peer's initial SETTINGS frame has arrived.
+    pub fn is_greeted(&self) -> bool {
+        self.preface_received.1
+    }
+
+    /// Returns how many more streams can be opened now.
+    pub fn room(&self) -> usize {
+        let total = match self.limits.total {
+            0 => u32::MAX,
+            total => total.saturating_sub(self.opened),
+        };
+        if self.failed || self.goaway_stream_id.is_some() || self.last_stream_id >= MAX_STREAM_ID - 1 {
+            return 0;
+        }
+        let at_once = self.limits.streams.min(self.allowed.streams) as usize;
+        at_once.saturating_sub(self.streams.len()).min(total as usize)
+    }
+
+    /// Returns `Ready` when the request may be sent. An upgrade request waits for the server's
+    /// SETTINGS.
+    pub(super) fn poll_ready(&mut self, slot: usize, cx: &Context<'_>, request: &Request) -> Poll<()> {
+        match self.streams.get_mut(slot) {
+            Some(state) if !self.preface_received.1 && !state.is_aborted() && request.headers.upgrades() => {
+                state.wait_to_read(cx);
+                Poll::Pending
+            }
+            _ => Poll::Ready(()),
+        }
+    }
+
+    /// Allocates a stream slot for a request, or returns `None` if no stream can be opened.
+    pub(super) fn open(&mut self) -> Option<usize> {
+        if self.room() == 0 {
+            return None;
+        }
+        self.opened += 1;
+        let mut state = StreamState::new(0, (0, self.limits.window), None, false);
+        state.sent_request = Some(Box::default());
+        Some(self.streams.insert(state))
+    }
+
+    /// Sends a request head; `ends` means that it has no body. Returns `false` if the request
+    /// cannot be expressed for this server.
+    pub(super) fn send_request(&mut self, slot: usize, request: &Request, ends: bool) -> bool {
+        let id = if self.last_stream_id == 0 { 1 } else { self.last_stream_id + 2 };
+        let (is_over, window) =
+            (self.goaway_stream_id.is_some() || self.failed || id > MAX_STREAM_ID, self.allowed.window);
+        let tunnel = Tunnel::of(request);
+        // Extended CONNECT allows no body before the response and needs server support (RFC 8441
+        // section 3).
+        if matches!(tunnel, Tunnel::Protocol(_)) && !(ends && self.allowed.extended_connect) {
+            return false;
+        }
+        let Some(state) = self.streams.get_mut(slot) else { return true };
+        if is_over {
+            state.refuse();
+            state.abort();
+            return true;
+        }
+        let ends = ends && tunnel == Tunnel::None;
+        (state.id, state.send_window, state.local_ended) = (id, window, ends);
+        if let Some(asked) = &mut state.sent_request {
+            (asked.is_head, asked.tunnel) = (request.method == Method::Head, tunnel.clone());
+        }
+        self.last_stream_id = id;
+        self.ids.push((id, slot));
+        self.write_block(id, ends, |out| encode_request::request(request, &tunnel, out));
+        self.stir();
+        true
+    }
+
+    /// Polls for the next response head and stores it in `response`.
+    pub(super) fn poll_answer(
+        &mut self,
+        slot: usize,
+        cx: &Context<'_>,
+        response: &mut Response,
+    ) -> Poll<Result<h1::Connection, Unanswered>> {
+        let Some(state) = self.streams.get_mut(slot) else { return Poll::Ready(Err(Unanswered::Lost)) };
+        let is_aborted = state.is_aborted();
+        let Some(asked) = &mut state.sent_request else { return Poll::Ready(Err(Unanswered::Lost)) };
+        let why = asked.failure;
+        let Some(mut head) = asked.heads.pop_front() else {
+            if is_aborted {
+                return Poll::Ready(Err(why));
+            }
+            state.wait_to_read(cx);
+            return Poll::Pending;
+        };
+        let agreed = asked.tunnel == Tunnel::Connect && (200..300).contains(&head.status);
+        let connection =
+            h1::Connection { upgrade: head.status == 101 || agreed, ..h1::Connection::default() };
+        std::mem::swap(response, &mut head);
+        if self.spare.len() < MAX_SPARE_RESPONSES {
+            head.clear();
+            self.spare.push(head);
+        }
+        Poll::Ready(Ok(connection))
+    }
+
+    /// Processes a header block from the server: a response head or trailers.
+    pub(super) fn on_response_block(&mut self, id: u32, ends: bool, block: &[u8]) -> Result<(), Code> {
+        if id > self.last_stream_id || id.is_multiple_of(2) {
+            return Err(Code::Protocol);
+        }
+        let is_answered =
+            |state: &StreamState| state.sent_request.as_ref().is_none_or(|asked| asked.has_final_response);
+        let slot = self.find(id).filter(|(_, state)| !state.is_aborted() && !is_answered(state));
+        let Some(slot) = slot.map(|(slot, _)| slot) else { return self.on_trailers(id, ends, block) };
+        let mut response = self.spare.pop().unwrap_or_default();
+        let mut scan = ResponseBuilder::default();
+        let see = &mut |headers: &mut Headers, name, value| scan.on_field(headers, name, value);
+        let read = self.decoder.decode(block, &mut response.headers, self.limits.head, see);
+        let fits = read.map_err(|_| Code::Compression)? && response.headers.len() <= self.limits.headers;
+        let Some(state) = self.streams.get_mut(slot) else { return Ok(()) };
+        let Some(asked) = &mut state.sent_request else { return Ok(()) };
+        let follows = scan.finish(&mut response, (&asked.tunnel, asked.is_head), ends);
+        let Some(follows) = follows.filter(|_| fits && asked.heads.len() < MAX_QUEUED_HEADS) else {
+            asked.failure = Unanswered::Malformed;
+            self.glitch()?;
+            self.reset(id, Code::Protocol);
+            return Ok(());
+        };
+        asked.heads.push_back(response);
+        if let Follows::Data(expected) = follows {
+            asked.has_final_response = true;
+            state.expect(expected);
+        }
+        if ends {
+            state.end(Vec::new());
+        }
+        state.wake_reader();
+        Ok(())
+    }
+
+    /// Processes GOAWAY from the server. Requests after its last stream ID can be retried.
+    pub(super) fn on_goaway(&mut self, payload: &[u8]) -> Result<(), Code> {
+        let Some((last, _)) = payload.split_first_chunk().filter(|(_, rest)| rest.len() >= 4) else {
+            return Err(Code::FrameSize);
+        };
+        let last = u32::from_be_bytes(*last) & MAX_STREAM_ID;
+        self.goaway_stream_id = Some(last);
+        for (_, state) in self.streams.iter_mut().filter(|(_, state)| state.id > last) {
+            state.on_reset(Code::Refused as u32);
+        }
+        self.stir();
+        Ok(())
+    }
+
+    /// Enlarges the connection window when DATA arrives, if several streams may need it.
+    pub(super) fn enlarge_window_if_needed(&mut self) {
+        if self.is_client || self.streams.len() > 1 {
+            self.enlarge_window();
+        }
+    }
+
+    /// Enlarges the connection window once, so that only the stream windows limit the peer.
+    pub(super) fn enlarge_window(&mut self) {
+        if !std::mem::replace(&mut self.is_window_enlarged, true) {
+            // The streams' own windows bound the memory, even if all their readers stall.
+            let streams = u64::from(self.limits.streams) * u64::from(self.limits.window.max(DEFAULT_WINDOW));
+            let more = (streams + u64::from(MAX_WINDOW_GROWTH)).min(u64::from(MAX_STREAM_ID - DEFAULT_WINDOW))
+                as u32;
+            write_u32_frame(WINDOW_UPDATE, 0, &[more], &mut self.out);
+            self.last_data = None;
+            self.recv_window += i64::from(more);
+            self.stir();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,181 @@
+//! Encodes the header blocks of outgoing requests (RFC 9113 section 8.3.1), as HAProxy does.
+
+use super::encode::{field, integer, text};
+use crate::http::h1::{FramingHeader, digits};
+use crate::http::header::{HeaderId, list_elements};
+use crate::http::message::{Method, Request, path_start};
+
+/// Kind of tunnel that a request opens if it succeeds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Tunnel {
+    /// No tunnel: a regular request.
+    #[default]
+    None,
+    /// A byte tunnel to the target of `CONNECT`.
+    Connect,
+    /// A switch to the named protocol by extended CONNECT (RFC 8441).
+    Protocol(Box<[u8]>),
+}
+
+impl Tunnel {
+    /// Returns the kind of tunnel that `request` is for.
+    pub(super) fn of(request: &Request) -> Self {
+        if request.method == Method::Connect {
+            return Self::Connect;
+        }
+        let upgrade =
+            || request.headers.first_of(HeaderId::Upgrade).and_then(|names| list_elements(names).next());
+        match upgrade().filter(|_| request.headers.upgrades()) {
+            Some(protocol) => Self::Protocol(protocol.into()),
+            None => Self::None,
+        }
+    }
+}
+
+/// Writes a literal field whose name is an index into the static table.
+fn indexed_name_field(name: usize, value: &[u8], out: &mut Vec<u8>) {
+    integer(0, 4, name, out);
+    text(value, out);
+}
+
+/// Encodes a request head. Omits connection-specific headers, and `Host` if `:authority` is sent.
+pub(super) fn request(request: &Request, tunnel: &Tunnel, out: &mut Vec<u8>) {
+    let target = request.target();
+    let mut authority = None;
+    match (tunnel, request.method) {
+        (Tunnel::Connect, _) => indexed_name_field(2, b"CONNECT", out),
+        (Tunnel::Protocol(_), _) => indexed_name_field(2, b"CONNECT", out),
+        (Tunnel::None, Method::Get) => out.push(0x82),
+        (Tunnel::None, Method::Post) => out.push(0x83),
+        (Tunnel::None, _) => indexed_name_field(2, request.method_text(), out),
+    }
+    if *tunnel == Tunnel::Connect {
+        indexed_name_field(1, target, out);
+        authority = Some(target);
+    } else {
+        let (front, path) = target.split_at(path_start(target));
+        let mut scheme: &[u8] = if request.is_plain { b"http" } else { b"https" };
+        if let Some(colon) = memchr::memmem::find(front, b"://") {
+            (scheme, authority) = (&front[..colon], front.get(colon + 3..).filter(|name| !name.is_empty()));
+        }
+        if *tunnel != Tunnel::None {
+            authority = request.headers.first_of(HeaderId::Host).or(authority);
+        }
+        match scheme {
+            b"http" => out.push(0x86),
+            b"https" => out.push(0x87),
+            other => indexed_name_field(6, other, out),
+        }
+        if let Some(authority) = authority {
+            indexed_name_field(1, authority, out);
+        }
+        let path = if front == b"*" { front } else { path };
+        match path {
+            b"/" => out.push(0x84),
+            b"" if request.method == Method::Options => indexed_name_field(4, b"*", out),
+            b"" => out.push(0x84),
+            [b'?', ..] => indexed_name_field(4, &[b"/", path].concat(), out),
+            path => indexed_name_field(4, path, out),
+        }
+        if let Tunnel::Protocol(name) = tunnel {
+            field(b":protocol", name, out);
+        }
+    }
+    headers(request, authority.is_some(), out);
+}
+
+fn headers(request: &Request, names_authority: bool, out: &mut Vec<u8>) {
+    let (mut is_length_written, mut room) = (false, [0; 20]);
+    let length = match FramingHeader::of_request(request) {
+        FramingHeader::Length(length) => digits(length, &mut room),
+        FramingHeader::Described | FramingHeader::Silent | FramingHeader::Chunked => b"",
+    };
+    for (id, name, value) in request.headers.iter_ids() {
+        match id {
+            HeaderId::Connection
+            | HeaderId::KeepAlive
+            | HeaderId::ProxyConnection
+            | HeaderId::TransferEncoding
+            | HeaderId::Upgrade => {}
+            HeaderId::Host if names_authority => {}
+            HeaderId::Te => {
+                // HTTP/2 only allows `te: trailers`.
+                if list_elements(value).any(|coding| coding.eq_ignore_ascii_case(b"trailers")) {
+                    field(name, b"trailers", out);
+                }
+            }
+            HeaderId::ContentLength => {
+                if !length.is_empty() && !std::mem::replace(&mut is_length_written, true) {
+                    field(name, length, out);
+                }
+            }
+            _ => field(name, value, out),
+        }
+    }
+    if !length.is_empty() && !is_length_written {
+        field(b"content-length", length, out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::super::encode::tests::read;
+    use super::*;
+    use crate::http::message::Framing;
+
+    fn sent(method: &str, target: &str, framing: Framing, headers: &[(&str, &str)]) -> String {
+        let mut message = Request::default();
+        message.set_method(method.as_bytes());
+        message.set_target(target.as_bytes());
+        message.framing = framing;
+        for (name, value) in headers {
+            message.headers.append(name.as_bytes(), value.as_bytes());
+        }
+        let mut out = Vec::new();
+        request(&message, &Tunnel::of(&message), &mut out);
+        read(&out)
+    }
+
+    /// Expected fields are those that HAProxy 3.2 sends.
+    #[test]
+    fn requests_are_encoded_like_haproxy() {
+        let none = Framing::None;
+        for (encoded, wanted) in [
+            (
+                sent(
+                    "GET",
+                    "/a?b",
+                    none,
+                    &[("host", "h"), ("connection", "close"), ("te", "gzip, trailers")],
+                ),
+                ":method=GET :scheme=https :path=/a?b host=h te=trailers ",
+            ),
+            (
+                sent("PUT", "http://h:1/", Framing::Length(3), &[("host", "h:1"), ("te", "gzip")]),
+                ":method=PUT :scheme=http :authority=h:1 :path=/ content-length=3 ",
+            ),
+            (
+                sent("POST", "https://h", Framing::Chunked, &[("transfer-encoding", "chunked"), ("x", "y")]),
+                ":method=POST :scheme=https :authority=h :path=/ x=y ",
+            ),
+            (sent("OPTIONS", "*", none, &[]), ":method=OPTIONS :scheme=https :path=* "),
+            (sent("OPTIONS", "http://h", none, &[]), ":method=OPTIONS :scheme=http :authority=h :path=* "),
+            (
+                sent("CONNECT", "h:9", none, &[("host", "h:9"), ("x", "y")]),
+                ":method=CONNECT :authority=h:9 x=y ",
+            ),
+            (
+                sent(
+                    "GET",
+                    "/ws",
+                    none,
+                    &[("host", "h"), ("connection", "upgrade"), ("upgrade", "websocket, x")],
+                ),
+                ":method=CONNECT :scheme=https :authority=h :path=/ws :protocol=websocket ",
+            ),
+        ] {
+            assert_eq!(encoded, wanted);
+        }
+    }
+}

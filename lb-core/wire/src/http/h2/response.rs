@@ -1,0 +1,176 @@
+//! Builds a response from the fields of a header block, following RFC 9113 section 8.3.2 and
+//! HAProxy.
+
+use super::encode_request::Tunnel;
+use super::request::{is_name, is_value, length};
+use crate::http::header::{HeaderId, Headers, Span};
+use crate::http::message::{Framing, Response, Version};
+
+/// Validates and collects the fields of one response header block.
+#[derive(Default)]
+pub(super) struct ResponseBuilder {
+    status: Option<Span>,
+    /// Whether a regular header was seen, after which pseudo-headers are invalid.
+    seen_regular_header: bool,
+    length: Option<u64>,
+    malformed: bool,
+}
+
+/// Kind of frame expected after a response head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Follows {
+    /// Another head, because this one is informational.
+    Head,
+    /// The body, with its length if known.
+    Data(Option<u64>),
+}
+
+impl ResponseBuilder {
+    /// Processes one decoded field.
+    #[inline]
+    pub(super) fn on_field(&mut self, headers: &mut Headers, name: Span, value: Span) {
+        self.malformed |= !self.accept_field(headers, name, value);
+    }
+
+    fn accept_field(&mut self, headers: &mut Headers, name: Span, value: Span) -> bool {
+        let (text, content) = (headers.bytes(name), headers.bytes(value));
+        if text.first() == Some(&b':') {
+            return text == b":status" && !self.seen_regular_header && self.status.replace(value).is_none();
+        }
+        self.seen_regular_header = true;
+        if !is_name(text) || !is_value(content) {
+            return false;
+        }
+        match HeaderId::of(text) {
+            HeaderId::Connection
+            | HeaderId::ProxyConnection
+            | HeaderId::KeepAlive
+            | HeaderId::Upgrade
+            | HeaderId::TransferEncoding => return false,
+            HeaderId::ContentLength => {
+                let Some(length) = length(content) else { return false };
+                if let Some(before) = self.length.replace(length) {
+                    return before == length;
+                }
+            }
+            _ => {}
+        }
+        let from = content.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
+        let value = value.part(from, content.trim_ascii().len());
+        headers.push_parsed(name, value);
+        true
+    }
+
+    /// Completes the response, whose headers are already stored. `ends` is the END_STREAM flag and
+    /// `is_head` marks a response to HEAD. Returns `None` if it is malformed.
+    pub(super) fn finish(
+        self,
+        response: &mut Response,
+        (tunnel, is_head): (&Tunnel, bool),
+        ends: bool,
+    ) -> Option<Follows> {
+        if self.malformed {
+            return None;
+        }
+        let [a, b, c] = *response.headers.bytes(self.status?) else { return None };
+        let digits = [a, b, c].map(|digit| u16::from(digit.wrapping_sub(b'0')));
+        if digits.iter().any(|digit| *digit > 9) {
+            return None;
+        }
+        let received_status = digits[0] * 100 + digits[1] * 10 + digits[2];
+        // A successful extended CONNECT maps to HTTP/1's 101 (RFC 8441 section 5).
+        let switched = match tunnel {
+            Tunnel::Protocol(name) if received_status == 200 => Some(name),
+            _ => None,
+        };
+        let status = if switched.is_some() { 101 } else { received_status };
+        if received_status == 101 || (received_status < 200 && ends) {
+            return None;
+        }
+        if let Some(name) = switched {
+            response.headers.append(b"connection", b"upgrade");
+            response.headers.append(b"upgrade", name);
+        }
+        let agreed = *tunnel == Tunnel::Connect && (200..300).contains(&status);
+        let (framing, follows) = match self.length {
+            _ if switched.is_some() || agreed => (Framing::None, Follows::Data(None)),
+            _ if status < 200 => (Framing::None, Follows::Head),
+            _ if is_head || matches!(status, 204 | 304) => (Framing::None, Follows::Data(Some(0))),
+            // The stream ends although `content-length` announces a body.
+            Some(1..) if ends => return None,
+            Some(0) => (Framing::None, Follows::Data(Some(0))),
+            Some(length) => (Framing::Length(length), Follows::Data(Some(length))),
+            None if ends => (Framing::None, Follows::Data(Some(0))),
+            None => (Framing::UntilClose, Follows::Data(None)),
+        };
+        response.framing = framing;
+        response.set_start(status, Span::default(), Version::Http2);
+        response.weight = response.counted_size();
+        Some(follows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(fields: &[(&str, &str)], tunnel: &Tunnel, ends: bool) -> Option<(u16, Framing, Follows)> {
+        let (mut response, mut scan) = (Response::default(), ResponseBuilder::default());
+        for (name, value) in fields {
+            let name = response.headers.store(name.as_bytes());
+            let value = response.headers.store(value.as_bytes());
+            scan.on_field(&mut response.headers, name, value);
+        }
+        let follows = scan.finish(&mut response, (tunnel, false), ends)?;
+        Some((response.status, response.framing, follows))
+    }
+
+    /// Expected results match HAProxy 3.2.
+    #[test]
+    fn ambiguous_responses_are_malformed() {
+        let read = |fields: &[(&str, &str)], ends| read(fields, &Tunnel::None, ends);
+        let ok = (":status", "200");
+        assert_eq!(read(&[ok], true), Some((200, Framing::None, Follows::Data(Some(0)))));
+        assert_eq!(read(&[ok], false), Some((200, Framing::UntilClose, Follows::Data(None))));
+        assert_eq!(
+            read(&[ok, ("content-length", "3"), ("content-length", "3")], false),
+            Some((200, Framing::Length(3), Follows::Data(Some(3))))
+        );
+        assert_eq!(read(&[(":status", "103")], false), Some((103, Framing::None, Follows::Head)));
+        assert_eq!(
+            read(&[(":status", "304"), ("content-length", "3")], true),
+            Some((304, Framing::None, Follows::Data(Some(0))))
+        );
+        for fields in [
+            &[][..],
+            &[("x", "y"), ok],
+            &[ok, ok],
+            &[(":status", "20")],
+            &[(":status", "2x0")],
+            &[(":status", "101")],
+            &[ok, (":path", "/")],
+            &[ok, ("connection", "close")],
+            &[ok, ("transfer-encoding", "chunked")],
+            &[ok, ("X", "y")],
+            &[ok, ("x", "1\r\ny: 2")],
+            &[ok, ("content-length", "1, 2")],
+            &[ok, ("content-length", "3")],
+            &[(":status", "100")],
+        ] {
+            assert_eq!(read(fields, true), None, "{fields:?}");
+        }
+    }
+
+    #[test]
+    fn extended_connect_success_becomes_101() {
+        let tunnel = Tunnel::Protocol((*b"websocket").into());
+        assert_eq!(
+            read(&[(":status", "200")], &tunnel, false),
+            Some((101, Framing::None, Follows::Data(None)))
+        );
+        assert_eq!(
+            read(&[(":status", "403")], &tunnel, true),
+            Some((403, Framing::None, Follows::Data(Some(0))))
+        );
+    }
+}

@@ -1,0 +1,158 @@
+//! Perfect hash that recognises common header names with one comparison. Other names take a slower
+//! path with the same result.
+
+use super::HeaderId;
+use wide::u8x16;
+
+/// Maximum length of a name in the table.
+const MAX_NAME_LEN: usize = 15;
+
+/// Hash multiplier, found by search, that maps each name in [`NAMES`] to a distinct slot.
+const HASH_MULTIPLIER: u64 = 0x0a21_bdea_9c5c_da73;
+
+/// Number of slots in the hash table.
+const SLOTS: usize = 128;
+
+const NAMES: [(&str, HeaderId); 48] = [
+    ("accept", HeaderId::Other),
+    ("accept-encoding", HeaderId::Other),
+    ("accept-language", HeaderId::Other),
+    ("accept-ranges", HeaderId::Other),
+    ("age", HeaderId::Other),
+    ("alt-svc", HeaderId::Other),
+    ("authorization", HeaderId::Authorization),
+    ("cache-control", HeaderId::CacheControl),
+    ("connection", HeaderId::Connection),
+    ("content-length", HeaderId::ContentLength),
+    ("content-type", HeaderId::ContentType),
+    ("cookie", HeaderId::Cookie),
+    ("date", HeaderId::Other),
+    ("dnt", HeaderId::Other),
+    ("etag", HeaderId::Other),
+    ("expect", HeaderId::Expect),
+    ("expires", HeaderId::Other),
+    ("forwarded", HeaderId::Forwarded),
+    ("host", HeaderId::Host),
+    ("if-match", HeaderId::Other),
+    ("if-none-match", HeaderId::Other),
+    ("if-range", HeaderId::Other),
+    ("keep-alive", HeaderId::KeepAlive),
+    ("last-modified", HeaderId::Other),
+    ("link", HeaderId::Other),
+    ("location", HeaderId::Location),
+    ("origin", HeaderId::Other),
+    ("pragma", HeaderId::Other),
+    ("priority", HeaderId::Other),
+    ("range", HeaderId::Other),
+    ("referer", HeaderId::Referer),
+    ("sec-fetch-dest", HeaderId::Other),
+    ("sec-fetch-mode", HeaderId::Other),
+    ("sec-fetch-site", HeaderId::Other),
+    ("sec-fetch-user", HeaderId::Other),
+    ("server", HeaderId::Server),
+    ("set-cookie", HeaderId::SetCookie),
+    ("te", HeaderId::Te),
+    ("trailer", HeaderId::Trailer),
+    ("upgrade", HeaderId::Upgrade),
+    ("user-agent", HeaderId::UserAgent),
+    ("vary", HeaderId::Other),
+    ("via", HeaderId::Other),
+    ("x-forwarded-for", HeaderId::XForwardedFor),
+    ("x-frame-options", HeaderId::Other),
+    ("x-powered-by", HeaderId::Other),
+    ("x-real-ip", HeaderId::Other),
+    ("x-request-id", HeaderId::Other),
+];
+
+/// Zero-padded names and their IDs, by slot. Unused slots hold 0xff, which no header name contains.
+static TABLE: ([[u8; 16]; SLOTS], [HeaderId; SLOTS]) = {
+    let (mut names, mut ids) = ([[0xff; 16]; SLOTS], [HeaderId::Other; SLOTS]);
+    let mut at = 0;
+    while at < NAMES.len() {
+        let (text, id) = (NAMES[at].0.as_bytes(), NAMES[at].1);
+        let mut name = [0; 16];
+        let mut byte = 0;
+        while byte < text.len() {
+            name[byte] = text[byte];
+            byte += 1;
+        }
+        let place = hash_slot(u128::from_le_bytes(name));
+        assert!(text.len() <= MAX_NAME_LEN && names[place][0] == 0xff, "the factor is to be found anew");
+        (names[place], ids[place]) = (name, id);
+        at += 1;
+    }
+    (names, ids)
+};
+
+/// Prefix masks: entry `n` selects the first `n` bytes.
+static PREFIX_MASKS: [[u8; 16]; 16] = {
+    let mut all = [[0; 16]; 16];
+    let mut length = 0;
+    while length < 16 {
+        let mut at = 0;
+        while at < length {
+            all[length][at] = 0xff;
+            at += 1;
+        }
+        length += 1;
+    }
+    all
+};
+
+#[inline]
+const fn hash_slot(name: u128) -> usize {
+    ((name as u64).wrapping_add((name >> 64) as u64).wrapping_mul(HASH_MULTIPLIER) >> 57) as usize
+}
+
+impl HeaderId {
+    /// If the text before the first colon is a common header name, lower-cases it and returns its
+    /// length and ID. A control character may be mistaken for a dash.
+    #[inline(always)]
+    pub(in crate::http::header) fn match_common(text: &mut [u8; 16]) -> Option<(usize, Self)> {
+        let bytes = u8x16::new(*text);
+        let colons = bytes.cmp_eq(u8x16::splat(b':')).move_mask();
+        if colons == 0 {
+            return None;
+        }
+        let length = colons.trailing_zeros() as usize % 16;
+        let within = u8x16::new(PREFIX_MASKS[length]);
+        // Digits and dashes already have bit 0x20, and setting it turns only capitals into letters.
+        let name = (bytes | u8x16::splat(0x20)) & within;
+        let slot = hash_slot(u128::from_le_bytes(name.to_array())) % SLOTS;
+        if !name.cmp_eq(u8x16::new(TABLE.0[slot])).all() {
+            return None;
+        }
+        *text = (bytes ^ ((bytes ^ name) & within)).to_array();
+        Some((length, TABLE.1[slot]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_common_names_match_in_any_case() {
+        for (name, id) in NAMES {
+            assert_eq!(id, HeaderId::of(name.as_bytes()));
+            let mut text = [b'X'; 16];
+            text[..name.len()].copy_from_slice(name.to_ascii_uppercase().as_bytes());
+            text[name.len()] = b':';
+            let before = text;
+            assert_eq!(HeaderId::match_common(&mut text), Some((name.len(), id)));
+            assert_eq!(text[..name.len()], *name.as_bytes());
+            assert_eq!(text[name.len()..], before[name.len()..]);
+            for slot in 0..name.len() {
+                for byte in 0x20..=255_u8 {
+                    let mut text = before;
+                    text[slot] = byte;
+                    let other = text[..name.len()].to_ascii_lowercase() != name.as_bytes();
+                    let found = HeaderId::match_common(&mut text);
+                    assert!(!other || found.is_none_or(|(length, _)| length < name.len()), "{name} {byte}");
+                }
+            }
+        }
+        assert_eq!(HeaderId::match_common(&mut b":abcdefghijklmno".to_owned()), None);
+        assert_eq!(HeaderId::match_common(&mut b"abcdefghijklmnop".to_owned()), None);
+    }
+}

@@ -1,0 +1,332 @@
+//! Per-thread table of active exchanges, TCP sessions and runtime API sessions, which operators can
+//! list and kill.
+//!
+//! Only a thread's own tasks access its table, so an entry needs no lock or reference count and
+//! reuses its memory. Entries refer to proxies and servers by memory address ([`Identity`]), which
+//! readers resolve to names through the plans. Idle connections have no entry.
+
+use crate::clock::whole_millis;
+#[doc(hidden)]
+pub use crate::compat::sessions::*;
+use crate::thread::{self, PhaseWatch};
+use slab::Slab;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Instant, SystemTime};
+
+thread_local! {
+    static SESSIONS: RefCell<Slab<Record>> = const { RefCell::new(Slab::new()) };
+    static COUNT: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Memory address of a proxy or server, used only for comparison and never dereferenced. The
+/// address cannot be reused while a listed session still holds the object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Identity(usize);
+
+impl Identity {
+    /// Returns the identity of the object in an `Arc`.
+    #[inline]
+    pub fn of<T>(object: &Arc<T>) -> Self {
+        Self(Arc::as_ptr(object).addr())
+    }
+
+    /// Returns whether this identity refers to no object.
+    #[inline]
+    pub fn is_none(self) -> bool {
+        self.0 == 0
+    }
+}
+
+/// Processing stage of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Rules are evaluating the request, or waiting for more of it.
+    Rules,
+    /// The session is queued for a server.
+    Queue,
+    /// A server connection is being established.
+    Connect,
+    /// The request is being sent, or its response awaited.
+    Answer,
+    /// Data is being relayed.
+    Data,
+    /// The session belongs to the runtime API.
+    Commands,
+}
+
+impl Stage {
+    /// Returns the stage's three-letter abbreviation.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Rules => "REQ",
+            Self::Queue => "QUE",
+            Self::Connect => "CON",
+            Self::Answer => "RSP",
+            Self::Data => "EST",
+            Self::Commands => "CLI",
+        }
+    }
+}
+
+/// Description of an active exchange or session, as shown to operators.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionSummary {
+    /// Session ID, unique within the process.
+    pub id: u64,
+    /// Zero-based index of the owning thread.
+    pub thread: usize,
+    /// Client address. `None` for a Unix socket.
+    pub src: Option<SocketAddr>,
+    /// Destination address of the client connection.
+    pub dst: Option<SocketAddr>,
+    /// ID of the listener (`bind` line).
+    pub listener: u32,
+    /// Position of the request on its connection, starting at 1.
+    pub request: u64,
+    /// Monotonic start time.
+    pub began: Instant,
+    /// Wall-clock start time.
+    pub began_at: SystemTime,
+    /// Current processing stage.
+    pub stage: Stage,
+    /// Connection attempts after the first.
+    pub retries: u32,
+    /// Generation of the plan that the session uses.
+    pub generation: u64,
+    /// The frontend. Unset for a runtime API session.
+    pub frontend: Identity,
+    /// The backend, once chosen.
+    pub backend: Identity,
+    /// The server, once chosen.
+    pub server: Identity,
+}
+
+impl SessionSummary {
+    /// Returns the session's age in milliseconds.
+    pub fn age(&self) -> u64 {
+        whole_millis(self.began.elapsed())
+    }
+}
+
+/// Progress of a request to kill a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum KillState {
+    Running,
+    /// A kill was requested, but the task has not noticed yet.
+    Requested,
+    /// The task has noticed the kill and is ending.
+    Ending,
+}
+
+/// Means of waking a session's task.
+enum Wake {
+    /// Key of the connection's phase-change waker.
+    Connection(usize),
+    Session(Waker),
+}
+
+struct Record {
+    row: SessionSummary,
+    kill_state: KillState,
+    wake: Wake,
+}
+
+/// Guard that keeps a session in its thread's session table. Must be dropped on that thread.
+#[derive(Debug)]
+pub struct Entry(KillWatch);
+
+/// Copyable handle for checking whether an entry was killed. The default refers to no entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KillWatch(u32);
+
+impl Default for KillWatch {
+    fn default() -> Self {
+        Self(u32::MAX)
+    }
+}
+
+impl Entry {
+    /// Registers an exchange or TCP session of a client connection.
+    #[inline]
+    pub fn of(row: SessionSummary, woken: &PhaseWatch) -> Self {
+        Self::insert(row, Wake::Connection(woken.key()))
+    }
+
+    /// Registers a runtime API session, whose task is woken through `waker`.
+    pub fn session(src: Option<SocketAddr>, listener: u32, waker: &Waker) -> Self {
+        let now = Instant::now();
+        let row = SessionSummary {
+            src,
+            listener,
+            stage: Stage::Commands,
+            request: 1,
+            ..SessionSummary::new(now, SystemTime::now())
+        };
+        Self::insert(row, Wake::Session(waker.clone()))
+    }
+
+    #[inline]
+    fn insert(mut row: SessionSummary, wake: Wake) -> Self {
+        let count = COUNT.get() + 1;
+        COUNT.set(count);
+        row.thread = thread::index();
+        // Including the thread index makes the ID unique across threads.
+        row.id = count * thread::MAX_THREADS as u64 + row.thread as u64;
+        let key = SESSIONS.with_borrow_mut(|sessions| {
+            sessions.insert(Record { row, kill_state: KillState::Running, wake })
+        });
+        Self(KillWatch(u32::try_from(key).unwrap_or(u32::MAX)))
+    }
+
+    /// Returns a handle for checking whether the session was killed.
+    #[inline]
+    pub fn mark(&self) -> KillWatch {
+        self.0
+    }
+
+    /// Sets the session's processing stage.
+    #[inline]
+    pub fn enter(&self, stage: Stage) {
+        self.0.edit(|row| row.stage = stage);
+    }
+
+    /// Records the chosen backend.
+    #[inline]
+    pub fn in_backend<T>(&self, backend: &Arc<T>) {
+        self.0.edit(|row| row.backend = Identity::of(backend));
+    }
+
+    /// Records the chosen server and the number of retries so far.
+    #[inline]
+    pub fn at_server<T>(&self, server: &Arc<T>, retries: u32) {
+        self.0.edit(|row| (row.server, row.retries) = (Identity::of(server), retries));
+    }
+
+    /// Waits until the session is killed.
+    pub async fn cut(&self) {
+        poll_fn(|_| if self.0.take_cut() { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+}
+
+impl SessionSummary {
+    /// Creates a row with the given start time and default values otherwise.
+    #[inline]
+    pub fn new(began: Instant, began_at: SystemTime) -> Self {
+        Self {
+            id: 0,
+            thread: 0,
+            src: None,
+            dst: None,
+            listener: 0,
+            request: 0,
+            began,
+            began_at,
+            stage: Stage::Rules,
+            retries: 0,
+            generation: u64::MAX,
+            frontend: Identity::default(),
+            backend: Identity::default(),
+            server: Identity::default(),
+        }
+    }
+}
+
+impl Drop for Entry {
+    #[inline]
+    fn drop(&mut self) {
+        SESSIONS.with_borrow_mut(|sessions| sessions.try_remove(self.0.0 as usize));
+    }
+}
+
+impl KillWatch {
+    #[inline]
+    fn edit(self, change: impl FnOnce(&mut SessionSummary)) {
+        SESSIONS.with_borrow_mut(|sessions| {
+            if let Some(record) = sessions.get_mut(self.0 as usize) {
+                change(&mut record.row);
+            }
+        });
+    }
+
+    /// Returns `true` exactly once after the session is killed, so that the current wait is
+    /// aborted.
+    #[inline]
+    pub fn take_cut(self) -> bool {
+        self != Self::default()
+            && SESSIONS.with_borrow_mut(|sessions| match sessions.get_mut(self.0 as usize) {
+                Some(record) if record.kill_state == KillState::Requested => {
+                    record.kill_state = KillState::Ending;
+                    true
+                }
+                _ => false,
+            })
+    }
+
+    /// Returns whether the session was killed and its task has noticed.
+    #[inline]
+    pub fn is_ending(self) -> bool {
+        SESSIONS.with_borrow(|sessions| {
+            sessions.get(self.0 as usize).is_some_and(|record| record.kill_state == KillState::Ending)
+        })
+    }
+}
+
+/// Lists the calling thread's sessions.
+pub fn rows() -> Vec<SessionSummary> {
+    SESSIONS.with_borrow(|sessions| sessions.iter().map(|(_, record)| record.row).collect())
+}
+
+/// Returns the calling thread's current and total session counts.
+pub fn count() -> (usize, u64) {
+    (SESSIONS.with_borrow(Slab::len), COUNT.get())
+}
+
+/// Kills the calling thread's sessions that match `which`, by waking their tasks. Returns their
+/// number.
+pub fn kill(which: impl Fn(&SessionSummary) -> bool) -> usize {
+    SESSIONS.with_borrow_mut(|sessions| {
+        let mut count = 0;
+        for (_, record) in sessions.iter_mut().filter(|(_, record)| which(&record.row)) {
+            count += 1;
+            if record.kill_state == KillState::Running {
+                record.kill_state = KillState::Requested;
+            }
+            match &record.wake {
+                Wake::Connection(key) => thread::wake(*key),
+                Wake::Session(waker) => waker.wake_by_ref(),
+            }
+        }
+        count
+    })
+}
+
+/// Returns the calling task's waker, for [`Entry::session`].
+pub async fn waker() -> Waker {
+    poll_fn(|cx: &mut Context<'_>| Poll::Ready(cx.waker().clone())).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn entry_is_listed_and_can_be_killed() {
+        let entry = Entry::session(None, 1, &waker().await);
+        let other = Entry::session(None, 2, &waker().await);
+        let id = rows().iter().find(|row| row.listener == 1).map(|row| row.id);
+        assert_eq!(kill(|row| Some(row.id) == id), 1);
+        entry.cut().await;
+        assert!(entry.mark().is_ending() && !entry.mark().take_cut());
+        assert!(!other.mark().take_cut() && !other.mark().is_ending());
+        drop(entry);
+        assert_eq!(rows().len(), 1);
+        // A new entry reuses the slot but gets a new ID and state.
+        let next = Entry::session(None, 3, &waker().await);
+        assert!(rows().iter().all(|row| Some(row.id) != id));
+        assert!(!next.mark().is_ending() && !KillWatch::default().take_cut());
+    }
+}

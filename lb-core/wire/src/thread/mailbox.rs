@@ -1,0 +1,78 @@
+//! Mailboxes that run closures on traffic threads, so that other threads can access their
+//! thread-local state.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// A closure to run on a traffic thread.
+pub type ThreadJob = Box<dyn FnOnce() + Send>;
+
+/// Capacity of each thread's mailbox.
+const MAILBOX_CAPACITY: usize = 64;
+
+/// Time to wait for a thread's reply before treating it as overloaded.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Senders for the mailboxes of all traffic threads.
+#[derive(Clone, Debug, Default)]
+pub struct Mailboxes(Arc<[mpsc::Sender<ThreadJob>]>);
+
+impl Mailboxes {
+    /// Creates mailboxes for `threads` threads and returns the receiver of each.
+    pub fn new(threads: usize) -> (Self, Vec<mpsc::Receiver<ThreadJob>>) {
+        let (senders, receivers): (Vec<_>, Vec<_>) =
+            (0..threads).map(|_| mpsc::channel(MAILBOX_CAPACITY)).unzip();
+        (Self(senders.into()), receivers)
+    }
+
+    /// Runs `question` on every thread. Returns the results in thread order, with `None` for a
+    /// thread that did not reply in time.
+    pub fn ask<T: Send + 'static>(
+        &self,
+        question: impl Fn() -> T + Clone + Send + 'static,
+    ) -> impl Future<Output = Vec<Option<T>>> + Send + 'static {
+        let answers: Vec<_> = self
+            .0
+            .iter()
+            .map(|thread| {
+                let (answer, answered) = oneshot::channel();
+                let question = question.clone();
+                let errand = Box::new(move || {
+                    // The caller may have stopped waiting.
+                    let _ = answer.send(question());
+                });
+                thread.try_send(errand).ok().map(|()| answered)
+            })
+            .collect();
+        async move {
+            let until = tokio::time::Instant::now() + REPLY_TIMEOUT;
+            let mut all = Vec::with_capacity(answers.len());
+            for answer in answers {
+                all.push(match answer {
+                    Some(answer) => tokio::time::timeout_at(until, answer).await.ok().and_then(Result::ok),
+                    None => None,
+                });
+            }
+            all
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn unresponsive_thread_yields_none() {
+        let (errands, mut threads) = Mailboxes::new(2);
+        let asked = errands.ask(|| 7);
+        let (answers, ()) = tokio::join!(asked, async {
+            if let Some(errand) = threads.first_mut().and_then(|thread| thread.try_recv().ok()) {
+                errand();
+            }
+        });
+        assert_eq!(answers, [Some(7), None]);
+    }
+}

@@ -1,0 +1,136 @@
+//! Privileged helpers of a cluster node: the VIP agent, the `notify` runner and the `track-script`
+//! runner.
+//!
+//! Each is a thread in the privileged process, connected to the node by a socket. The configuration
+//! fixes the operations that a helper can perform; the node only triggers them.
+
+use super::cannot;
+use crate::cluster::Membership;
+use lb_cluster::notify::{self, Command, Runner, Sender};
+use lb_cluster::track::{self, Script, Tracker, Watch};
+use lb_cluster::vip::agent::{self, Remote, Service};
+use lb_cluster::vip::kernel::Linux;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+/// Sockets and settings of the privileged helpers, prepared before any thread exists.
+#[derive(Default)]
+pub(super) struct PrivilegedHelpers {
+    /// Helpers of each VIP group.
+    groups: Vec<GroupHelpers>,
+    tracker: Option<(Watch, OwnedFd, Vec<Script>)>,
+}
+
+/// Helpers of one VIP group: the VIP agent, which adds the VIPs to interfaces, and the runner of
+/// the `notify` command.
+struct GroupHelpers {
+    agent: Option<(Remote, OwnedFd, Linux, Duration)>,
+    runner: Option<(Sender, OwnedFd, Command)>,
+}
+
+/// The cluster node's ends of the helper sockets.
+#[derive(Default)]
+pub(super) struct HelperHandles {
+    /// Handles to the VIP agent and the `notify` runner of each VIP group.
+    pub(super) groups: Vec<(Option<Remote>, Option<Sender>)>,
+    pub(super) watch: Option<Watch>,
+}
+
+/// The helper threads, when they run in the monitor process.
+#[derive(Default)]
+pub(crate) struct HelperThreads {
+    agents: Vec<Service>,
+    runners: Vec<Runner>,
+    tracker: Option<Tracker>,
+}
+
+impl GroupHelpers {
+    fn new(membership: &Membership, group: usize) -> Result<Self, String> {
+        let keeper = membership.kernel(group)?.map(|linux| {
+            let (remote, orders) = agent::pair().map_err(socket_pair_error)?;
+            Ok::<_, String>((remote.at(membership.drainable_vips(group)), orders, linux, membership.lease()))
+        });
+        let runner = membership.notify(group).map(|command| {
+            let (sender, notices) = notify::pair().map_err(socket_pair_error)?;
+            Ok::<_, String>((sender, notices, command))
+        });
+        Ok(Self { agent: keeper.transpose()?, runner: runner.transpose()? })
+    }
+
+    fn start_in_process(self) -> io::Result<(Option<Remote>, Option<Sender>)> {
+        let keeper = self.agent.map(|(remote, orders, linux, lease)| {
+            Service::start(orders, linux, lease).map(|service| remote.with(service))
+        });
+        let notify = self.runner.map(|(sender, notices, command)| {
+            Runner::start(notices, command).map(|runner| sender.with(runner))
+        });
+        Ok((keeper.transpose()?, notify.transpose()?))
+    }
+}
+
+fn socket_pair_error(error: io::Error) -> String {
+    cannot("make a socket pair", &error)
+}
+
+impl PrivilegedHelpers {
+    /// Opens the privileged resources without changing any system state.
+    ///
+    /// # Errors
+    /// Fails if a resource is missing or access is denied.
+    pub(super) fn new(membership: &Membership) -> Result<Self, String> {
+        let groups = (0..membership.groups()).map(|group| GroupHelpers::new(membership, group));
+        let scripts = Some(membership.scripts()).filter(|scripts| !scripts.is_empty());
+        let tracker = scripts.map(|scripts| {
+            let (watch, theirs) = track::pair().map_err(socket_pair_error)?;
+            Ok::<_, String>((watch, theirs, scripts.to_vec()))
+        });
+        Ok(Self { groups: groups.collect::<Result<_, _>>()?, tracker: tracker.transpose()? })
+    }
+
+    /// Starts the helper threads in the node's own process. The returned handles own the threads.
+    pub(super) fn start_in_process(self) -> Result<HelperHandles, String> {
+        let failed = |error| cannot("start a thread", &error);
+        let groups: io::Result<_> = self.groups.into_iter().map(GroupHelpers::start_in_process).collect();
+        let watch = self.tracker.map(|(watch, theirs, scripts)| {
+            Tracker::start(theirs, scripts).map(|tracker| watch.with(tracker))
+        });
+        Ok(HelperHandles { groups: groups.map_err(failed)?, watch: watch.transpose().map_err(failed)? })
+    }
+
+    /// Keeps only the node's handles, in a worker whose helpers run in the monitor process.
+    pub(super) fn into_handles(self) -> HelperHandles {
+        let ends = |group: GroupHelpers| {
+            (group.agent.map(|(remote, ..)| remote), group.runner.map(|(sender, ..)| sender))
+        };
+        HelperHandles {
+            groups: self.groups.into_iter().map(ends).collect(),
+            watch: self.tracker.map(|(watch, ..)| watch),
+        }
+    }
+
+    /// Starts the helper threads in the monitor process.
+    pub(super) fn start_threads(self) -> Result<HelperThreads, String> {
+        let failed = |error| cannot("start a thread", &error);
+        let mut threads = HelperThreads::default();
+        // Drop the node's ends here, so that the helpers see EOF when the worker dies.
+        for GroupHelpers { agent, runner } in self.groups {
+            let agent = agent.map(|(_, orders, linux, lease)| Service::start(orders, linux, lease));
+            threads.agents.extend(agent.transpose().map_err(failed)?);
+            let runner = runner.map(|(_, notices, command)| Runner::start(notices, command));
+            threads.runners.extend(runner.transpose().map_err(failed)?);
+        }
+        let tracker = self.tracker.map(|(_, theirs, scripts)| Tracker::start(theirs, scripts));
+        threads.tracker = tracker.transpose().map_err(failed)?;
+        Ok(threads)
+    }
+}
+
+impl HelperThreads {
+    /// Waits, after the node has exited, until all VIPs are removed and all notifications have run.
+    pub(super) fn wait(self) {
+        self.agents.into_iter().for_each(Service::wait);
+        self.runners.into_iter().for_each(Runner::wait);
+        self.tracker.into_iter().for_each(Tracker::wait);
+    }
+}

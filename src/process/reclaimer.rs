@@ -1,0 +1,92 @@
+//! Frees the plans replaced by reloads, once no session uses them.
+
+use super::reload::NICENESS;
+use crate::sys;
+use lb_core::engine::{Engine, Yielding};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
+
+/// Interval between checks of whether an old plan is still in use.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Low-priority thread that frees old plans. It is started by the first reload and sleeps while
+/// there are none.
+pub(super) struct PlanReclaimer {
+    engine: Arc<Engine>,
+    wake: Option<SyncSender<()>>,
+}
+
+impl PlanReclaimer {
+    pub(super) fn new(engine: Arc<Engine>) -> Self {
+        Self { engine, wake: None }
+    }
+
+    /// Wakes the thread, starting it if necessary, after a reload has replaced a plan.
+    pub(super) fn reloaded(&mut self) {
+        if let Some(wake) = &self.wake {
+            // If the channel is full, a wake-up is already pending.
+            let _ = wake.try_send(());
+            return;
+        }
+        let (wake, woken) = sync_channel(1);
+        let engine = Arc::clone(&self.engine);
+        let thread = std::thread::Builder::new().name("lb-sweep".into()).spawn(move || {
+            sys::lower_priority(NICENESS);
+            let sweep = || {
+                let _yielding = Yielding::begin();
+                engine.sweep()
+            };
+            run(sweep, &woken, RECLAIM_INTERVAL);
+        });
+        match thread {
+            Ok(_) => self.wake = Some(wake),
+            // No thread could be spawned: sweep once here and retry on the next reload.
+            Err(_) => _ = self.engine.sweep(),
+        }
+    }
+}
+
+/// Calls `sweep` every `each` while it reports remaining plans, and otherwise only when woken.
+fn run(sweep: impl Fn() -> bool, woken: &Receiver<()>, each: Duration) {
+    loop {
+        let some = sweep();
+        let next = match some {
+            true => woken.recv_timeout(each),
+            false => woken.recv().map_err(|_| RecvTimeoutError::Disconnected),
+        };
+        if next == Err(RecvTimeoutError::Disconnected) {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[test]
+    fn sweeps_until_empty_and_again_when_woken() {
+        let (wake, woken) = sync_channel(1);
+        let (sweeps, wake) = (Cell::new(0), Cell::new(Some(wake)));
+        let sweep = || {
+            sweeps.set(sweeps.get() + 1);
+            match sweeps.get() {
+                // No plans remain, and another reload wakes the thread.
+                3 => wake.replace(None).is_some_and(|sender| {
+                    let _ = sender.try_send(());
+                    wake.set(Some(sender));
+                    false
+                }),
+                5 => {
+                    drop(wake.take());
+                    false
+                }
+                _ => true,
+            }
+        };
+        run(sweep, &woken, Duration::from_millis(1));
+        assert_eq!(sweeps.get(), 5);
+    }
+}

@@ -1,0 +1,77 @@
+//! A soft stop drains the requests in progress on the VIP.
+
+use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::watch::Watch;
+use lb_harness::{eventually, loopback};
+use nix::sys::signal::Signal;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+/// Starts a site that forwards `/slow` to the returned listener, on which the test plays the server.
+fn start() -> (Site, TcpListener) {
+    let (mut site, server) = (Site::new(), TcpListener::bind(loopback::free_port().unwrap()).unwrap());
+    server.set_nonblocking(true).unwrap();
+    site.frontend_lines = " use_backend slow if { path /slow }\n".into();
+    site.append_config(&format!(
+        "backend slow\n timeout server 1m\n server s {}\n",
+        server.local_addr().unwrap()
+    ));
+    site.start_all();
+    (site, server)
+}
+
+/// Waits until a request has reached the server, and returns its connection without responding.
+fn receive(server: &TcpListener) -> TcpStream {
+    let mut accepted = None;
+    assert!(eventually(TIMEOUT, || {
+        accepted = server.accept().ok();
+        accepted.is_some()
+    }));
+    let (mut stream, _) = accepted.unwrap();
+    assert_ne!(stream.read(&mut [0; 1024]).unwrap(), 0);
+    stream
+}
+
+fn send(site: &Site, path: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(site.front).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    stream
+}
+
+#[test]
+fn drain_finishes_running_requests_and_serves_new_ones() {
+    let (mut site, server) = start();
+    let first = site.holder();
+    let mut idle = send(&site, "/");
+    let mut buffer = [0; 1024];
+    assert_ne!(idle.read(&mut buffer).unwrap(), 0);
+    let mut running = send(&site, "/slow");
+    let mut request = receive(&server);
+
+    let watch = Watch::start(site.front);
+    site.signal(first, Signal::SIGUSR1);
+    assert_eq!(idle.read(&mut buffer).unwrap_or(0), 0, "an idle connection is closed");
+    // The node keeps serving new requests while it drains the slow one.
+    watch.wait_for_responses(&Site::name(first));
+    request.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nslow").unwrap();
+    let mut answer = String::new();
+    running.read_to_string(&mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("slow"), "{answer}");
+    assert!(answer.to_lowercase().contains("\r\nconnection: close\r\n"), "{answer}");
+    let second = site.holder_among(|index| index != first);
+    watch.wait_for_responses(&Site::name(second));
+    watch.stop().assert_one_move(&Site::name(first), &Site::name(second));
+    let told = site.wait_for_log_and_exit(first, "it hands over.");
+    assert!(!told.contains("hard-stop"), "{told}");
+}
+
+#[test]
+fn drain_times_out_on_a_stuck_request() {
+    let (mut site, server) = start();
+    let first = site.holder();
+    let _running = send(&site, "/slow");
+    let _request = receive(&server);
+    site.signal(first, Signal::SIGUSR1);
+    site.holder_among(|index| index != first);
+}

@@ -1,0 +1,61 @@
+//! A node is not eligible to hold the VIP if its frontend accepts no connections or only other
+//! nodes can reach its servers.
+
+use crate::cluster::backend::BackendServer;
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::{eventually, http_request};
+
+#[test]
+fn vip_moves_only_to_a_node_that_can_serve_it() {
+    let site = Site::start();
+    let first = site.holder();
+    // The node's probes of its own frontend must not count as connections.
+    std::thread::sleep(std::time::Duration::from_millis(400));
+    let metrics = http_request(site.own(first), "GET /metrics", &[], "").unwrap().text();
+    let counted = metrics.lines().find_map(|line| {
+        line.strip_prefix("haproxy_frontend_connections_total{proxy=\"site\"} ")?.parse::<u64>().ok()
+    });
+    assert!(counted.is_some_and(|counted| counted <= 2), "{counted:?}");
+
+    assert_eq!(site.command(first, "@local disable frontend site"), "\n");
+    let second = site.holder_among(|index| index != first);
+    site.wait_for_output(first, "show cluster events", "let go of the virtual addresses");
+    site.wait_for_output(first, "show cluster events", "it cannot serve them");
+
+    // If no node can serve the VIP, the holder keeps it until one can.
+    for index in (0..3).filter(|index| *index != first) {
+        assert_eq!(site.command(index, "@local disable frontend site"), "\n");
+    }
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    site.wait_for_output(second, "show cluster", &format!("\nholder: {}\n", Site::name(second)));
+    assert_eq!(site.responder(site.front), None);
+    assert_eq!(site.command(first, "@local enable frontend site"), "\n");
+    assert!(eventually(TIMEOUT, || site.responder(site.front) == Some(first)));
+}
+
+#[test]
+fn holder_cut_off_from_its_servers_hands_over() {
+    let (mut site, web) = (Site::new(), BackendServer::start());
+    site.frontend_lines = " use_backend farm if { path /slow }\n".into();
+    site.append_config(&format!(
+        "backend farm\n option httpchk\n source %SOURCE%\n server s {} check inter 200ms fall 2 rise 2\n",
+        web.at
+    ));
+    site.start_all();
+    let first = site.holder();
+    site.wait_for_output(first, "show cluster health", "farm/s up up lb");
+    web.cut(Some(site.source(first)));
+    // A node that is not the server's prober detects the failure from failed requests.
+    let second = site.holder_among(|index| {
+        let _ = http_request(site.front, "GET /slow", &[], "");
+        index != first
+    });
+    site.wait_for_log(first, "other nodes alone reach backend farm");
+    site.wait_for_log(first, "it cannot serve them");
+
+    // The VIP does not move if no node can reach the servers.
+    web.kill();
+    site.wait_for_output(second, "show cluster health", "farm/s down down ");
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    assert_eq!(site.holder(), second);
+}

@@ -1,0 +1,59 @@
+//! The VIP moves when its holder is killed or stopped.
+
+use crate::cluster::site::Site;
+use crate::cluster::watch::Watch;
+use nix::sys::signal::Signal;
+use std::time::Duration;
+
+/// Stops the holder with `signal` and checks that another node takes over and requests fail only in
+/// between. Returns the old and new holder.
+fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
+    let first = site.holder();
+    // A soft stop drops SYNs just before it ends, and the client retransmits them after a second.
+    let patience = if signal == Signal::SIGUSR1 { 3 } else { 1 };
+    let watch = Watch::with_timeout(site.front, Duration::from_secs(patience));
+    watch.wait_for_responses(&Site::name(first));
+    let told = site.stop_node(first, signal);
+    let second = site.holder_among(|index| index != first);
+    watch.wait_for_responses(&Site::name(second));
+    watch.stop().assert_one_move(&Site::name(first), &Site::name(second));
+    let handed_over = told.contains("let go of the virtual addresses") && told.contains("it hands over.");
+    assert_eq!(handed_over, signal != Signal::SIGKILL, "{told}");
+    (first, second)
+}
+
+#[test]
+fn vip_fails_over_on_sigkill_and_is_handed_over_on_sigterm() {
+    let mut site = Site::start();
+    let (killed, _) = assert_failover(&mut site, Signal::SIGKILL);
+    // Restarting the killed node does not move the VIP.
+    let watch = Watch::start(site.front);
+    site.start_node(killed);
+    site.wait_for_log(killed, " leads, term ");
+    let holder = site.holder();
+    watch.wait_for_responses(&Site::name(holder));
+    watch.stop().assert_all_by(&Site::name(holder));
+    assert_ne!(holder, killed);
+    assert_failover(&mut site, Signal::SIGTERM);
+}
+
+#[test]
+fn handover_works_in_master_worker_mode() {
+    let mut site = Site::start_with(&["-W"]);
+    assert_failover(&mut site, Signal::SIGTERM);
+}
+
+#[test]
+fn witness_votes_but_never_serves() {
+    let mut site = Site::start_with_witness(1);
+    assert_eq!(site.responder(site.own(1)), None);
+    let (_, second) = assert_failover(&mut site, Signal::SIGKILL);
+    assert_ne!(second, 1);
+    assert!(!site.stop_node(1, Signal::SIGTERM).contains("this node holds"));
+}
+
+#[test]
+fn a_soft_stop_hands_over_first() {
+    let mut site = Site::start();
+    assert_failover(&mut site, Signal::SIGUSR1);
+}

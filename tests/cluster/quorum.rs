@@ -1,0 +1,39 @@
+//! Loss of quorum, and a restart of the whole cluster.
+
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::eventually;
+use nix::sys::signal::Signal;
+
+/// Returns the highest Raft term in a node's log output.
+fn highest_term(output: &str) -> u64 {
+    let terms = output
+        .lines()
+        .filter_map(|line| line.rsplit_once(" leads, term ")?.1.trim_end_matches('.').parse().ok());
+    terms.max().unwrap_or(0)
+}
+
+#[test]
+fn minority_releases_the_vip_and_cluster_survives_a_full_restart() {
+    let mut site = Site::start();
+    let holder = site.holder();
+    let others: Vec<_> = (0..3).filter(|index| *index != holder).collect();
+    for index in &others {
+        site.stop_node(*index, Signal::SIGKILL);
+    }
+    site.wait_for_log(holder, "its lease is over.");
+    site.wait_for_log(holder, "no majority of the nodes is reached");
+    assert_eq!(site.responder(site.front), None);
+    assert_eq!(site.responder(site.own(holder)), Some(holder));
+
+    // Restore the quorum, then kill all nodes and restart them together.
+    site.start_node(others[0]);
+    site.holder();
+    let output = [holder, others[0]].map(|index| highest_term(&site.stop_node(index, Signal::SIGKILL)));
+    let before = output.into_iter().max().unwrap();
+    assert_ne!(before, 0);
+    assert!(eventually(TIMEOUT, || site.responder(site.front).is_none()));
+    (0..3).for_each(|index| site.start_node(index));
+    let holder = site.holder();
+    // The term keeps increasing, so the nodes did not bootstrap a new cluster.
+    assert!(eventually(TIMEOUT, || highest_term(&site.node(holder).stderr()) > before));
+}

@@ -1,0 +1,34 @@
+//! Cluster status as shown on each node, and the `cluster step-down` command.
+
+use crate::cluster::site::Site;
+use lb_harness::http_request;
+
+#[test]
+fn every_node_shows_the_holder_and_step_down_moves_it() {
+    let site = Site::start();
+    let first = site.holder();
+    let shows = |index: usize, text: &str| site.wait_for_output(index, "show cluster", text);
+    for index in 0..3 {
+        shows(index, &format!("\nholder: {}\n", Site::name(first)));
+        shows(index, "\nquorum: yes\n");
+        let metrics = http_request(site.own(index), "GET /metrics?scope=global", &[], "").unwrap().text();
+        let holds = format!("\nlb_cluster_holds_addresses {}\n", u8::from(index == first));
+        assert!(metrics.contains(&holds), "{metrics}");
+        let page = http_request(site.own(index), "GET /stats", &[], "").unwrap().text();
+        assert!(page.contains("<h3>cluster edge <small>"), "{page}");
+        assert!(site.command(index, "help show cluster").contains("show cluster events [json]"));
+    }
+    let follower = (0..3).find(|index| *index != first).unwrap();
+    let refused = format!("This node does not lead: {} does.\n\n", Site::name(first));
+    assert_eq!(site.command(follower, "cluster step-down"), refused);
+
+    let second = site.step_down(first);
+    for index in 0..3 {
+        shows(index, &format!("\nholder: {}\n", Site::name(second)));
+    }
+    let events = site.command(first, "show cluster events");
+    assert!(
+        events.contains("let go of the virtual addresses") && events.contains("it hands over."),
+        "{events}"
+    );
+}

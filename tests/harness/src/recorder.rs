@@ -1,0 +1,101 @@
+//! Records the data received on a connection, on a background thread.
+
+use std::{
+    io::{self, Read},
+    net::TcpStream,
+    sync::{Arc, Condvar, Mutex, PoisonError},
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+/// Maximum bytes recorded per connection. Further data is read and discarded.
+const MAX_RECORDED_BYTES: usize = 64 << 20;
+
+/// State of the peer's side of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum End {
+    /// The peer has not closed the connection.
+    #[default]
+    Open,
+    /// The peer has closed the connection or shut down its write side.
+    Closed,
+    /// The peer has reset the connection.
+    Reset,
+}
+
+/// The data received on a connection so far, and whether the peer has closed it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Received {
+    /// All bytes received, in order.
+    pub bytes: Vec<u8>,
+    /// State of the peer's side of the connection.
+    pub end: End,
+}
+
+/// Records the data received on one connection. Clones share the recording.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Recorder(Arc<(Mutex<Received>, Condvar)>);
+
+impl Recorder {
+    /// Spawns a thread that records `stream` until the peer closes it or it is shut down locally.
+    pub(crate) fn spawn(stream: Arc<TcpStream>) -> io::Result<(Self, JoinHandle<()>)> {
+        let recorder = Self::default();
+        let record = recorder.clone();
+        let thread = thread::Builder::new().name("ear".into()).stack_size(256 << 10).spawn(move || {
+            let mut buffer = vec![0; 32 << 10];
+            loop {
+                match (&*stream).read(&mut buffer) {
+                    Ok(0) => return record.set_end(End::Closed),
+                    Ok(n) => record.append(&buffer[..n]),
+                    Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                    Err(_) => return record.set_end(End::Reset),
+                }
+            }
+        })?;
+        Ok((recorder, thread))
+    }
+
+    fn append(&self, bytes: &[u8]) {
+        let mut now = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let room = MAX_RECORDED_BYTES.saturating_sub(now.bytes.len());
+        now.bytes.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        self.0.1.notify_all();
+    }
+
+    fn set_end(&self, end: End) {
+        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).end = end;
+        self.0.1.notify_all();
+    }
+
+    /// Returns a snapshot of the data received so far.
+    pub(crate) fn snapshot(&self) -> Received {
+        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Waits up to `limit` for `condition` to hold. Returns whether it did.
+    pub(crate) fn wait_for(&self, condition: impl Fn(&Received) -> bool, limit: Duration) -> bool {
+        let guard = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (guard, _) = self
+            .0
+            .1
+            .wait_timeout_while(guard, limit, |received| !condition(received))
+            .unwrap_or_else(PoisonError::into_inner);
+        condition(&guard)
+    }
+
+    /// Waits up to `limit` for the connection to end or be idle for `quiet`.
+    pub(crate) fn wait_quiet(&self, quiet: Duration, limit: Duration) -> Received {
+        let deadline = Instant::now() + limit;
+        let mut seen = self.snapshot();
+        while seen.end == End::Open {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let length = seen.bytes.len();
+            let more = self.wait_for(|h| h.end != End::Open || h.bytes.len() > length, quiet.min(left));
+            seen = self.snapshot();
+            if !more || left.is_zero() {
+                break;
+            }
+        }
+        seen
+    }
+}

@@ -1,0 +1,89 @@
+//! Daemon mode: the `-D` flag and the `daemon` keyword.
+
+use crate::process::program::{
+    Exit, Sandbox, TIMEOUT, children, exists, is_lb, needs_lb, startup_message, status,
+};
+use lb_harness::eventually;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+/// PID of a daemon that is killed, along with its children, on drop.
+struct Daemon(i32);
+
+impl Daemon {
+    fn of(sandbox: &Sandbox) -> Self {
+        Self(sandbox.pid_in("pid").expect("a pid file"))
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        for pid in children(self.0).into_iter().chain([self.0]) {
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+    }
+}
+
+#[test]
+fn parent_exits_with_success_once_the_daemon_listens() {
+    for (global, args) in [
+        ("", vec!["-D", "-p", "pid"]),
+        (" daemon\n pidfile pid", vec![]),
+        ("", vec!["-D", "-W", "-p", "pid"]),
+    ] {
+        let sandbox = Sandbox::new();
+        let config = sandbox.config(global);
+        let ended = sandbox.run(args.into_iter().chain(["-f", config.to_str().unwrap()]));
+        // HAProxy's parent process may exit just before the PID file is written.
+        assert!(is_lb() || eventually(TIMEOUT, || sandbox.pid_in("pid").is_some()));
+        let daemon = Daemon::of(&sandbox);
+        assert_eq!(ended.exit, Exit::Code(0), "{ended:?}");
+        assert!(sandbox.listens() || !is_lb() && eventually(TIMEOUT, || sandbox.listens()));
+        assert!(exists(daemon.0));
+        let session = std::fs::read_to_string(format!("/proc/{}/stat", daemon.0)).unwrap();
+        let session: i32 =
+            session.rsplit_once(')').unwrap().1.split_whitespace().nth(3).unwrap().parse().unwrap();
+        assert_eq!(session, daemon.0, "leads its own session");
+        if !is_lb() {
+            std::thread::sleep(std::time::Duration::from_millis(500)); // HAProxy installs its signal handlers later.
+        }
+        kill(Pid::from_raw(daemon.0), Signal::SIGUSR1).unwrap();
+        assert!(eventually(TIMEOUT, || !exists(daemon.0)), "{:?}", status(daemon.0));
+    }
+}
+
+#[test]
+fn d_and_db_flags_override_daemon() {
+    for flag in ["-d", "-db"] {
+        let sandbox = Sandbox::new();
+        let config = sandbox.config(" daemon");
+        let mut running = sandbox.start([flag, "-f", config.to_str().unwrap()]);
+        assert!(!running.has_ended());
+        assert_eq!(running.stop_with(Signal::SIGINT).exit, Exit::Signal(Signal::SIGINT as i32));
+    }
+}
+
+#[test]
+fn a_pid_file_that_cannot_be_written_is_fatal() {
+    let sandbox = Sandbox::new();
+    let config = sandbox.config("");
+    let ended = sandbox.run(["-D", "-p", "/nonexistent/pid", "-f", config.to_str().unwrap()]);
+    assert_eq!(ended.exit, Exit::Code(1));
+    assert!(
+        ended.stderr.ends_with(&startup_message("Cannot create pidfile /nonexistent/pid")),
+        "{}",
+        ended.stderr
+    );
+}
+
+#[test]
+fn worker_startup_failure_fails_the_parent() {
+    if !needs_lb() || !lb_harness::skip::unless_root() {
+        return;
+    }
+    let sandbox = Sandbox::new();
+    let config = sandbox.config(" chroot /nonexistent");
+    let ended = sandbox.run(["-D", "-f", config.to_str().unwrap()]);
+    assert_eq!(ended.exit, Exit::Code(1));
+    assert!(ended.stderr.contains(&startup_message("Cannot chroot(/nonexistent).")), "{}", ended.stderr);
+}

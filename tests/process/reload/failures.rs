@@ -1,0 +1,214 @@
+//! Reloads that fail at each stage must leave the running state unchanged, including runtime API
+//! changes.
+
+use super::{DEFAULTS, body, cli, reload, reload_with, start_master};
+use crate::process::program::{Sandbox, TIMEOUT, needs_lb, open_files};
+use lb_harness::{OkServer, eventually, loopback};
+use nix::sys::signal::Signal;
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// Returns the runtime API output for all state that a failed reload could corrupt.
+fn state(sandbox: &Sandbox) -> Vec<String> {
+    let commands = [
+        "show servers state",
+        "show map",
+        &format!("show map {}", sandbox.path("map").display()),
+        "show acl",
+        "show backend",
+        "get weight b/s",
+    ];
+    // Ignore the check state and the time since the last change, which vary on their own.
+    let steady = |line: &str| {
+        let mut fields: Vec<&str> = line.split(' ').collect();
+        if fields.len() > 20 {
+            fields.remove(13);
+            fields.remove(9);
+        }
+        fields.join(" ")
+    };
+    commands
+        .iter()
+        .map(|command| cli(sandbox, command).lines().map(steady).collect::<Vec<_>>().join("\n"))
+        .collect()
+}
+
+#[test]
+fn a_failure_at_any_step_changes_nothing() {
+    if !needs_lb() {
+        return;
+    }
+    let server = OkServer::start().unwrap();
+    let sandbox = Sandbox::new();
+    let map = sandbox.write("map", "a 1\n");
+    let text = format!(
+        "global\n stats socket {} level admin\n set-var proc.x int(1)\n{DEFAULTS}frontend f\n bind {}\n \
+         http-request set-header x %[path,map({})]\n http-request set-header y %[var(proc.x)]\n default_backend b\n\
+         backend b\n option tcp-check\n tcp-check send x\n server s {} weight 9 check inter 20ms\n server t 127.0.0.1:1 track b/s\n",
+        sandbox.path("cli").display(),
+        sandbox.front,
+        map.display(),
+        server.address(),
+    );
+    let running = start_master(&sandbox, &text);
+    let worker = running.worker();
+    for command in [
+        "set server b/s weight 3".to_owned(),
+        "set server b/t state drain".to_owned(),
+        format!("add map {} b 2", map.display()),
+        "set maxconn frontend f 77".to_owned(),
+    ] {
+        assert_eq!(cli(&sandbox, &command).trim(), "", "{command}");
+    }
+    // Wait for the first check, which changes the server's state.
+    assert!(lb_harness::eventually(std::time::Duration::from_secs(20), || cli(&sandbox, "show stat")
+        .contains(",L7OK,")));
+    let before = state(&sandbox);
+    // Changes that would show up in the state if a failed reload were partly applied.
+    let changed =
+        text.replace("weight 9", "weight 8").replace("int(1)", "int(2)").replace("track b/s", "disabled");
+    let taken = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
+    let listening = format!("frontend g\n bind {}\n", taken.local_addr().unwrap());
+    let missing = sandbox.path("nothing");
+    let steps = [
+        ("no file", None),
+        ("no text", Some(String::new())),
+        ("a word that is none", Some(format!("{changed} nonsense\n"))),
+        ("a line that is cut off", Some(changed.trim_end().to_owned())),
+        ("an expression", Some(changed.replace("path,map", "path,nap"))),
+        ("a regular expression", Some(format!("{changed} http-request deny if {{ path -m reg ( }}\n"))),
+        (
+            "a map that is not there",
+            Some(changed.replace(&*map.to_string_lossy(), &missing.to_string_lossy())),
+        ),
+        (
+            "a map that is a folder",
+            Some(changed.replace(&*map.to_string_lossy(), &sandbox.dir.path().to_string_lossy())),
+        ),
+        ("a page that is not there", Some(format!("{changed} errorfile 503 {}\n", missing.display()))),
+        ("a backend that is not there", Some(changed.replace("default_backend b", "default_backend c"))),
+        ("a server that is not there", Some(format!("{changed} server u 127.0.0.1:1 track b/v\n"))),
+        ("a name without an address", Some(format!("{changed} server u nowhere.invalid:1\n"))),
+        ("no listener", Some("backend b\n server s 127.0.0.1:1\n".to_owned())),
+        ("an address that is taken", Some(format!("{changed}{listening}"))),
+        ("an address that is not ours", Some(format!("{changed}frontend g\n bind 192.0.2.1:80\n"))),
+    ];
+    for (step, text) in steps {
+        match text {
+            Some(text) => drop(sandbox.write("lb.cfg", &text)),
+            None => fs::remove_file(sandbox.path("lb.cfg")).unwrap(),
+        }
+        let answer = reload(&sandbox);
+        assert!(answer.starts_with("Success=0\n--\n"), "{step}: {answer}");
+        assert_eq!(state(&sandbox), before, "{step}");
+        assert_eq!(body(sandbox.front).as_deref(), Some("ok"), "{step}");
+    }
+    assert_eq!(running.worker(), worker);
+    // The worker is still running health checks.
+    let checks = server.accepted();
+    assert!(eventually(TIMEOUT, || server.accepted() > checks + 3));
+    reload_with(&sandbox, &changed);
+    assert_eq!(cli(&sandbox, "get weight b/s").trim(), "8 (initial 8)");
+}
+
+/// Sets a resource limit of a running process with prlimit(1).
+fn limit(pid: i32, name: &str, to: &str) {
+    let done = Command::new("prlimit").args(["--pid", &pid.to_string(), &format!("--{name}={to}")]).status();
+    assert!(done.unwrap().success(), "prlimit");
+}
+
+#[test]
+fn reload_without_free_descriptors_changes_nothing() {
+    if !needs_lb() {
+        return;
+    }
+    let sandbox = Sandbox::new();
+    let head = format!("global\n stats socket {} level admin\n", sandbox.path("cli").display());
+    let text = format!("{head}{}", super::config_returning(&sandbox, "one"));
+    let running = start_master(&sandbox, &text);
+    let worker = running.worker().unwrap();
+    let more: String = (0..4).map(|_| format!(" bind {}\n", loopback::free_port().unwrap())).collect();
+    let changed = format!("{head}{}", super::config_returning(&sandbox, "two")) + &more;
+    // Exhaust descriptors first in the monitor, which binds the sockets, then in the worker, which
+    // receives them.
+    for pid in [running.pid(), worker] {
+        let before = state(&sandbox);
+        let (soft, hard) = open_files(pid).unwrap();
+        let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
+        // Leave one descriptor for the command connection and one for the configuration file.
+        limit(pid, "nofile", &format!("{}:{hard}", open + 2));
+        sandbox.write("lb.cfg", &changed);
+        let answer = reload(&sandbox);
+        assert!(answer.starts_with("Success=0\n--\n"), "{answer}");
+        limit(pid, "nofile", &format!("{soft}:{hard}"));
+        assert_eq!(body(sandbox.front).as_deref(), Some("one"));
+        assert_eq!(state(&sandbox), before);
+        assert_eq!(running.worker(), Some(worker));
+    }
+    reload_with(&sandbox, &changed);
+    assert_eq!(body(sandbox.front).as_deref(), Some("two"));
+}
+
+/// Prevents a running process from creating threads until dropped.
+struct ThreadLimit {
+    process: i32,
+    root_cgroup: PathBuf,
+    cgroup: PathBuf,
+}
+
+impl ThreadLimit {
+    /// Moves the process into a cgroup with a `pids` limit (see cgroups(7)). Returns `None` if that
+    /// is not permitted.
+    fn new(process: i32) -> Option<Self> {
+        let root_cgroup = ["/sys/fs/cgroup/pids", "/sys/fs/cgroup"].map(PathBuf::from);
+        let root_cgroup = root_cgroup.into_iter().find(|folder| folder.join("cgroup.procs").exists())?;
+        let cgroup = root_cgroup.join(format!("lb-test-{process}"));
+        fs::create_dir(&cgroup).ok()?;
+        let crowded = Self { process, root_cgroup, cgroup };
+        fs::write(crowded.cgroup.join("cgroup.procs"), process.to_string()).ok()?;
+        // Existing threads are unaffected by a limit below their number.
+        fs::write(crowded.cgroup.join("pids.max"), "1").ok()?;
+        Some(crowded)
+    }
+}
+
+impl Drop for ThreadLimit {
+    fn drop(&mut self) {
+        let _ = fs::write(self.root_cgroup.join("cgroup.procs"), self.process.to_string());
+        let _ = fs::remove_dir(&self.cgroup);
+    }
+}
+
+#[test]
+fn reload_works_without_creating_threads() {
+    if !needs_lb() {
+        return;
+    }
+    let server = OkServer::start().unwrap();
+    let sandbox = Sandbox::new();
+    let says = |text: &str| format!("global\n nbthread 1\n{}", super::config_returning(&sandbox, text));
+    let config = sandbox.write("lb.cfg", &says("one"));
+    let running = sandbox.start(["-f", config.to_str().unwrap()]);
+    assert_eq!(body(sandbox.front).as_deref(), Some("one"));
+    // Wait for `lb-drain`, the last thread created at startup.
+    let tasks = || fs::read_dir(format!("/proc/{}/task", running.pid())).unwrap().flatten();
+    let name = |task: fs::DirEntry| fs::read_to_string(task.path().join("comm")).unwrap_or_default();
+    assert!(eventually(TIMEOUT, || tasks().any(|task| name(task) == "lb-drain\n")));
+    let Some(_crowded) = ThreadLimit::new(running.pid()) else {
+        return lb_harness::skip::because("cannot create a cgroup that limits threads");
+    };
+    // The configuration is compiled on an existing thread if no new one can be created. The health
+    // check thread already exists.
+    let checked = format!(
+        "backend b\n option tcp-check\n tcp-check send x\n server s {} check inter 20ms\n",
+        server.address()
+    );
+    sandbox.write("lb.cfg", &(says("two") + &checked));
+    running.signal(Signal::SIGUSR2);
+    assert!(eventually(TIMEOUT, || body(sandbox.front).as_deref() == Some("two")));
+    assert!(eventually(TIMEOUT, || server.accepted() > 3));
+    let stderr = running.stop_with(Signal::SIGTERM).stderr;
+    assert!(stderr.contains("Loading success."), "{stderr}");
+}

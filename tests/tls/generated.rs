@@ -1,0 +1,51 @@
+//! Certificates generated on demand for the client's SNI (`generate-certificates`).
+
+use super::{Client, TestCa, TestResult, start, with_sni};
+use lb_harness::loopback;
+use openssl::ssl::{SslConnector, SslMethod};
+use std::error::Error;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+
+/// Connects to `name`, trusting the given CA file, and returns the certificate's serial number.
+fn verified_serial(authority: &Path, name: &str, at: SocketAddr) -> Result<String, Box<dyn Error>> {
+    let mut builder = SslConnector::builder(SslMethod::tls_client())?;
+    builder.set_ca_file(authority)?;
+    let stream = builder.build().connect(name, TcpStream::connect(at)?)?;
+    let certificate = stream.ssl().peer_certificate().ok_or("no certificate")?;
+    Ok(certificate.serial_number().to_bn()?.to_hex_str()?.to_string())
+}
+
+#[test]
+fn certificate_is_generated_for_an_unknown_name() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let (authority, other) = (TestCa::new(folder.path(), "ca")?, TestCa::new(folder.path(), "other")?);
+    let own = other.issue("own", &["own.test"], 9)?;
+    let signer = authority.write_with_key("signer", "secret")?;
+    let (at, strict) = (loopback::free_port()?, loopback::free_port()?);
+    let made = format!(
+        "ssl crt {} generate-certificates ca-sign-file {} ca-sign-pass secret",
+        own.display(),
+        signer.display()
+    );
+    let sections = format!(
+        "frontend f\n bind {at} {made}\n bind {strict} {made} strict-sni\n http-request return status 200\n"
+    );
+    let _proxy = start(&sections, at)?;
+    let ca = folder.path().join("ca.crt");
+    let long = format!("{}.{}.test", "a".repeat(60), "b".repeat(60));
+    for name in ["www.site.test", "a.b.site.test", &long] {
+        let first = verified_serial(&ca, name, at)?;
+        assert_eq!(verified_serial(&ca, &name.to_uppercase(), at)?, first, "{name} is made once");
+        assert_ne!(verified_serial(&ca, name, strict)?, first, "each line has its own");
+    }
+    // A configured certificate takes precedence, and an invalid host name gets the default one.
+    for name in ["own.test", "_a.test", "*.site.test"] {
+        assert_eq!(with_sni(name).served_name(at)?, "own.test", "{name}");
+    }
+    assert_eq!(Client::default().served_name(at)?, "own.test");
+    assert!(
+        Client::default().served_name(strict).is_err() && with_sni("_a.test").served_name(strict).is_err()
+    );
+    Ok(())
+}
