@@ -7,6 +7,7 @@ mod cluster;
 mod compatibility;
 mod conversations;
 mod discover;
+mod docs;
 mod examples;
 mod features;
 mod health;
