@@ -12,6 +12,7 @@ mod failover;
 mod health;
 mod latency;
 mod members;
+mod monitoring;
 mod paused;
 mod preferred;
 mod push;

@@ -1,0 +1,138 @@
+# Prometheus alert rules for an lb cluster. Scrape each cluster as a job of its own.
+# docs/cluster-operations.md lists the action to take for each alert.
+groups:
+  - name: lb-cluster
+    rules:
+      - alert: LbClusterVipNotHeld
+        expr: sum by (job, address) (lb_cluster_holds_address) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node holds the VIP {{ $labels.address }}."
+
+      - alert: LbClusterVipMultipleHolders
+        expr: sum by (job, address) (lb_cluster_holds_address) > 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Several nodes hold the VIP {{ $labels.address }}."
+
+      - alert: LbClusterNoQuorum
+        expr: lb_cluster_quorum == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has no quorum."
+
+      # The second operand restricts the alert to jobs that scrape a cluster.
+      - alert: LbClusterScrapeFailed
+        expr: up == 0 and on (job) last_over_time(lb_cluster_info[1d])
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+
+      # Counts the reachable members, because one that never responded to this leader has no series.
+      - alert: LbClusterMemberUnreachable
+        expr: |
+          sum by (job, instance) (lb_cluster_nodes) - 1
+            > count by (job, instance) (
+              lb_cluster_node_heard_seconds < on (job, instance) group_left lb_cluster_lease_seconds
+            )
+          and on (job, instance) lb_cluster_role{role="leader"} == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader {{ $labels.instance }} cannot reach every member."
+
+      - alert: LbClusterLeaderFlapping
+        expr: max by (job) (increase(lb_cluster_leader_changes_total[15m])) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader changed more than 3 times in 15 minutes."
+
+      - alert: LbClusterSlowLeaseRenewals
+        expr: |
+          rate(lb_cluster_narrow_renewals_total[5m]) / rate(lb_cluster_lease_margin_seconds_count[5m]) > 0.01
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} often renews its lease late."
+
+      - alert: LbClusterVipFenced
+        expr: increase(lb_cluster_fenced_renewals_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The guard on {{ $labels.instance }} closed after a late lease renewal."
+
+      - alert: LbClusterPeerRejected
+        expr: increase(lb_cluster_refused_total{reason=~"handshake|terms"}[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is rejecting a peer ({{ $labels.reason }})."
+
+      - alert: LbClusterCertificateExpiring
+        expr: lb_cluster_certificate_days < 30
+        labels:
+          severity: warning
+        annotations:
+          summary: "The node certificate of {{ $labels.instance }} expires within 30 days."
+
+      - alert: LbClusterConfigDrift
+        expr: lb_cluster_config_differences > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The configurations of {{ $labels.instance }} and {{ $labels.node }} differ."
+
+      - alert: LbClusterCommandsFailing
+        expr: increase(lb_cluster_proposals_total{outcome=~"uncommitted|unknown"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replicated command failed on {{ $labels.instance }} ({{ $labels.outcome }})."
+
+      - alert: LbClusterChangeNotApplied
+        expr: increase(lb_cluster_unmade_changes_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} did not apply a replicated change."
+
+      # The counter catches short disputes, and the gauge keeps the alert firing during long ones.
+      - alert: LbClusterHealthDisputed
+        expr: |
+          max by (job) (increase(lb_cluster_disputes_total[15m])) > 0
+          or max by (job) (lb_cluster_health_servers{verdict="disputed"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The nodes disagree about a server's health."
+
+      - alert: LbClusterHealthUntrusted
+        expr: lb_cluster_health_trusted == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} distrusts its own health checks."
+
+      # Delete this rule if nodes run with `shared-health off`.
+      - alert: LbClusterHealthNotShared
+        expr: lb_cluster_health_shared == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not sharing health checks."

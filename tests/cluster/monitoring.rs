@@ -1,0 +1,142 @@
+//! Checks the alert rules and the Grafana dashboard in `examples/monitoring`, and the runbook's tables.
+
+use crate::cluster::site::{LIMIT, Site};
+use lb_harness::{ask, debian, eventually, framing};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const ALERTS: &str = "examples/monitoring/cluster-alerts.yml";
+const ALERT_TESTS: &str = "examples/monitoring/cluster-alerts.test.yml";
+const DASHBOARD: &str = "examples/monitoring/cluster-dashboard.json";
+const RUNBOOK: &str = "docs/cluster-operations.md";
+const METRIC_PREFIX: &str = "lb_cluster_";
+
+fn repository_path(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
+}
+
+fn read(file: &str) -> String {
+    fs::read_to_string(repository_path(file)).unwrap()
+}
+
+/// Runs `program` with `args` followed by `path`, and panics with its output if it fails.
+fn run(program: &Path, args: &[&str], path: &Path) {
+    let output = Command::new(program).args(args).arg(path).output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{args:?} {}:\n{stdout}{stderr}", path.display());
+}
+
+/// Returns the identifiers in `text` that start with `prefix`.
+fn identifiers(text: &str, prefix: &str) -> BTreeSet<String> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.filter(|word| word.starts_with(prefix)).map(str::to_owned).collect()
+}
+
+/// Returns the identifiers that start with `prefix` in the first column of the runbook's tables.
+fn documented(prefix: &str) -> BTreeSet<String> {
+    let runbook = read(RUNBOOK);
+    let rows = runbook.lines().filter(|line| line.starts_with('|'));
+    let cells: Vec<&str> = rows.filter_map(|row| row.split('|').nth(1)).collect();
+    identifiers(&cells.join(" "), prefix)
+}
+
+/// Appends every `expr` in `value` to `found`, including those of panels nested in collapsed rows.
+fn collect_expressions(value: &Value, found: &mut Vec<String>) {
+    if let Some(expression) = value["expr"].as_str() {
+        found.push(expression.to_owned());
+    }
+    for key in ["panels", "targets"] {
+        for child in value[key].as_array().into_iter().flatten() {
+            collect_expressions(child, found);
+        }
+    }
+}
+
+/// Returns the Prometheus exposition of one node.
+fn scrape(site: &Site, index: usize) -> String {
+    let response = ask(site.own(index), "GET /metrics?scope=global", &[], "").unwrap();
+    let body = framing::unchunked(&response.body).unwrap_or(response.body);
+    String::from_utf8(body).unwrap()
+}
+
+/// Returns the cluster metric families that the `# TYPE` lines of `exposition` declare.
+fn families(exposition: &str) -> BTreeSet<String> {
+    let lines: Vec<&str> = exposition.lines().filter(|line| line.starts_with("# TYPE ")).collect();
+    identifiers(&lines.join("\n"), METRIC_PREFIX)
+}
+
+/// Returns the names of the cluster series in `exposition`, with histogram suffixes such as `_bucket`.
+fn series(exposition: &str) -> BTreeSet<String> {
+    let lines: Vec<&str> = exposition.lines().filter(|line| !line.starts_with('#')).collect();
+    identifiers(&lines.join("\n"), METRIC_PREFIX)
+}
+
+#[test]
+fn alert_rules_are_valid_and_pass_their_unit_tests() {
+    let Some(promtool) = debian::PROMTOOL.require() else { return };
+    run(&promtool, &["check", "rules"], &repository_path(ALERTS));
+    run(&promtool, &["test", "rules"], &repository_path(ALERT_TESTS));
+}
+
+#[test]
+fn every_alert_is_tested_and_documented() {
+    let alerts = identifiers(&read(ALERTS), "LbCluster");
+    assert!(!alerts.is_empty());
+    assert_eq!(alerts, identifiers(&read(ALERT_TESTS), "LbCluster"), "{ALERT_TESTS} is out of date");
+    assert_eq!(alerts, documented("LbCluster"), "{RUNBOOK} is out of date");
+}
+
+#[test]
+fn dashboard_expressions_are_valid_promql() {
+    let Some(promtool) = debian::PROMTOOL.require() else { return };
+    let dashboard: Value = serde_json::from_str(&read(DASHBOARD)).unwrap();
+    let mut expressions = Vec::new();
+    collect_expressions(&dashboard, &mut expressions);
+    assert!(!expressions.is_empty());
+
+    let mut rules = Vec::new();
+    for (index, expression) in expressions.iter().enumerate() {
+        let name = format!("dashboard:query{index}");
+        // Grafana substitutes its variables before it sends a query.
+        let expression = expression.replace("$__rate_interval", "5m").replace("$job", "lb");
+        rules.push(json!({ "record": name, "expr": expression }));
+    }
+    // JSON is valid YAML.
+    let groups = json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("rules.yml");
+    fs::write(&file, serde_json::to_string_pretty(&groups).unwrap()).unwrap();
+    run(&promtool, &["check", "rules"], &file);
+}
+
+#[test]
+fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
+    // Nodes that use a shared secret do not export `lb_cluster_certificate_days`.
+    let mut site = Site::new();
+    let keys = site.path("keys");
+    let mut keygen = Command::new(crate::lb());
+    keygen.args(["cluster", "keygen"]).arg(&keys).args(["lb1", "lb2", "lb3"]);
+    assert!(keygen.output().unwrap().status.success());
+    site.keys = Some(keys);
+    site.start_all();
+
+    let mut used = identifiers(&read(ALERTS), METRIC_PREFIX);
+    used.extend(identifiers(&read(DASHBOARD), METRIC_PREFIX));
+    assert!(!used.is_empty());
+    let in_runbook = documented(METRIC_PREFIX);
+
+    // Per-peer metrics appear only after the peers have reported.
+    let mut exposition = String::new();
+    let complete = eventually(LIMIT, || {
+        exposition = scrape(&site, 0);
+        used.is_subset(&series(&exposition)) && in_runbook.is_subset(&families(&exposition))
+    });
+    let missing = &used - &series(&exposition);
+    assert!(missing.is_empty(), "used by the alerts or the dashboard, but not exported: {missing:?}");
+    assert_eq!(families(&exposition), in_runbook, "the metrics table in {RUNBOOK} is out of date");
+    assert!(complete);
+}
