@@ -1,37 +1,40 @@
-# What `.ci/run` does in one go, in the pieces that a developer repeats.
+# Development tasks. `.ci/run` runs the complete CI pipeline.
+# `just --list` shows only the last comment line above a recipe, so that line is the summary.
 
-# All recipes.
+# List the recipes.
 default:
     @just --list
 
-# Format, lints and tests, changing nothing.
+# Check formatting, run clippy and run the tests. Changes no files.
 verify:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets -- -D warnings
     tests/run
 
-# Format, and apply the lints' own corrections.
+# Format the code and apply clippy's suggested fixes.
 fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# CPU per request and memory beside haproxy and nginx (tests/performance/README.md).
+# Compare CPU time per request and memory with HAProxy and nginx (tests/performance/README.md).
 performance *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo bench --workspace --bench performance -- {{ARGUMENTS}}
 
-# User instructions per request, beside those recorded; `just instructions --record` records them (needs valgrind).
+# `just instructions --record` updates the baseline.
+# Compare user-space instructions per request with the recorded baseline (needs valgrind).
 instructions *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo bench --workspace --bench instructions -- {{ARGUMENTS}}
 
-# HAProxy 3.2, vtest and HAProxy's regression tests, which the suites compare with, into target/oracle.
+# Download the reference HAProxy 3.2, its regression tests and vtest into target/oracle.
 oracle:
     tests/oracle
 
-# COUNT random HTTP/1 exchanges and COUNT conversations on random configurations, compared with HAProxy 3.2.
+# Compare lb with HAProxy 3.2 on COUNT random HTTP/1 exchanges and COUNT with random configurations.
 conversations COUNT="50000" SEED=`date +%s`:
     LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_CONVERSATIONS={{COUNT}} {{optimised}} --test suites -- --nocapture conversations::
 
-# Service discovery against real servers. Without consul, etcd and kube-apiserver on the PATH, micromamba installs them from conda-forge.
+# micromamba installs consul, etcd and kube-apiserver from conda-forge if they are not on the PATH.
+# Test service discovery against real Consul and Kubernetes servers.
 registries:
     #!/usr/bin/env bash
     set -euo pipefail
@@ -39,23 +42,23 @@ registries:
     hash consul etcd kube-apiserver 2>/dev/null || micromamba create -y -p "$PWD/target/registries" -c conda-forge consul etcd kubernetes-server
     LB_DEMAND_TOOLS=1 tests/run --ignored --jobs 1 features::registries::
 
-# COUNT operations on stick tables made up from a number, by default another each time, with HAProxy 3.2 and lb.
+# Compare lb with HAProxy 3.2 on COUNT random stick table operations. SEED defaults to the current time.
 tables COUNT="100000" SEED=`date +%s`:
     LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_OPERATIONS={{COUNT}} {{suites}} --exact tables::random_table_operations_match_haproxy
 
-# HAProxy's own regression tests on lb (tests/regression/README.md).
+# Run HAProxy's regression tests on lb (tests/regression/README.md).
 regression *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo test --workspace --test regression -- --run {{ARGUMENTS}}
 
-# Our own .vtc files on HAProxy 3.2 and lb (tests/vtc/README.md).
+# Run lb's .vtc tests on HAProxy 3.2 and on lb (tests/vtc/README.md).
 vtc *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo test --workspace --test vtc -- {{ARGUMENTS}}
 
-# CPU time and memory of `-c` on a file of 10,000 rules and 50,000 servers, beside haproxy.
+# Compare CPU time and memory of `-c` with HAProxy on a file with 10,000 rules and 50,000 servers.
 load *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo bench --workspace --bench load -- {{ARGUMENTS}}
 
-# A fuzz target (frames is HTTP/2) for SECONDS; needs a nightly toolchain and cargo-fuzz.
+# Run a fuzz target for SECONDS; `frames` is the HTTP/2 target (needs a nightly toolchain and cargo-fuzz).
 fuzz TARGET="configuration" SECONDS="3600" *ARGUMENTS:
     mkdir -p fuzz/corpus/{{TARGET}}
     [ {{TARGET}} != configuration ] || cp haproxy-cfg-parser/tests/cases/*.cfg fuzz/corpus/configuration/
@@ -63,111 +66,118 @@ fuzz TARGET="configuration" SECONDS="3600" *ARGUMENTS:
     cargo +nightly fuzz run -s none {{ if TARGET == "configuration" { "--no-default-features" } else if TARGET == "frames" { "--no-default-features --features wire" } else { "" } }} {{TARGET}} -- \
         -dict=fuzz/corpus/words.dict -max_len=20000 -timeout=60 -max_total_time={{SECONDS}} {{ARGUMENTS}}
 
-# Real files (CORPUS/cases/NAME/haproxy.cfg) with one word changed: haproxy's verdict and the parser's; COUNT 0: the files as they are.
+# The files are CORPUS/cases/NAME/haproxy.cfg. ARGUMENTS are [COUNT [SEED]]; COUNT 0 checks them unmodified.
+# Change one word in real configurations and check that the parser and HAProxy accept the same ones.
 mutation CORPUS *ARGUMENTS:
     cargo test --release --workspace --test mutation -- {{CORPUS}} {{ARGUMENTS}}
 
-# The examples' tiers ended under load, each in turn, twice, behind haproxy and lb (minutes).
+# Stop each tier of the demo twice under load, behind HAProxy and behind lb (takes minutes).
 stack *ARGUMENTS:
     LB_DEMAND_TOOLS=1 {{measured}} --test stack {{ARGUMENTS}}
 
-# A thousand names over three name servers that lose, delay, cut, forge and reorder.
+# Resolve 1,000 names through three DNS servers that drop, delay, truncate, spoof and reorder responses.
 names:
     {{measured}} --test names
 
-# Servers that are killed under load, and 5,000 that are checked, on haproxy and lb (a minute).
+# Kill servers under load and health-check 5,000 servers, on HAProxy and on lb (takes a minute).
 health *ARGUMENTS:
     LB_DEMAND_TOOLS=1 {{measured}} --test health {{ARGUMENTS}}
 
-# Outages of virtual addresses in network namespaces, ROUNDS of each fault, and keepalived's BESIDE them (root; 75 s for each round
-# of lb's, and 3 minutes for each of keepalived's). LB_VIP_FAULTS="crash,SIGTERM" runs these alone.
+# Injects each fault ROUNDS times for lb (75 s per round) and BESIDE times for keepalived (3 minutes per
+# round). LB_VIP_FAULTS="crash,SIGTERM" selects faults.
+# Measure VIP failover time in network namespaces and compare it with keepalived (needs root).
 bench-vip ROUNDS="20" BESIDE="5":
     LB_VIP_BESIDE={{BESIDE}} LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::outages::outages
 
-# No move by nodes that have twice too much to do on all cores, with a reload every 10 s (root, wrk).
+# Check that twofold CPU overload on all cores, with a reload every 10 s, causes no failover (needs root,
+# wrk).
 starve SECONDS="600":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::starve::
 
-# 2,000 requests a second through the address, whose holder is killed ROUNDS times (root).
+# Kill the VIP holder ROUNDS times under 2,000 requests per second (needs root).
 under-load ROUNDS="5":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::load::
 
-# 2,000 requests a second to servers, of which the nodes lose sight, and which are killed, ROUNDS times, beside haproxy (root).
+# The load is 2,000 requests per second.
+# Cut nodes off from their servers and kill servers, ROUNDS times, and compare with HAProxy (needs root).
 farm ROUNDS="5":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::farm::
 
-# Faults of all kinds under traffic, for SECONDS on three nodes and as long on five (root).
+# Inject all kinds of faults under traffic, for SECONDS on three nodes and again on five (needs root).
 soak SECONDS="900":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::soak::
 
-# A link of the preferred node that comes and goes each second (root).
+# Flap the preferred node's link every second (needs root).
 flap SECONDS="300":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::flap::
 
-# ROUNDS planned moves under 1,000 connections that exchange all the time (root).
+# Run ROUNDS planned VIP handovers with 1,000 busy connections (needs root).
 moves ROUNDS="20":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::moves::
 
-# Three nodes of version 0.1, which is built first, replaced by this one node by node under load (root, cmake, minutes).
+# Build lb 0.1, then do a rolling upgrade of three nodes under load (needs root and cmake; takes minutes).
 versions:
     {{campaign}} vip::versions::
 
-# 5,000 handshakes of strangers a second on the port of the nodes (root).
+# Flood the cluster port with 5,000 unauthenticated handshakes per second (needs root).
 stranger SECONDS="30":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::stranger::
 
-# Campaigns and measurements run optimised builds, with their output visible.
+# Long-running tests and measurements use release builds and show their output.
 optimised := "cargo test --release --workspace"
 suites := optimised + " --test suites -- --nocapture --test-threads 1"
 measured := "tests/run --release --include-ignored --nocapture --jobs 1"
 campaign := "LB_DEMAND_TOOLS=1 " + suites + " --ignored"
 
-# A cluster simulated COUNT times, by the numbers from FIRST on; prints what situations they came to (ARCHITECTURE.md).
+# Run COUNT cluster simulations with seeds from FIRST, and print the situations that they covered.
 sim COUNT="10000" FIRST="0":
     LB_SIM_COUNT={{COUNT}} LB_SIM_SEED={{FIRST}} tests/run --release -p lb-cluster --lib --include-ignored --nocapture sim::tests::nothing
 
-# A hundred reloads, and handovers, under 5,000 requests per second: failures, p99, memory, sockets (minutes, a quiet machine).
+# Reports failed requests, p99 latency, memory and sockets. Takes minutes and needs an idle machine.
+# Run 100 reloads, and socket handovers, under 5,000 requests per second.
 reloads *ARGUMENTS:
     LB_DEMAND_TOOLS=1 {{measured}} --test reloads {{ARGUMENTS}}
 
-# What a node of a cluster costs while nothing happens: time, wakes, memory (a minute after the build, on a machine with nothing else to do).
+# Measure an idle cluster node's CPU time, wake-ups and memory (a minute after the build; needs an idle
+# machine).
 rest:
     cargo build --profile shipped --locked --bin lb
     LB_PROGRAM="$PWD/target/shipped/lb" {{campaign}} cluster::rest::
 
-# How long a command takes in a cluster of three, on an otherwise idle machine.
+# Measure the latency of runtime API commands in a three-node cluster (needs an idle machine).
 latency:
     {{campaign}} shared::latency::
 
-# A limit of so many requests a second on three nodes, under as many as they take.
+# Check a cluster-wide limit of LIMIT requests per second on three nodes under maximum load.
 limits LIMIT="1000":
     LB_LIMIT={{LIMIT}} {{campaign}} shared::tables::a_rate_holds
 
-# lb with AWS-LC in the place of OpenSSL (target/aws-lc/release/lb), and the suites of TLS on it. The two tests that are left out
-# look for a line that OpenSSL prints of a response, and for the number that it gives an error.
+# Two tests are skipped because they expect OpenSSL's output: a line in its dump of an OCSP response, and an
+# error number.
+# Build lb with AWS-LC instead of OpenSSL (target/aws-lc/release/lb) and run the TLS suites on it.
 aws-lc *ARGUMENTS:
     cargo build --release --features aws-lc --bin lb --target-dir target/aws-lc
     cargo test --release -p lb-core --features aws-lc --lib --target-dir target/aws-lc -- --skip certificate_responses_match_haproxy
     LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip cleartext_on_a_tls_port {{ARGUMENTS}}
 
-# Everything, as the gate does; installs Debian packages when they are missing.
+# Run the complete CI pipeline. Installs missing Debian packages.
 ci:
     .ci/run
 
-# What users install: the program, an archive, Debian packages and checksums, in target/dist.
+# Build the release binary, archive, Debian packages and checksums in target/dist.
 release:
     cargo build --profile shipped --locked --bin lb
     packaging/release
 
-# The recipe's earlier name: packages come with the rest of a release.
+# The Debian packages are built as part of a release.
 alias deb := release
 
-# The Debian packages under systemd, in a container that tests/systemd/run makes (root, debootstrap, systemd-container, minutes).
+# Test the Debian packages in a systemd container (needs root, debootstrap, systemd-container; takes minutes).
 systemd:
     cargo build --release --locked --bin lb
     tests/systemd/run
 
-# The container image, in the ways of HAProxy's official one; ENGINE=podman takes another than docker.
+# Test that the container image is a drop-in for HAProxy's official one. ENGINE=podman replaces docker.
 image:
     cargo build --release --locked --bin lb
     tests/image

@@ -1,4 +1,4 @@
-// The page: asks the API, shows what it says, and asks again every two seconds.
+// Notebook UI: fetches the notes from the API, renders them, and polls every two seconds.
 
 const PAGE = 10;
 const REFRESH = 2000;
@@ -10,12 +10,12 @@ const draft = document.querySelector("#draft");
 const more = document.querySelector("#more");
 const status = document.querySelector("#status");
 
-// How many notes are shown; "Older notes" adds a page.
+// Number of notes to display; "Older notes" adds a page.
 let shown = PAGE;
-// Only the newest answer counts, whatever order they come in.
+// Sequence number of the latest refresh. Responses to earlier ones are discarded.
 let asked = 0;
 
-/** Asks the API; throws the message of an answer that is not good. */
+/** Calls the API and returns the JSON body. Throws the API's error message on a non-2xx response. */
 async function ask(path, options) {
   const response = await fetch(path, options);
   for (const step of document.querySelectorAll("#path [data-header]")) {
@@ -26,7 +26,7 @@ async function ask(path, options) {
   return body;
 }
 
-/** Runs this, and shows why it fails. */
+/** Runs `action` and displays its error, if any, in the status line. */
 async function attempt(action) {
   try {
     await action();
@@ -53,7 +53,7 @@ function element(note) {
   return item;
 }
 
-/** Shows the notes; what is shown already stays as it is. */
+/** Fetches and renders the notes, reusing the elements of those already displayed. */
 async function refresh() {
   const turn = ++asked;
   const query = new URLSearchParams({ limit: Math.min(shown, 100), q: search.value });
