@@ -248,7 +248,7 @@ impl Kernel for SimKernel {
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
         // No long pause here: no process can guard against one between reading the clock and this
-        // call (see `docs/cluster.md`).
+        // call (see `docs/cluster-design.md`).
         let now = self.inject_delay(false);
         let opened = self.if_alive(|sim| {
             let late = sim.world.ms(0.0, 12.0);

@@ -8,10 +8,64 @@
 //! ([`kernel`]). Shared health checks are disabled, because their results come from the engine;
 //! [`health`](crate::health) has its own simulation.
 //!
-//! Only one process runs at a time. If it is paused in the middle of a step, the rest of the
-//! simulation runs nested inside that step. Each machine's clock has its own rate, and there is no
-//! other time source, so a seed always replays identically.
-//! `LB_SIM_SEED=7 LB_SIM_COUNT=1 LB_SIM_TRACE=1` prints the trace of one seed.
+//! Only one process runs at a time, chosen at random, and it may be paused or killed between any
+//! two steps. If it is paused in the middle of a step, the rest of the simulation runs nested
+//! inside that step. Each machine's clock has its own rate, with up to 9 % between machines, and
+//! there is no other time source, so a seed always replays identically.
+//!
+//! Production code reaches the simulator at four points: `runtime` and `Link::call` check whether
+//! the thread is simulating, `Node::join` accepts a log writer and a listener, and `Kernel` is a
+//! trait. To keep runs deterministic, a node must wait, spawn and read clocks only through
+//! `runtime`, and use `biased` in `select!`.
+//!
+//! # Usage
+//!
+//! `just sim [COUNT] [FIRST]` runs 10,000 seeds by default and prints the situations that they
+//! covered. A failure reports its seed and the last 60 lines of its trace. To replay seed 7:
+//!
+//! ```sh
+//! LB_SIM_SEED=7 LB_SIM_COUNT=1 LB_SIM_TRACE=1 ./tests/run -p lb-cluster --lib sim::tests::nothing
+//! ```
+//!
+//! - `LB_SIM_SEED`, `LB_SIM_COUNT`: the first seed and the number of seeds.
+//! - `LB_SIM_TRACE`: prints up to 100,000 lines of a failing seed's trace. Passing seeds print no
+//!   trace.
+//! - `LB_SIM_LIVE`: prints trace lines to standard error as they are recorded.
+//! - `LB_SIM_WITHOUT=N`: disables safety rule N in the main test (`nothing_violates_...`).
+//!
+//! # Safety rules
+//!
+//! `is_rule_disabled` and `RunOptions::disabled_rule` refer to these numbers. For each rule, a test
+//! checks that disabling it causes a violation within 1,000 seeds. E is the maximum election
+//! timeout.
+//!
+//! 1. A leader holds the VIPs only during its lease, which starts at the send time of the last
+//!    message that a quorum acknowledged.
+//! 2. The kernel enforces the lease: the guard closes on its own, even if lb is paused or dead.
+//! 3. The loss of the guard is detected, and the VIP is removed within 20 ms.
+//! 4. VIP announcements (gratuitous ARP, neighbour advertisements) are repeated.
+//! 5. A starting node stays out of elections for 1.2 E (the quarantine), because it has forgotten
+//!    which lease it last acknowledged.
+//! 6. The holder releases the VIPs, and waits until the guard is confirmed closed, before it
+//!    transfers leadership. A transfer bypasses the lease.
+//! 7. All nodes use the same E. A peer with a different settings fingerprint is rejected.
+//! 8. A witness votes but never holds VIPs.
+//! 9. A node ID is never reused. A node that lost its data directory joins as a new member.
+//!
+//! # Invariants
+//!
+//! Violation messages refer to these labels.
+//!
+//! - I1: At most one machine serves the VIP at any instant.
+//! - I2: The guard is never requested beyond the lease, and closes at most `MAX_GUARD_OVERRUN`
+//!   after the lease ends.
+//! - I3: Successive holders acquire the VIP in strictly increasing terms.
+//! - I4: No announcement is sent without a lease.
+//! - I5: An acknowledged change is never lost.
+//! - I6: A read after a read barrier includes every change acknowledged before it.
+//! - I7: A cluster-wide rate limit holds, within the allowance described in `limits`.
+//! - Liveness: 5 E after the last fault, exactly one machine serves the VIP, and its neighbours
+//!   send their traffic to it.
 
 mod backend;
 mod coverage;

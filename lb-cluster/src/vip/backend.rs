@@ -2,9 +2,9 @@
 //! interfaces.
 //!
 //! The listen lease expires on its own, but only this process enforces it. `bind-only` VIPs
-//! therefore satisfy every invariant except I1 while the process is paused: a stopped process keeps
-//! its listening sockets, and the kernel accepts connections that go unanswered until they are
-//! reset.
+//! therefore satisfy every invariant listed in `sim` except I1 (at most one node serves a VIP)
+//! while the process is paused: a stopped process keeps its listening sockets, and the kernel
+//! accepts connections that go unanswered until they are reset.
 
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};

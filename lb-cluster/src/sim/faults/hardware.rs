@@ -12,7 +12,7 @@ pub(super) fn flush_guard(index: usize) {
         let now = sim.executor.now();
         let this = &sim.world.machines[index];
         // Skip the fault if the agent is paused or absent, because it could not react (see
-        // `docs/cluster.md`).
+        // `docs/cluster-design.md`).
         if this.agent.is_busy(now) || this.agent.monitor.is_none() {
             return false;
         }
