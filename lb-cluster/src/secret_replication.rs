@@ -2,6 +2,10 @@
 //!
 //! The data includes private keys, so it never enters the Raft log or reaches a disk. A starting
 //! node fetches it from its peers.
+//!
+//! Encrypting the log instead would need keys that outlive the renewal of the nodes' own
+//! certificates. These changes also need no total order: nodes compare a digest of their records
+//! after each change and periodically, and exchange the newer versions.
 
 mod records;
 

@@ -2,6 +2,10 @@
 //! logging.
 //!
 //! `ARCHITECTURE.md` lists the modules in the order in which a request passes through them.
+//!
+//! The modules form layers, which `tests/layers.rs` enforces. When a lower layer needs a higher
+//! one, the dependency is injected: `engine` installs the service resolver
+//! (`service::set_resolver`), and the embedding program supplies `engine::Hooks`.
 
 pub mod acl;
 mod acme;

@@ -6,6 +6,10 @@
 //!
 //! Every privileged step that can fail (limits, sockets, the PID file) happens before any fork, and
 //! every fork happens before any thread is spawned.
+//!
+//! The worker changes its user and root directory, then reports readiness to the monitor. Signals
+//! stay blocked until the process that handles them is ready, and then arrive through a descriptor
+//! in its poll loop.
 
 pub(crate) mod affinity;
 mod bundle;

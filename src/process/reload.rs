@@ -3,6 +3,10 @@
 //! Every fallible step happens before any state changes. The privileged process reads the files and
 //! binds the sockets. If that is the monitor, it sends the files ([`Bundle`]) and sockets to the
 //! worker, which compiles the new plan on top of the running one.
+//!
+//! Reading and compiling run on a low-priority thread that yields the CPU at short intervals
+//! (`lb_core::engine::Yielding`), so that a reload does not add latency to requests. A change to a
+//! setting that a running process cannot apply produces a warning.
 
 use super::bundle::{Bundle, Overlay, Recorder, Replay};
 use super::channel::{Channel, ChannelMessage};

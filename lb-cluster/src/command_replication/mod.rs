@@ -7,6 +7,9 @@
 //! Three components take part: runtime API sessions on the traffic threads; [`dispatcher`] on the cluster
 //! thread, which communicates with the other nodes; and [`applier`], which updates the engine on its
 //! own thread because large pattern lists are slow to rebuild.
+//!
+//! Each proposal has a unique ID. The node that received the command retries until it gets a
+//! response, and the state machine discards duplicates, so the change is applied once.
 
 mod applier;
 mod config_drift;

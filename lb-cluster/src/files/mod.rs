@@ -7,9 +7,17 @@
 //!   directly between nodes and stored in each node's file.
 //! - [`step`]: derives a node's next action from the register and its disk, so that a node catches
 //!   up after downtime.
-//! - [`config_file`] and [`clerk`]: the privileged process writes the file and triggers the reload.
+//! - [`config_file`] and [`writer`]: the privileged process writes the file and triggers the
+//!   reload.
 //! - [`push`] and [`trial`]: the initiating node coordinates validation and the commit; the leader
 //!   evaluates the trial.
+//!
+//! The content stays out of the log because it may exceed the size of an entry and is on every
+//! node's disk anyway. A node's next action never depends on a message, so a crash at any point and
+//! a long absence are handled alike.
+//!
+//! Control of the configuration is a path to the monitor's privileges, so each node must opt in
+//! with `shared-config on`.
 
 mod availability;
 pub mod config_file;

@@ -5,6 +5,9 @@
 //! decode, so an older node persists and forwards it without interpreting it. Such an entry may be
 //! applied again, late. Each register state therefore has a revision number (`turn`), and the
 //! highest revision wins.
+//!
+//! Within the per-node section fingerprints, the register uses node IDs that no real node has. The
+//! log and snapshot formats thus remain those of lb 0.1, and a node of that version can rejoin.
 
 use crate::state::{Decision, NodeId, Sections, State};
 use openssl::sha::sha256;

@@ -10,6 +10,13 @@
 //! - [`core`]: state of all servers on one node. This and the modules above perform no I/O.
 //! - [`policy`]: interface to the engine, on its control thread. [`exchange`]: communication with
 //!   peers, on the cluster thread.
+//!
+//! Nodes exchange their observations in batches and keep them in memory. Only verdicts enter the
+//! Raft log, and the state holds one only for a server that is not simply up.
+//!
+//! The tests simulate dead, hanging and flapping servers, node crashes, partitions and packet loss.
+//! They check that no node marks a server down that both it and a majority can reach, and that a
+//! dead server is detected within HAProxy's detection time plus 200 ms and one commit.
 
 mod assignment;
 mod core;

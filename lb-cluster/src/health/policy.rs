@@ -1,5 +1,7 @@
 //! Interface between the engine and shared health. The control thread and the cluster thread share
 //! its state under a lock that traffic threads never take.
+//!
+//! Traffic threads only store two timestamps in atomics and wake the check's task.
 
 mod logging;
 mod probes;

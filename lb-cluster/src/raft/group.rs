@@ -4,6 +4,10 @@
 //! A VIP has at most one holder even while nodes restart with a different grouping. A holder needs
 //! a quorum of nodes with its grouping; any two quorums share a node, and that node stays
 //! quarantined after its restart for longer than any lease.
+//!
+//! The cluster's leader cannot grant these leases, because they must survive its failure. All
+//! groups share one thread and one port; the settings fingerprint in the handshake selects the
+//! group. Their membership follows the cluster's (`cluster::members`).
 
 use super::prepared::NodeSetup;
 use super::{Error, Node, Replica, Service, Settings};

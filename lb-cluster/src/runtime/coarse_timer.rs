@@ -1,5 +1,8 @@
 //! Coarse timers, which fire when the thread is woken by another event. An idle node thus wakes for
 //! little more than its leader's heartbeats.
+//!
+//! Most of the cost of a wake-up is cache misses, so avoiding wake-ups saves more CPU time than
+//! shortening the work that each one does.
 
 use crate::runtime::{now, sleep};
 use std::cell::RefCell;

@@ -5,6 +5,9 @@
 //! holders. Commits are therefore flushed in two phases, so that the file never references
 //! unwritten pages. All checksums are verified at start-up, and a corrupt file prevents the node
 //! from starting.
+//!
+//! The whole log is also kept in memory, and a dedicated thread writes it, so that no heartbeat
+//! waits for the disk.
 
 mod backend;
 mod directory;

@@ -1,4 +1,7 @@
 //! The VIP state machine: takes a node's observations and returns the actions to execute, in order.
+//!
+//! It is a pure step function of the time, the Raft status and the state of the guard. The Raft
+//! role alone never decides, because a partitioned leader still considers itself the leader.
 
 use super::{Announcer, Lease, Moment};
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //! All expressions that name a file share its list. Each keeps a [`View`]: the patterns compiled
 //! for its match method. A change swaps in a new compiled set, so requests read without locking.
 //! Entries are versioned, and only the current version is matched.
+//!
+//! Rebuilding takes time linear in the size of the list, so bulk changes belong in one command with
+//! a payload. A lookup copies a map's text value, because the next change may free it.
 
 use super::versions::{PendingChanges, Versions};
 use super::view::{MapView, View};

@@ -1,5 +1,8 @@
 //! Pool of idle server connections. Each thread has its own and takes from other threads when it is
 //! empty.
+//!
+//! The pool size follows demand: a thread keeps as many idle connections to a server as it recently
+//! used concurrently, and closes those that stay unused for `pool-purge-delay`.
 
 mod named;
 

@@ -1,5 +1,9 @@
 //! Multiplexed HTTP/2 connections to servers. Each is driven by a task on one thread, until a
 //! thread without a usable connection takes it over.
+//!
+//! Each exchange uses one stream. Connections are looked up on the current thread, by destination
+//! and by the client identity that they present to the server. Only idle connections change
+//! threads.
 
 use super::H2Io;
 use super::pool::PURGE_DELAY;

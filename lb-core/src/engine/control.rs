@@ -1,5 +1,8 @@
 //! The control thread, which runs background work that must not delay traffic: health checks, email
 //! alerts, DNS resolution and forwarding to ring servers.
+//!
+//! The thread has its own runtime and starts with the first plan that needs it. Across a reload,
+//! the tasks of unchanged servers continue, so that no server is checked twice.
 
 use super::{Mailboxes, Phase, Shared, Yielding, discovered};
 use crate::acme::run::{self as acme, AcmeAction, ApplyAction, IsLeader};

@@ -1,4 +1,12 @@
 //! The handle through which the binary starts, reloads, drains and stops the traffic threads.
+//!
+//! Pingora provides only the life cycle: its `Server` runs, on a thread of its own, one `Service`
+//! that starts the traffic threads. Its proxy layer, signal handling, daemon mode and
+//! `process::exit` paths are not used; `ARCHITECTURE.md` explains why lb forwards traffic with its
+//! own code.
+//!
+//! Traffic threads receive the phase (running, paused, draining or stopped) through a watch channel
+//! and wake their connections, so that idle ones can close.
 
 mod control;
 mod discovered;

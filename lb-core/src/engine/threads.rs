@@ -1,4 +1,7 @@
 //! The traffic threads, each with its own runtime and thread-local state.
+//!
+//! The runtimes are single-threaded. A work-stealing runtime would require every buffer and pool to
+//! be shared, and would add cross-thread wake-ups.
 
 use super::Shared;
 use crate::activity::ActivityReporter;

@@ -1,4 +1,7 @@
 //! Relays message bodies between client and server, with one pump per direction, polled together.
+//!
+//! Short bodies use the exchange's own buffers. A long body borrows a large buffer from the
+//! thread's pool, which reduces the number of reads and writes.
 
 mod rewind;
 #[cfg(test)]

@@ -3,6 +3,9 @@
 //! Pingora's HTTP/1.1 client session handles the protocol, over lb's own TCP and TLS streams.
 //! Each request uses its own connection. Requests run on the control thread, which installs the
 //! `httpclient.*` settings of the running configuration with [`configure`].
+//!
+//! Pingora's connector is bypassed so that these requests share lb's certificate store, TLS
+//! settings and resolver.
 
 mod connect;
 mod names;

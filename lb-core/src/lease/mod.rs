@@ -2,6 +2,9 @@
 //!
 //! A lease expires by itself at the deadline set when it was granted. Once a revocation returns, no
 //! socket is listening under that lease.
+//!
+//! For a `bind-only` VIP, the listen lease is the only fencing: every node binds the socket at
+//! start-up, and listens on it only while the lease is valid.
 
 mod filter;
 mod gate;

@@ -1,4 +1,8 @@
 //! Matches listening addresses across a reload to find those that are kept, added or removed.
+//!
+//! A kept address passes to the new plan's listener, and existing connections follow once the old
+//! listener has no frontend. For a removed address, the accept queue is emptied before the socket
+//! closes.
 
 use super::admission::Admission;
 use crate::compile::{BindSpec, Plan};

@@ -1,4 +1,7 @@
 //! A compiled log format.
+//!
+//! A format is a list of aliases and sample expressions. The built-in formats that options such as
+//! `option httplog` select are format strings too.
 
 use super::alias::{self, AliasSpec};
 use super::encode::Encoding;

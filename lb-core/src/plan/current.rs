@@ -1,4 +1,7 @@
 //! Each traffic thread's view of the active plan, and cancellation of work on replaced plans.
+//!
+//! After a reload, running exchanges and TCP sessions keep their plan, at most until
+//! `hard-stop-after`. An HTTP connection switches to the active plan at its next request.
 
 use super::Plan;
 use crate::clock;

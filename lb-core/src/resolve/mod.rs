@@ -4,6 +4,11 @@
 //! [`assign`] assigns records to servers. These three use no sockets or clocks. [`run`] is the task
 //! that sends the queries, one per `resolvers` section, and [`follow`] applies the results to
 //! servers.
+//!
+//! hickory-proto encodes and decodes the messages. hickory-resolver is not used, because its cache
+//! and retries would hide the timers and counters that HAProxy exposes to operators. Against
+//! spoofing, each name server has a connected socket, query IDs are unpredictable, and a response
+//! must repeat the question.
 
 mod assign;
 mod cache;

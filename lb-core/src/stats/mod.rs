@@ -1,5 +1,7 @@
 //! Statistics: the column table for proxies and servers, the field table for the process, and their
 //! output formats.
+//!
+//! `COLUMNS` and `FIELDS` define the statistics, and the output formats are derived from them.
 
 pub(crate) mod column;
 pub(crate) mod file;

@@ -1,4 +1,9 @@
 //! TLS termination for a `bind` line, with certificate selection by SNI.
+//!
+//! A session starts in a context that lives as long as the `bind` line, so session tickets survive
+//! certificate changes. The ClientHello then switches it to the selected certificate's context.
+//! That context is built on first use, because few certificates of a large set are requested soon
+//! after loading.
 
 use super::context::{Role, Trust, new_builder};
 use super::generate::Signer;

@@ -1,4 +1,7 @@
 //! Cached monotonic time, and milliseconds since process start for timestamps stored in atomics.
+//!
+//! The clock is read once per task step, which never blocks. Code that compares the time with a
+//! deadline that has only just expired must read the real clock instead.
 
 use std::cell::Cell;
 use std::sync::LazyLock;

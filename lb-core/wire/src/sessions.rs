@@ -4,6 +4,10 @@
 //! Only a thread's own tasks access its table, so an entry needs no lock or reference count and
 //! reuses its memory. Entries refer to proxies and servers by memory address ([`Identity`]), which
 //! readers resolve to names through the plans. Idle connections have no entry.
+//!
+//! Commands reach a table through its thread's mailbox. A killed session is marked and woken, and
+//! notices at its current wait, because every wait polls its `Deadline`. It therefore ends through
+//! its normal code path and writes its log line.
 
 use crate::clock::whole_millis;
 #[doc(hidden)]

@@ -1,4 +1,7 @@
 //! Index of the current traffic thread, and per-thread values and counters.
+//!
+//! Each thread updates its counters with plain loads and stores on its own cache lines
+//! (`PerThread`). Readers sum them on demand.
 
 mod limit;
 mod mailbox;

@@ -4,6 +4,11 @@
 //! Replaying the retained changes gives the same engine state as applying all changes, for any
 //! configuration and any prefix already applied (checked by a property test). A lagging node can
 //! therefore resume at any index, and a starting node replays the whole journal.
+//!
+//! The state stores changes rather than resulting values, because configurations may differ between
+//! nodes and only the engine can determine a change's effect. Each change carries a fingerprint of
+//! the configured value that it overrides. If the configuration has changed that value since, the
+//! configuration wins.
 
 mod index;
 mod list;

@@ -6,6 +6,9 @@
 //! The agent does not trust its client. A command to open the guard carries a deadline on the
 //! system's monotonic clock, at most one lease ahead. The agent releases the VIPs by itself when
 //! the deadline passes, the guard is lost or the client disconnects.
+//!
+//! The client never blocks on a response, so a slow kernel operation cannot stall Raft. A
+//! leadership transfer is deferred until the agent reports that the guard is closed.
 
 mod rate_limit;
 mod remote;

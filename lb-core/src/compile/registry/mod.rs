@@ -3,6 +3,10 @@
 //!
 //! Compilation never modifies this state, so a plan that is never activated has no side effects.
 //! [`succeed`] applies the differences once the reload can no longer fail.
+//!
+//! A server whose line is unchanged is reused. A changed line creates a new server, which inherits
+//! runtime state for the settings that are the same (`server::inherit`). A pattern list keeps its
+//! runtime changes as long as its file is unchanged.
 
 #[cfg(test)]
 mod tests;

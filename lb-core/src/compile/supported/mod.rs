@@ -1,5 +1,9 @@
 //! The keywords that the engine implements. The parser accepts the whole HAProxy language; any
 //! keyword not listed here is rejected.
+//!
+//! The parser records each keyword, action, fetch and converter that a configuration uses, with its
+//! location (`model::Use`), and `supports` classifies it. The same function generates `-dK` and
+//! `docs/compatibility.md`, so there is no separate list to maintain.
 
 mod difference;
 mod gap;

@@ -3,6 +3,10 @@
 //!
 //! The sender writes the socket count, then the descriptors in batches, each with the metadata that
 //! the kernel does not expose. Every batch except the last is acknowledged.
+//!
+//! Either process may be HAProxy. The new process takes over all listening sockets before it binds
+//! the remaining ones, and distributes them over its own threads. The old process accepts on the
+//! same sockets until it is stopped, so an address is never without a listener.
 
 mod give;
 mod offered;

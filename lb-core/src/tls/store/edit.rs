@@ -3,6 +3,9 @@
 //!
 //! An edit is first validated and then applied by the same code, so its response is known before
 //! anything changes.
+//!
+//! A change rebuilds the certificate tables of all `bind` and `server` lines that use the file, and
+//! then swaps them in. If any line rejects the change, none is modified.
 
 use super::super::ocsp;
 use super::super::pair::{self, CertificateDraft, CertifiedKey, CompanionFile};

@@ -1,4 +1,11 @@
 //! A reusable deadline that needs no timer operation per request.
+//!
+//! Each connection has one deadline for all of its timeouts. Setting it is a plain store, so a
+//! request rarely touches the timer wheel.
+//!
+//! An expired deadline lets the event loop poll the sockets once more before it fires. Otherwise a
+//! stalled thread would time out on data that arrived in time, and health checks with short
+//! intervals would mark servers down on a busy machine.
 
 use crate::sessions::KillWatch;
 use std::future::Future;

@@ -1,4 +1,8 @@
 //! A stream type for all transports.
+//!
+//! Cleartext connections are tokio's own sockets. Pingora's L4 stream would add a boxed stream,
+//! digests and a buffer that the codecs do not need (about 0.3 µs per request), as well as a system
+//! call per close.
 
 use super::{Buffer, Deadline, Lazy, Tls};
 use nix::sys::socket::{MsgFlags, recv, send};

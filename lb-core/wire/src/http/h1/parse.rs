@@ -1,4 +1,9 @@
 //! Parser for HTTP/1 request and response heads.
+//!
+//! httparse is not used, for compatibility rather than speed. HAProxy rejects some input that
+//! httparse accepts, accepts some that it rejects, and sanitises bare line feeds, folded headers
+//! and conflicting framing headers. Each case has its own status code and termination state in the
+//! log.
 
 use super::head::{Connection, HeadScan, Refusal};
 use super::lenient::{self, InvalidName, Lenience};

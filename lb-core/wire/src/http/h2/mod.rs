@@ -4,6 +4,9 @@
 //! [`Connection`] consumes and produces bytes, for connections with clients or servers. Requests
 //! and responses use the same types as HTTP/1, and a [`Stream`] is read and written like a
 //! dedicated connection.
+//!
+//! The `h2` crate is not used because it hides malformed requests, control frame counts and header
+//! order, and needs more CPU time per request. `ARCHITECTURE.md` has the measurements.
 
 mod client;
 mod connection;

@@ -1,4 +1,8 @@
 //! SIMD fast path that copies and splits regular header lines. Other lines use the scalar parser.
+//!
+//! One pass copies the head in blocks of 64 bytes and records the positions of control characters,
+//! which takes fewer instructions than a pass per line. Both paths must accept and reject the same
+//! input.
 
 use super::HeaderId;
 use crate::http::scan::is_control;
