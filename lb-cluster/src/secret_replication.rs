@@ -88,7 +88,7 @@ impl SecretReplicator {
         };
         let started = std::thread::Builder::new().name("lb-cluster-tls".into()).spawn(work);
         if let Err(error) = started {
-            let text = format!("no thread can be started for certificates of other nodes: {error}.");
+            let text = format!("cannot start the certificate replication thread: {error}.");
             return process::report(Severity::Alert, &text);
         }
         *lock(&self.0.bell) = Some(wake_tx);
@@ -138,7 +138,7 @@ impl SecretReplicator {
             }
             Err(why) => process::report(
                 Severity::Warning,
-                &format!("other nodes do not hear of the change of '{name}': {why}."),
+                &format!("cannot replicate the change to '{name}': {why}."),
             ),
         }
     }
@@ -219,7 +219,7 @@ fn apply_pending(inner: &Inner, stage: &ActivePlan) {
                 }
             });
             if let Err(why) = &made {
-                tracing::warn!("cluster: {name} cannot be as on other nodes: {why}");
+                tracing::warn!("cluster: cannot apply the replicated change to {name}: {why}");
             }
             made.is_err()
         });

@@ -19,7 +19,7 @@ pub fn allow() {
         [(Resource::RLIMIT_RTPRIO, PRIORITY.unsigned_abs().into()), (Resource::RLIMIT_NICE, MAX_NICE_RLIMIT)];
     for (resource, limit) in limits {
         if let Err(error) = setrlimit(resource, limit, limit) {
-            tracing::debug!("cluster: {resource:?} stays as it is: {error}");
+            tracing::debug!("cluster: cannot raise {resource:?}: {error}");
         }
     }
 }
@@ -30,7 +30,7 @@ pub(crate) fn raise_priority() {
     if sys::set_realtime(PRIORITY).is_err()
         && let Err(error) = sys::set_min_nice()
     {
-        tracing::debug!("cluster: a thread is not preferred: {error}");
+        tracing::debug!("cluster: cannot raise the thread's priority: {error}");
     }
 }
 

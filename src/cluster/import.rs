@@ -37,7 +37,7 @@ pub(super) fn command(file: &str) -> Result<String, String> {
 fn section(text: &str) -> Result<String, String> {
     let file = parse(text)?;
     let instances: Vec<&Entry> = file.iter().filter(|entry| entry.name() == "vrrp_instance").collect();
-    let Some(first) = instances.first() else { return Err("it has no 'vrrp_instance'".to_owned()) };
+    let Some(first) = instances.first() else { return Err("no 'vrrp_instance' found".to_owned()) };
     let mut out = String::from("cluster edge\n");
     let mut notes = Vec::new();
     let known = nodes(first, &mut out, &mut notes);
@@ -46,7 +46,11 @@ fn section(text: &str) -> Result<String, String> {
         out.push_str("    spread on\n");
     } else if is_master(first) {
         out.push_str("    prefer lb1\n");
-        notes.push("'state MASTER', 'priority': lb1 is the node of this file; list others that are to come next behind it".to_owned());
+        notes.push(
+            "'state MASTER', 'priority': lb1 is this file's node; add other nodes to 'prefer' in order of \
+             priority"
+                .to_owned(),
+        );
     }
     for group in &groups {
         let preferred = match (known, is_master(group[0]), preempts(group[0])) {
@@ -61,7 +65,7 @@ fn section(text: &str) -> Result<String, String> {
     }
     tracked(&file, &instances, &mut out, &mut notes);
     out.push_str("    data-dir /var/lib/lb\n    crt /etc/lb/node.pem ca-file /etc/lb/ca.pem\n");
-    notes.push("certificates: make them with `lb cluster keygen`".to_owned());
+    notes.push("certificates: generate them with `lb cluster keygen`".to_owned());
     instances.iter().for_each(|instance| note_unconverted(instance, &mut notes));
     let is_done =
         |entry: &&Entry| matches!(entry.name(), "vrrp_instance" | "vrrp_script" | "vrrp_sync_group");
@@ -116,9 +120,7 @@ fn nodes(instance: &Entry, out: &mut String, notes: &mut Vec<String>) -> usize {
     let known: Vec<IpAddr> = own.chain(peers).filter_map(|word| word.parse().ok()).collect();
     if known.is_empty() {
         out.push_str("    node lb1 ADDRESS-OF-LB1:7000\n    node lb2 ADDRESS-OF-LB2:7000\n");
-        notes.push(
-            "nodes find each other by these lines, not by multicast: put their addresses there".to_owned(),
-        );
+        notes.push("lb does not use multicast: fill in the addresses on the 'node' lines".to_owned());
     }
     for (number, address) in (1..).zip(&known) {
         let _ = match address {
@@ -128,7 +130,11 @@ fn nodes(instance: &Entry, out: &mut String, notes: &mut Vec<String>) -> usize {
     }
     if known.len().is_multiple_of(2) {
         out.push_str("    node w1 ADDRESS-OF-A-THIRD-MACHINE:7000 witness\n");
-        notes.push("two nodes cannot tell a dead other from a cut cable: a third machine votes, and carries no traffic".to_owned());
+        notes.push(
+            "two nodes cannot distinguish a crash from a partition: the witness provides quorum and carries \
+             no traffic"
+                .to_owned(),
+        );
     }
     known.len().max(2)
 }
@@ -139,7 +145,7 @@ fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &m
     for line in lists.flat_map(|list| &list.block) {
         let address = line.name();
         let Some(ip) = address.split('/').next().filter(|ip| ip.parse::<IpAddr>().is_ok()) else {
-            notes.push(format!("'{}': no address", line.words.join(" ")));
+            notes.push(format!("'{}': not an IP address", line.words.join(" ")));
             continue;
         };
         let after = |word: &str| {
@@ -156,7 +162,7 @@ fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &m
         let interface = after("dev").unwrap_or(interface);
         let _ = writeln!(out, "    virtual-ip {address} interface {interface}{suffix}");
         if let Some(label) = after("label") {
-            notes.push(format!("'label {label}': addresses have no labels"));
+            notes.push(format!("'label {label}': address labels are not supported"));
         }
     }
 }
@@ -178,7 +184,8 @@ fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut V
             let value = |word| script.all(word).next()?.words.get(1..).map(|words| words.join(" "));
             let command = value("script").unwrap_or_default();
             if command.contains("haproxy") {
-                notes.push(format!("'vrrp_script {name}': lb looks by itself whether it lets clients in"));
+                notes
+                    .push(format!("'vrrp_script {name}': not needed, lb checks that it accepts connections"));
                 continue;
             }
             let mut line = format!("track-script \"{}\"", command.replace('\\', "\\\\").replace('"', "\\\""));
@@ -198,19 +205,17 @@ fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut V
 fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
     for entry in &instance.block {
         let why = match entry.name() {
-            "authentication" => "nodes prove themselves by certificates",
-            "virtual_router_id" => "clusters are told apart by their nodes",
-            "advert_int" => {
-                "'election-timeout' says how soon a dead node is replaced: in about half a second by default"
-            }
-            "preempt_delay" => "a preferred node takes the addresses back when it has been well for 10 s",
-            "track_process" => "have a 'track-script' look for the process",
+            "authentication" => "nodes authenticate with certificates",
+            "virtual_router_id" => "a cluster is identified by its nodes",
+            "advert_int" => "'election-timeout' sets the failover time, about half a second by default",
+            "preempt_delay" => "a preferred node takes the VIPs back after it has been healthy for 10 s",
+            "track_process" => "check the process with a 'track-script'",
             "notify" | "notify_master" | "notify_backup" | "notify_fault" | "notify_stop" => {
-                "lb runs one command, with the words 'acquired' or 'released', the term and the addresses: 'notify COMMAND'"
+                "use 'notify COMMAND'; its arguments are 'acquired' or 'released', the term and the VIPs"
             }
-            "virtual_routes" | "virtual_rules" => "lb moves addresses alone: have 'notify' set routes",
+            "virtual_routes" | "virtual_rules" => "lb moves only VIPs: set routes in a 'notify' command",
             "garp_master_delay" | "garp_master_refresh" | "garp_master_repeat" => {
-                "addresses are announced all the time"
+                "VIPs are announced continuously"
             }
             "interface"
             | "state"
@@ -222,7 +227,7 @@ fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
             | "virtual_ipaddress_excluded"
             | "unicast_src_ip"
             | "unicast_peer" => continue,
-            _ => "has no counterpart",
+            _ => "no equivalent in lb",
         };
         notes.push(format!("'{}': {why}", entry.words.join(" ")));
     }
@@ -231,10 +236,10 @@ fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
 /// Returns the note for a top-level directive that is not converted.
 fn top_level_note(entry: &Entry) -> String {
     let why = match entry.name() {
-        "vrrp_track_process" => "have a 'track-script' look for the process",
-        "virtual_server" | "virtual_server_group" => "make it a frontend and a backend",
+        "vrrp_track_process" => "check the process with a 'track-script'",
+        "virtual_server" | "virtual_server_group" => "convert it to a frontend and a backend",
         "include" => "import that file as well",
-        _ => "has no counterpart",
+        _ => "no equivalent in lb",
     };
     format!("'{}': {why}", entry.words.join(" "))
 }
@@ -253,7 +258,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
                     if !words.is_empty() {
                         level.push(Entry { words: std::mem::take(&mut words), block: Vec::new() });
                     } else if level.is_empty() {
-                        return Err(format!("line {number}: '{{' without a name before it"));
+                        return Err(format!("line {number}: '{{' without a preceding keyword"));
                     }
                     open.push(Vec::new());
                 }
@@ -274,7 +279,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
     }
     match (open.pop(), open.is_empty()) {
         (Some(file), true) => Ok(file),
-        _ => Err("a '}' is missing at its end".to_owned()),
+        _ => Err("missing '}' at end of file".to_owned()),
     }
 }
 
@@ -332,7 +337,7 @@ mod tests {
         for left in ["'authentication'", "'vrrp_script chk'", "'virtual_router_id 51'", "'label eth1:0'"] {
             assert!(text.contains(left), "{left}\n{text}");
         }
-        assert!(!text.contains("auth_pass"), "secrets are not repeated");
+        assert!(!text.contains("auth_pass"), "secrets are not copied to the output");
     }
 
     #[test]

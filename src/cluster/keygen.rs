@@ -8,13 +8,13 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 pub(crate) const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
-    Writes to DIR:\n    ca.pem    the authority that all nodes trust (ca-file)\n    \
-    ca.key    its key, which no node needs: keep it elsewhere\n    \
+    Writes to DIR:\n    ca.pem    the CA certificate that all nodes trust (ca-file)\n    \
+    ca.key    the CA key, which no node needs: store it elsewhere\n    \
     NODE.pem  a node's certificate and key (crt)\n\n\
-    An authority that is in DIR already signs more nodes. No file is written over.\n\n\
+    If DIR already contains a CA, it signs the new certificates. Existing files are never overwritten.\n\n\
     Usage: lb cluster import KEEPALIVED.CONF\n\n\
-    Prints a 'cluster' section that does what the file has keepalived do, and names what it leaves out.\n\n\
-    lb cluster push FILE   gives all nodes a file of configuration: see lb cluster push\n";
+    Converts a keepalived configuration to a 'cluster' section and lists the unconverted directives.\n\n\
+    lb cluster push FILE   loads a configuration file on all nodes: see lb cluster push\n";
 
 /// Runs the subcommand in `words`, the arguments after `cluster`. Returns the text for stdout or an
 /// error message.
@@ -26,7 +26,7 @@ pub(crate) fn command(words: &[String]) -> Result<String, String> {
         [verb, file] if verb == "import" => super::import::command(file),
         [] => Ok(USAGE.to_owned()),
         [verb, ..] if verb == "keygen" => {
-            Err(format!("a folder and the names of nodes are missing.\n{USAGE}"))
+            Err(format!("expected a directory and at least one node name.\n{USAGE}"))
         }
         [verb, ..] => Err(format!("unknown command '{verb}'.\n{USAGE}")),
     }
@@ -34,7 +34,10 @@ pub(crate) fn command(words: &[String]) -> Result<String, String> {
 
 fn write(directory: &Path, nodes: &[String]) -> Result<String, String> {
     if let Some(wrong) = nodes.iter().find(|name| !is_name(name)) {
-        return Err(format!("'{wrong}' is no name of a node: letters, digits, '-', '_' and '.' are."));
+        return Err(format!(
+            "invalid node name '{wrong}': use letters, digits, '-', '_' and '.'; it must not be 'ca' or \
+             start with '.'."
+        ));
     }
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}.", directory.display());
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| failed(&error))?;

@@ -11,13 +11,14 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-pub(crate) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>] [--min-up <percent>] [--watch <seconds>] [--force] FILE\n\n\
-    Has all nodes check FILE, put it in place of the file that they were started with, and load it. They go back to what\n\
-    ran before where one of them cannot, or where fewer than <percent> (50) of a backend's servers are up within\n\
-    <seconds> (60).\n    \
-    --socket  a node's runtime socket, 'level admin cluster-write'; else the first one that FILE has\n    \
-    --force   also replaces files that somebody has edited by hand since the last push\n\n\
-    Exit code: 0 all nodes that answer run it; 1 nothing has changed, or it was taken back; 2 that is not known.\n";
+pub(crate) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>] [--min-up <percent>] \
+    [--watch <seconds>] [--force] FILE\n\n\
+    Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes\n\
+    roll back if one fails to load it, or if fewer than <percent> (default 50) of a backend's servers\n\
+    are up within <seconds> (default 60).\n    \
+    --socket  a node's runtime socket with 'level admin cluster-write' (default: the first in FILE)\n    \
+    --force   also replace files that were edited locally since the last push\n\n\
+    Exit code: 0 all reachable nodes run FILE; 1 rejected or rolled back; 2 outcome unknown.\n";
 
 /// Outcome of a configuration push, with the text to print.
 pub(crate) enum PushOutcome {
@@ -43,8 +44,7 @@ impl PushArgs {
         let mut read = Self::default();
         let mut words = words.iter().map(String::as_str);
         while let Some(word) = words.next() {
-            let mut value =
-                || words.next().ok_or_else(|| format!("a value is missing behind '{word}'.\n{USAGE}"));
+            let mut value = || words.next().ok_or_else(|| format!("'{word}' expects a value.\n{USAGE}"));
             match word {
                 "--socket" => read.socket = Some(value()?.to_owned()),
                 "--min-up" | "--watch" => {
@@ -56,12 +56,12 @@ impl PushArgs {
                 }
                 "--force" => read.options += " force",
                 word if word.starts_with('-') || !read.file.is_empty() => {
-                    return Err(format!("'{word}' means nothing here.\n{USAGE}"));
+                    return Err(format!("unexpected argument '{word}'.\n{USAGE}"));
                 }
                 word => read.file = word.to_owned(),
             }
         }
-        if read.file.is_empty() { Err(format!("a file is missing.\n{USAGE}")) } else { Ok(read) }
+        if read.file.is_empty() { Err(format!("expected a configuration file.\n{USAGE}")) } else { Ok(read) }
     }
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn command(words: &[String]) -> PushOutcome {
     // A write error on stderr cannot be reported anywhere.
     let _ = writeln!(
         io::stderr(),
-        "{socket}: the nodes check the file, load it, and watch their servers for a while."
+        "{socket}: waiting for the nodes to validate and load the file and to monitor their servers."
     );
     let read_result = stream.read_to_end(&mut answer);
     let answer = String::from_utf8_lossy(&answer).trim().to_owned() + "\n";
@@ -95,10 +95,12 @@ pub(crate) fn command(words: &[String]) -> PushOutcome {
         _ if answer.starts_with(DONE) => PushOutcome::Done(answer),
         _ if answer.len() > 1 => PushOutcome::Refused(answer),
         failed => {
-            let why = failed.err().map_or_else(|| "the node has gone".to_owned(), |error| reason(&error));
+            let why = failed
+                .err()
+                .map_or_else(|| "the node closed the connection".to_owned(), |error| reason(&error));
             PushOutcome::Unknown(format!(
-                "{socket}: {why}. What was decided goes on without it: 'show cluster config' tells on any node, and it is safe \
-                 to push again."
+                "{socket}: {why}. A committed push continues without this node. Check 'show cluster config' \
+                 on any node; it is safe to push again."
             ))
         }
     }
@@ -107,13 +109,13 @@ pub(crate) fn command(words: &[String]) -> PushOutcome {
 fn text(file: &str) -> Result<String, String> {
     let bytes = std::fs::read(Path::new(file)).map_err(|error| format!("{file}: {}.", reason(&error)))?;
     if bytes.len() > MAX_TEXT {
-        return Err(format!("{file}: longer than {MAX_TEXT} bytes."));
+        return Err(format!("{file}: larger than {MAX_TEXT} bytes."));
     }
-    let text = String::from_utf8(bytes).map_err(|_| format!("{file}: has bytes that are no UTF-8."))?;
+    let text = String::from_utf8(bytes).map_err(|_| format!("{file}: not valid UTF-8."))?;
     if text.ends_with('\n') {
         Ok(text)
     } else {
-        Err(format!("{file}: its last line has no end; the file may be cut short."))
+        Err(format!("{file}: missing newline at end of file; the file may be truncated."))
     }
 }
 
@@ -135,7 +137,8 @@ fn socket(file: &str, text: &str) -> Result<String, String> {
     });
     address.ok_or_else(|| {
         format!(
-            "{file}: has no 'stats socket' with 'level admin cluster-write'; say by '--socket' which one of a node to ask."
+            "{file}: no 'stats socket' with 'level admin cluster-write'; specify a node's socket with \
+             '--socket'."
         )
     })
 }

@@ -113,8 +113,8 @@ impl Membership {
         let Some(me) = find_node(cluster, &name) else {
             let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
             let text = format!(
-                "has no node '{name}', as this process is called; start it with `-L NAME` as one of {}, or add a \
-                 'node' line.",
+                "has no node '{name}' (the local peer name); start lb with `-L NAME`, where NAME is one of \
+                 {}, or add a 'node' line.",
                 nodes.join(", ")
             );
             found.push(diagnostic(Severity::Alert, cluster, place, &text));
@@ -223,13 +223,15 @@ impl Membership {
         let opened = Linux::open(&self.table(group), placed.clone(), self.guard);
         opened.map(|linux| Some(linux.watching(&self.interfaces))).map_err(|error| {
             let advice = match self.guard {
-                GuardKind::Kernel => " (`guard weak` does without, and waits 2 s at each move)",
+                GuardKind::Kernel => {
+                    " (`guard weak` works without nftables, but delays each failover by 2 s)"
+                }
                 GuardKind::Weak => "",
             };
             let cluster = &self.settings.cluster;
             format!(
-                "cluster '{cluster}' at [{}]: {error}. A 'virtual-ip' on an interface needs root, or its rights of \
-                 the network{advice}; `bind-only` needs neither.",
+                "cluster '{cluster}' at [{}]: {error}. A 'virtual-ip' on an interface requires root, or \
+                 CAP_NET_ADMIN and CAP_NET_RAW{advice}; `bind-only` requires no privileges.",
                 self.place
             )
         })
@@ -288,10 +290,10 @@ impl Membership {
         prepared.and_then(spread).map_err(|error| {
             let advice = match &error {
                 Error::Listen { source, .. } if source.kind() == io::ErrorKind::AddrNotAvailable => {
-                    "; the 'node' line must name an address of this machine, or 'bind' one"
+                    "; use a local address on the 'node' line, or set one with 'bind'"
                 }
                 Error::Store(lb_cluster::store::Error::Locked { .. }) => {
-                    " Each node has a 'data-dir' of its own."
+                    " Each node needs its own 'data-dir'."
                 }
                 _ => "",
             };
@@ -332,8 +334,8 @@ fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identit
             match &cluster.trust {
                 Some(_) => text,
                 None => {
-                    text + " Without 'crt' and 'ca-file', or 'secret-file', a node's certificate is NAME.pem beside ca.pem \
-                            in its data-dir, where `lb cluster keygen` can write them."
+                    text + " Without 'crt' and 'ca-file', or 'secret-file', lb reads NAME.pem and ca.pem \
+                             from the data-dir; generate them with `lb cluster keygen`."
                 }
             }
         })
@@ -353,19 +355,22 @@ fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identit
     let identity = Identity::new(&credentials).map_err(|error| format!("cannot use '{crt}': {error}."))?;
     if !credentials.are_signed() {
         return Err(format!(
-            "cannot use '{crt}': no authority of the ca-file has signed it; the other nodes would not believe it."
+            "cannot use '{crt}': the certificate is not signed by a CA in the ca-file, so other nodes would \
+             reject it."
         ));
     }
     if !identity.is_of(name) {
         return Err(format!(
-            "cannot use '{crt}': the certificate is not of '{name}', which no subjectAltName (DNS) says; the other \
-             nodes would not believe it."
+            "cannot use '{crt}': the certificate has no DNS subjectAltName '{name}', so other nodes would \
+             reject it."
         ));
     }
     let days = identity.days_left().filter(|days| *days <= EXPIRY_WARNING_DAYS);
     let warning = days.map(|days| match days {
-        ..0 => format!("has an expired certificate, '{crt}': no other node talks to this one."),
-        _ => format!("has a certificate, '{crt}', that ends in {days} days."),
+        ..0 => format!("has an expired certificate, '{crt}', which other nodes will reject; renew it."),
+        _ => format!(
+            "has a certificate, '{crt}', that expires in {days} days; renew it before its validity ends."
+        ),
     });
     Ok((identity, warning))
 }
@@ -409,12 +414,12 @@ mod tests {
         std::fs::write(&foreign, Authority::new().unwrap().node("lb1").unwrap()).unwrap();
         let lines = format!(" crt {} ca-file {}/ca.pem", foreign.display(), home.path().display());
         let (read, messages) = read_membership(home.path(), &lines);
-        assert!(!read && messages.contains("no authority of the ca-file has signed it"), "{messages}");
+        assert!(!read && messages.contains("not signed by a CA in the ca-file"), "{messages}");
         let other = home.path().join("lb2.pem");
         std::fs::write(&other, authority.node("lb2").unwrap()).unwrap();
         let lines = format!(" crt {} ca-file {}/ca.pem", other.display(), home.path().display());
         let (read, messages) = read_membership(home.path(), &lines);
-        assert!(!read && messages.contains("is not of 'lb1'"), "{messages}");
+        assert!(!read && messages.contains("has no DNS subjectAltName 'lb1'"), "{messages}");
         std::fs::write(home.path().join("key"), "short").unwrap();
         let (read, messages) =
             read_membership(home.path(), &format!(" secret-file {}/key", home.path().display()));
@@ -450,7 +455,7 @@ mod tests {
         assert!(read(&lines("lo")).missing_interfaces().is_empty());
         let missing = read(&lines("nowhere0")).missing_interfaces();
         assert_eq!(missing, ["cluster 'edge' at [a.cfg:3]: there is no interface 'nowhere0' for 10.0.0.9."]);
-        let Err(messages) = read(&lines("nowhere0")).kernel(0) else { panic!("it is there") };
+        let Err(messages) = read(&lines("nowhere0")).kernel(0) else { panic!("the interface exists") };
         assert!(
             messages.contains("cluster 'edge' at [a.cfg:3]: there is no interface 'nowhere0'"),
             "{messages}"

@@ -70,7 +70,7 @@ impl GroupHelpers {
 }
 
 fn socket_pair_error(error: io::Error) -> String {
-    cannot("make a socket pair", &error)
+    cannot("create a socket pair", &error)
 }
 
 impl PrivilegedHelpers {

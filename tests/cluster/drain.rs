@@ -62,7 +62,7 @@ fn drain_finishes_running_requests_and_serves_new_ones() {
     let second = site.holder_among(|index| index != first);
     watch.wait_for_responses(&Site::name(second));
     watch.stop().assert_one_move(&Site::name(first), &Site::name(second));
-    let told = site.wait_for_log_and_exit(first, "it hands over.");
+    let told = site.wait_for_log_and_exit(first, "planned handover.");
     assert!(!told.contains("hard-stop"), "{told}");
 }
 

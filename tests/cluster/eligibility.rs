@@ -19,8 +19,8 @@ fn vip_moves_only_to_a_node_that_can_serve_it() {
 
     assert_eq!(site.command(first, "@local disable frontend site"), "\n");
     let second = site.holder_among(|index| index != first);
-    site.wait_for_output(first, "show cluster events", "let go of the virtual addresses");
-    site.wait_for_output(first, "show cluster events", "it cannot serve them");
+    site.wait_for_output(first, "show cluster events", "released the VIPs");
+    site.wait_for_output(first, "show cluster events", "this node is unhealthy");
 
     // If no node can serve the VIP, the holder keeps it until one can.
     for index in (0..3).filter(|index| *index != first) {
@@ -51,7 +51,7 @@ fn holder_cut_off_from_its_servers_hands_over() {
         index != first
     });
     site.wait_for_log(first, "other nodes alone reach backend farm");
-    site.wait_for_log(first, "it cannot serve them");
+    site.wait_for_log(first, "this node is unhealthy");
 
     // The VIP does not move if no node can reach the servers.
     web.kill();

@@ -17,7 +17,7 @@ fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
     let second = site.holder_among(|index| index != first);
     watch.wait_for_responses(&Site::name(second));
     watch.stop().assert_one_move(&Site::name(first), &Site::name(second));
-    let handed_over = told.contains("let go of the virtual addresses") && told.contains("it hands over.");
+    let handed_over = told.contains("released the VIPs") && told.contains("planned handover.");
     assert_eq!(handed_over, signal != Signal::SIGKILL, "{told}");
     (first, second)
 }
@@ -29,7 +29,7 @@ fn vip_fails_over_on_sigkill_and_is_handed_over_on_sigterm() {
     // Restarting the killed node does not move the VIP.
     let watch = Watch::start(site.front);
     site.start_node(killed);
-    site.wait_for_log(killed, " leads, term ");
+    site.wait_for_log(killed, " is the leader, term ");
     let holder = site.holder();
     watch.wait_for_responses(&Site::name(holder));
     watch.stop().assert_all_by(&Site::name(holder));

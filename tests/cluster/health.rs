@@ -244,7 +244,7 @@ fn server_unreachable_from_one_node_is_down_only_there() {
     // Requests in flight on the cut connections fail: at most one per client of that node.
     assert!(failed <= CLIENTS, "{failed} of {asked} requests failed");
     let events = fixture.site.command(prober, "show cluster events");
-    assert!(events.contains("nodes see server farm/s0 differently"), "{events}");
+    assert!(events.contains("nodes disagree on the health of server farm/s0"), "{events}");
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn node_without_quorum_checks_all_servers_itself() {
     for index in [1, 2] {
         fixture.site.stop_node(index, Signal::SIGKILL);
     }
-    fixture.site.wait_for_log(0, "this node checks every server by itself");
+    fixture.site.wait_for_log(0, "this node checks every server itself");
     fixture.wait_for_status(0, |said| said.starts_with("sharing: alone\n"));
     fixture.servers.iter().for_each(|web| drop(web.checks()));
     let all = || fixture.servers.iter().all(|web| !web.checks().is_empty());
@@ -279,6 +279,6 @@ fn node_without_quorum_checks_all_servers_itself() {
     fixture.servers[2].kill();
     assert!(eventually(TIMEOUT, || fixture.has_state(0, 2, "own", "down")), "{}", fixture.health_status(0));
     fixture.site.start_node(1);
-    fixture.site.wait_for_log(0, "health is shared");
+    fixture.site.wait_for_log(0, "health checks are shared");
     assert!(eventually(TIMEOUT, || fixture.has_state(0, 2, "down", "down")), "{}", fixture.health_status(0));
 }

@@ -32,7 +32,7 @@ fn nodes_can_be_added_and_removed() {
     }
     // The members ignore messages from the removed node.
     site.wait_for_output(gone, "show cluster", "\nquorum: no\n");
-    site.wait_for_log(gone, "this node was taken out of the cluster");
+    site.wait_for_log(gone, "this node was removed from the cluster");
     assert_eq!(watch.stop().holders(), [Site::name(holder)]);
     let told = site.command(holder, "cluster remove-node lb9");
     assert!(told.contains("The cluster has no node 'lb9'."), "{told}");
@@ -52,7 +52,7 @@ fn wiped_node_can_be_added_again() {
     site.stop_node(lost, Signal::SIGKILL);
     std::fs::remove_dir_all(site.path(&Site::name(lost))).unwrap();
     site.start_node(lost);
-    site.wait_for_log(lost, "is in a cluster already; this node waits to be added.");
+    site.wait_for_log(lost, "already belongs to a cluster; waiting for 'cluster add-node' to add this node.");
     let added = format!("cluster add-node {} {}", Site::name(lost), site.link(lost));
     assert_eq!(site.command(site.holder(), &added), "\n");
     site.wait_for_output(lost, "show cluster", " follower, term ");

@@ -27,7 +27,7 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);
     assert_eq!(site.responder(site.own(first)), Some(first));
-    site.wait_for_log(first, "its lease is over.");
+    site.wait_for_log(first, "the lease expired.");
     watch.wait_for_responses(&Site::name(second));
 
     // The old connection must be reset, with neither a response nor a clean close.

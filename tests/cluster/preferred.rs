@@ -40,7 +40,7 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
     site.start_node(1);
     site.holder_among(|index| index == 1);
     assert!(begun.elapsed() > PREEMPT_DELAY, "{:?}", begun.elapsed());
-    site.wait_for_log(other, "a node that is preferred has been fit for a while");
+    site.wait_for_log(other, "a preferred node is healthy and stable");
     site.stop_node(1, Signal::SIGTERM);
     let last = site.holder();
 

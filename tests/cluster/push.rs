@@ -167,20 +167,20 @@ fn push_applies_to_all_nodes_or_none() {
 
     // Reject an unknown keyword, then a configuration that omits one of the nodes.
     let (code, output) = fleet.push(1, &fleet.config("three", " blind *:80"), "");
-    assert!(code == 1 && output.contains("lb1, lb2 and lb3 refuse the file:\n[ALERT]"), "{output}");
+    assert!(code == 1 && output.contains("lb1, lb2 and lb3 rejected the file:\n[ALERT]"), "{output}");
     assert!(
         output.contains("unknown keyword 'blind'") && output.ends_with("Nothing was changed.\n"),
         "{output}"
     );
     let (code, output) = fleet.push(1, &fleet.config("three", "").replace(" node lb3 ", " node lb9 "), "");
-    assert!(code == 1 && output.contains("lb3 refuses the file"), "{output}");
+    assert!(code == 1 && output.contains("lb3 rejected the file"), "{output}");
 
     // A bind failure on one node only appears when that node loads the configuration.
     let taken = TcpListener::bind(fleet.spare[1]).unwrap();
     let (code, output) = fleet.push(0, &fleet.config("three", " bind \"$MORE\""), "--watch 1");
     assert!(code == 1 && output.contains("lb2 cannot load it:\n"), "{output}");
     assert!(output.contains("cannot bind socket (Address already in use)"), "{output}");
-    assert!(output.ends_with("All nodes run what they ran before.\n"), "{output}");
+    assert!(output.ends_with("All nodes run their previous configuration.\n"), "{output}");
     fleet.assert_runs("two", &two);
     drop(taken);
 
@@ -211,7 +211,7 @@ fn offline_node_catches_up_and_local_edits_are_kept() {
     fleet.kill(2);
     let three = fleet.config("three", "");
     let output = fleet.push_ok(0, &three, "--watch 1");
-    assert!(output.contains("runs on lb1 and lb2.\nlb3 does not answer"), "{output}");
+    assert!(output.contains("runs on lb1 and lb2.\nlb3 is unreachable"), "{output}");
     fleet.start_node(2);
     fleet.assert_runs("three", &three);
 
@@ -219,7 +219,7 @@ fn offline_node_catches_up_and_local_edits_are_kept() {
     fs::write(fleet.file(1), &edited).unwrap();
     let four = fleet.config("four", "");
     let (code, output) = fleet.push(0, &four, "--watch 1");
-    assert!(code == 1 && output.contains("at1/haproxy.cfg was edited by hand since version 2"), "{output}");
+    assert!(code == 1 && output.contains("at1/haproxy.cfg was edited locally since version 2"), "{output}");
     assert_eq!(fs::read_to_string(fleet.file(1)).unwrap(), edited);
     fleet.push_ok(0, &four, "--watch 1 --force");
     fleet.assert_runs("four", &four);
@@ -255,7 +255,7 @@ fn wiped_node_does_not_block_a_push_and_syncs_when_added() {
     let three = fleet.config("three", "");
     let output = fleet.push_ok(0, &three, "--watch 1");
     assert!(
-        output.contains("runs on lb1 and lb2.\nlb3 does not answer (not the node that it was: "),
+        output.contains("runs on lb1 and lb2.\nlb3 is unreachable (its node ID has changed: "),
         "{output}"
     );
     let added = format!("cluster add-node lb3 {}", fleet.links[2]);

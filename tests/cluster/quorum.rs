@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 fn highest_term(output: &str) -> u64 {
     let terms = output
         .lines()
-        .filter_map(|line| line.rsplit_once(" leads, term ")?.1.trim_end_matches('.').parse().ok());
+        .filter_map(|line| line.rsplit_once(" is the leader, term ")?.1.trim_end_matches('.').parse().ok());
     terms.max().unwrap_or(0)
 }
 
@@ -20,8 +20,8 @@ fn minority_releases_the_vip_and_cluster_survives_a_full_restart() {
     for index in &others {
         site.stop_node(*index, Signal::SIGKILL);
     }
-    site.wait_for_log(holder, "its lease is over.");
-    site.wait_for_log(holder, "no majority of the nodes is reached");
+    site.wait_for_log(holder, "the lease expired.");
+    site.wait_for_log(holder, "quorum lost");
     assert_eq!(site.responder(site.front), None);
     assert_eq!(site.responder(site.own(holder)), Some(holder));
 

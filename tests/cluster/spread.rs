@@ -80,7 +80,9 @@ fn wiped_node_regains_its_vote_for_every_vip() {
     spread.site.stop_node(2, Signal::SIGKILL);
     std::fs::remove_dir_all(spread.site.path("lb3")).unwrap();
     spread.site.start_node(2);
-    spread.site.wait_for_log(2, "is in a cluster already; this node waits to be added.");
+    spread
+        .site
+        .wait_for_log(2, "already belongs to a cluster; waiting for 'cluster add-node' to add this node.");
     // A follower forwards the command, so any node that has a leader will do.
     spread.site.wait_for_output(0, "show cluster", "\nquorum: yes\n");
     let added = format!("cluster add-node lb3 {}", spread.site.link(2));

@@ -28,7 +28,7 @@ fn startup_errors_name_the_cause_and_location() {
 
     let taken = TcpListener::bind(site.link(0)).unwrap();
     let output = startup_error(&config);
-    assert!(output.contains("for the other nodes: Address already in use"), "{output}");
+    assert!(output.contains("for cluster traffic: Address already in use"), "{output}");
     drop(taken);
     let output = wrong(&site.link(0).ip().to_string(), "192.0.2.1").replace('\n', " ");
     assert!(output.contains("192.0.2.1") || output.contains("cannot bind socket"), "{output}");
@@ -41,8 +41,5 @@ fn two_processes_do_not_share_a_data_dir() {
     let free = lb_harness::loopback::free_port().unwrap();
     let other = site.config(0).replace(&site.link(0).to_string(), &free.to_string());
     let output = startup_error(&other);
-    assert!(
-        output.contains("is in use by another process. Each node has a 'data-dir' of its own."),
-        "{output}"
-    );
+    assert!(output.contains("is in use by another process. Each node needs its own 'data-dir'."), "{output}");
 }

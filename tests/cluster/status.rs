@@ -19,7 +19,7 @@ fn every_node_shows_the_holder_and_step_down_moves_it() {
         assert!(site.command(index, "help show cluster").contains("show cluster events [json]"));
     }
     let follower = (0..3).find(|index| *index != first).unwrap();
-    let refused = format!("This node does not lead: {} does.\n\n", Site::name(first));
+    let refused = format!("This node is not the leader: {} is.\n\n", Site::name(first));
     assert_eq!(site.command(follower, "cluster step-down"), refused);
 
     let second = site.step_down(first);
@@ -27,8 +27,5 @@ fn every_node_shows_the_holder_and_step_down_moves_it() {
         shows(index, &format!("\nholder: {}\n", Site::name(second)));
     }
     let events = site.command(first, "show cluster events");
-    assert!(
-        events.contains("let go of the virtual addresses") && events.contains("it hands over."),
-        "{events}"
-    );
+    assert!(events.contains("released the VIPs") && events.contains("planned handover."), "{events}");
 }

@@ -89,7 +89,8 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     send_to_all(&trio, "set weight b/s1 7", "\n");
 
     let events = trio.command(2, "show cluster events");
-    let (told, socket) = ("weight of b/s1 is 7 (asked: lb1, ", format!("{}, uid ", trio.socket(0).display()));
+    let (told, socket) =
+        ("weight of b/s1 is 7 (requested by: lb1, ", format!("{}, uid ", trio.socket(0).display()));
     assert!(events.contains(told) && events.contains(&socket), "{told}{socket}\n{events}");
     assert!(!events.contains("topsecret"), "{events}");
 
@@ -116,7 +117,7 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     shows("differs backend b\n");
     assert!(eventually(TIMEOUT, || trio
         .stderr(1)
-        .contains("do not have the same proxy sections: backend b (lb1)")));
+        .contains("proxy sections differ between nodes: backend b (lb1)")));
     let json = trio.command(1, "show cluster config json");
     assert!(json.contains(r#"{"node":"lb1","section":"backend b","how":"differs"}"#), "{json}");
     (1..3).for_each(|index| trio.set_backend_lines(index, " server s4 127.0.0.4:4\n"));
@@ -134,7 +135,7 @@ fn without_quorum_writes_fail_and_reads_are_marked_stale() {
     let others: Vec<_> = ALL.into_iter().filter(|index| *index != last).collect();
     others.iter().for_each(|index| trio.kill(*index));
     assert!(eventually(TIMEOUT, || trio.command(last, "show cluster").contains("quorum: no")));
-    let refused = || trio.command(last, "set weight b/s1 9").starts_with("Not committed: no majority");
+    let refused = || trio.command(last, "set weight b/s1 9").starts_with("Not committed: no quorum");
     assert!(eventually(TIMEOUT, refused), "{}", trio.command(last, "set weight b/s1 9"));
     let read = trio.command(last, "get weight b/s1");
     assert!(read.starts_with("1 (initial 1)\n# this may be old: "), "{read}");

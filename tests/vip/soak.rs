@@ -78,7 +78,7 @@ fn soak(name: &str, hosts: usize) {
 /// Asserts that no two nodes held the VIPs in the same term.
 fn assert_terms(logs: &str) {
     let mut holders: HashMap<&str, usize> = HashMap::new();
-    for line in logs.lines().filter(|line| line.contains("this node holds the virtual addresses, term ")) {
+    for line in logs.lines().filter(|line| line.contains("this node holds the VIPs, term ")) {
         let process = line.split(['(', ')']).nth(1).unwrap_or_default();
         let term = line.rsplit("term ").next().unwrap_or_default();
         let holder: usize = process.parse().unwrap();

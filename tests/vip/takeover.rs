@@ -53,7 +53,7 @@ fn holder_releases_and_reacquires_after_its_guard_is_flushed() {
     let Some(site) = Site::start("f", LB) else { return };
     let holder = site.holder();
     site.world.sh(&format!("ip netns exec {} nft flush ruleset", site.world.host(holder)));
-    eventually("the loss is not told", || site.log(holder).contains("the guard was lost"));
+    eventually("the loss is not told", || site.log(holder).contains("the nftables guard was lost"));
     site.holder();
     let tables = format!("ip netns exec {} nft list tables | grep -q lb_edge", site.world.host(holder));
     site.world.sh(&tables);
@@ -72,7 +72,7 @@ fn address_conflict_is_logged() {
             "ip netns exec {client} sh -c 'echo 1 >/proc/sys/net/{tells}'\nip -n {client} addr add {address} dev eth0
              ip -n {client} link set eth0 address 02:4c:42:00:00:98"
         ));
-        eventually("the claim is not told", || site.log(holder).contains("another machine claims"));
+        eventually("the claim is not told", || site.log(holder).contains("another host claims"));
     }
 }
 

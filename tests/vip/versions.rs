@@ -60,7 +60,7 @@ fn rolling_upgrade_from_0_1_fails_no_request() {
                 fs::read_to_string(site.world.path(&format!("{}.cfg", Site::name(others[0])))).unwrap();
             let socket = site.world.path(&format!("{}.sock", Site::name(others[0])));
             let response = command(&socket, &format!("cluster config push <<E\n{file}E"), TIMEOUT).unwrap();
-            let old = format!("{} is of a version of lb that knows no pushes", Site::name(first));
+            let old = format!("{} runs a version of lb that does not support pushes", Site::name(first));
             assert!(response.contains(&old) && response.contains("Nothing was changed."), "{response}");
         }
         step(&format!("{} ends", Site::name(index)));

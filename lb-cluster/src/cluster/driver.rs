@@ -96,7 +96,7 @@ impl DriverConfig {
             health: settings.health.clone(),
             shares: settings.shares.clone(),
             can_keep_connections: Arc::default(),
-            addresses: "the virtual addresses".to_owned(),
+            addresses: "the VIPs".to_owned(),
             cluster: None,
         }
     }
@@ -433,7 +433,8 @@ impl Driver {
             && self.last_conflict_warning.is_none_or(|at| since(at) > CONFLICT_WARNING_INTERVAL)
         {
             self.last_conflict_warning = Some(now());
-            let text = "another machine claims a virtual address that this node holds; it is announced anew.";
+            let text =
+                "address conflict: another host claims a VIP that this node holds; announcing it again.";
             self.events.tell(Severity::Warning, text.to_owned());
         }
         sense
@@ -458,12 +459,12 @@ impl Driver {
             Action::Released(term, reason) => {
                 self.counts.released.inc();
                 let why = match reason {
-                    Reason::Lapsed => "its lease is over",
-                    Reason::Unguarded => "the guard was lost",
-                    Reason::Unfit => "it cannot serve them",
-                    Reason::Leaving => "it hands over",
+                    Reason::Lapsed => "the lease expired",
+                    Reason::Unguarded => "the nftables guard was lost",
+                    Reason::Unfit => "this node is unhealthy",
+                    Reason::Leaving => "planned handover",
                 };
-                let text = format!("this node let go of {} of term {term}: {why}.", self.addresses);
+                let text = format!("this node released {} held in term {term}: {why}.", self.addresses);
                 let asked = reason == Reason::Leaving;
                 self.events.tell(if asked { Severity::Notice } else { Severity::Warning }, text);
                 self.notify(false, term);

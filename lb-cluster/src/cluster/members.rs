@@ -47,7 +47,7 @@ pub(super) async fn reconcile(group: Arc<Node>, cluster: MainNode) {
             Some(Change::Remove(node)) => group.remove(node).await,
         };
         if let Err(error) = done {
-            tracing::debug!("cluster: the members of a group of addresses stay: {error}");
+            tracing::debug!("cluster: cannot change the membership of a VIP group: {error}");
         }
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     fn group_membership_follows_the_cluster() {
         let change = |of: &str, cluster: &str| change(&group(of), &seats(cluster));
         assert_eq!(change("abc", "cba"), None);
-        assert_eq!(change("abc", ""), None, "the cluster is not known yet");
+        assert_eq!(change("abc", ""), None, "the cluster membership is not known yet");
         assert!(matches!(change("abc", "abd"), Some(Change::Admit(member)) if member.name == "d"));
         assert_eq!(change("abcd", "abd"), Some(Change::Remove(NodeId(u64::from('c')))));
         assert_eq!(change("abc", "bc"), None, "a leader does not remove itself");

@@ -74,7 +74,10 @@ fn holder(peers: &[Peer], among: impl Fn(usize) -> bool) -> usize {
             [one] if among(one) => return one,
             [] | [_] => {}
             // The scan is not atomic, so fail only if all the leases are still granted.
-            _ => assert!(!open.iter().all(|index| peers[*index].gate.is_granted()), "{open:?} hold at once"),
+            _ => assert!(
+                !open.iter().all(|index| peers[*index].gate.is_granted()),
+                "{open:?} hold the VIPs at the same time"
+            ),
         }
         assert!(begun.elapsed() < TEST_TIMEOUT, "{open:?}");
         sleep(Duration::from_millis(1));

@@ -221,7 +221,7 @@ impl Applier {
             }
             ApplyResult::Superseded => {
                 self.common.counts.unmade.inc();
-                return self.complaint.record(&entry, "this node's file says otherwise by now");
+                return self.complaint.record(&entry, "superseded by this node's configuration");
             }
         };
         let (node, life) = self.common.me;

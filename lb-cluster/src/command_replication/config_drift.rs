@@ -66,7 +66,7 @@ impl DriftDetector {
         }
         let before = std::mem::replace(&mut self.reported, found);
         if self.reported.is_empty() {
-            let text = "the nodes have the same proxy sections again.";
+            let text = "proxy sections match on all nodes again.";
             return common.events.tell(Severity::Notice, text.to_owned());
         }
         let new: Vec<_> = self.reported.difference(&before).collect();
@@ -78,7 +78,7 @@ impl DriftDetector {
         let named: Vec<_> = named.collect();
         let more = if new.len() > MAX_LISTED_DIFFERENCES { ", and others" } else { "" };
         let text = format!(
-            "the nodes do not have the same proxy sections: {}{more}; 'show cluster config' tells all.",
+            "proxy sections differ between nodes: {}{more}; see 'show cluster config'.",
             named.join(", ")
         );
         common.events.tell(Severity::Warning, text);

@@ -34,8 +34,8 @@ impl FailureLog {
         self.last_warning = Some(Instant::now());
         let (count, last) = (std::mem::take(&mut self.count), std::mem::take(&mut self.last));
         Some(match count {
-            1 => format!("a change of the cluster is not made on this node: {last}."),
-            _ => format!("{count} changes of the cluster are not made on this node, at last: {last}."),
+            1 => format!("a replicated change was not applied on this node: {last}."),
+            _ => format!("{count} replicated changes were not applied on this node; the latest: {last}."),
         })
     }
 }

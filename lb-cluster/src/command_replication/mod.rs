@@ -124,10 +124,10 @@ impl CommandReplicator {
     ) -> Result<T, Undecided> {
         let (answer, response) = oneshot::channel();
         if self.requests.try_send(make(answer)).is_err() {
-            return Err(Undecided::Not("this node has too much to do, or is ending".to_owned()));
+            return Err(Undecided::Not("this node is overloaded or stopping".to_owned()));
         }
         // The request may already have been forwarded to the leader.
-        response.await.map_err(|_| Undecided::Unknown("this node is ending".to_owned()))
+        response.await.map_err(|_| Undecided::Unknown("this node is stopping".to_owned()))
     }
 
     /// Waits until the engine has applied all entries up to log index `place`.
@@ -136,7 +136,7 @@ impl CommandReplicator {
         let reached = made.wait_for(|made| *made >= place);
         match tokio::time::timeout_at(deadline.into(), reached).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err("this node is behind the others".to_owned()),
+            _ => Err("this node lags behind the leader".to_owned()),
         }
     }
 
@@ -196,11 +196,9 @@ impl Failure {
             Self::Refused(why) => why,
             Self::NotCommitted(why) => format!("Not committed: {why}. Nothing was changed."),
             Self::Unknown(why) => {
-                format!(
-                    "It is not known whether this was committed: {why}. It is safe to repeat the command."
-                )
+                format!("Commit status unknown: {why}. It is safe to repeat the command.")
             }
-            Self::NotYetApplied => "Committed, but not made on this node yet.".to_owned(),
+            Self::NotYetApplied => "Committed, but not yet applied on this node.".to_owned(),
         }
     }
 }
@@ -254,7 +252,7 @@ impl Authority for CommandReplicator {
         *self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(orders);
         let maker = Applier::new(Arc::clone(&self.common), Arc::clone(stage));
         if let Err(error) = maker.start(ordered) {
-            let text = format!("no thread can be started for what commands change: {error}.");
+            let text = format!("cannot start the thread that applies replicated changes: {error}.");
             self.common.events.tell(lb_core::process::Severity::Alert, text);
         }
     }

@@ -33,7 +33,7 @@ async fn proposal_in_flight_at_shutdown_has_unknown_outcome() {
     // Simulate a node that stops after forwarding the request to the leader.
     let (told, ()) = tokio::join!(propose(&sharing), async { drop(requests.recv().await) });
     let text = told.unwrap_err();
-    assert!(text.starts_with("It is not known whether this was committed: "), "{text}");
+    assert!(text.starts_with("Commit status unknown: "), "{text}");
     // With the channel closed, a further proposal is never sent.
     drop(requests);
     let text = propose(&sharing).await.unwrap_err();

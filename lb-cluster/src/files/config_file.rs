@@ -74,7 +74,8 @@ impl ConfigFile {
     pub fn rehearse(&self) -> Result<(), String> {
         if self.running.is_none() {
             return Err(format!(
-                "{}: what runs now cannot be kept: the file is no file, or longer than {MAX_TEXT} bytes",
+                "{}: cannot back up the running configuration: not a regular file, or larger than \
+                 {MAX_TEXT} bytes",
                 self.path.display()
             ));
         }
@@ -115,11 +116,11 @@ impl ConfigFile {
     /// # Errors
     /// Fails if there is no valid backup or a write fails. The file is never partly written.
     pub fn restore(&self) -> Result<(), String> {
-        let Some(mark) = self.mark()? else { return Err("no version was put in place".to_owned()) };
+        let Some(mark) = self.mark()? else { return Err("no pushed version is installed".to_owned()) };
         let path = self.data_dir.join(BACKUP_FILE);
         let text = read(&path).map_err(|error| path_error(&path, &error))?;
         if Digest::of(&text) != mark.before {
-            return Err(format!("{}: this is not what ran before", path.display()));
+            return Err(format!("{}: the backup does not match the previous configuration", path.display()));
         }
         self.replace(&text)?;
         self.write_mark(mark.previous.as_deref())
@@ -177,7 +178,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     File::open(path)?.take(MAX_TEXT as u64 + 1).read_to_end(&mut text)?;
     if text.len() > MAX_TEXT {
-        return Err(io::Error::other(format!("longer than {MAX_TEXT} bytes")));
+        return Err(io::Error::other(format!("file is larger than {MAX_TEXT} bytes")));
     }
     Ok(text)
 }
@@ -248,7 +249,11 @@ mod tests {
         assert_eq!(fs::read_to_string(&path).unwrap(), "second");
         assert_eq!(shelf.standing().unwrap().version(), (1, false));
         let names = |folder: &Path| fs::read_dir(folder).unwrap().count();
-        assert_eq!((names(home.path()), names(&home.path().join("data"))), (2, 2), "nothing is left over");
+        assert_eq!(
+            (names(home.path()), names(&home.path().join("data"))),
+            (2, 2),
+            "no temporary files remain"
+        );
     }
 
     #[test]
@@ -283,7 +288,7 @@ mod tests {
     fn dry_run_reports_an_unreplaceable_file() {
         let home = tempfile::tempdir().unwrap();
         let shelf = ConfigFile::new(home.path(), home.path());
-        assert!(shelf.rehearse().unwrap_err().contains("is no file"));
+        assert!(shelf.rehearse().unwrap_err().contains("not a regular file"));
         assert!(shelf.install(1, b"").is_err());
     }
 }

@@ -80,7 +80,7 @@ async fn reconcile(
     let standing = match inspect_file(files).await {
         Ok(standing) => standing,
         Err(why) => {
-            log_once(Severity::Warning, format!("this node's file of configuration cannot be read: {why}."));
+            log_once(Severity::Warning, format!("cannot read this node's configuration file: {why}."));
             return Progress::RetryLater;
         }
     };
@@ -107,8 +107,8 @@ async fn reconcile(
             log_once(
                 Severity::Warning,
                 format!(
-                    "{} was edited by hand on this node, which therefore does not take version {} of the configuration: push \
-                     the file that all shall have, with 'force'.",
+                    "{} was edited locally, so this node does not install configuration version {}; push \
+                     the intended file with 'force'.",
                     standing.path, version.number
                 ),
             );
@@ -119,13 +119,13 @@ async fn reconcile(
             match files.call_writer(Order::Restore).await {
                 Ok(_) => {
                     files.staging().before = None;
-                    let text = format!("version {version} of the configuration is taken back here: {why}");
+                    let text = format!("rolled back configuration version {version} on this node: {why}");
                     log_once(Severity::Warning, text);
                     Progress::More
                 }
                 Err(error) => {
                     let text =
-                        format!("version {version} of the configuration cannot be taken back here: {error}.");
+                        format!("cannot roll back configuration version {version} on this node: {error}.");
                     log_once(Severity::Alert, text);
                     Progress::Done
                 }
@@ -134,7 +134,8 @@ async fn reconcile(
         Step::Install(version) => {
             let Some(text) = obtain(node, files, &version).await else {
                 let text = format!(
-                    "no node that answers has version {} of the configuration; this one goes on without.",
+                    "no reachable node has configuration version {}; this node keeps its current \
+                     configuration.",
                     version.number
                 );
                 log_once(Severity::Warning, text);
@@ -150,7 +151,7 @@ async fn reconcile(
                     log_once(
                         Severity::Notice,
                         format!(
-                            "version {} of the configuration runs here, asked at {}.",
+                            "loaded configuration version {}, pushed via {}.",
                             version.number, version.asked
                         ),
                     );
@@ -159,7 +160,7 @@ async fn reconcile(
                     staging.failed = Some((version.number, why.clone()));
                     drop(staging);
                     let text = format!(
-                        "version {} of the configuration cannot be loaded here, and what ran goes on: {}",
+                        "cannot load configuration version {}, keeping the running configuration: {}",
                         version.number,
                         why.trim_end()
                     );
@@ -188,7 +189,7 @@ async fn catch_up(node: &Node, replica: &Replica) -> bool {
 async fn inspect_file(files: &Files) -> Result<Standing, String> {
     match files.call_writer(Order::Look).await? {
         Report::Standing(standing) => Ok(standing),
-        _ => Err("an answer to another question".to_owned()),
+        _ => Err("unexpected response from the config writer".to_owned()),
     }
 }
 
@@ -206,14 +207,14 @@ async fn check(node: &Node, files: &Files, candidate: &Candidate) -> CheckResult
             Ok(text) => break text,
             // A node that has just joined may not have received the membership yet.
             Err(_) if now() < deadline => sleep(FETCH_RETRY_DELAY).await,
-            Err(why) => return refused(format!("{from} does not hand over the text: {why}")),
+            Err(why) => return refused(format!("cannot fetch the configuration from {from}: {why}")),
         }
     };
     let (version, _) = standing.version();
     let edited = standing.loses(digest).then(|| standing.path.clone());
     match files.call_writer(Order::Check(text.to_vec())).await {
         Ok(Report::Done(said)) => CheckResult { refused: None, said, version, edited },
-        Ok(_) => refused("an answer to another question".to_owned()),
+        Ok(_) => refused("unexpected response from the config writer".to_owned()),
         Err(why) => refused(why),
     }
 }
@@ -232,14 +233,14 @@ async fn fetch(
     length: usize,
 ) -> Result<Text, String> {
     if length > MAX_TEXT {
-        return Err(format!("a file of {length} bytes is too long"));
+        return Err(format!("the file is too large ({length} bytes)"));
     }
     if let Some(text) = files.text(digest).await {
         return Ok(text);
     }
     let status = node.status();
     let others = status.seats.into_iter().filter(|seat| seat.node != status.node && !seat.member.witness);
-    let mut why = "this node does not know that node yet".to_owned();
+    let mut why = "the source node is not a known member yet".to_owned();
     for seat in others.filter(|seat| from.is_none_or(|from| seat.member.name == from)) {
         let mut line = node.line(seat.node, seat.member);
         let mut text = Vec::new();
@@ -252,7 +253,7 @@ async fn fetch(
                     text.extend_from_slice(&piece);
                     continue;
                 }
-                Ok(_) => "that node does not have it any more".to_owned(),
+                Ok(_) => "the source node no longer has the file".to_owned(),
                 Err(error) => error.to_string(),
             };
             break;

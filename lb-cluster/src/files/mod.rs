@@ -122,7 +122,7 @@ impl Files {
             return Err(push::PUSH_DISABLED_MESSAGE.to_owned());
         }
         let Some(wishes) = self.0.push_tx.get() else { return Err(push::NOT_JOINED_MESSAGE.to_owned()) };
-        wishes.try_send(wish).map_err(|_| "This node is stopping, or has other pushes in hand.".to_owned())
+        wishes.try_send(wish).map_err(|_| "This node is stopping or busy with other pushes.".to_owned())
     }
 
     fn staging(&self) -> MutexGuard<'_, StagingArea> {
@@ -144,8 +144,8 @@ impl Files {
             let _ = done.send(writer.ask(&order));
         };
         let started = std::thread::Builder::new().name("lb-file".into()).spawn(work);
-        started.map_err(|error| format!("there can be no thread: {error}"))?;
-        response.await.unwrap_or_else(|_| Err("this node is ending".to_owned()))
+        started.map_err(|error| format!("cannot start a thread: {error}"))?;
+        response.await.unwrap_or_else(|_| Err("this node is stopping".to_owned()))
     }
 
     /// Returns the configuration with the given digest from the cache or the local file.

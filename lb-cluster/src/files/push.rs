@@ -22,12 +22,12 @@ pub const WATCH: u64 = 60;
 /// First word of the response to a successful push. No other response starts with it.
 pub const DONE: &str = "Version";
 /// Error message of a node that does not accept pushes.
-pub(super) const PUSH_DISABLED_MESSAGE: &str =
-    "This node keeps a file of its own: its 'cluster' section needs 'shared-config on', from its start on.";
+pub(super) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disabled on this node: add \
+    'shared-config on' to its 'cluster' section and restart it.";
 
 /// Error message of a node that has not joined a cluster yet.
 pub(super) const NOT_JOINED_MESSAGE: &str =
-    "Not committed: this node is in no cluster yet. Nothing was changed.";
+    "Not committed: this node has not joined a cluster yet. Nothing was changed.";
 
 /// Timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -117,10 +117,10 @@ async fn push(
     force: bool,
 ) -> Result<String, String> {
     if text.len() > MAX_TEXT {
-        return Err(format!("The file is longer than {MAX_TEXT} bytes."));
+        return Err(format!("The file is larger than {MAX_TEXT} bytes."));
     }
     if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("The file has bytes that are no UTF-8.".to_owned());
+        return Err("The file is not valid UTF-8.".to_owned());
     }
     let (digest, length) = (Digest::of(text.as_bytes()), text.len());
     let register = files.register();
@@ -130,7 +130,8 @@ async fn push(
             return outcome(node, files, me, running).await;
         }
         return Err(format!(
-            "Nothing was changed: version {number} is being tried. Push again when that is over."
+            "Nothing was changed: version {number} is still on trial. Push again when the trial has \
+             finished."
         ));
     }
     files.staging().cache(digest.clone(), Text::new(text.into_bytes()));
@@ -244,7 +245,7 @@ async fn validate_on(files: &Files, me: &str, endpoint: &mut Endpoint, ask: &Con
             Err(_) => {}
         }
         if now() >= deadline {
-            return Validation::Unreachable("it has not checked the file in two minutes".to_owned());
+            return Validation::Unreachable("validation timed out after two minutes".to_owned());
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -257,7 +258,7 @@ async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
         && !line.is_reachable(REQUEST_TIMEOUT).await
     {
         return Validation::Unreachable(
-            "not the node that it was: 'cluster add-node' takes it in".to_owned(),
+            "its node ID has changed: add it again with 'cluster add-node'".to_owned(),
         );
     }
     Validation::Unsupported
@@ -272,23 +273,23 @@ fn check_objections(validations: &[(String, Validation)], force: bool) -> Result
         _ => None,
     });
     for (nodes, why) in group_by_message(refusals) {
-        let refuse = if nodes.len() == 1 { "refuses" } else { "refuse" };
-        let _ = writeln!(out, "{} {refuse} the file:\n{}", list(&nodes), why.trim_end());
+        let _ = writeln!(out, "{} rejected the file:\n{}", list(&nodes), why.trim_end());
     }
     for (name, validation) in validations {
         let _ = match validation {
             Validation::Checked(CheckResult { edited: Some(path), refused: None, version, .. }) if !force => {
                 writeln!(
                     out,
-                    "{name}: {path} was edited by hand since version {version}; 'force' replaces it, and what runs there is kept."
+                    "{name}: {path} was edited locally since version {version}; use 'force' to replace it \
+                     (the running configuration is backed up)."
                 )
             }
             Validation::Busy => {
-                writeln!(out, "{name} has another push in hand; try again when that is over.")
+                writeln!(out, "{name} is busy with another push; try again when it has finished.")
             }
             Validation::Disabled => writeln!(out, "{name}: {PUSH_DISABLED_MESSAGE}"),
             Validation::Unsupported => {
-                writeln!(out, "{name} is of a version of lb that knows no pushes; upgrade it first.")
+                writeln!(out, "{name} runs a version of lb that does not support pushes; upgrade it first.")
             }
             Validation::Checked(_) | Validation::Unreachable(_) => Ok(()),
         };
@@ -320,7 +321,7 @@ fn format_warnings(validations: &[(String, Validation)]) -> String {
     let mut out = String::new();
     for (name, validation) in validations {
         if let Validation::Unreachable(why) = validation {
-            let _ = writeln!(out, "{name} does not answer ({why}); it takes the file when it returns.");
+            let _ = writeln!(out, "{name} is unreachable ({why}); it will install the file when it rejoins.");
         }
     }
     let warnings = validations.iter().filter_map(|(name, validation)| match validation {
@@ -328,7 +329,7 @@ fn format_warnings(validations: &[(String, Validation)]) -> String {
         _ => None,
     });
     for (nodes, said) in group_by_message(warnings) {
-        let _ = writeln!(out, "{} told of the file:\n{}", list(&nodes), said.trim_end());
+        let _ = writeln!(out, "{} reported warnings:\n{}", list(&nodes), said.trim_end());
     }
     out
 }
@@ -350,7 +351,7 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
         Err(Undecided::Not(why)) => return Err(format!("Not committed: {why}. Nothing was changed.")),
         Err(Undecided::Unknown(why)) => {
             return Err(format!(
-                "It is not known whether this was committed: {why}. 'show cluster config' tells; it is safe to push again."
+                "Commit status unknown: {why}. Check 'show cluster config'; it is safe to push again."
             ));
         }
     }
@@ -375,12 +376,12 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
             return Ok(format!("{DONE} {number} runs on {}.\n", list(&trial.nodes)));
         }
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {
-            return Err("Another push came first. Nothing was changed by this one.".to_owned());
+            return Err("Another push was committed first. This push changed nothing.".to_owned());
         };
         let end = await_rollback(node, files, me, trial).await;
-        return Err(format!("Taken back, version {number}: {}\n{end}", undone.why));
+        return Err(format!("Rolled back version {number}: {}\n{end}", undone.why));
     }
-    Err(format!("It is not known yet what becomes of version {number}: 'show cluster config' tells."))
+    Err(format!("The outcome of version {number} is not known yet; check 'show cluster config'."))
 }
 
 /// Waits for the nodes to roll back and returns a message listing those that have not.
@@ -398,16 +399,20 @@ async fn await_rollback(node: &Node, files: &Files, me: &str, trial: &Trial) -> 
             }
         }
         if late.is_empty() && silent.is_empty() {
-            return "All nodes run what they ran before.".to_owned();
+            return "All nodes run their previous configuration.".to_owned();
         }
         if since(begun) < if late.is_empty() { UNREACHABLE_ROLLBACK_TIMEOUT } else { ROLLBACK_TIMEOUT } {
             sleep(POLL_INTERVAL).await;
             continue;
         }
-        let late = (!late.is_empty())
-            .then(|| format!("What ran before does not run yet on {}: look there.", list(&late)));
+        let late = (!late.is_empty()).then(|| {
+            format!(
+                "The previous configuration is not yet restored on {}; check the logs there.",
+                list(&late)
+            )
+        });
         let silent = (!silent.is_empty())
-            .then(|| format!("{} will run what ran before when it returns.", list(&silent)));
+            .then(|| format!("{} will restore the previous configuration on rejoining.", list(&silent)));
         return late.into_iter().chain(silent).collect::<Vec<_>>().join("\n");
     }
 }

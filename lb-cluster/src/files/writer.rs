@@ -76,7 +76,9 @@ impl ConfigWriter {
         let stream = match self.0.try_lock() {
             Ok(stream) => stream,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return Err("this node has its file in hand already".to_owned()),
+            Err(TryLockError::WouldBlock) => {
+                return Err("another operation on the configuration file is in progress".to_owned());
+            }
         };
         let asked = write(&stream, order).and_then(|()| read(&stream));
         match asked {
@@ -85,7 +87,7 @@ impl ConfigWriter {
             Err(error) => {
                 // Close the channel, or a late response would be matched to the next request.
                 let _ = stream.shutdown(std::net::Shutdown::Both);
-                Err(format!("nobody answers who may write the file: {error}"))
+                Err(format!("the config writer does not respond: {error}"))
             }
         }
     }
@@ -110,7 +112,7 @@ pub fn answer(stream: &UnixStream, report: &Report) -> io::Result<()> {
 fn write(mut stream: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     let body = postcard::to_allocvec(message).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= MAX_MESSAGE_SIZE);
-    let length = length.ok_or_else(|| io::Error::other("too long"))?;
+    let length = length.ok_or_else(|| io::Error::other("message too large"))?;
     stream.write_all(&length.to_le_bytes())?;
     stream.write_all(&body)
 }
@@ -120,7 +122,7 @@ fn read<T: DeserializeOwned>(mut stream: &UnixStream) -> io::Result<T> {
     stream.read_exact(&mut length)?;
     let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
     if length > MAX_MESSAGE_SIZE {
-        return Err(io::Error::other("too long"));
+        return Err(io::Error::other("message too large"));
     }
     let mut body = vec![0; length];
     stream.read_exact(&mut body)?;
@@ -146,10 +148,12 @@ mod tests {
             }
         });
         let text = vec![b'x'; MAX_TEXT];
-        let Report::Done(said) = clerk.ask(&Order::Check(text)).unwrap() else { panic!("not done") };
+        let Report::Done(said) = clerk.ask(&Order::Check(text)).unwrap() else {
+            panic!("expected Report::Done")
+        };
         assert_eq!(said, MAX_TEXT.to_string());
         assert_eq!(clerk.ask(&Order::Restore).unwrap_err(), "no");
         responder.join().unwrap();
-        assert!(clerk.ask(&Order::Look).unwrap_err().starts_with("nobody answers"));
+        assert!(clerk.ask(&Order::Look).unwrap_err().starts_with("the config writer does not respond"));
     }
 }

@@ -68,7 +68,7 @@ mod tests {
             !flips.would_flap(Ruling::Down, INTER, at(6))
                 && !flips.would_flap(Ruling::Disputed, INTER, at(6))
         );
-        assert!(!flips.would_flap(Ruling::Up, INTER, at(12)), "the first turn is forgotten");
+        assert!(!flips.would_flap(Ruling::Up, INTER, at(12)), "the first transition has expired");
     }
 
     #[test]

@@ -112,7 +112,8 @@ impl Health {
             if verdicts.is_full() && state.mute_full_until.is_none_or(|until| until <= now) {
                 state.mute_full_until = Some(now + TABLE_FULL_WARNING_INTERVAL);
                 self.warn(format!(
-                    "the cluster keeps {MAX_VERDICTS} verdicts on servers, and no more: each node checks all others by itself."
+                    "the limit of {MAX_VERDICTS} shared health verdicts is reached: each node checks the \
+                     remaining servers itself."
                 ));
             }
         }

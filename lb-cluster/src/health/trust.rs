@@ -93,11 +93,11 @@ mod tests {
     fn losing_most_servers_in_one_interval_causes_distrust() {
         let mut trust = Trust::default();
         assert!(!trust.record_failure(TargetId(1), INTER, 3, at(0)));
-        assert!(!trust.record_failure(TargetId(2), INTER, 3, at(2500)), "the first is forgotten");
+        assert!(!trust.record_failure(TargetId(2), INTER, 3, at(2500)), "the first failure has expired");
         assert!(trust.record_failure(TargetId(3), INTER, 3, at(3000)));
         assert!(!trust.is_trusted() && trust.is_suspect(TargetId(2)) && !trust.is_suspect(TargetId(1)));
         // Distrust lasts until half of the failed servers have recovered.
-        assert!(!trust.reevaluate(|_| false, at(4000)), "not so soon");
+        assert!(!trust.reevaluate(|_| false, at(4000)), "too early to trust again");
         assert!(!trust.reevaluate(|_| true, at(9000)));
         assert!(trust.reevaluate(|target| target == TargetId(2), at(9001)));
         assert!(trust.is_trusted());

@@ -132,11 +132,11 @@ mod tests {
     fn a_majority_decides_and_a_split_is_disputed() {
         assert_eq!(tally(0, 3, 0, false), Some(Ruling::Down));
         assert_eq!(tally(0, 1, 2, false), None);
-        assert_eq!(tally(1, 1, 1, false), Some(Ruling::Disputed), "more are asked");
+        assert_eq!(tally(1, 1, 1, false), Some(Ruling::Disputed), "disputed while more nodes are queried");
         assert_eq!(tally(1, 2, 0, true), Some(Ruling::Down));
         assert_eq!(tally(1, 1, 0, true), Some(Ruling::Disputed));
         assert_eq!(tally(3, 2, 0, true), Some(Ruling::Disputed));
-        assert_eq!(tally(3, 1, 1, true), Some(Ruling::Disputed), "whatever the last one says");
+        assert_eq!(tally(3, 1, 1, true), Some(Ruling::Disputed), "the last vote cannot change the result");
         assert_eq!(tally(1, 1, 1, true), None);
         assert_eq!(tally(1, 3, 1, true), Some(Ruling::Down));
         assert_eq!(tally(3, 0, 0, true), Some(Ruling::Up));

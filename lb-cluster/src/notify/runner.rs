@@ -51,7 +51,7 @@ impl Sender {
     pub fn tell(&self, notice: Notice) {
         let packet = postcard::to_allocvec(&notice).unwrap_or_default();
         if let Err(error) = send(self.socket.as_raw_fd(), &packet, MsgFlags::MSG_NOSIGNAL) {
-            tracing::debug!("cluster: nobody is notified: {error}");
+            tracing::debug!("cluster: cannot send a notification: {error}");
         }
     }
 }
@@ -148,7 +148,7 @@ fn start(notice: Notice, command: &Command) -> Option<Running> {
     match started {
         Ok(child) => Some(Running { child, notice, deadline: Instant::now() + command.limit }),
         Err(error) => {
-            log_failure(command, notice, &format!("cannot be run: {error}"));
+            log_failure(command, notice, &format!("could not be started: {error}"));
             None
         }
     }
@@ -164,12 +164,12 @@ fn poll_child(mut running: Running, command: &Command) -> Option<Running> {
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
             }
             let _ = running.child.wait();
-            let text = format!("is killed after {} ms", command.limit.as_millis());
+            let text = format!("timed out and was killed after {} ms", command.limit.as_millis());
             log_failure(command, running.notice, &text);
         }
         Ok(Some(status)) if status.success() => {}
-        Ok(Some(status)) => log_failure(command, running.notice, &format!("ended with {status}")),
-        Err(error) => log_failure(command, running.notice, &format!("is lost: {error}")),
+        Ok(Some(status)) => log_failure(command, running.notice, &format!("failed ({status})")),
+        Err(error) => log_failure(command, running.notice, &format!("could not be waited for: {error}")),
     }
     None
 }

@@ -96,11 +96,15 @@ pub(super) async fn bootstrap_cluster(
                 }
                 None
             }
-            BootstrapCheck::Exists(name) => {
-                Some(format!("{name} is in a cluster already; this node waits to be added"))
+            BootstrapCheck::Exists(name) => Some(format!(
+                "{name} already belongs to a cluster; waiting for 'cluster add-node' to add this node"
+            )),
+            BootstrapCheck::Differs(name) => {
+                Some(format!("cannot create the cluster: the 'node' lines of {name} differ from this node's"))
             }
-            BootstrapCheck::Differs(name) => Some(format!("{name} lists other nodes; no cluster is created")),
-            BootstrapCheck::Copied(one, two) => Some(format!("{one} and {two} have copies of one data-dir")),
+            BootstrapCheck::Copied(one, two) => Some(format!(
+                "{one} and {two} have the same node ID because a data-dir was copied; empty one of them"
+            )),
         };
         last = if why == last.0 { (last.0, last.1 + 1) } else { (why, 1) };
         // Delay the warning: a cluster created a moment ago is about to include this node.

@@ -171,7 +171,7 @@ mod tests {
         let conditions = Eligibility::new();
         conditions.set_healthy(true);
         conditions.record(NodeId(1), true);
-        assert!(conditions.is_peer_healthier(NodeId(1)), "both are fit");
+        assert!(conditions.is_peer_healthier(NodeId(1)), "both nodes are healthy");
         conditions.set_healthy(false);
         conditions.record(NodeId(1), true);
         assert!(conditions.is_peer_healthy(NodeId(1)) && !conditions.is_peer_healthier(NodeId(1)));

@@ -20,7 +20,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(damaged(format!("{} bytes too many", rest.len()))),
+        Ok((_, rest)) => Err(damaged(format!("{} trailing bytes", rest.len()))),
         Err(error) => Err(damaged(error.to_string())),
     }
 }

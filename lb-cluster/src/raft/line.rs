@@ -121,7 +121,7 @@ impl Line {
     ) -> Result<ConfigResponse, transport::Error> {
         match send_request(&mut self.link, Some(self.to), Request::File(asked), limit).await? {
             Response::File(told) => Ok(told),
-            _ => Err(transport::Error::Malformed("an answer to another request")),
+            _ => Err(transport::Error::Malformed("unexpected response type")),
         }
     }
 }
@@ -136,5 +136,5 @@ fn expect_response<T>(
     content: impl FnOnce(Response) -> Option<T>,
 ) -> Result<T, Error> {
     let answer = answer.map_err(|error| Error::NotCommitted(error.to_string()))?;
-    content(answer).ok_or_else(|| Error::NotCommitted("an answer to another request".to_owned()))
+    content(answer).ok_or_else(|| Error::NotCommitted("unexpected response type".to_owned()))
 }

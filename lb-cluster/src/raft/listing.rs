@@ -10,12 +10,12 @@ pub(super) fn differences(seats: &[Seat], listed: &[Member]) -> Vec<String> {
     for member in listed {
         match seats.iter().find(|seat| seat.member.name == member.name) {
             None => found.push(format!(
-                "the configuration lists {}, which is not in the cluster; 'cluster add-node' takes it in",
+                "node {} is configured but is not a cluster member; add it with 'cluster add-node'",
                 member.name
             )),
             Some(seat) if seat.member != *member => found.push(format!(
-                "the cluster knows '{}' where the configuration says '{member}'; empty that node's data-dir, and \
-                 take it in again by 'cluster add-node'",
+                "member '{}' is configured as '{member}'; empty that node's data-dir and add it again with \
+                 'cluster add-node'",
                 seat.member
             )),
             Some(_) => {}
@@ -23,7 +23,11 @@ pub(super) fn differences(seats: &[Seat], listed: &[Member]) -> Vec<String> {
     }
     let unlisted = seats.iter().filter(|seat| listed.iter().all(|member| member.name != seat.member.name));
     found.extend(unlisted.map(|seat| {
-        format!("{} is in the cluster, and the configuration does not list it", seat.member.name)
+        format!(
+            "node {} is a cluster member but is not configured; add a 'node' line or run 'cluster \
+             remove-node'",
+            seat.member.name
+        )
     }));
     found
 }
@@ -45,12 +49,8 @@ mod tests {
         assert!(differences(&seats, &[member("a", 1), member("b", 2), member("d", 4)]).is_empty());
         let found = differences(&seats, &[member("a", 1), member("b", 9), member("c", 3)]);
         let [moved, missing, unlisted] = &found[..] else { unreachable!("{found:?}") };
-        assert!(
-            moved.starts_with(
-                "the cluster knows 'b 127.0.0.1:2' where the configuration says 'b 127.0.0.1:9'"
-            )
-        );
-        assert!(missing.contains("lists c, which is not in the cluster"));
-        assert!(unlisted.starts_with("d is in the cluster"));
+        assert!(moved.starts_with("member 'b 127.0.0.1:2' is configured as 'b 127.0.0.1:9'"));
+        assert!(missing.contains("node c is configured but is not a cluster member"));
+        assert!(unlisted.starts_with("node d is a cluster member"));
     }
 }

@@ -19,13 +19,16 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
     let mut link = Link::new(caller.clone(), member.clone());
     let census = match send_request(&mut link, None, Request::Census, COMMIT_TIMEOUT).await {
         Ok(Response::NodeInfo(census)) => census,
-        Ok(_) => return Err(failed("an answer to another request")),
+        Ok(_) => return Err(failed("unexpected response type")),
         Err(error) => return Err(failed(format!("{}: {error}", member.name))),
     };
     let seats = Status::of(&raft.metrics().borrow_watched()).seats;
     // A node that was still a learner when a leader was lost may be added again.
     if !census.empty && seats.iter().all(|seat| seat.node != census.node) {
-        return Err(failed(format!("{} is in another cluster, or was removed", member.name)));
+        return Err(failed(format!(
+            "{} belongs to another cluster or was removed; empty its data-dir first",
+            member.name
+        )));
     }
     let is_replaced = |seat: &Seat| seat.member.name == member.name && seat.node != census.node;
     let voters = seats.iter().filter(|seat| seat.voter && !is_replaced(seat)).map(|seat| seat.node);
@@ -36,7 +39,10 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
     };
     match timeout(CATCH_UP_TIMEOUT, change).await {
         Ok(result) => result.map(|_| census.node),
-        Err(_) => Err(failed(format!("it is not done after {} s", CATCH_UP_TIMEOUT.as_secs()))),
+        Err(_) => Err(failed(format!(
+            "the membership change did not complete within {} s",
+            CATCH_UP_TIMEOUT.as_secs()
+        ))),
     }
 }
 
@@ -45,7 +51,7 @@ pub(super) async fn remove(raft: &Raft, node: NodeId) -> Result<(), Error> {
     let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
     match timeout(COMMIT_TIMEOUT, raft.change_membership(change, false)).await {
         Ok(result) => result.map(drop).map_err(failed),
-        Err(_) => Err(failed(format!("no majority within {} s", COMMIT_TIMEOUT.as_secs()))),
+        Err(_) => Err(failed(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
     }
 }
 
@@ -61,11 +67,11 @@ pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) ->
     match send_request(&mut link, Some(leader.node), request, CATCH_UP_TIMEOUT + 2 * COMMIT_TIMEOUT).await {
         Ok(Response::MembershipChanged(node)) => Ok(node),
         Ok(Response::Vain(why)) => Err(failed(why)),
-        Ok(_) => Err(failed("an answer to another request")),
+        Ok(_) => Err(failed("unexpected response type")),
         // Versions before 0.3 cannot decode the request.
-        Err(transport::Error::Refused(_)) => {
-            Err(failed(format!("the leader refuses a forwarded change; run the command on {name}")))
-        }
+        Err(transport::Error::Refused(_)) => Err(failed(format!(
+            "the leader does not accept forwarded membership changes; run the command on {name}"
+        ))),
         Err(error) => Err(failed(format!("{name}: {error}"))),
     }
 }

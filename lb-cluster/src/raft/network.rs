@@ -207,7 +207,7 @@ pub(super) async fn send_request(
     limit: Duration,
 ) -> Result<Response, Error> {
     let answer = link.call(&encode(&Envelope { to, request })?, limit).await?;
-    decode(&answer).map_err(|_| Error::Malformed("no answer of Raft"))
+    decode(&answer).map_err(|_| Error::Malformed("invalid Raft response"))
 }
 
 impl Peer {
@@ -227,7 +227,7 @@ impl Peer {
 }
 
 fn unexpected<T>() -> Result<T, RPCError<Types>> {
-    Err(RPCError::Network(NetworkError::from_string("an answer to another request")))
+    Err(RPCError::Network(NetworkError::from_string("unexpected response type")))
 }
 
 impl RaftNetworkV2<Types> for Peer {
@@ -239,14 +239,14 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         if self.schedule.as_ref().is_some_and(|rota| rota.should_skip(self.node)) {
-            return Err(RPCError::Network(NetworkError::from_string("another's turn")));
+            return Err(RPCError::Network(NetworkError::from_string("heartbeat skipped by the schedule")));
         }
         let answer = self.raft(Request::Append(request), option.soft_ttl()).await;
         if let Some(rota) = &self.schedule {
             match &answer {
                 Ok(_) => rota.record_response(self.node),
                 Err(error) => {
-                    tracing::warn!("cluster: node {} has not answered a heartbeat: {error}", self.node)
+                    tracing::warn!("cluster: heartbeat to node {} failed: {error}", self.link.peer_name())
                 }
             }
         }

@@ -41,7 +41,7 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] crate::store::Error),
     /// The cluster address cannot be bound.
-    #[error("cannot listen on {address} for the other nodes: {source}")]
+    #[error("cannot listen on {address} for cluster traffic: {source}")]
     Listen {
         /// Address that could not be bound.
         address: SocketAddr,
@@ -332,11 +332,11 @@ impl Node {
     /// Fails if the entry is not committed within two seconds, for lack of a quorum or leader.
     pub async fn propose(&self, decision: Decision) -> Result<Outcome, Error> {
         if !fits_in_entry(&decision) {
-            return Ok(Outcome::Refused(format!("The change is longer than {MAX_DECISION_SIZE} bytes.")));
+            return Ok(Outcome::Refused(format!("The change is larger than {MAX_DECISION_SIZE} bytes.")));
         }
         let decided = timeout(COMMIT_TIMEOUT, self.write_or_forward(decision)).await;
         decided.unwrap_or_else(|_| {
-            Err(Error::NotCommitted(format!("no majority within {} s", COMMIT_TIMEOUT.as_secs())))
+            Err(Error::NotCommitted(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs())))
         })
     }
 
@@ -353,7 +353,7 @@ impl Node {
         let mut link = Link::new(self.caller.clone(), leader);
         match send_request(&mut link, Some(id), Request::Propose(decision), COMMIT_TIMEOUT).await {
             Ok(Response::Proposed(outcome)) => Ok(outcome),
-            Ok(_) => Err(Error::NotCommitted("an answer to another request".to_owned())),
+            Ok(_) => Err(Error::NotCommitted("unexpected response type".to_owned())),
             Err(error) => Err(Error::NotCommitted(error.to_string())),
         }
     }
@@ -368,7 +368,7 @@ impl Node {
         match timeout(COMMIT_TIMEOUT, read).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Error::NotCommitted(error.to_string())),
-            Err(_) => Err(Error::NotCommitted(format!("no majority within {} s", COMMIT_TIMEOUT.as_secs()))),
+            Err(_) => Err(Error::NotCommitted(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
         }
     }
 
@@ -379,7 +379,7 @@ impl Node {
     /// Fails if this node is not the leader or has stopped.
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         if self.status().role != Role::Leader {
-            return Err(Error::NotCommitted("this node does not lead".to_owned()));
+            return Err(Error::NotCommitted("this node is not the leader".to_owned()));
         }
         // Record the successor locally as well, since it also requests this node's vote.
         self.handover.announce(to);

@@ -160,7 +160,8 @@ fn config(settings: &Settings) -> Result<Config, Error> {
     let (min, max) = settings.election;
     if max < MIN_ELECTION || min > max {
         return Err(Error::Settings(format!(
-            "election-timeout {}ms {}ms: the first must not exceed the second, nor the second be below {}ms",
+            "election-timeout {}ms {}ms: the minimum must not exceed the maximum, and the maximum must be \
+             at least {}ms",
             min.as_millis(),
             max.as_millis(),
             MIN_ELECTION.as_millis()
@@ -188,5 +189,5 @@ fn config(settings: &Settings) -> Result<Config, Error> {
 
 fn identity(contents: &Contents) -> io::Result<NodeId> {
     let id = contents.fact(Fact::Node).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
-    id.map(NodeId).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the node's id is damaged"))
+    id.map(NodeId).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the stored node ID is corrupt"))
 }

@@ -96,14 +96,15 @@ impl Node {
     /// Fails if the decision was not committed or its outcome is unknown.
     pub async fn agree(&self, decision: Decision, deadline: Instant) -> Result<(u64, Outcome), Undecided> {
         if !fits_in_entry(&decision) {
-            return Err(Undecided::Not("the change is too long".to_owned()));
+            return Err(Undecided::Not("the change is too large".to_owned()));
         }
         let mut may_be_committed = false;
         let why = loop {
             let attempt =
                 timeout(deadline.saturating_duration_since(now()), self.propose_once(&decision, deadline))
                     .await;
-            let why = match attempt.unwrap_or_else(|_| Attempt::Indeterminate("no answer in time".to_owned()))
+            let why = match attempt
+                .unwrap_or_else(|_| Attempt::Indeterminate("the request timed out".to_owned()))
             {
                 Attempt::Done(decided) => return Ok(decided),
                 Attempt::Permanent(why) => break why,
@@ -131,7 +132,7 @@ impl Node {
                     Ok(Response::Agreed(index, outcome)) => Attempt::Done((index, outcome)),
                     Ok(Response::Vain(why)) => Attempt::Retryable(why),
                     // An unexpected response leaves the outcome unknown.
-                    Ok(_) => Attempt::Indeterminate("an answer to another request".to_owned()),
+                    Ok(_) => Attempt::Indeterminate("unexpected response type".to_owned()),
                     Err((error, true)) => Attempt::Indeterminate(error.to_string()),
                     Err((error, false)) => Attempt::Retryable(error.to_string()),
                 }
@@ -148,7 +149,8 @@ impl Node {
     pub async fn read_place(&self, deadline: Instant) -> Result<u64, String> {
         loop {
             let attempt = timeout(deadline.saturating_duration_since(now()), self.read_once(deadline)).await;
-            let why = match attempt.unwrap_or_else(|_| Attempt::Retryable("no answer in time".to_owned())) {
+            let why = match attempt.unwrap_or_else(|_| Attempt::Retryable("the request timed out".to_owned()))
+            {
                 Attempt::Done(index) => return Ok(index),
                 Attempt::Permanent(why) => return Err(why),
                 Attempt::Retryable(why) | Attempt::Indeterminate(why) => why,
@@ -162,7 +164,7 @@ impl Node {
 
     async fn read_once(&self, deadline: Instant) -> Attempt<u64> {
         if self.is_isolated() {
-            return Attempt::Permanent("no majority of the nodes is reached".to_owned());
+            return Attempt::Permanent("no quorum".to_owned());
         }
         match self.route() {
             Ok(None) => read_place(&self.raft).await,
@@ -171,7 +173,7 @@ impl Node {
                 match self.links.request(&self.caller, leader, Request::ReadPlace, limit).await {
                     Ok(Response::ReadPlace(index)) => Attempt::Done(index),
                     Ok(Response::Vain(why)) => Attempt::Retryable(why),
-                    Ok(_) => Attempt::Retryable("an answer to another request".to_owned()),
+                    Ok(_) => Attempt::Retryable("unexpected response type".to_owned()),
                     Err((error, _)) => Attempt::Retryable(error.to_string()),
                 }
             }
@@ -208,7 +210,7 @@ impl Node {
 /// Appends `decision` to the log and waits for the commit. Leader only.
 async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u64, Outcome)> {
     if !writer.has_room() {
-        return Attempt::Permanent("the disk of the leader's data-dir is full".to_owned());
+        return Attempt::Permanent("the leader's data-dir is out of disk space".to_owned());
     }
     if let Some(why) = quorum_error(&Status::of(&raft.metrics().borrow_watched())) {
         return Attempt::Retryable(why);
@@ -235,7 +237,7 @@ fn quorum_error(status: &Status) -> Option<String> {
     const MAX_QUORUM_AGE: Duration = Duration::from_secs(1);
     let others = status.seats.iter().filter(|seat| seat.voter).count() > 1;
     let heard = status.quorum_acked.is_some_and(|heard| since(heard) < MAX_QUORUM_AGE);
-    (others && !heard).then(|| "no majority of the nodes is reached".to_owned())
+    (others && !heard).then(|| "no quorum".to_owned())
 }
 
 async fn read_place(raft: &Raft) -> Attempt<u64> {
@@ -255,7 +257,7 @@ pub(super) async fn handle_proposal(
     decision: Decision,
 ) -> Result<Response, String> {
     if !fits_in_entry(&decision) {
-        return Ok(Response::Vain("the change is too long".to_owned()));
+        return Ok(Response::Vain("the change is too large".to_owned()));
     }
     match propose(raft, writer, decision).await {
         Attempt::Done((index, outcome)) => Ok(Response::Agreed(index, outcome)),

@@ -95,9 +95,9 @@ mod tests {
         let leaves = || HandoverMessage::Leaves(Vec::new());
         assert!(!relaying.push("lb1", leaves()), "not ready");
         relaying.set_ready(true);
-        assert!(!relaying.push("lb1", HandoverMessage::Stays), "it has not begun");
+        assert!(!relaying.push("lb1", HandoverMessage::Stays), "no handover has started");
         assert!(relaying.push("lb1", leaves()) && relaying.push("lb1", HandoverMessage::Stays));
-        assert!(!relaying.push("lb2", leaves()), "one after the other");
+        assert!(!relaying.push("lb2", leaves()), "only one handover at a time");
         relaying.set_ready(true);
         assert!(relaying.push("lb2", leaves()));
         let said = [("lb1", leaves()), ("lb1", HandoverMessage::Stays), ("lb2", leaves())];

@@ -49,7 +49,11 @@ impl Handler for Service {
     async fn handle(&self, peer: &Member, request: &[u8]) -> Result<Vec<u8>, String> {
         let Envelope { to, request } = decode(request).map_err(|error| error.to_string())?;
         if to.is_some_and(|to| to != self.node) {
-            return Err(format!("This is node {}, not {}.", self.node, to.unwrap_or_default()));
+            return Err(format!(
+                "Node ID mismatch: the peer has ID {}, not {}; its data-dir may have been emptied.",
+                self.node,
+                to.unwrap_or_default()
+            ));
         }
         let answer = self.dispatch(peer, request).await?;
         encode(&answer).map_err(|error| error.to_string())
@@ -67,13 +71,13 @@ impl Service {
             Request::Vote(request)
                 if request.leadership_transfer && !self.is_named_successor(&request).await =>
             {
-                Err("No leader has named this candidate.".to_owned())
+                Err("The candidate is not the leader's designated successor.".to_owned())
             }
             Request::Vote(request) => raft.vote(request).await.map(Response::Vote).map_err(text),
             Request::PreVote(request) => raft.pre_vote(request).await.map(Response::Vote).map_err(text),
             Request::Transfer(request) => {
                 if !self.is_leader(peer) {
-                    return Err("Only the leader hands over.".to_owned());
+                    return Err("Only the leader can transfer leadership.".to_owned());
                 }
                 self.handover.announce(*request.to_node_id());
                 raft.handle_transfer_leader(request).await.map(Response::Transfer).map_err(text)
@@ -100,7 +104,7 @@ impl Service {
             Request::Depart(word) => Ok(Response::Departed(self.relay_inbox.push(&peer.name, word))),
             Request::Compare(letter) => match self.shares.secrets() {
                 Some(mirror) => Ok(Response::Compared(mirror.handle_sync(&letter))),
-                None => Err("This node has nothing of TLS.".to_owned()),
+                None => Err("Certificate replication is not enabled on this node.".to_owned()),
             },
             Request::File(ask) => Ok(Response::File(match self.shares.files() {
                 Some(files) => files.handle_request(&peer.name, ask).await,
@@ -114,13 +118,13 @@ impl Service {
             }
             // The leader must release its VIPs before it can be removed.
             Request::RemoveNode(node) if node == self.node => {
-                Ok(Response::Vain("that node is the leader".to_owned()))
+                Ok(Response::Vain("the leader cannot be removed; run 'cluster step-down' first".to_owned()))
             }
             Request::RemoveNode(node) => {
                 Ok(membership::response(membership::remove(raft, node).await.map(|()| node)))
             }
             Request::Propose(decision) if !fits_in_entry(&decision) => {
-                Err("The change is too long.".to_owned())
+                Err("The change is too large.".to_owned())
             }
             Request::Propose(decision) => {
                 raft.client_write(decision).await.map(|done| Response::Proposed(done.data)).map_err(text)
@@ -152,10 +156,10 @@ impl Service {
                 bytes.clear();
             }
             if piece.offset != bytes.len() as u64 || piece.bytes.len() > SNAPSHOT_CHUNK_SIZE {
-                return Err("This piece of a snapshot does not follow the one before.".to_owned());
+                return Err("The snapshot chunk is out of order or too large.".to_owned());
             }
             if bytes.len() + piece.bytes.len() > MAX_SNAPSHOT {
-                return Err("The snapshot is too long.".to_owned());
+                return Err("The snapshot is too large.".to_owned());
             }
             bytes.extend_from_slice(&piece.bytes);
             if !piece.last {

@@ -92,7 +92,7 @@ impl Records {
         match self.put(name, note) {
             true => Ok(()),
             false => Err(format!(
-                "nodes have room for {MAX_RECORDS} files of {} KiB, and {} MiB together",
+                "replication is limited to {MAX_RECORDS} files of {} KiB each and {} MiB in total",
                 MAX_RECORD_SIZE >> 10,
                 MAX_TOTAL_SIZE >> 20
             )),

@@ -109,10 +109,10 @@ impl VipBackend for InstrumentedBackend {
         self.fault_point("close");
         let left = self.until.take().map(|until| until.saturating_duration_since(crate::runtime::now()));
         with(|sim| {
-            sim.trace(|| format!("{} lets go", self.machine));
+            sim.trace(|| format!("{} releases the VIPs", self.machine));
             let leads = sim.world.machines[self.machine].leads();
             if leads && !sim.world.machines[self.machine].kernel.carrier {
-                sim.world.coverage.count("unfit holder gives away");
+                sim.world.coverage.count("unhealthy holder hands over");
             }
             if leads && left.is_some_and(|left| left.as_millis() < 60) {
                 sim.world.coverage.count("transfer racing expiry");
@@ -171,7 +171,7 @@ impl VipBackend for InstrumentedBackend {
     fn drain(&mut self, until: Instant) {
         self.fault_point("drain");
         if self.until.take().is_some() {
-            with(|sim| sim.world.coverage.count("connections run on"));
+            with(|sim| sim.world.coverage.count("connections drained"));
         }
         self.grip.drain(until);
         self.wake_agent();
@@ -219,11 +219,11 @@ impl super::Sim {
         // consequences instead.
         if self.world.options.disabled_rule.is_none() && ends.is_none_or(|ends| until > ends) {
             self.record_violation(format!(
-                "I2: {index} asks for the guard until {until:?}, and its lease ends at {ends:?}"
+                "I2: {index} requests the guard until {until:?}, but its lease expires at {ends:?}"
             ));
         }
         if witness {
-            self.record_violation(format!("rule 8: the witness {index} holds"));
+            self.record_violation(format!("rule 8: witness {index} holds the VIPs"));
         }
         if self.world.machines[index].node.upgrade().is_some_and(|node| node.is_in_joint_consensus()) {
             self.world.coverage.count("joint membership while holding");
@@ -236,7 +236,7 @@ impl super::Sim {
             return;
         }
         self.world.coverage.count("acquisitions");
-        self.trace(|| format!("{index} takes the addresses in term {}", status.term));
+        self.trace(|| format!("{index} acquires the VIPs in term {}", status.term));
         let last = self.world.acquired.replace((status.term, index));
         if let Some((term, whose)) = last
             && (term > status.term || term == status.term && whose != index)

@@ -211,13 +211,13 @@ impl SimKernel {
             let until = match sim.world.random.u32(..2000) {
                 0..20 => now + sim.world.ms(0.1, 2.0),
                 20..24 if !spared => {
-                    sim.world.coverage.count("keeper paused");
+                    sim.world.coverage.count("VIP agent paused");
                     now + sim.world.ms(5.0, 500.0)
                 }
                 _ => now,
             };
             if until > now + 3 * MS {
-                sim.trace(|| format!("keeper {} pauses for {} ms", self.machine, (until - now) / MS));
+                sim.trace(|| format!("VIP agent {} pauses for {} ms", self.machine, (until - now) / MS));
             }
             until
         });
@@ -317,7 +317,7 @@ impl Kernel for SimKernel {
     fn remove(&mut self) -> bool {
         self.inject_delay(true);
         self.if_alive(|sim| {
-            sim.trace(|| format!("address off {}", self.machine));
+            sim.trace(|| format!("VIP removed from {}", self.machine));
             let kernel = &mut sim.world.machines[self.machine].kernel;
             (kernel.address, kernel.unguarded_since) = (0, None);
         });
@@ -352,7 +352,7 @@ impl super::Sim {
             latest.filter(|latest| end > *latest && self.world.options.disabled_rule.is_none())
         {
             let late = (end - latest) / MS;
-            self.record_violation(format!("I2: the guard of {index} ends {late} ms later than is allowed"));
+            self.record_violation(format!("I2: the guard of {index} expires {late} ms too late"));
         }
     }
 

@@ -58,7 +58,8 @@ fn handle_request(life: usize, tables: &Tables) {
         sim.world.admitted.peak = sim.world.admitted.peak.max(passed);
         if passed > LIMIT + share * later as u64 {
             sim.record_violation(format!(
-                "I7: {passed} have passed, of {LIMIT}, and {later} nodes began later or are out"
+                "I7: {passed} requests admitted with a limit of {LIMIT} and {later} nodes started later or \
+                 removed"
             ));
         }
     });

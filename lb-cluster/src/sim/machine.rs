@@ -221,7 +221,7 @@ pub(super) fn start(machine: usize) {
 /// Cleans up after a process that has exited on its own.
 fn on_exit(machine: usize, life: usize) {
     if with(|sim| sim.world.machines[machine].process == Some(life)) {
-        with(|sim| sim.trace(|| format!("{machine} has ended")));
+        with(|sim| sim.trace(|| format!("{machine} has exited")));
         kill(machine);
     }
 }
@@ -245,7 +245,7 @@ pub(super) fn kill(machine: usize) {
 /// Kills both the worker and the VIP agent, leaving the kernel state in place.
 pub(super) fn kill_all(machine: usize) {
     let monitor = with(|sim| {
-        sim.trace(|| format!("{machine}'s keeper is killed"));
+        sim.trace(|| format!("{machine}'s VIP agent is killed"));
         sim.world.machines[machine].agent.kill()
     });
     kill(machine);

@@ -119,7 +119,7 @@ thread_local! {
 /// Calls the closure with this thread's simulation. The closure must not poll or drop futures,
 /// which would borrow the simulation again.
 fn with<T>(f: impl FnOnce(&mut Sim) -> T) -> T {
-    try_with(f).unwrap_or_else(|| unreachable!("this thread simulates nothing"))
+    try_with(f).unwrap_or_else(|| unreachable!("no simulation is running on this thread"))
 }
 
 fn try_with<T>(f: impl FnOnce(&mut Sim) -> T) -> Option<T> {

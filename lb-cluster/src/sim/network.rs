@@ -161,7 +161,7 @@ fn arrive(from: usize, to: usize, number: u64, caller: &Member, terms: &[u8], re
         };
         // Safety rule 7: all nodes must have the same settings fingerprint.
         if open.terms != terms {
-            sim.world.coverage.count("other terms refused");
+            sim.world.coverage.count("settings mismatch rejected");
             if sim.world.options.disabled_rule != Some(7) {
                 return sim.send_response(to, from, number, Err(Error::OtherTerms));
             }

@@ -79,7 +79,7 @@ fn read() {
                 sim.world.coverage.count("linearizable reads");
                 if let Some(missing) = missing {
                     sim.record_violation(format!(
-                        "I6: a read does not see change {missing}, which was acknowledged before"
+                        "I6: a read misses change {missing}, which was already acknowledged"
                     ));
                 }
             });
@@ -119,7 +119,7 @@ fn admit() {
             sim.world.to_admit = None;
             let replaced = sim.world.machines[to_admit].listed.len() <= sim.world.founders;
             sim.world.coverage.count(if replaced { "node replaced" } else { "node added" });
-            sim.trace(|| format!("{to_admit} is in as {id}"));
+            sim.trace(|| format!("{to_admit} was added as {id}"));
             return;
         }
         let (answer, _) = oneshot::channel();

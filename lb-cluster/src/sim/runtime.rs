@@ -260,13 +260,13 @@ impl<F: Future> Future for WithTimeout<F> {
 
 impl fmt::Display for JoinFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0 { "the task panicked" } else { "the task is no more" })
+        f.write_str(if self.0 { "the task panicked" } else { "the task was cancelled" })
     }
 }
 
 impl fmt::Display for TimedOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("too late")
+        f.write_str("timed out")
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) struct RunResult {
 /// Runs one simulation and returns its result.
 pub(super) fn simulate(options: RunOptions) -> RunResult {
     let before = install(Some(new_sim(options)));
-    assert!(before.is_none(), "a simulation in a simulation");
+    assert!(before.is_none(), "simulations cannot be nested");
     let long = create_machines();
     let kinds = faults::pick_faults();
     run(FAULTS_START);
@@ -67,7 +67,7 @@ pub(super) fn simulate(options: RunOptions) -> RunResult {
         let gone = try_with(|sim| sim.executor.kill(life));
         drop(gone);
     }
-    let Some(sim) = install(None) else { unreachable!("it was there") };
+    let Some(sim) = install(None) else { unreachable!("the simulation was installed above") };
     let (world, executor) = (sim.world, sim.executor);
     drop(executor);
     RunResult {
@@ -165,18 +165,20 @@ fn check_liveness() {
             let roles: Vec<_> =
                 sim.world.machines.iter().map(|machine| machine.status().map(|s| (s.role, s.term))).collect();
             sim.record_violation(format!(
-                "liveness: {answering:?} answer 5 E after the end of all faults: {roles:?}"
+                "liveness: {answering:?} serve the VIPs 5 election timeouts after the last fault: {roles:?}"
             ));
             return (None, Vec::new());
         };
         if sim.world.neighbour != Some(holder) {
             let neighbour = sim.world.neighbour;
-            sim.record_violation(format!("liveness: {holder} answers, and neighbours send to {neighbour:?}"));
+            sim.record_violation(format!(
+                "liveness: {holder} serves the VIPs, but neighbours send to {neighbour:?}"
+            ));
         }
         (sim.world.machines[holder].node.upgrade(), sim.world.acknowledged.keys().copied().collect())
     });
     if let Some(missing) = node.as_ref().and_then(|node| operator::missing(node, &numbers)) {
-        with(|sim| sim.record_violation(format!("I5: change {missing} is lost, which was acknowledged")));
+        with(|sim| sim.record_violation(format!("I5: acknowledged change {missing} was lost")));
     }
 }
 
@@ -192,7 +194,7 @@ fn check_preferred_node() {
             ref other if seated && sim.world.violation.is_none() => {
                 let other = other.to_vec();
                 sim.record_violation(format!(
-                    "liveness: {other:?} answer, and not the preferred node, 12 s later"
+                    "liveness: after 12 s, {other:?} serve the VIPs instead of the preferred node"
                 ));
             }
             _ => {}

@@ -54,7 +54,7 @@ fn nothing_violates_the_invariants_under_random_faults() {
     let without = env_number("LB_SIM_WITHOUT").and_then(|rule| u8::try_from(rule).ok());
     let (coverage, broken) = run_seeds(first..first + count, without);
     let took = begun.elapsed().as_secs_f64();
-    println!("{coverage}{count} seeds from {first} on, {:.1} a second", count as f64 / took);
+    println!("{coverage}{count} seeds starting at {first}, {:.1} per second", count as f64 / took);
     if let Some((seed, violation)) = broken {
         let result = traced(seed, without);
         let last = result.trace.len().saturating_sub(if std::env::var_os("LB_SIM_TRACE").is_some() {
@@ -65,7 +65,7 @@ fn nothing_violates_the_invariants_under_random_faults() {
         panic!("seed {seed}: {violation}\n{}", result.trace[last..].join("\n"));
     }
     if count >= 200 {
-        assert_eq!(coverage.missing(), Vec::<&str>::new(), "no seed came to this");
+        assert_eq!(coverage.missing(), Vec::<&str>::new(), "no seed covered these situations");
     }
 }
 
@@ -92,7 +92,7 @@ fn concurrent_operations_are_linearizable() {
         assert_eq!(result.violation, None, "seed {seed}");
         heard += result.completed_operations;
     }
-    assert!(heard as u64 > count * 30, "{heard} acts in {count} stories");
+    assert!(heard as u64 > count * 30, "{heard} operations in {count} runs");
 }
 
 /// A cluster-wide rate limit holds under faults, and most of it can be used. Runs `LB_SIM_COUNT`
@@ -107,7 +107,7 @@ fn nothing_exceeds_the_cluster_wide_rate_limit_under_faults() {
         assert_eq!(result.violation, None, "seed {seed}");
         passed += result.admitted;
     }
-    println!("{} passed at most in a story, on average", passed / count);
+    println!("peak of {} admitted requests per run, on average", passed / count);
     assert!(passed / count > 200, "{}", passed / count);
 }
 
@@ -127,7 +127,8 @@ fn wall_clock_changes_do_not_affect_the_trace() {
 fn assert_violation_without(rule: u8, first: u64) {
     let seeds = first..first + env_number("LB_SIM_COUNT").unwrap_or(1000);
     let (_, broken) = run_seeds(seeds, Some(rule));
-    let (seed, violation) = broken.unwrap_or_else(|| panic!("rule {rule} is never missed"));
+    let (seed, violation) =
+        broken.unwrap_or_else(|| panic!("no seed violates an invariant without rule {rule}"));
     println!("rule {rule}: seed {seed}, {violation}");
 }
 

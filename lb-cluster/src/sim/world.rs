@@ -77,7 +77,7 @@ pub(crate) fn capture_log(text: &str) -> bool {
         if sim.world.options.traced {
             let machine =
                 sim.executor.machine().map_or("?", |machine| &sim.world.machines[machine].member.name);
-            let text = format!("{machine} tells: {text}");
+            let text = format!("{machine} logs: {text}");
             sim.trace(|| text);
         }
     })
@@ -99,7 +99,7 @@ impl Sim {
 
     /// Records an invariant violation. Only the first becomes the run's result.
     pub(super) fn record_violation(&mut self, message: String) {
-        self.trace(|| format!("BROKEN: {message}"));
+        self.trace(|| format!("VIOLATION: {message}"));
         if self.world.violation.is_none() {
             self.world.violation = Some(format!("at {:.3} ms: {message}", self.executor.now() as f64 / 1e6));
         }
@@ -113,7 +113,7 @@ impl Sim {
         if answering.len() > 1 {
             let names: Vec<_> =
                 answering.iter().map(|machine| &*self.world.machines[*machine].member.name).collect();
-            let message = format!("I1: {} answer", names.join(" and "));
+            let message = format!("I1: {} serve the VIPs at the same time", names.join(" and "));
             self.record_violation(message);
         }
     }

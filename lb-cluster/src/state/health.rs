@@ -130,7 +130,7 @@ impl Verdicts {
         match refused {
             0 => Outcome::Done,
             _ => Outcome::Refused(format!(
-                "The cluster keeps {MAX_VERDICTS} verdicts on servers: there is no room for {refused} more."
+                "The limit of {MAX_VERDICTS} health verdicts is reached: {refused} more were rejected."
             )),
         }
     }

@@ -104,7 +104,7 @@ impl State {
             return outcome.clone();
         }
         if self.requests.is_over(proposal.id) {
-            return Outcome::Refused("This request is over: who made it has had an answer.".to_owned());
+            return Outcome::Refused("This request has already completed.".to_owned());
         }
         let outcome = self.journal.record(index, proposal);
         self.requests.note(index, proposal, &outcome);
@@ -125,7 +125,7 @@ impl State {
         match self.last {
             Some(last) if last == tenure && self.holder == Some(tenure) => Outcome::Done,
             Some(last) if tenure.term <= last.term => Outcome::Refused(format!(
-                "Node {} held the addresses in term {} already; term {} comes too late.",
+                "Node {} already held the VIPs in term {}; term {} is stale.",
                 last.node, last.term, tenure.term
             )),
             _ => {

@@ -139,7 +139,7 @@ fn stale_duplicate_request_is_rejected() {
     assert_eq!(state.apply(1, &ask(1, 5)), Outcome::Done);
     assert_eq!(state.apply(2, &ask(2, 6)), Outcome::Done);
     // A delayed duplicate arrives after the proposer has received its response.
-    assert!(matches!(state.apply(3, &ask(1, 5)), Outcome::Refused(why) if why.contains("over")));
+    assert!(matches!(state.apply(3, &ask(1, 5)), Outcome::Refused(why) if why.contains("completed")));
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
     assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));
 }

@@ -29,43 +29,43 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
         order(
             &["cluster", "add-node"],
             "cluster add-node <name> <ip>:<port> [witness]",
-            "take in an empty node that runs, in place of the one that had its name",
+            "add a running node with an empty data-dir, replacing any member of that name",
             membership::add,
         ),
         order(
             &["cluster", "config", "push"],
             "cluster config push [min-up <percent>] [watch <seconds>] [force] <payload>",
-            "have all nodes load this file of configuration, and take it back where it does not do well",
+            "load a configuration file on all nodes, and roll back if it fails",
             push::push,
         ),
         order(
             &["cluster", "remove-node"],
             "cluster remove-node <name>",
-            "take a node out; it has no vote any more",
+            "remove a node from the cluster",
             membership::remove,
         ),
         order(
             &["cluster", "step-down"],
             "cluster step-down [<address>]",
-            "have another node lead and hold the virtual addresses, or, where they are spread, that address",
+            "hand over leadership and the VIPs, or with 'spread on' the given VIP",
             step_down,
         ),
         command(
             &["show", "cluster"],
             "show cluster [json]",
-            "nodes, leader and virtual addresses, as this node knows them",
+            "show the nodes, leader and VIPs as seen by this node",
             |observer, args| text_or_json(args, || Ok(text(&observer.report())), || json(&observer.report())),
         ),
         command(
             &["show", "cluster", "config"],
             "show cluster config [json]",
-            "whether the nodes have the same proxy sections, and which not",
+            "show the proxy sections that differ between nodes",
             |observer, args| text_or_json(args, || config::text(observer), || config::as_json(observer)),
         ),
         command(
             &["show", "cluster", "health"],
             "show cluster health [json]",
-            "what the nodes have agreed on of each server, who checks it, and what each node sees",
+            "show each server's health verdict, checking node and per-node results",
             |observer, args| {
                 let report = health::Report::new(observer);
                 text_or_json(args, || Ok(health::text(&report)), || json(&report))
@@ -74,7 +74,7 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
         command(
             &["show", "cluster", "events"],
             "show cluster events [json]",
-            "what this node has seen of the cluster lately, oldest first",
+            "show this node's recent cluster events, oldest first",
             |observer, args| text_or_json(args, || Ok(events(&observer.history())), || events_json(observer)),
         ),
     ]
@@ -97,7 +97,7 @@ fn text_or_json(
     match args {
         [] => text().map(ready),
         [word] if word == "json" => json().map(ready),
-        [word, ..] => Err(format!("'{word}' means nothing here; 'json' may stand here, or nothing.")),
+        [word, ..] => Err(format!("Unexpected argument '{word}'; only 'json' is accepted.")),
     }
 }
 
@@ -107,8 +107,8 @@ pub(super) fn require_leadership(report: &Report) -> Result<(), String> {
         return Ok(());
     }
     let leader =
-        report.leader.as_ref().map_or_else(|| "nobody leads".to_owned(), |name| format!("{name} does"));
-    Err(format!("This node does not lead: {leader}."))
+        report.leader.as_ref().map_or_else(|| "there is no leader".to_owned(), |name| format!("{name} is"));
+    Err(format!("This node is not the leader: {leader}."))
 }
 
 fn step_down(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
@@ -116,12 +116,12 @@ fn step_down(observer: &Observer, args: &[String]) -> Result<ResponseFuture, Str
         return spread::step_down(observer, args);
     }
     if let Some(word) = args.first() {
-        return Err(format!("'{word}' means nothing here; the command takes no words."));
+        return Err(format!("Unexpected argument '{word}'; this command takes no arguments."));
     }
     let report = observer.report();
     require_leadership(&report)?;
     if !report.nodes.iter().any(|node| node.role == "follower" && node.reachable == Some(true)) {
-        return Err("No other node that may hold the addresses answers.".to_owned());
+        return Err("No other node that can hold the VIPs is reachable.".to_owned());
     }
     observer.send_order(DriverCommand::StepDown)?;
     Ok(ready(String::new()))
@@ -156,7 +156,8 @@ fn text(report: &Report) -> String {
     let refused = report.transport;
     let _ = writeln!(
         out,
-        "links: {} requests answered; turned away: {} strangers, {} crowded, {} handshakes, {} other terms, {} malformed",
+        "links: {} requests served; rejected: {} unknown sources, {} over limit, {} failed handshakes, {} \
+         settings mismatches, {} malformed",
         refused.requests,
         refused.strangers,
         refused.crowded,

@@ -132,7 +132,7 @@ fn views(server: &Server) -> String {
 
 /// Formats the text output of `show cluster health`.
 pub(super) fn text(report: &Report) -> String {
-    let trust = if report.trusts_itself { "" } else { "; this node distrusts itself" };
+    let trust = if report.trusts_itself { "" } else { "; this node distrusts its own checks" };
     let mut out = format!("sharing: {}{trust}\n# server verdict here prober views\n", report.sharing);
     for server in &report.servers {
         let prober = server.prober.as_deref().unwrap_or("-");
@@ -140,7 +140,7 @@ pub(super) fn text(report: &Report) -> String {
             writeln!(out, "{} {} {} {prober} {}", server.name, server.verdict, server.here, views(server));
     }
     for ForeignServer { name, verdict, by } in &report.elsewhere {
-        let _ = writeln!(out, "{name} {verdict} - {by} (not in this node's file)");
+        let _ = writeln!(out, "{name} {verdict} - {by} (not in this node's configuration)");
     }
     out
 }
@@ -164,7 +164,7 @@ pub(super) fn panel(report: &Report) -> Option<Panel> {
     });
     let how = match report.sharing {
         "on" => "each server is checked by one node",
-        _ => "no majority is reached: this node checks every server",
+        _ => "no quorum: this node checks every server",
     };
     let trust = if report.trusts_itself { "" } else { "; this node distrusts its own checks" };
     let cut = report.servers.len().saturating_sub(MAX_ROWS);
@@ -188,48 +188,48 @@ pub(super) fn metrics(observer: &Observer) -> Vec<Metric> {
     vec![
         gauge(
             "lb_cluster_health_shared",
-            "Verdicts on servers are shared with other nodes",
+            "Whether health verdicts are shared with other nodes",
             one(bool_value(tally.shares)),
         ),
         gauge(
             "lb_cluster_health_trusted",
-            "This node trusts what its own checks find",
+            "Whether this node trusts its own health checks",
             one(bool_value(tally.fit)),
         ),
-        gauge("lb_cluster_health_servers", "Servers of this node, by what the nodes agreed on", verdicts),
+        gauge("lb_cluster_health_servers", "Number of servers on this node, by cluster verdict", verdicts),
         counter(
             "lb_cluster_probes_total",
-            "Health checks that this node made",
+            "Total number of health checks run by this node",
             one(number(counts.made.get())),
         ),
         counter(
             "lb_cluster_probes_saved_total",
-            "Health checks that were due here and that another node made",
+            "Total number of health checks skipped because another node ran them",
             one(number(counts.saved.get())),
         ),
         counter(
             "lb_cluster_confirmations_total",
-            "Servers that failed here, and that were then agreed upon",
+            "Total number of locally detected server failures that reached a cluster verdict",
             one(number(counts.confirmations.get())),
         ),
         counter(
             "lb_cluster_disputes_total",
-            "Servers that nodes began to see differently",
+            "Total number of disagreements between nodes on a server's health",
             one(number(counts.disputes.get())),
         ),
         histogram(
             "lb_cluster_verdict_seconds",
-            "How long servers had been failing here when they were agreed to be down",
+            "Time from the first failed local check to the cluster's down verdict",
             &counts.latency,
         ),
         histogram(
             "lb_cluster_verdict_commit_seconds",
-            "How long verdicts took to be committed",
+            "Time taken to commit health verdicts",
             &counts.commits,
         ),
         counter(
             "lb_cluster_verdicts_uncommitted_total",
-            "Verdicts of this node that were not committed",
+            "Total number of health verdicts proposed by this node that were not committed",
             one(number(counts.uncommitted.get())),
         ),
     ]

@@ -12,10 +12,12 @@ pub(super) fn add(observer: &Observer, args: &[String]) -> Result<ResponseFuture
     let (name, address, witness) = match words[..] {
         [name, address] => (name, address, false),
         [name, address, "witness"] => (name, address, true),
-        _ => return Err("Expects a name, an address with a port, and maybe 'witness'.".to_owned()),
+        _ => return Err("Expects a node name, an <ip>:<port> address and optionally 'witness'.".to_owned()),
     };
     let address = address.parse().map_err(|_| {
-        format!("'{address}' is no IP address with a port; write it as 192.0.2.1:7000 or [2001:db8::1]:7000.")
+        format!(
+            "'{address}' is not an IP address and port; use the form 192.0.2.1:7000 or [2001:db8::1]:7000."
+        )
     })?;
     need_leader(&observer.report())?;
     let member = Member { name: name.to_owned(), address, witness };
@@ -24,11 +26,11 @@ pub(super) fn add(observer: &Observer, args: &[String]) -> Result<ResponseFuture
 
 /// Handles `cluster remove-node NAME`.
 pub(super) fn remove(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
-    let [name] = args else { return Err("Expects the name of a node.".to_owned()) };
+    let [name] = args else { return Err("Expects a node name.".to_owned()) };
     let report = observer.report();
     need_leader(&report)?;
     if report.leader.as_ref() == Some(name) {
-        return Err(format!("{name} leads; 'cluster step-down' first, then remove it."));
+        return Err(format!("{name} is the leader; run 'cluster step-down' first, then remove it."));
     }
     let known = report.nodes.iter().find(|node| node.name == *name);
     let id = known.and_then(|node| u64::from_str_radix(node.id.as_deref()?, 16).ok());
@@ -51,7 +53,9 @@ fn submit(
     Ok(Box::pin(async move {
         match result_rx.await {
             Ok(done) => done.map(|()| String::new()),
-            Err(_) => Err("The node has stopped; ask another whether it is done.".to_owned()),
+            Err(_) => {
+                Err("This node has stopped; check the result with 'show cluster' on another node.".to_owned())
+            }
         }
     }))
 }

@@ -37,22 +37,26 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
         .map(|(node, count)| (vec![("node", node)], Reading::Number(size(count))));
     let roles = ROLES.map(|role| (role, bool_value(report.role == role)));
     vec![
-        gauge("lb_cluster_info", "The cluster and this node; always 1", vec![(info, Reading::Number(1.0))]),
-        gauge("lb_cluster_term", "The term of Raft", one(number(report.term))),
+        gauge("lb_cluster_info", "Cluster and node names; always 1", vec![(info, Reading::Number(1.0))]),
+        gauge("lb_cluster_term", "Current Raft term", one(number(report.term))),
         gauge(
             "lb_cluster_role",
-            "What this node does: 1 for it, 0 for the others",
+            "Role of this node: 1 for the current role, 0 for the others",
             labelled("role", roles.into()),
         ),
-        gauge("lb_cluster_quorum", "A leader is heard, or hears a majority", one(bool_value(report.quorum))),
+        gauge(
+            "lb_cluster_quorum",
+            "Whether this node is in contact with a leader or, as leader, with a quorum",
+            one(bool_value(report.quorum)),
+        ),
         gauge(
             "lb_cluster_holds_addresses",
-            "This node holds the virtual addresses; where they are spread, those of the leader",
+            "Whether this node holds the VIPs (with 'spread on', the leader's VIPs)",
             one(bool_value(report.holds)),
         ),
         gauge(
             "lb_cluster_holds_address",
-            "This node holds that virtual address",
+            "Whether this node holds the given VIP",
             report
                 .addresses
                 .iter()
@@ -61,22 +65,22 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
         ),
         gauge(
             "lb_cluster_nodes",
-            "Nodes of the cluster",
+            "Number of cluster members, by kind",
             labelled("kind", vec![("node", number(members(false))), ("witness", number(members(true)))]),
         ),
         gauge(
             "lb_cluster_node_heard_seconds",
-            "How long ago a node was heard, by its leader or of it",
+            "Time since the last contact between the leader and the given node",
             heard.collect(),
         ),
         counter(
             "lb_cluster_leader_changes_total",
-            "Another leader than before was heard",
+            "Total number of leader changes seen by this node",
             one(number(counts.leader_changes.get())),
         ),
         counter(
             "lb_cluster_address_transitions_total",
-            "Virtual addresses were taken or let go by this node",
+            "Total number of times this node acquired or released VIPs",
             labelled(
                 "event",
                 vec![
@@ -87,33 +91,33 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
         ),
         counter(
             "lb_cluster_fenced_renewals_total",
-            "Leases that were prolonged too late, so that the guard closed",
+            "Total number of lease renewals that came after the guard had closed",
             one(number(counts.fenced.get())),
         ),
         gauge(
             "lb_cluster_lease_seconds",
-            "How long a leader may answer after a majority was heard",
+            "Duration of the VIP lease after a quorum acknowledgement",
             one(seconds(report.lease)),
         ),
         histogram(
             "lb_cluster_lease_margin_seconds",
-            "What was left of the lease when it was prolonged",
+            "Time left on the lease at each renewal",
             &counts.margin,
         ),
         counter(
             "lb_cluster_narrow_renewals_total",
-            "Leases of which less than half was left when they were prolonged",
+            "Total number of lease renewals with less than half of the lease left",
             one(number(counts.narrow.get())),
         ),
-        histogram("lb_cluster_answer_seconds", "How long answers of other nodes took", &counts.answers),
+        histogram("lb_cluster_answer_seconds", "Response time of other nodes", &counts.answers),
         counter(
             "lb_cluster_unanswered_total",
-            "Requests to other nodes that had no answer",
+            "Total number of unanswered requests to other nodes",
             one(number(counts.unanswered.get())),
         ),
         counter(
             "lb_cluster_proposals_total",
-            "Changes that this node was asked to have made on all nodes",
+            "Total number of runtime API changes proposed by this node, by outcome",
             labelled(
                 "outcome",
                 vec![
@@ -126,34 +130,39 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
         ),
         histogram(
             "lb_cluster_proposal_seconds",
-            "How long each of them took until it was answered",
+            "Time taken to complete a proposed change",
             &counts.proposals.took,
         ),
         counter(
             "lb_cluster_unmade_changes_total",
-            "Changes of the cluster that this node could not make, or did not since its file says otherwise",
+            "Total number of replicated changes that failed on this node or were superseded by its \
+             configuration",
             one(number(counts.unmade.get())),
         ),
-        gauge("lb_cluster_kept_changes", "Changes that a node makes when it starts", one(kept.0)),
-        gauge("lb_cluster_kept_changes_bytes", "What they take", one(kept.1)),
+        gauge(
+            "lb_cluster_kept_changes",
+            "Number of stored runtime API changes that are replayed at startup",
+            one(kept.0),
+        ),
+        gauge("lb_cluster_kept_changes_bytes", "Size of the stored runtime API changes", one(kept.1)),
         gauge(
             "lb_cluster_config_differences",
-            "Proxy sections that a node does not have as this one has them",
+            "Number of proxy sections that differ between the given node and this node",
             differing.collect(),
         ),
         gauge(
             "lb_cluster_log_last_index",
-            "The last entry of the log",
+            "Index of the last Raft log entry",
             one(number(report.last.unwrap_or(0))),
         ),
         gauge(
             "lb_cluster_apply_lag_entries",
-            "Entries of the log that are not applied yet",
+            "Number of Raft log entries not yet applied",
             one(number(behind)),
         ),
         gauge(
             "lb_cluster_certificate_days",
-            "Days until this node's certificate ends",
+            "Days until this node's certificate expires",
             report
                 .certificate_days
                 .map(|days| (Vec::new(), Reading::Number(f64::from(days))))
@@ -162,12 +171,12 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
         ),
         counter(
             "lb_cluster_requests_total",
-            "Requests of other nodes that were answered",
+            "Total number of requests served for other nodes",
             one(number(refused.requests)),
         ),
         counter(
             "lb_cluster_refused_total",
-            "What was turned away on the address for other nodes",
+            "Total number of connections and frames rejected on the cluster port, by reason",
             labelled(
                 "reason",
                 vec![
@@ -204,7 +213,7 @@ pub(super) fn bool_value(is: bool) -> f64 {
     f64::from(u8::from(is))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "Prometheus knows 64-bit floats only")]
+#[expect(clippy::cast_precision_loss, reason = "Prometheus values are 64-bit floats")]
 pub(super) fn number(number: u64) -> f64 {
     number as f64
 }

@@ -77,7 +77,7 @@ impl Observer {
             all.extend(state.told().map(|told| {
                 let node = name(told.node);
                 let by = [&*node, &told.by.socket, &told.by.peer].into_iter().filter(|part| !part.is_empty());
-                let text = format!("{} (asked: {})", told.what, by.collect::<Vec<_>>().join(", "));
+                let text = format!("{} (requested by: {})", told.what, by.collect::<Vec<_>>().join(", "));
                 let at = UNIX_EPOCH + Duration::from_millis(told.at);
                 Event { at, severity: Severity::Notice, text }
             }));
@@ -108,7 +108,7 @@ impl Observer {
 }
 
 fn send_order(orders: &mpsc::Sender<DriverCommand>, order: DriverCommand) -> Result<(), String> {
-    orders.try_send(order).map_err(|_| "The node is stopping, or has too much to do.".to_owned())
+    orders.try_send(order).map_err(|_| "This node is stopping or overloaded.".to_owned())
 }
 
 #[cfg(test)]

@@ -7,15 +7,15 @@ use lb_core::extension::{Panel, RowStatus};
 /// Builds the cluster section: a summary line and one row per node.
 pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
     let holder = match (&report.holder, report.quorum) {
-        (_, false) => "no majority is reached".to_owned(),
-        _ if report.is_spread => "the virtual addresses are spread".to_owned(),
-        (Some(holder), true) => format!("{holder} holds the virtual addresses"),
-        (None, true) => "nobody holds the virtual addresses".to_owned(),
+        (_, false) => "no quorum".to_owned(),
+        _ if report.is_spread => "the VIPs are spread across nodes".to_owned(),
+        (Some(holder), true) => format!("{holder} holds the VIPs"),
+        (None, true) => "no node holds the VIPs".to_owned(),
     };
     let addresses: Vec<_> = report.addresses.iter().map(|address| address.ip.to_string()).collect();
-    let left = report.lease_left.map_or_else(String::new, |left| format!(", {left} ms of its lease left"));
+    let left = report.lease_left.map_or_else(String::new, |left| format!(", lease expires in {left} ms"));
     let summary = format!(
-        "this is {}, {}; term {}; {holder} ({}){left}; {}",
+        "node {}, {}; term {}; {holder} ({}){left}; {}",
         report.node,
         report.role,
         report.term,
@@ -40,7 +40,7 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
         let votes = if node.votes { "yes" } else { "no" };
         let differing = differing.iter().find(|(name, _)| *name == node.name);
         let config = match differing {
-            Some((_, 0)) => "alike".to_owned(),
+            Some((_, 0)) => "identical".to_owned(),
             Some((_, count)) => format!("{count} sections differ"),
             None => "-".to_owned(),
         };
@@ -50,7 +50,7 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
     Panel {
         title: format!("cluster {}", report.cluster),
         summary,
-        head: vec!["Node", "Address", "Role", "Votes", "Holds", "Heard", "Configuration"],
+        head: vec!["Node", "Address", "Role", "Votes", "Holds", "Last contact", "Configuration"],
         rows: rows.collect(),
     }
 }
@@ -63,9 +63,10 @@ fn changes(observer: &Observer) -> String {
     let (counts, sum) = proposals.took.read();
     let number: u64 = counts.iter().sum();
     let mean = u32::try_from(number).ok().filter(|number| *number > 0).map(|number| sum / number);
-    let took = mean.map_or_else(String::new, |mean| format!(", {:.1} ms each", mean.as_secs_f64() * 1000.0));
+    let took =
+        mean.map_or_else(String::new, |mean| format!(", {:.1} ms on average", mean.as_secs_f64() * 1000.0));
     format!(
-        "{} changes asked here were made, {failed} were not{took}; {kept} are kept ({size} bytes)",
+        "changes proposed by this node: {} applied, {failed} failed{took}; {kept} stored ({size} bytes)",
         proposals.made.get()
     )
 }

@@ -16,7 +16,7 @@ pub(super) fn push(observer: &Observer, args: &[String]) -> Result<ResponseFutur
         args.split_last().filter(|(text, _)| text.is_empty() || text.contains('\n'))
     else {
         return Err(
-            "Expects the file behind the command: '<<EOF' ends the command's line, and 'EOF' the file."
+            "Expects the file as a payload: end the command with '<<EOF' and the file with an 'EOF' line."
                 .to_owned(),
         );
     };
@@ -40,13 +40,14 @@ pub(super) fn push(observer: &Observer, args: &[String]) -> Result<ResponseFutur
                 wish.watch = seconds.ok_or("'watch' expects 1 to 3600 seconds.")?;
                 rest
             }
-            _ => return Err(format!("'{word}' means nothing here, or a value is missing behind it.")),
+            _ => return Err(format!("Unknown option '{word}', or its value is missing.")),
         }
     }
     observer.files.submit_push(wish)?;
     Ok(Box::pin(async move {
         result_rx.await.unwrap_or_else(|_| {
-            Err("The node is stopping; what was decided goes on: ask another by 'show cluster config'."
+            Err("This node is stopping; a committed push continues. Check 'show cluster config' on \
+                 another node."
                 .to_owned())
         })
     }))

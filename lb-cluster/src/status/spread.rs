@@ -41,19 +41,18 @@ pub(super) fn step_down(observer: &Observer, args: &[String]) -> Result<Response
         }
         [address] => {
             let known = address.parse().ok().filter(|ip| report.addresses.iter().any(|one| one.ip == *ip));
-            let ip: IpAddr =
-                known.ok_or_else(|| format!("'{address}' is no virtual address of the cluster."))?;
+            let ip: IpAddr = known.ok_or_else(|| format!("'{address}' is not a VIP of this cluster."))?;
             let held = all.find(|held| held.addresses.is_none_or(|addresses| addresses.contains(&ip)));
             let held = held.filter(GroupHandle::leads).ok_or_else(|| {
                 let holder =
                     report.addresses.iter().find(|one| one.ip == ip).and_then(|one| one.holder.clone());
-                let holder = holder.map_or_else(|| "nobody does".to_owned(), |name| format!("{name} does"));
+                let holder = holder.map_or_else(|| "no node does".to_owned(), |name| format!("{name} does"));
                 format!("This node does not hold {ip}: {holder}.")
             })?;
             send_order(held.orders, DriverCommand::StepDown)?;
         }
         [_, word, ..] => {
-            return Err(format!("'{word}' means nothing here; one address may stand here, or nothing."));
+            return Err(format!("Unexpected argument '{word}'; at most one VIP is accepted."));
         }
     }
     Ok(ready(String::new()))

@@ -116,14 +116,14 @@ fn spread_vips_are_shown_and_handed_over_individually() {
     assert!(text.contains(held), "{text}");
     let refused = call(&observer, "cluster step-down 127.0.9.10").unwrap_err();
     assert_eq!(refused, "This node does not hold 127.0.9.10: lb2 does.");
-    assert!(call(&observer, "cluster step-down 127.0.9.11").unwrap_err().contains("is no virtual address"));
+    assert!(call(&observer, "cluster step-down 127.0.9.11").unwrap_err().contains("is not a VIP"));
     assert_eq!(call(&observer, "cluster step-down 127.0.9.9"), Ok(String::new()));
     assert_eq!(call(&observer, "cluster step-down"), Ok(String::new()));
     assert!(matches!(
         (order_rx.try_recv(), order_rx.try_recv()),
         (Ok(DriverCommand::StepDown), Ok(DriverCommand::StepDown))
     ));
-    assert!(of_second.try_recv().is_err(), "it is not held here");
+    assert!(of_second.try_recv().is_err(), "this node does not hold that VIP");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn step_down_requires_a_leader_with_a_reachable_follower() {
     let mut view = leading();
     (view.status.role, view.status.leader) = (Role::Follower, Some(NodeId(2)));
     let (follower, _) = observer(Some(view));
-    assert_eq!(call(&follower, "cluster step-down"), Err("This node does not lead: lb2 does.".to_owned()));
+    assert_eq!(call(&follower, "cluster step-down"), Err("This node is not the leader: lb2 is.".to_owned()));
     assert!(order_rx.try_recv().is_err());
 }
 
@@ -162,7 +162,7 @@ fn add_node_and_remove_node_validate_and_submit_changes() {
     assert!(matches!(order_rx.try_recv(), Ok(DriverCommand::Remove(NodeId(2), _))));
     for (line, why) in [
         ("cluster add-node lb4", "Expects"),
-        ("cluster add-node lb4 host:7000", "'host:7000' is no IP address"),
+        ("cluster add-node lb4 host:7000", "'host:7000' is not an IP address"),
         ("cluster remove-node lb9", "has no node 'lb9'"),
         ("cluster remove-node lb1", "'cluster step-down' first"),
     ] {
@@ -214,11 +214,7 @@ fn stats_page_shows_node_reachability() {
     let panels = (observer.extension().panels.unwrap())();
     let panel = &panels[0];
     assert_eq!(panel.title, "cluster edge");
-    assert!(
-        panel.summary.contains("term 7; lb1 holds the virtual addresses (127.0.9.9)"),
-        "{}",
-        panel.summary
-    );
+    assert!(panel.summary.contains("term 7; lb1 holds the VIPs (127.0.9.9)"), "{}", panel.summary);
     let looks: Vec<_> = panel.rows.iter().map(|(look, _)| *look).collect();
     assert_eq!(looks, [RowStatus::Good, RowStatus::Good, RowStatus::Bad]);
 }

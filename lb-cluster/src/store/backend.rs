@@ -95,9 +95,9 @@ impl ChecksummedFile {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
         let mut header = [0; CHECKSUMMED_HEADER_SIZE];
-        file.read_exact_at(&mut header, 0).map_err(|_| damaged("it is cut short"))?;
+        file.read_exact_at(&mut header, 0).map_err(|_| damaged("truncated file"))?;
         if header != with_checksum(&header[..HEADER_SIZE]) {
-            return Err(damaged("its header is not as it was written"));
+            return Err(damaged("header checksum mismatch"));
         }
         Self::new(file)
     }

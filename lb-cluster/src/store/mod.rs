@@ -54,8 +54,8 @@ pub enum Error {
     },
     /// The file is corrupt.
     #[error(
-        "'{}' is damaged ({what}). The node may have forgotten a vote, so it does not start: move its data-dir away, \
-         and let it join as a new node in place of the old one.", path.display()
+        "'{}' is corrupt ({what}). The node may have lost a Raft vote, so it does not start: move its \
+         data-dir aside, restart it and add it again with 'cluster add-node'.", path.display()
     )]
     Damaged {
         /// Path of the database file.
@@ -64,7 +64,10 @@ pub enum Error {
         what: String,
     },
     /// The file was written by a later version of lb.
-    #[error("'{}' was written by a later version (format {found}, known is {FORMAT}).", path.display())]
+    #[error(
+        "'{}' was written by a newer version of lb (format {found}; this version supports {FORMAT}).",
+        path.display()
+    )]
     Format {
         /// Path of the database file.
         path: PathBuf,
@@ -243,13 +246,13 @@ impl Store {
             Some([found]) if *found > FORMAT => {
                 return Err(Error::Format { path: self.path.clone(), found: *found });
             }
-            _ => return damaged("it has no format"),
+            _ => return damaged("missing format version"),
         }
         if contents.fact(Fact::Node).is_none() {
-            return damaged("it has no node id");
+            return damaged("missing node ID");
         }
         let gap = contents.log.keys().zip(contents.log.keys().skip(1)).any(|(a, b)| a + 1 != *b);
-        if gap { damaged("entries of the log are missing") } else { Ok(()) }
+        if gap { damaged("missing log entries") } else { Ok(()) }
     }
 
     /// Applies `writes` atomically and returns once they are on disk.
@@ -314,7 +317,7 @@ fn database_error(path: &Path, source: redb::Error) -> Error {
     match source {
         redb::Error::Corrupted(what) => Error::Damaged { path: path.to_owned(), what },
         redb::Error::UpgradeRequired(_) => {
-            Error::Damaged { path: path.to_owned(), what: "its format is unknown".to_owned() }
+            Error::Damaged { path: path.to_owned(), what: "unknown format".to_owned() }
         }
         redb::Error::Io(source) if source.kind() == io::ErrorKind::InvalidData => {
             Error::Damaged { path: path.to_owned(), what: source.to_string() }

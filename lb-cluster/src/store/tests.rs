@@ -109,7 +109,7 @@ fn flipped_commit_slot_bit_is_detected() {
     bytes[9] ^= 1;
     fs::write(&file, &bytes).unwrap();
     let error = open(dir.path()).unwrap_err().to_string();
-    assert!(error.contains("its header is not as it was written"), "{error}");
+    assert!(error.contains("header checksum mismatch"), "{error}");
     assert!(error.contains("does not start"), "{error}");
 }
 
@@ -134,7 +134,7 @@ fn a_log_with_a_gap_and_a_later_format_are_refused() {
     store.commit(&[Write::Append(1, vec![]), Write::Append(3, vec![])]).unwrap();
     drop(store);
     let error = open(dir.path()).unwrap_err().to_string();
-    assert!(error.contains("entries of the log are missing"), "{error}");
+    assert!(error.contains("missing log entries"), "{error}");
 
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = Store::open(&Directory::open(dir.path()).unwrap()).unwrap();
@@ -187,7 +187,7 @@ async fn write_waits_for_space_on_a_full_disk() {
     let write = (0..5_000).map(|index| Write::Append(index, vec![1; 4096])).collect();
     let flush = writer.flush(write);
     let relief = async {
-        while !events.list().iter().any(|event| event.text.contains("until there is room")) {
+        while !events.list().iter().any(|event| event.text.contains("until space is available")) {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }
         fs::remove_file(&filler).unwrap();

@@ -82,7 +82,7 @@ impl Writer {
     /// Queues `writes` without waiting for them to reach the disk.
     pub async fn write(&self, writes: Vec<Write>, done: Done) {
         if let Err(mpsc::error::SendError(job)) = self.jobs.send(Job { writes, done }).await {
-            (job.done)(Err(io::Error::other("the log's thread has ended")));
+            (job.done)(Err(io::Error::other("the Raft log writer has stopped")));
         }
     }
 
@@ -96,7 +96,7 @@ impl Writer {
             let _ = told.send(result);
         };
         self.write(writes, Box::new(done)).await;
-        waiting.await.unwrap_or_else(|_| Err(io::Error::other("the log's thread has ended")))
+        waiting.await.unwrap_or_else(|_| Err(io::Error::other("the Raft log writer has stopped")))
     }
 
     /// Stops waiting for disk space, so that the node can shut down while the disk is full.
@@ -126,9 +126,9 @@ impl Writer {
 /// Returns the log message for a disk that has filled up or has space again.
 fn disk_space_message(is_low: bool) -> String {
     let text = if is_low {
-        "the disk of the data-dir is full: commands that change all nodes are refused while this node leads."
+        "the data-dir is out of disk space: replicated commands are rejected while this node is the leader."
     } else {
-        "the disk of the data-dir has room again."
+        "the data-dir has free disk space again."
     };
     text.to_owned()
 }
@@ -145,7 +145,7 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
         let error = match store.commit(&batch.writes) {
             Ok(()) => {
                 if told {
-                    events.tell(Severity::Notice, "the disk of the data-dir has room again.".to_owned());
+                    events.tell(Severity::Notice, "the data-dir has free disk space again.".to_owned());
                 }
                 return (Some(store), Ok(()));
             }
@@ -153,7 +153,10 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
             Err(error) => return (Some(store), Err(error)),
         };
         if !std::mem::replace(&mut told, true) {
-            events.tell(Severity::Alert, format!("{error} This node steps aside until there is room."));
+            events.tell(
+                Severity::Alert,
+                format!("{error} This node is suspended from the cluster until space is available."),
+            );
         }
         // After an error, redb rejects all writes until the database is reopened.
         let closed = store.close();

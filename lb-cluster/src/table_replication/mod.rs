@@ -223,7 +223,7 @@ impl TableReplicator {
         }
         for message in &parcel.messages {
             if tables.hear(place + 1, parcel.lesson.is_some(), message).is_none() {
-                tracing::debug!("cluster: a node tells nonsense of its tables");
+                tracing::debug!("cluster: received an invalid stick table update");
                 break;
             }
         }
@@ -283,11 +283,10 @@ impl Inner {
     /// Logs that limits have become node-local for lack of a quorum, or cluster-wide again.
     fn log_isolation(&self, isolated: bool) {
         let (severity, text) = match isolated {
-            true => (
-                Severity::Warning,
-                "no majority of the nodes is reached: limits on tables that nodes share let through this node's own share.",
-            ),
-            false => (Severity::Notice, "limits on tables that nodes share hold for all nodes again."),
+            true => {
+                (Severity::Warning, "no quorum: limits on shared stick tables admit only this node's share.")
+            }
+            false => (Severity::Notice, "limits on shared stick tables apply cluster-wide again."),
         };
         self.events.tell(severity, text.to_owned());
     }
@@ -465,7 +464,7 @@ mod tests {
             });
         }
         assert_eq!(free_slot(&mut nodes), None);
-        assert_eq!(free_slot(&mut nodes), None, "asking again makes no room");
+        assert_eq!(free_slot(&mut nodes), None, "retrying does not free a slot");
         nodes[3] = None;
         assert_eq!(free_slot(&mut nodes), Some(3));
     }

@@ -102,7 +102,7 @@ mod tests {
         assert_eq!((outbox.take().1, outbox.take().1), (None, Some(progress(1))));
         let updates: Vec<_> = (0..=MAX_QUEUED_MESSAGES).map(|_| Arc::new(vec![1])).collect();
         outbox.put(&updates, progress(2));
-        assert_eq!(outbox.take(), (Vec::new(), None), "what is dropped leads nowhere");
+        assert_eq!(outbox.take(), (Vec::new(), None), "dropped updates report no progress");
         assert!(outbox.take_overflow() && !outbox.take_overflow());
     }
 }

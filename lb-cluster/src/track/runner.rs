@@ -110,7 +110,7 @@ fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>) {
             let (severity, text) = match &result {
                 Ok(()) => (Severity::Notice, format!("cluster: track-script '{name}' succeeds again.")),
                 Err(why) => {
-                    let rest = "the virtual addresses go to another node that is fit";
+                    let rest = "the VIPs move to another node if one is healthy";
                     (Severity::Warning, format!("cluster: track-script '{name}' {why}: {rest}."))
                 }
             };
@@ -148,15 +148,15 @@ fn run_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
         .spawn();
     let mut child = match started {
         Ok(child) => child,
-        Err(error) => return Some(Err(format!("cannot be run ({error})"))),
+        Err(error) => return Some(Err(format!("could not be started ({error})"))),
     };
     let ends = Instant::now() + script.limit;
     let mut pause = Duration::from_millis(1);
     loop {
         match child.try_wait() {
             Ok(Some(status)) if status.success() => return Some(Ok(())),
-            Ok(Some(status)) => return Some(Err(format!("fails ({status})"))),
-            Err(error) => return Some(Err(format!("is lost ({error})"))),
+            Ok(Some(status)) => return Some(Err(format!("failed ({status})"))),
+            Err(error) => return Some(Err(format!("could not be waited for ({error})"))),
             Ok(None) => {}
         }
         let disconnected = is_disconnected(watch);
@@ -166,7 +166,7 @@ fn run_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
             }
             let _ = child.wait();
-            let late = format!("takes more than {} ms", script.limit.as_millis());
+            let late = format!("timed out after {} ms", script.limit.as_millis());
             return (!disconnected).then_some(Err(late));
         }
         thread::sleep(pause);

@@ -39,7 +39,7 @@ pub(super) async fn write(
     body: &[u8],
 ) -> Result<(), Error> {
     let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= MAX_BODY);
-    let length = length.ok_or(Error::Malformed("longer than 1 MiB"))?;
+    let length = length.ok_or(Error::Malformed("larger than 1 MiB"))?;
     let mut frame = Vec::with_capacity(HEADER_SIZE + body.len());
     frame.extend_from_slice(&[VERSION, kind as u8]);
     frame.extend_from_slice(&length.to_le_bytes());
@@ -66,21 +66,21 @@ pub(super) async fn read(
         return Ok(None);
     }
     if first != [VERSION] {
-        return Err(Error::Malformed("of an unknown version"));
+        return Err(Error::Malformed("unknown protocol version"));
     }
     let remainder = async {
         from.read_exact(rest).await?;
         let [kind, length @ ..] = rest else {
-            return Err(Error::Malformed("without a header"));
+            return Err(Error::Malformed("missing header"));
         };
-        let kind = FrameType::of(*kind).ok_or(Error::Malformed("of an unknown kind"))?;
+        let kind = FrameType::of(*kind).ok_or(Error::Malformed("unknown frame type"))?;
         let length = length.iter().rev().fold(0, |length, byte| length << 8 | usize::from(*byte));
         if length > MAX_BODY {
-            return Err(Error::Malformed("longer than 1 MiB"));
+            return Err(Error::Malformed("larger than 1 MiB"));
         }
         let mut body = vec![0; length];
         from.read_exact(&mut body).await?;
         Ok(Some((kind, body)))
     };
-    timeout(FRAME_TIMEOUT, remainder).await.map_err(|_| Error::Malformed("too slow"))?
+    timeout(FRAME_TIMEOUT, remainder).await.map_err(|_| Error::Malformed("not received in time"))?
 }

@@ -62,6 +62,11 @@ impl Link {
         Self { caller, peer, connection: Connection::default(), sent: false }
     }
 
+    /// Returns the peer's node name.
+    pub(crate) fn peer_name(&self) -> &str {
+        &self.peer.name
+    }
+
     /// Detaches the connection, if any, for reuse by another link to the same peer.
     pub(crate) fn detach_connection(&mut self) -> Option<Connection> {
         let left = std::mem::take(&mut self.connection);
@@ -179,13 +184,13 @@ async fn round_trip(stream: &mut Stream, request: &[u8]) -> Result<(FrameType, V
     match frame::read(stream, Duration::MAX).await? {
         None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
         Some(answer @ (FrameType::Response | FrameType::Refusal, _)) => Ok(answer),
-        Some(_) => Err(Error::Malformed("not an answer")),
+        Some(_) => Err(Error::Malformed("expected a response")),
     }
 }
 
 /// Sends this node's name and settings fingerprint.
 pub(super) async fn send_hello(stream: &mut Stream, hello: &Hello) -> Result<(), Error> {
-    let body = postcard::to_allocvec(hello).map_err(|_| Error::Malformed("a greeting too long"))?;
+    let body = postcard::to_allocvec(hello).map_err(|_| Error::Malformed("handshake message too large"))?;
     frame::write(stream, FrameType::Hello, &body).await
 }
 
@@ -193,9 +198,9 @@ pub(super) async fn send_hello(stream: &mut Stream, hello: &Hello) -> Result<(),
 pub(super) async fn receive_hello(stream: &mut Stream) -> Result<Hello, Error> {
     match frame::read(stream, HANDSHAKE_TIMEOUT).await? {
         Some((FrameType::Hello, body)) => {
-            postcard::from_bytes(&body).map_err(|_| Error::Malformed("no greeting"))
+            postcard::from_bytes(&body).map_err(|_| Error::Malformed("invalid handshake message"))
         }
-        Some(_) => Err(Error::Malformed("not a greeting")),
+        Some(_) => Err(Error::Malformed("expected a handshake message")),
         None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
     }
 }

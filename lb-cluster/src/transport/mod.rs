@@ -43,7 +43,7 @@ pub enum Error {
     #[error("TLS: {0}")]
     Tls(String),
     /// The peer is not the expected node.
-    #[error("{called} was called, and {answered} answered")]
+    #[error("expected node {called}, but the peer identifies as {answered}")]
     WrongPeer {
         /// Node that was expected.
         called: String,
@@ -51,7 +51,7 @@ pub enum Error {
         answered: String,
     },
     /// The peer's settings fingerprint differs: another cluster, or other election timeouts.
-    #[error("its cluster section differs from this node's")]
+    #[error("the peer's 'cluster' section differs from this node's")]
     OtherTerms,
     /// The peer sent an invalid frame.
     #[error("malformed frame: {0}")]
@@ -60,7 +60,7 @@ pub enum Error {
     #[error("{0}")]
     Refused(String),
     /// No response arrived within the timeout.
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Late(Duration),
 }
 

@@ -208,7 +208,7 @@ impl<H: Handler> ServiceEntry<H> {
     async fn serve_connection(&self, stream: &mut Stream, peer: &Member) -> Result<(), Error> {
         while let Some((kind, request)) = frame::read(stream, IDLE_TIMEOUT).await? {
             if kind != FrameType::Request {
-                return Err(Error::Malformed("not a request"));
+                return Err(Error::Malformed("expected a request"));
             }
             if self.roster.member(&peer.name, peer.address.ip()).is_none() {
                 return Ok(());

@@ -228,7 +228,7 @@ async fn fingerprint_selects_the_service() {
     link("lb2", 2, b"back").call(b"hello", TEST_TIMEOUT).await.unwrap_err();
     answering.abort();
     let _ = answering.await;
-    assert!(link("lb3", 3, b"back").call(b"hello", TEST_TIMEOUT).await.is_err(), "the door is closed");
+    assert!(link("lb3", 3, b"back").call(b"hello", TEST_TIMEOUT).await.is_err(), "the listener is closed");
     listening.abort();
 }
 
@@ -361,7 +361,10 @@ async fn invalid_frames_are_rejected() {
 async fn incomplete_frame_times_out() {
     let (mut near, mut far) = tokio::io::duplex(64);
     near.write_all(&[1, 2, 5, 0, 0, 0, 1]).await.unwrap();
-    assert!(matches!(frame::read(&mut far, TEST_TIMEOUT).await, Err(Error::Malformed("too slow"))));
+    assert!(matches!(
+        frame::read(&mut far, TEST_TIMEOUT).await,
+        Err(Error::Malformed("not received in time"))
+    ));
     assert!(matches!(frame::read(&mut far, TEST_TIMEOUT).await, Err(Error::Late(_))));
 }
 

@@ -177,13 +177,13 @@ impl Driver {
                         self.report_connections(status)
                     }
                     (_, _, Some(flags)) if flags.lost.load(Ordering::Acquire) => {
-                        self.end_drain("the node that has the addresses now does not send its packets on");
+                        self.end_drain("the new VIP holder does not relay their packets");
                     }
                     (_, _, Some(_)) if self.backend.running() == 0 && !relays => {
                         self.end_drain("");
                     }
                     (None, ..) if since(drain.begun) >= TAKEOVER_TIMEOUT => {
-                        self.end_drain("no other node has taken the addresses");
+                        self.end_drain("no other node has taken over the VIPs");
                     }
                     _ => {}
                 }
@@ -206,7 +206,7 @@ impl Driver {
         let count = self.backend.running();
         if count > 0 {
             let text = format!(
-                "{count} connections to {} run on at this node; {} sends their packets here.",
+                "draining {count} connections to {} on this node; {} relays their packets here.",
                 self.addresses,
                 status.name(to)
             );
@@ -228,7 +228,7 @@ impl Driver {
         if let Handover::Draining(drain) = std::mem::take(&mut self.departure) {
             let left = self.backend.running();
             if left > 0 {
-                let text = format!("{left} connections to {} are closed: {why}.", self.addresses);
+                let text = format!("closed {left} connections to {}: {why}.", self.addresses);
                 self.events.tell(Severity::Warning, text);
             }
             if let Some(flags) = drain.relay_flags {

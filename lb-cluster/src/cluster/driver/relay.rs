@@ -82,9 +82,7 @@ impl Driver {
                     let count = relay.connections.len();
                     self.backend.settle();
                     if count > 0 {
-                        let text = format!(
-                            "packets of {count} connections are sent on to {from}, where they run on."
-                        );
+                        let text = format!("relaying {count} connections to {from}, which is draining them.");
                         self.events.tell(Severity::Notice, text);
                     }
                 }

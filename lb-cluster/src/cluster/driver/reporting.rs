@@ -33,7 +33,7 @@ impl Driver {
         if let Some(leader) = status.leader.filter(|_| quorum).map(|leader| (leader, status.term))
             && (self.told.leader != Some(leader) || !self.told.quorum)
         {
-            let text = format!("{} leads, term {}.", status.name(leader.0), leader.1);
+            let text = format!("{} is the leader, term {}.", status.name(leader.0), leader.1);
             self.events.tell(Severity::Notice, text);
             if self.told.leader != Some(leader) {
                 self.counts.leader_changes.inc();
@@ -43,11 +43,10 @@ impl Driver {
         let lost = self.told.quorum_lost_at.is_some_and(|lost| since(lost) > self.election * 4);
         if lost && self.told.quorum {
             let text = if status.removed {
-                "this node was taken out of the cluster: to take part again it needs an empty data-dir, and 'cluster \
+                "this node was removed from the cluster; to rejoin, empty its data-dir and run 'cluster \
                  add-node' on another node."
             } else {
-                "no majority of the nodes is reached: nobody holds the virtual addresses by this node's word; it goes on \
-                 with its own."
+                "quorum lost: this node cannot hold VIPs, but still serves its own addresses."
             };
             self.events.tell(Severity::Warning, text.to_owned());
             self.told.quorum = false;

@@ -63,8 +63,7 @@ impl Driver {
         let better = self.preference.better(now, &own.member.name, peers);
         if let Some(better) = better.filter(|_| self.leaving != Some(status.term)) {
             (self.leaving, self.chosen_successor) = (Some(status.term), Some(better));
-            let text =
-                format!("a node that is preferred has been fit for a while: it gets {}.", self.addresses);
+            let text = format!("a preferred node is healthy and stable: handing over {}.", self.addresses);
             self.events.tell(Severity::Notice, text);
             self.propose_in_background(Decision::Yielded(LeaseTerm { node: status.node, term: status.term }));
         }
@@ -74,7 +73,7 @@ impl Driver {
     pub(super) fn step_down(&mut self) {
         let status = self.node.status();
         if status.role == Role::Leader && self.successor(&status).is_none() {
-            let text = "this node keeps the lead: no other that may hold the addresses answers.";
+            let text = "cannot step down: no other node that can hold the VIPs is reachable.";
             return self.events.tell(Severity::Warning, text.to_owned());
         }
         self.leaving = Some(status.term);

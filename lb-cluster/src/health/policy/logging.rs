@@ -8,10 +8,10 @@ use lb_core::process::Severity;
 impl Health {
     pub(super) fn log_quorum(&self, quorum: bool) {
         let (severity, text) = match quorum {
-            true => (Severity::Notice, "health is shared: each server is checked by one node."),
+            true => (Severity::Notice, "health checks are shared: each server is checked by one node."),
             false => (
                 Severity::Warning,
-                "no majority of the nodes is reached: this node checks every server by itself, and goes by what it finds.",
+                "no quorum: this node checks every server itself and uses its own results.",
             ),
         };
         self.0.events.tell(severity, text.to_owned());
@@ -32,18 +32,25 @@ impl Health {
                         counts.disputes.inc();
                         (
                             Severity::Warning,
-                            format!("nodes see server {name} differently: each goes by its own view."),
+                            format!(
+                                "nodes disagree on the health of server {name}: each uses its own check \
+                                 results."
+                            ),
                         )
                     }
                     (_, Ruling::Held) => (
                         Severity::Warning,
                         format!(
-                            "server {name} turns too often: it is held down until it has been well for 10 intervals."
+                            "server {name} is flapping: it is held down until it has been healthy for 10 \
+                             check intervals."
                         ),
                     ),
                     (Ruling::Held, _) => (
                         Severity::Notice,
-                        format!("server {name} is held down no longer: the nodes say {}.", ruling.name()),
+                        format!(
+                            "server {name} is no longer held down; the cluster's verdict is {}.",
+                            ruling.name()
+                        ),
                     ),
                     (Ruling::Disputed, _) => (
                         Severity::Notice,
@@ -55,8 +62,8 @@ impl Health {
                 self.0.events.tell(severity, text);
             }
             HealthEvent::Trusts(false) => {
-                let text = "this node has lost more than half of the servers that it checks at once, distrusts itself, and \
-                            leaves them to others.";
+                let text = "more than half of the servers that this node checks failed at once: it \
+                            distrusts its own checks and leaves them to other nodes.";
                 self.0.events.tell(Severity::Warning, text.to_owned());
             }
             HealthEvent::Trusts(true) => {

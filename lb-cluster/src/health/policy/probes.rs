@@ -26,7 +26,8 @@ impl Health {
             if !inside.core.register(id, &name, asked.probe.pace.inter, standing(server)) {
                 if !std::mem::replace(&mut inside.warned_target_limit, true) {
                     self.warn(format!(
-                        "there are too many servers to share: {name} and others are checked by each node."
+                        "too many servers for shared health checks: each node checks {name} and further \
+                         servers itself."
                     ));
                 }
                 inside.ids.remove(&server.uid);

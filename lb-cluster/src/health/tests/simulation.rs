@@ -60,7 +60,7 @@ fn without_faults_each_server_is_checked_by_one_node() {
             assert!(server.checks.iter().all(|(_, node)| *node == by), "seed {seed}: {:?}", server.checks);
             assert!((18..=21).contains(&server.checks.len()), "seed {seed}: {}", server.checks.len());
         }
-        assert_eq!(world.entries, 0, "a quiet cluster decides nothing");
+        assert_eq!(world.entries, 0, "a stable cluster commits no entries");
     });
 }
 
@@ -78,7 +78,7 @@ fn a_dead_server_is_found_in_time_and_comes_back() {
         // take.
         world.run(FAST * (FALL - 1), |world| {
             let up = world.nodes.iter().all(|node| node.state[victim] == Standing::Up);
-            assert!(up, "seed {seed}: down {:?} after its end", world.now - died);
+            assert!(up, "seed {seed}: marked down {:?} after it failed", world.now - died);
         });
         world.run(allowed(hangs) - FAST * (FALL - 1), |_| ());
         for (index, node) in world.nodes.iter().enumerate() {
@@ -130,7 +130,10 @@ fn node_with_packet_loss_affects_only_itself() {
         let gray = world.rng.usize(..nodes);
         world.set_reach(gray, Reach::Half);
         world.run(SECOND * 60, |world| assert_none_lost(world, seed));
-        assert!((0..9).all(|server| world.ruling(server) != Ruling::Held), "a dispute is no turn");
+        assert!(
+            (0..9).all(|server| world.ruling(server) != Ruling::Held),
+            "a dispute does not count as flapping"
+        );
     });
 }
 
@@ -154,7 +157,11 @@ fn a_prober_that_is_killed_in_mid_failure_is_replaced() {
         }
         world.set_alive(prober, true);
         world.run(SECOND * 8, |world| assert_none_lost(world, seed));
-        assert_eq!(world.nodes[prober].state[victim], Standing::Down, "seed {seed}: it learns what is known");
+        assert_eq!(
+            world.nodes[prober].state[victim],
+            Standing::Down,
+            "seed {seed}: the node learns the existing verdict"
+        );
         world.servers[victim].alive = true;
         world.run(SECOND * 4, |_| ());
         assert!(world.nodes.iter().all(|node| node.state[victim] == Standing::Up), "seed {seed}");
@@ -285,11 +292,11 @@ fn frame_size_and_tick_work_are_bounded_at_scale() {
     world.run(SECOND * 6, |_| ());
     assert_eq!([0, 1, 2].map(|node| down(&world, node)), [0; 3]);
     println!(
-        "{} entries, frames up to {} bytes, looks at up to {}",
+        "{} entries, frames up to {} bytes, up to {} servers per tick",
         world.entries, world.max_frame_size, world.max_tick_work
     );
     assert!(world.max_frame_size <= MAX_BODY / 2, "a frame of {} bytes", world.max_frame_size);
-    assert!(world.max_tick_work <= 1024 + 256, "one look at {} servers", world.max_tick_work);
+    assert!(world.max_tick_work <= 1024 + 256, "one tick visited {} servers", world.max_tick_work);
     assert!(world.entries <= count / 5, "{} entries", world.entries);
 }
 
@@ -353,7 +360,7 @@ fn random_faults_never_take_down_a_reachable_server() {
         }
         world.run(SECOND * 20, |_| ());
         let all_up = |node: &Node| node.state.iter().all(|state| *state == Standing::Up);
-        assert!(world.nodes.iter().all(all_up), "seed {seed}: what is over leaves nothing behind");
+        assert!(world.nodes.iter().all(all_up), "seed {seed}: all servers are up after the faults end");
         assert!(world.nodes.iter().all(|node| node.core.is_settled()), "seed {seed}");
     }
 }

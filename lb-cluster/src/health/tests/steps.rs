@@ -74,10 +74,10 @@ fn failure_confirmed_by_two_peers_is_ruled_down() {
     let mut nodes = nodes(3);
     let first = prober(&nodes, at(0));
     nodes[first].on_check_result(ID, view(false), Standing::Up, at(10));
-    assert!(nodes[first].tick(9, 0, at(10)).is_empty(), "nobody has confirmed it");
+    assert!(nodes[first].tick(9, 0, at(10)).is_empty(), "the failure is not confirmed yet");
     exchange(&mut nodes, at(12));
     for other in (0..3).filter(|other| *other != first) {
-        assert!(nodes[other].wakes.iter().any(|(id, _)| *id == ID), "it looks at once");
+        assert!(nodes[other].wakes.iter().any(|(id, _)| *id == ID), "the confirming node checks immediately");
         assert!(nodes[other].should_check(ID, Standing::Up, at(12)));
         nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
@@ -96,7 +96,7 @@ fn failure_confirmed_by_two_peers_is_ruled_down() {
         assert_eq!(to, Standing::Down);
     }
     let wants = nodes.iter_mut().map(|core| core.should_check(ID, Standing::Down, at(18)));
-    assert_eq!(wants.filter(|wants| *wants).count(), 1, "the others have nothing to find out");
+    assert_eq!(wants.filter(|wants| *wants).count(), 1, "only one node checks the server");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn unconfirmed_failure_is_disputed() {
         core.apply_verdicts(state.health(), at(17));
         let settled = core.resolve_state(ID, Standing::Up, None, at(17)).map(|(to, _)| to);
         assert_eq!(settled, (index == first).then_some(Standing::Down));
-        assert!(core.should_check(ID, Standing::Up, at(17)), "each looks for itself");
+        assert!(core.should_check(ID, Standing::Up, at(17)), "each node runs its own checks");
     }
 }
 
@@ -147,7 +147,7 @@ fn recent_traffic_defers_down_verdict_until_local_check() {
         nodes[other].should_check(ID, Standing::Up, at(12));
         nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
-    assert!(nodes[idle].wakes.is_empty(), "two are enough");
+    assert!(nodes[idle].wakes.is_empty(), "two confirmations suffice");
     exchange(&mut nodes, at(16));
     let findings = nodes[first].tick(9, 0, at(16));
     let mut state = State::default();
@@ -221,12 +221,12 @@ fn full_verdict_table_falls_back_to_local_checks() {
     assert_eq!(state.apply(0, &Decision::Health(findings)), Outcome::Done);
     for core in &mut nodes {
         core.apply_verdicts(state.health(), at(5));
-        assert!(core.should_check(ID, Standing::Up, at(10)), "nobody can tell it");
+        assert!(core.should_check(ID, Standing::Up, at(10)), "no shared verdict is available");
         core.on_check_result(ID, view(false), Standing::Up, at(10));
     }
     exchange(&mut nodes, at(12));
     for core in &mut nodes {
-        assert!(core.tick(9, 0, at(14)).is_empty(), "it would be refused");
+        assert!(core.tick(9, 0, at(14)).is_empty(), "the proposal would be rejected");
         assert_eq!(
             core.resolve_state(ID, Standing::Up, None, at(14)).map(|(to, _)| to),
             Some(Standing::Down)
@@ -292,7 +292,7 @@ fn results_of_a_removed_node_are_discarded() {
     core.wakes.clear();
     core.update_membership(NodeId(1), [NodeId(3)], true, true);
     assert_eq!(seen(&core), 0);
-    assert!(core.wakes.contains(&(ID, Wake::Now)), "what it was about to find, others look for");
+    assert!(core.wakes.contains(&(ID, Wake::Now)), "the pending check is rescheduled immediately");
 }
 
 #[test]
@@ -322,7 +322,7 @@ fn server_list_change_is_a_pending_update() {
     let frame = core.frame(NodeId(2));
     assert!(!core.has_updates(NodeId(2)));
     core.requeue(NodeId(2), frame);
-    assert!(core.has_updates(NodeId(2)), "the node was not reached");
+    assert!(core.has_updates(NodeId(2)), "undelivered updates are queued again");
 }
 
 #[test]

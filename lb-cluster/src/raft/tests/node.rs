@@ -303,7 +303,8 @@ async fn invalid_settings_are_rejected() {
     let error = Prepared::new(settings(short, cluster.listed[0].clone())).err().unwrap().to_string();
     assert_eq!(
         error,
-        "election-timeout 100ms 200ms: the first must not exceed the second, nor the second be below 300ms"
+        "election-timeout 100ms 200ms: the minimum must not exceed the maximum, and the maximum must be at \
+         least 300ms"
     );
     let error = Prepared::new(settings(ELECTION, Member::default())).err().unwrap().to_string();
     assert_eq!(error, "node '' is not listed");

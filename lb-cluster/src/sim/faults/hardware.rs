@@ -43,7 +43,7 @@ fn check_unguarded_vip(index: usize) {
         let now = sim.executor.now();
         let this = &sim.world.machines[index];
         if this.kernel.is_unguarded() && this.kernel.address > now {
-            sim.record_violation(format!("rule 3: {index} has had the address without a guard for 20 ms"));
+            sim.record_violation(format!("rule 3: {index} has had the VIP without a guard for 20 ms"));
         }
     });
 }
@@ -102,7 +102,7 @@ pub(super) fn unplug(index: usize) {
 pub(super) fn set_wall_clock(index: usize) {
     with(|sim| {
         let time = sim.world.random.u64(..4_000_000_000);
-        sim.record_fault(index, "clock on a wall set", None);
+        sim.record_fault(index, "wall clock changed", None);
         if !sim.world.options.fixed_wall_clocks {
             sim.world.machines[index].wall = time;
         }

@@ -11,7 +11,7 @@ pub(super) fn step_down(index: usize) {
         if sim.world.faults_ended {
             return;
         }
-        sim.record_fault(index, "step down ordered", None);
+        sim.record_fault(index, "step-down requested", None);
         sim.order(index, DriverCommand::StepDown);
         if sim.world.one_in(3) && !sim.world.machines[index].kernel.is_unguarded() {
             // Pause the VIP agent, so that it is slow to close the guard.

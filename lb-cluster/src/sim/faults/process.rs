@@ -73,7 +73,7 @@ pub(super) fn pause_agent(index: usize) {
     }
     with(|sim| {
         let until = sim.executor.now() + sim.world.ms(20.0, 600.0);
-        sim.record_fault(index, "keeper paused", None);
+        sim.record_fault(index, "VIP agent paused", None);
         let post = &mut sim.world.machines[index].agent;
         post.paused_until = post.paused_until.max(until);
     });
@@ -85,7 +85,7 @@ pub(super) fn kill_agent(index: usize) {
         return;
     }
     let monitor = with(|sim| {
-        sim.record_fault(index, "keeper killed alone", None);
+        sim.record_fault(index, "only the VIP agent killed", None);
         sim.world.machines[index].agent.kill()
     });
     drop(monitor);
@@ -97,7 +97,7 @@ pub(super) fn stop(index: usize) {
         return;
     }
     with(|sim| {
-        sim.record_fault(index, "stop ordered", None);
+        sim.record_fault(index, "stop requested", None);
         sim.world.machines[index].stopping = true;
         sim.order(index, DriverCommand::Stop);
     });

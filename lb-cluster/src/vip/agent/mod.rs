@@ -111,8 +111,12 @@ impl<K: Kernel> VipAgent<K> {
                 self.kernel.remove();
             }
             Order::Drain(until) => self.drain(until),
-            Order::Relay(places) => log_relay_error("relayed", self.kernel.relay(&places)),
-            Order::Name(connections) => log_relay_error("named", self.kernel.name(&connections)),
+            Order::Relay(places) => {
+                log_relay_error("set up the connection relay", self.kernel.relay(&places));
+            }
+            Order::Name(connections) => {
+                log_relay_error("add connections to the relay", self.kernel.name(&connections));
+            }
             Order::Settle => self.kernel.settle(),
             Order::RelayNoMore(places) => self.kernel.relay_no_more(&places),
         }
@@ -185,7 +189,7 @@ impl<K: Kernel> VipAgent<K> {
         self.built = match self.kernel.build() {
             Ok(()) => true,
             Err(error) => {
-                tracing::debug!("cluster: the guard is not built: {error}");
+                tracing::debug!("cluster: cannot install the nftables guard: {error}");
                 false
             }
         };
@@ -256,7 +260,7 @@ impl<K: Kernel> VipAgent<K> {
 /// Logs a relay failure. It only breaks existing connections, as an unplanned failover would.
 fn log_relay_error(what: &str, done: std::io::Result<()>) {
     if let Err(error) = done {
-        tracing::debug!("cluster: connections are not {what}: {error}");
+        tracing::debug!("cluster: cannot {what}: {error}");
     }
 }
 

@@ -76,7 +76,7 @@ impl Remote {
                 self.oldest_unacked.get_or_insert_with(|| (self.sent, now()));
             }
             Err(error) => {
-                tracing::debug!("cluster: an order to the keeper is lost: {error}");
+                tracing::debug!("cluster: cannot send a request to the VIP agent: {error}");
                 self.lost = true;
             }
         }
@@ -170,7 +170,7 @@ impl VipBackend for Remote {
         let addresses: Vec<_> = self.placed.iter().map(|placed| placed.ip).collect();
         Box::new(move || {
             connections(&addresses, MAX_RELAYED_CONNECTIONS).unwrap_or_else(|error| {
-                tracing::warn!("cluster: connections cannot be listed: {error}");
+                tracing::warn!("cluster: cannot list the connections to the VIPs: {error}");
                 Vec::new()
             })
         })

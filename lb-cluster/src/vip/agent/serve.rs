@@ -38,7 +38,7 @@ impl Service {
             urgency::raise_priority();
             let mut agent = VipAgent::new(linux, lease);
             if let Err(error) = serve(&orders, &mut agent) {
-                tracing::debug!("cluster: the keeper of addresses ends: {error}");
+                tracing::debug!("cluster: the VIP agent stopped: {error}");
             }
             agent.end();
         };

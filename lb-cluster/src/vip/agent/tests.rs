@@ -75,7 +75,7 @@ impl Kernel for FakeKernel {
     }
 
     fn relay_no_more(&mut self, _: &[VipLocation]) {
-        self.done.push("relay no more".into());
+        self.done.push("stop relay".into());
     }
 
     fn demolish(&mut self) {
@@ -252,9 +252,9 @@ fn conflicts_and_link_changes_are_reported() {
 fn shutdown_keeps_the_guard_only_if_a_vip_remains() {
     let mut agent = holding();
     agent.end();
-    assert_eq!(done(&mut agent), ["close", "relay no more", "remove", "demolish"]);
+    assert_eq!(done(&mut agent), ["close", "stop relay", "remove", "demolish"]);
     let mut stuck = holding();
     stuck.kernel().remove_fails = true;
     stuck.end();
-    assert_eq!(done(&mut stuck), ["close", "relay no more", "remove"]);
+    assert_eq!(done(&mut stuck), ["close", "stop relay", "remove"]);
 }

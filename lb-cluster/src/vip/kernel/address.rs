@@ -78,7 +78,10 @@ pub(super) fn enable_promote_secondaries(placed: &mut InterfaceAddress) {
     if is_set() || std::fs::write(&file, "1").is_ok() && is_set() {
         return;
     }
-    tracing::warn!("cluster: {file} cannot be set: {} gets no network of its own", placed.ip);
+    tracing::warn!(
+        "cluster: cannot set {file}: {} is added as a host address, without its prefix",
+        placed.ip
+    );
     placed.prefix = HOST_PREFIX;
 }
 

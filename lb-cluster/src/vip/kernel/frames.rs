@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(frame.len(), 14 + 40 + 32);
         let message = &frame[54..];
         let pseudo = [&frame[22..54], &[0, 0, 0, 32, 0, 0, 0, ICMPV6], message].concat();
-        assert_eq!(checksum(&pseudo), 0, "a right checksum makes the sum nought");
+        assert_eq!(checksum(&pseudo), 0, "a valid checksum sums to zero");
         assert_eq!(message[8..24], ip.octets());
         assert_eq!(claim(&frame), Some((MAC, ip.into())));
         assert_eq!(claim(&frame[..70]), None);

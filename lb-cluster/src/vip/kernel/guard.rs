@@ -272,9 +272,9 @@ mod tests {
             guard.is_external_change(&Message { kind, port, body: &body, whole: &[] }, 7)
         };
         assert!(touched(event(msg_type::DELETE_TABLE, 8, "lb_edge")));
-        assert!(touched(event(msg_type::DELETE_TABLE, 0, "lb_edge")), "its interface is gone");
+        assert!(touched(event(msg_type::DELETE_TABLE, 0, "lb_edge")), "the interface was deleted");
         assert!(touched(event(msg_type::DELETE_ELEMENT, 8, "lb_edge")));
-        assert!(!touched(event(msg_type::DELETE_ELEMENT, 0, "lb_edge")), "it timed out");
+        assert!(!touched(event(msg_type::DELETE_ELEMENT, 0, "lb_edge")), "the element expired");
         assert!(!touched(event(msg_type::DELETE_TABLE, 7, "lb_edge")));
         assert!(!touched(event(msg_type::DELETE_TABLE, 8, "lb_edge2")));
         assert!(!touched(event(msg_type::NEW_GENERATION, 8, "lb_edge")));

@@ -196,7 +196,7 @@ impl Linux {
             move |error: io::Error| format!("{what}: {error}")
         };
         let mut routes =
-            Socket::open(SockProtocol::NetlinkRoute, 0).map_err(failed("cannot ask for interfaces"))?;
+            Socket::open(SockProtocol::NetlinkRoute, 0).map_err(failed("cannot query network interfaces"))?;
         let mut names: Vec<_> = addresses.iter().map(|placed| placed.interface.clone()).collect();
         names.sort_unstable();
         names.dedup();
@@ -208,25 +208,25 @@ impl Linux {
         }
         let guard = Guard::new(cluster, names, addresses.iter().map(|placed| placed.ip).collect());
         let open = Socket::open;
-        let mut filter =
-            open(SockProtocol::NetlinkNetFilter, 0).map_err(failed("cannot talk to nftables"))?;
-        let filter_port = filter.port().map_err(failed("cannot talk to nftables"))?;
+        let mut filter = open(SockProtocol::NetlinkNetFilter, 0)
+            .map_err(failed("cannot open a netlink socket for nftables"))?;
+        let filter_port = filter.port().map_err(failed("cannot open a netlink socket for nftables"))?;
         if kind == GuardKind::Kernel {
             filter.execute(&guard.probe()).map_err(|error| {
                 format!(
-                    "cannot guard the addresses by nftables, for which it takes Linux 5.16 and CAP_NET_ADMIN: \
-                     {error}"
+                    "cannot install the nftables guard, which requires Linux 5.16 and CAP_NET_ADMIN: {error}"
                 )
             })?;
         }
         // Subscribe before installing anything, so that no event is missed.
         let filter_events = open(SockProtocol::NetlinkNetFilter, NFTABLES_EVENT_GROUP)
-            .map_err(failed("cannot hear of changes of nftables"))?;
+            .map_err(failed("cannot subscribe to nftables events"))?;
         let route_events = open(SockProtocol::NetlinkRoute, address::EVENT_GROUPS)
-            .map_err(failed("cannot hear of changes of interfaces"))?;
+            .map_err(failed("cannot subscribe to interface events"))?;
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let packets = || socket(AddressFamily::Packet, SockType::Raw, flags, None::<SockProtocol>);
-        let announce_socket = packets().map_err(|error| failed("cannot send announcements")(error.into()))?;
+        let announce_socket = packets()
+            .map_err(|error| failed("cannot open a packet socket for VIP announcements")(error.into()))?;
         let listen = |index, protocol| {
             let receiver = packets()?;
             if protocol == frames::IPV6 {
@@ -239,7 +239,7 @@ impl Linux {
         for (interface, link) in interfaces.iter_mut().filter_map(|one| one.link.map(|link| (one, link))) {
             let receiver = [frames::ARP, frames::IPV6].map(|protocol| listen(link.index, protocol));
             let receiver: io::Result<Vec<_>> = receiver.into_iter().collect();
-            interface.conflict_sockets = receiver.map_err(failed("cannot hear of other claims"))?;
+            interface.conflict_sockets = receiver.map_err(failed("cannot listen for address conflicts"))?;
         }
         let mut linux = Self {
             kind,
@@ -401,7 +401,7 @@ impl Kernel for Linux {
         if self.kind == GuardKind::Kernel
             && let Err(error) = self.filter.execute(&self.guard.open(Duration::ZERO))
         {
-            tracing::debug!("cluster: the guard is not closed: {error}");
+            tracing::debug!("cluster: cannot close the nftables guard: {error}");
         }
     }
 
@@ -438,7 +438,7 @@ impl Kernel for Linux {
     fn settle(&mut self) {
         let batch = self.relay.settle();
         if let Err(error) = self.send_batches(&[batch]) {
-            tracing::debug!("cluster: the relay does not settle: {error}");
+            tracing::debug!("cluster: cannot finalise the connection relay: {error}");
         }
     }
 
@@ -467,7 +467,7 @@ impl Kernel for Linux {
             let link = self.interfaces.iter().find(|interface| interface.name == placed.interface);
             let Some(link) = link.and_then(|interface| interface.link) else { continue };
             if let Err(error) = address::remove(&mut self.routes, placed, link.index) {
-                tracing::debug!("cluster: {} stays where it is: {error}", placed.ip);
+                tracing::debug!("cluster: cannot remove VIP {}: {error}", placed.ip);
                 removed = false;
             }
         }
@@ -490,7 +490,7 @@ impl Kernel for Linux {
         if let Some(to) = crate::sys::link_address(index, protocol)
             && let Err(error) = sendto(self.announce_socket.as_raw_fd(), &bytes, &to, MsgFlags::empty())
         {
-            tracing::debug!("cluster: an announcement is not sent: {error}");
+            tracing::debug!("cluster: cannot send a VIP announcement: {error}");
         }
     }
 
