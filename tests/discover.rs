@@ -106,7 +106,7 @@ fn file_discovery_tracks_changes_and_survives_reloads() {
 
     // An invalid file changes nothing and is logged once.
     write("one\n");
-    assert!(eventually(TIMEOUT, || fixture.proxy.stderr().contains("line 1: it is not NAME IP:PORT")));
+    assert!(eventually(TIMEOUT, || fixture.proxy.stderr().contains("line 1: expected NAME IP:PORT")));
     fixture.expect(&["one", "two"]);
 
     // The backend is never empty during a reload, whether or not the directive changes.
@@ -135,7 +135,7 @@ fn file_discovery_tracks_changes_and_survives_reloads() {
         fixture.expect(&["one", "two"]);
         assert!(eventually(TIMEOUT, || served(&fixture) > before + 20), "{:?}", fixture.servers());
     }
-    let told = |fixture: &Fixture| fixture.proxy.stderr().matches("line 1: it is not").count();
+    let told = |fixture: &Fixture| fixture.proxy.stderr().matches("line 1: expected NAME").count();
     assert!(
         eventually(TIMEOUT, || told(&fixture) == 2),
         "once for each of the two lines: {}",
@@ -240,14 +240,17 @@ fn consul_discovery_tracks_health_and_survives_an_outage() {
     consul.leaderless.store(true, Ordering::Relaxed);
     consul.set(&[("n1", "web", one)]);
     fixture.expect(&["n1.web"]);
-    let told = || fixture.proxy.stderr().matches("status 500. The servers stay as they are.").count();
+    let told = || fixture.proxy.stderr().matches("status 500. The servers are left unchanged.").count();
     let tries = consul.requests.lock().unwrap().len();
     assert!(eventually(TIMEOUT, || consul.requests.lock().unwrap().len() >= tries + 2));
     assert_eq!((told(), fixture.status()), (1, 200), "{}", fixture.proxy.stderr());
     consul.set(&[("n1", "web", one), ("n3", "web", two)]);
     consul.leaderless.store(false, Ordering::Relaxed);
     fixture.expect(&["n1.web", "n3.web"]);
-    assert!(eventually(TIMEOUT, || fixture.proxy.stderr().contains("the directory answers again")));
+    assert!(eventually(TIMEOUT, || fixture
+        .proxy
+        .stderr()
+        .contains("the discovery source is available again")));
     assert_eq!(told(), 1);
 }
 
@@ -298,7 +301,7 @@ fn docker_discovery_tracks_containers() {
     assert!(eventually(TIMEOUT, || fixture
         .proxy
         .stderr()
-        .contains("status 500. The servers stay as they are.")));
+        .contains("status 500. The servers are left unchanged.")));
     fixture.expect(&["web-2", "web-3"]);
     set(&["web-3"]);
     fixture.expect(&["web-3"]);
@@ -418,7 +421,7 @@ fn kubernetes_discovery_tracks_ready_endpoints() {
     api.list(30, &[("web-c", one)]);
     api.push_event(14, "ERROR", json!({"kind": "Status", "code": 410, "reason": "Expired"}));
     fixture.expect(&["web-c"]);
-    assert!(!fixture.proxy.stderr().contains("The servers stay"), "{}", fixture.proxy.stderr());
+    assert!(!fixture.proxy.stderr().contains("The servers are left"), "{}", fixture.proxy.stderr());
     api.push_event(31, "DELETED", Kubernetes::slice(31, &[("web-c", one)]));
     fixture.expect(&[]);
 }
@@ -427,7 +430,7 @@ fn kubernetes_discovery_tracks_ready_endpoints() {
 fn invalid_discover_directives_are_rejected_at_load() {
     for (line, why) in [
         ("discover file f server nonsense", "unknown keyword 'nonsense'"),
-        ("discover file f server track be/x", "'track' is not for servers that come and go"),
+        ("discover file f server track be/x", "'track' cannot be used with discovered servers"),
         ("balance source\n discover file f", "Backend must use a dynamic load balancing"),
     ] {
         let front = loopback::free_port().unwrap();

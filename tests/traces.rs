@@ -180,12 +180,12 @@ fn dead_collector_fails_no_request_and_is_logged_once() {
     for _ in 0..50 {
         assert_eq!(fixture.get_status("/", &[]), 200);
     }
-    let told = |fixture: &Fixture| fixture.proxy.stderr().matches("spans do not reach").count();
+    let told = |fixture: &Fixture| fixture.proxy.stderr().matches("cannot export spans to").count();
     assert!(eventually(TIMEOUT, || told(&fixture) == 1), "{}", fixture.proxy.stderr());
     let collector = Server::start_on(at, Script::answer(OK)).unwrap();
     assert_eq!(wait_for_spans(&collector, 100, "request").len(), 50);
     assert!(
-        eventually(TIMEOUT, || fixture.proxy.stderr().contains("spans reach")),
+        eventually(TIMEOUT, || fixture.proxy.stderr().contains("spans are being exported")),
         "{}",
         fixture.proxy.stderr()
     );

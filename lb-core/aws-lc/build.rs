@@ -42,7 +42,7 @@ fn find_libcrypto() -> (String, PathBuf) {
         let prefix = name.to_str()?.strip_prefix("DEP_AWS_LC_")?.strip_suffix("_BINDINGS")?;
         Some((format!("aws_lc_{}", prefix.to_lowercase()), value.into()))
     });
-    found.expect("aws-lc-sys says where its bindings are")
+    found.expect("aws-lc-sys exports the location of its bindings")
 }
 
 /// Returns the metadata value that libcrypto's build script exported under `key`.

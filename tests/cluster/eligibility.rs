@@ -50,8 +50,8 @@ fn holder_cut_off_from_its_servers_hands_over() {
         let _ = http_request(site.front, "GET /slow", &[], "");
         index != first
     });
-    site.wait_for_log(first, "other nodes alone reach backend farm");
     site.wait_for_log(first, "this node is unhealthy");
+    site.wait_for_log(first, "backend farm is reachable only from other nodes");
 
     // The VIP does not move if no node can reach the servers.
     web.kill();

@@ -35,7 +35,7 @@ fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
     )
     .unwrap();
     site.signal(holder, Signal::SIGUSR2);
-    site.wait_for_log(holder, "would answer for the virtual address");
+    site.wait_for_log(holder, "would accept connections to the VIP");
     site.wait_for_log(holder, "The running configuration stays.");
     watch.stop().assert_all_by(&Site::name(holder));
 }

@@ -53,7 +53,7 @@ fn consul_results_that_acls_filter_keep_the_servers() {
         true => response(200, "X-Consul-Index: 2\nX-Consul-Results-Filtered-By-ACLs: true\n", "[]"),
     });
     let site = Site::running(&format!("backend b\n discover consul http://{} web", consul.address));
-    wait_until("the warning", || site.messages().contains("may not read"));
+    wait_until("the warning", || site.messages().contains("is not allowed to read"));
     assert_eq!(site.servers("b"), ["n.a"]);
 }
 

@@ -290,7 +290,7 @@ fn check_rejects_a_quic_bind() {
     let ended = run(&sandbox, "-c -f quic.cfg");
     assert_eq!(ended.exit, Exit::Code(1));
     assert!(
-        ended.stderr.contains("[quic.cfg:4] : 'bind quic4@127.0.0.1:443' : lb speaks no QUIC yet"),
+        ended.stderr.contains("[quic.cfg:4] : 'bind quic4@127.0.0.1:443' : lb does not support QUIC yet"),
         "{}",
         ended.stderr
     );

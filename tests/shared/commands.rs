@@ -138,8 +138,8 @@ fn without_quorum_writes_fail_and_reads_are_marked_stale() {
     let refused = || trio.command(last, "set weight b/s1 9").starts_with("Not committed: no quorum");
     assert!(eventually(TIMEOUT, refused), "{}", trio.command(last, "set weight b/s1 9"));
     let read = trio.command(last, "get weight b/s1");
-    assert!(read.starts_with("1 (initial 1)\n# this may be old: "), "{read}");
-    assert!(!trio.command(last, "show stat").contains("may be old"));
+    assert!(read.starts_with("1 (initial 1)\n# this output may be stale: "), "{read}");
+    assert!(!trio.command(last, "show stat").contains("may be stale"));
     assert_eq!(trio.command(last, "@local set weight b/s1 8"), "\n");
     trio.start_node(others[0]);
     trio.settle();

@@ -56,7 +56,7 @@ impl Workload {
                 socket_command(&self.sockets[node], &format!("get map {map} {name}")).unwrap_or_default();
             let value = answer.split_once("value=\"").and_then(|(_, rest)| rest.split_once('"'));
             let value = value.and_then(|(value, _)| value.parse().ok());
-            match value.filter(|_| !answer.contains("may be old")) {
+            match value.filter(|_| !answer.contains("may be stale")) {
                 Some(value) => (Act::Read(value), Some(Instant::now())),
                 None => {
                     self.counts[2].fetch_add(1, Ordering::Relaxed);

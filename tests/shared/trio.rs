@@ -157,7 +157,7 @@ impl Trio {
     /// quorum is running, retries after errors caused by a leader change on a busy machine.
     pub(crate) fn command(&self, index: usize, line: &str) -> String {
         const TRANSIENT_ERRORS: [&str; 4] =
-            ["Not committed:", "Commit status unknown", "Committed, but", "# this may be old"];
+            ["Not committed:", "Commit status unknown", "Committed, but", "# this output may be stale"];
         let mut answer = String::new();
         let majority = self.running().len() > 1;
         let _ = eventually(TIMEOUT, || {

@@ -91,9 +91,9 @@ impl Map {
                 let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
                 number.map(Sample::Int).ok_or_else(|| format!("'{}' is not an integer", shown()))
             }
-            Type::Ip => {
-                parse_address(text).map(Sample::Ip).ok_or_else(|| format!("'{}' is not an address", shown()))
-            }
+            Type::Ip => parse_address(text)
+                .map(Sample::Ip)
+                .ok_or_else(|| format!("'{}' is not a valid IP address", shown())),
             _ => Ok(Sample::owned(text.to_vec())),
         }
     }

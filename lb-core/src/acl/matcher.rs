@@ -179,7 +179,7 @@ fn bytes(patterns: &[&str]) -> Vec<Vec<u8>> {
 fn unhex(patterns: &[&str]) -> Result<Vec<Vec<u8>>, String> {
     let parse = |pattern: &&str| {
         crate::sample::fetch::unhex(pattern.as_bytes())
-            .ok_or_else(|| format!("'{pattern}' is not made of hexadecimal digits, two for each byte"))
+            .ok_or_else(|| format!("'{pattern}' is not a hexadecimal string with two digits per byte"))
     };
     patterns.iter().map(parse).collect()
 }

@@ -72,7 +72,7 @@ fn parse_range(operator: &str, pattern: &str) -> Result<(i64, i64), String> {
     let middle = pattern.char_indices().find(|(at, byte)| *byte == ':' || (*at > 0 && *byte == '-'));
     if let Some((low, high)) = middle.map(|(at, _)| (&pattern[..at], &pattern[at + 1..])) {
         if operator != "eq" {
-            return Err(format!("'{pattern}' is a range, which makes no sense after '{operator}'"));
+            return Err(format!("the range '{pattern}' cannot follow the operator '{operator}'"));
         }
         let low = if low.is_empty() { i64::MIN } else { number(low)? };
         let high = if high.is_empty() { i64::MAX } else { number(high)? };

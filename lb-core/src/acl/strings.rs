@@ -138,7 +138,7 @@ impl Substrings {
         let many = AhoCorasickBuilder::new()
             .ascii_case_insensitive(ignore_case)
             .build(patterns.iter().map(|pattern| raw::bytes(pattern)))
-            .map_err(|error| format!("cannot build a search for these patterns: {error}"))?;
+            .map_err(|error| format!("cannot compile the patterns: {error}"))?;
         Ok(Self { one: None, many: Some(many) })
     }
 

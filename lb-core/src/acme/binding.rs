@@ -32,10 +32,11 @@ impl Binding {
     /// Fails if the id is not ASCII or the key is not base64url.
     pub(crate) fn new(id: &[u8], key: &[u8], algorithm: &'static str) -> Result<Self, String> {
         let id = std::str::from_utf8(id).ok().filter(|id| id.is_ascii());
-        let id = id.ok_or("the text of 'eab-key-id' has characters beyond ASCII")?.to_owned();
+        let id = id.ok_or("the value of 'eab-key-id' contains non-ASCII characters")?.to_owned();
         let end = key.iter().rposition(|byte| *byte != b'=').map_or(0, |last| last + 1);
-        let key =
-            URL_SAFE_NO_PAD.decode(&key[..end]).map_err(|_| "the text of 'eab-mac-key' is no base64url")?;
+        let key = URL_SAFE_NO_PAD
+            .decode(&key[..end])
+            .map_err(|_| "the value of 'eab-mac-key' is not valid base64url")?;
         Ok(Self { id, key, algorithm })
     }
 

@@ -82,7 +82,7 @@ struct AcmeClient<'a> {
 pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolver) -> Result<String, String> {
     let response = wanted.send(Request::get(wanted.directory)).await?;
     if response.status != 200 {
-        return Err(format!("{} answers {}", wanted.directory, response.status));
+        return Err(format!("{} returned status {}", wanted.directory, response.status));
     }
     let mut client = AcmeClient { wanted, directory: body(&response)?, nonce: None, account: None };
     client.account = Some(client.register().await?);
@@ -98,7 +98,7 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
         Some(result) => result?,
         None => client.post(&url, &json!({ "identifiers": names }).to_string()).await?,
     };
-    let order_url = response.header("location").ok_or("the order has no address")?.to_owned();
+    let order_url = response.header("location").ok_or("the ACME server returned no order URL")?.to_owned();
     let order = body(&response)?;
     let mut open = Vec::new();
     for authorization in order["authorizations"].as_array().into_iter().flatten().filter_map(Value::as_str) {
@@ -148,7 +148,7 @@ impl AcmeClient<'_> {
             payload["externalAccountBinding"] = binding.sign(&url, &self.wanted.account.public()?);
         }
         let response = self.post(&url, &payload.to_string()).await?;
-        address(&response).ok_or_else(|| "the account has no address".into())
+        address(&response).ok_or_else(|| "the ACME server returned no account URL".into())
     }
 
     /// Sends a signed request. An empty payload makes it a POST-as-GET.
@@ -161,14 +161,14 @@ impl AcmeClient<'_> {
                         .wanted
                         .send(Request { method: "HEAD", ..Request::get(&self.directory_url("newNonce")?) })
                         .await?;
-                    response.header("replay-nonce").ok_or("the server gives no nonce")?.to_owned()
+                    response.header("replay-nonce").ok_or("the ACME server returned no nonce")?.to_owned()
                 }
             };
             // The URL and nonce are inserted into the signed JSON header unescaped, so prevent
             // injection.
             if [url, &nonce].iter().any(|text| text.contains(['"', '\\']) || text.contains(char::is_control))
             {
-                return Err("the server's addresses and numbers have characters that none may have".into());
+                return Err("the ACME server returned a URL or nonce with invalid characters".into());
             }
             let message = self.wanted.account.sign((url, &nonce), self.account.as_deref(), payload)?;
             let response = self.wanted.send(Request::post(url, JOSE, message.as_bytes())).await?;
@@ -180,12 +180,12 @@ impl AcmeClient<'_> {
             let kind = problem["type"].as_str().unwrap_or_default();
             if !kind.ends_with(":badNonce") {
                 let detail = problem["detail"].as_str().unwrap_or_default();
-                return Err(format!("{url} answers {} {kind} {detail}", response.status)
+                return Err(format!("{url} returned status {} {kind} {detail}", response.status)
                     .trim_end()
                     .to_owned());
             }
         }
-        Err("the server refuses its own nonces".into())
+        Err("the ACME server repeatedly rejected its own nonces".into())
     }
 
     /// Fetches an authorisation and returns its challenge, or `None` if it is already valid.
@@ -199,14 +199,16 @@ impl AcmeClient<'_> {
         let mut challenges = authorization["challenges"].as_array().into_iter().flatten();
         let challenge = challenges
             .find(|one| one["type"] == kind)
-            .ok_or_else(|| format!("the server offers no {kind}"))?;
+            .ok_or_else(|| format!("the ACME server offers no {kind} challenge"))?;
         let token = text(challenge, "token")?;
         if !token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')) {
-            return Err("the token has characters that none may have".into());
+            return Err("the challenge token contains invalid characters".into());
         }
         let name = text(&authorization["identifier"], "value")?;
         if !self.wanted.names.iter().any(|wanted| wanted.trim_start_matches("*.") == name) {
-            return Err("the server names a host that nobody has asked for".into());
+            return Err(
+                "the ACME server returned an authorization for a domain that was not requested".into()
+            );
         }
         Ok(Some(Challenge {
             name,
@@ -225,8 +227,10 @@ impl AcmeClient<'_> {
                 state if states.contains(&state) => return Ok(found),
                 "invalid" => {
                     let all = found["challenges"].as_array().into_iter().flatten();
-                    let detail =
-                        all.filter_map(|one| one["error"]["detail"].as_str()).next().unwrap_or("no reason");
+                    let detail = all
+                        .filter_map(|one| one["error"]["detail"].as_str())
+                        .next()
+                        .unwrap_or("no reason given");
                     return Err(format!("{url} is invalid: {detail}"));
                 }
                 _ => {}
@@ -236,14 +240,17 @@ impl AcmeClient<'_> {
                 .map_or(POLL_INTERVAL, |delay| Duration::from_secs(delay.as_secs().clamp(1, 60)));
             tokio::time::sleep(pause).await;
         }
-        Err(format!("{url} is not decided in time"))
+        Err(format!("timed out waiting for the final status of {url}"))
     }
 }
 
 fn body(response: &Response) -> Result<Value, String> {
-    serde_json::from_slice(&response.body).map_err(|error| format!("the answer is no JSON: {error}"))
+    serde_json::from_slice(&response.body).map_err(|error| format!("the response is not valid JSON: {error}"))
 }
 
 fn text(value: &Value, name: &str) -> Result<String, String> {
-    value[name].as_str().map(str::to_owned).ok_or_else(|| format!("the server names no '{name}'"))
+    value[name]
+        .as_str()
+        .map(str::to_owned)
+        .ok_or_else(|| format!("the ACME server's response has no '{name}' field"))
 }

@@ -182,8 +182,10 @@ impl File {
             Err(error) => {
                 self.is_failing = true;
                 let path = &certificate.path;
-                let text =
-                    format!("acme: cannot write '{path}': {error}. The next start will order it again.");
+                let text = format!(
+                    "acme: cannot write '{path}': {error}. The certificate will be ordered again at the next \
+                     start."
+                );
                 process::report(Severity::Warning, &text);
             }
         }
@@ -228,7 +230,8 @@ async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction) {
         Ok(()) => {
             if section.with_schedule(name, |schedule| schedule.succeeded(wanted, unix_seconds())) {
                 let text = format!(
-                    "acme: {name}: the previous certificate was due as soon as it was issued; check the clock."
+                    "acme: {name}: the previous certificate was due for renewal as soon as it was issued; \
+                     check the clock."
                 );
                 process::report(Severity::Warning, &text);
             }
@@ -316,7 +319,7 @@ impl ChallengeSolver for SectionSolver<'_> {
                 (self.apply)(AcmeAction::AddChallenge(map.clone(), token, thumbprint.to_owned())).await
             }
             ChallengeType::Http { map: None } => {
-                Err("the section has no 'map' for answers to challenges".into())
+                Err("the 'acme' section has no 'map' to store challenge responses in".into())
             }
             ChallengeType::Dns { provider_settings: settings } => {
                 self.section.progress.pending_records.add(self.name, &challenge.name);

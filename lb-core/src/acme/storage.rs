@@ -15,7 +15,8 @@ static GENERATED: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new())
 /// Returns the account key: the file's, or one that is generated once per process and then stored.
 pub(super) async fn account(section: &Section) -> Result<Account, String> {
     let path = &section.account_path;
-    let parse = |pem: &[u8]| Account::read(pem).ok_or_else(|| format!("'{path}' has no key for an account"));
+    let parse =
+        |pem: &[u8]| Account::read(pem).ok_or_else(|| format!("'{path}' contains no valid account key"));
     if let Some(pem) = &section.account_key {
         return parse(pem);
     }

@@ -60,8 +60,8 @@ struct ExecOptions<'a> {
 /// Prefix that restricts a command to this node.
 const LOCAL_PREFIX: &str = "@local";
 /// Error for a socket that is not allowed to change cluster state.
-const NEEDS_CLUSTER_WRITE: &str = "Other nodes would change, too, which this socket may not ask for: its 'stats socket' line needs \
-                        'cluster-write'.";
+const NEEDS_CLUSTER_WRITE: &str =
+    "This command changes other nodes too, which requires 'cluster-write' on the 'stats socket' line.";
 /// Error for a line and payload that do not fit in the buffer.
 const TOO_BIG: &str = "The command line is too big for the buffer size. Please change tune.bufsize in the \
                        configuration to use a bigger command.\n";
@@ -352,7 +352,7 @@ impl Session<'_> {
             Outcome::Change(_) | Outcome::ChangeWithMessage(..) => {}
         }
         if let Some(why) = stale.filter(|_| command::warns_if_stale(words)) {
-            out.push_str(&format!("# this may be old: {why}\n"));
+            out.push_str(&format!("# this output may be stale: {why}\n"));
         }
         Ok(false)
     }
@@ -397,7 +397,7 @@ impl Session<'_> {
         }
         if !self.cluster_write {
             return Err(format!(
-                "{NEEDS_CLUSTER_WRITE} '{LOCAL_PREFIX}' before a command changes this node only."
+                "{NEEDS_CLUSTER_WRITE} Prefix a command with '{LOCAL_PREFIX}' to change this node only."
             ));
         }
         if let Some(why) = stale {
@@ -420,7 +420,7 @@ impl Session<'_> {
         }
         if command.writes && local {
             let text = format!(
-                "'{LOCAL_PREFIX}' cannot stand before '{}': all nodes change.",
+                "'{LOCAL_PREFIX}' cannot be used with '{}', which always changes all nodes.",
                 command.words.join(" ")
             );
             return self.message(3, &text, out);

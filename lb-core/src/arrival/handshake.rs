@@ -23,7 +23,7 @@ pub(super) fn wrap_in_tls(arrival: Arrival, endpoint: &Endpoint) -> Option<Arriv
             Some(Arrival { io, deadline, session, plan, frontend, counted, tenure })
         }
         Err(error) => {
-            tracing::warn!(%error, "no memory for a TLS session");
+            tracing::warn!(%error, "out of memory for a TLS session");
             None
         }
     }

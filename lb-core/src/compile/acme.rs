@@ -38,7 +38,7 @@ pub(super) fn sections(
             let mut seen = std::collections::HashSet::new();
             domains.retain(|domain| seen.insert(domain.clone()));
             if domains.is_empty() {
-                context.error(&load.place, "'load' : 'acme' needs the names of 'domains'.");
+                context.error(&load.place, "'load' : 'acme' requires a 'domains' list.");
             }
             let (written_path, key_path) = store.paths_of(known, load);
             let is_shared = |path: &String| {
@@ -91,7 +91,7 @@ fn section(
             });
             ChallengeType::Dns { provider_settings: told.collect() }
         }
-        Some(_) => return Err("lb proves names by 'challenge http-01' and 'challenge dns-01' alone".into()),
+        Some(_) => return Err("lb supports only 'challenge http-01' and 'challenge dns-01'".into()),
     };
     let connector =
         directory.starts_with("https:").then(|| http_client::connector(&acme.place, None, None, context));
@@ -154,7 +154,7 @@ fn binding(acme: &Acme, options: &Options<'_>, context: &mut Context<'_>) -> Res
     let (id, key) = (read("eab-key-id")?, read("eab-mac-key")?);
     if id.is_empty() != key.is_empty() {
         let text =
-            "the account is tied to no other, which takes the texts of both 'eab-key-id' and 'eab-mac-key'";
+            "external account binding is disabled because it requires both 'eab-key-id' and 'eab-mac-key'";
         context.warning(&acme.place, format!("acme: section '{}' : {text}.", acme.name));
     }
     match id.is_empty() || key.is_empty() {

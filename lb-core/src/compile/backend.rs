@@ -259,7 +259,8 @@ fn implicit_server(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Ar
     let (name, address) = implicit_target(proxy)?;
     if !proxy.servers.is_empty() {
         let text = format!(
-            "proxy '{}' : '{name}' beside servers is not supported by lb; write it as a server, and name the 'balance'.",
+            "proxy '{}' : '{name}' together with servers is not supported by lb; replace it with a 'server' \
+             line and set 'balance'.",
             proxy.name
         );
         context.error(&proxy.place, text);

@@ -125,7 +125,7 @@ pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic
         place: Some(line.place.clone()),
         span: None,
         message: format!(
-            "config : parsing [{}] : 'bind' : 'cluster-write' is for 'stats socket' lines.",
+            "config : parsing [{}] : 'bind' : 'cluster-write' is only valid on 'stats socket' lines.",
             line.place
         ),
         help: None,
@@ -157,12 +157,14 @@ pub(super) fn check_address_families(config: &model::Config) -> Vec<Diagnostic> 
                 &wrong
             }
             Address::Other(family, _) => match family.as_str() {
-                "quic4" | "quic6" => "lb speaks no QUIC yet; without this address clients use TCP",
-                "mptcp" | "mptcp4" | "mptcp6" => "lb does not listen by MPTCP yet; leave the prefix out",
-                _ => "lb does not listen by this protocol",
+                "quic4" | "quic6" => {
+                    "lb does not support QUIC yet; remove this address and clients will use TCP"
+                }
+                "mptcp" | "mptcp4" | "mptcp6" => "lb does not support MPTCP yet; remove the prefix",
+                _ => "lb cannot listen on this protocol",
             },
-            Address::Abstract(_, true) => "lb does not listen on such names yet; write 'abns@'",
-            Address::Sockpair(_) => "lb does not listen on pairs of sockets yet",
+            Address::Abstract(_, true) => "lb does not support 'abnsz@' addresses yet; use 'abns@'",
+            Address::Sockpair(_) => "lb does not support listening on socket pairs yet",
             _ => return None,
         };
         Some(Diagnostic {

@@ -114,7 +114,7 @@ fn build_server(
     let id = id(backend, &line, taken)?;
     guid::of_server(&line).map_or(Ok(()), |guid| guid::is_free(plan, guid))?;
     if discovered && line.check.track.is_some() {
-        return Err("'track' is not for servers that come and go by themselves.".into());
+        return Err("'track' cannot be used with discovered servers.".into());
     }
     let tracked = line.check.track.as_deref().map(|word| find_tracked(plan, backend, word)).transpose()?;
     let threads = plan.threads;
@@ -233,8 +233,10 @@ pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
             let _ = insert_servers(plan, new, kept);
             for (found, result) in rebuilt.iter().zip(add_discovered(plan, new, line, &rebuilt)) {
                 if let Err(why) = result {
-                    let text =
-                        format!("backend '{}': discover: server '{}' is lost: {why}", new.name, found.name);
+                    let text = format!(
+                        "backend '{}': discover: server '{}' was dropped on reload: {why}",
+                        new.name, found.name
+                    );
                     process::report(Severity::Warning, &text);
                     line.record(ServerChange::Drain(found.name.clone()), false);
                 }
@@ -426,7 +428,7 @@ pub(super) fn reason(finding: &Diagnostic) -> String {
 fn address(line: &ServerLine) -> Result<ServerAddress, String> {
     match &line.address {
         Address::Inet { host: Host::Name(name), .. } => {
-            Err(format!("'server' : lb takes IP addresses and UNIX sockets here, not the name '{name}'."))
+            Err(format!("'server' : expects an IP address or a UNIX socket here, not the hostname '{name}'."))
         }
         address => crate::plan::literal_address(address),
     }

@@ -61,10 +61,10 @@ pub(crate) fn add_backend(
     // Commands address pattern lists by ID, and IDs are only assigned when the plan is compiled.
     if !context.references.finish().is_empty() {
         return Err(format!(
-            "Defaults section '{defaults}' has patterns or maps, which added backends cannot have."
+            "Defaults section '{defaults}' uses ACL patterns or maps, which dynamic backends do not support."
         ));
     }
-    let mut made = made.ok_or("The backend cannot be made.")?;
+    let mut made = made.ok_or("Failed to create the backend.")?;
     made.logger = logger;
     made.published.store(false, Relaxed);
     made.section = Some(Arc::new(proxy.clone()));

@@ -35,7 +35,8 @@ pub(super) fn frontend(
         if references_unique_id(format) {
             context.error(
                 place,
-                "'unique-id-format' : the id cannot be made from itself; leave '%ID' and 'unique-id' out.",
+                "'unique-id-format' : the format cannot refer to the unique ID itself; remove '%ID' and \
+                 'unique-id'.",
             );
             return None;
         }

@@ -403,7 +403,8 @@ impl Compiler {
         }
         if config.cluster.is_none() {
             for table in self.tables.all().iter().filter(|table| table.spec.cluster) {
-                let text = "'stick-table' : without a 'cluster' section no other node counts in this table.";
+                let text =
+                    "'stick-table' : there is no 'cluster' section, so this table counts on this node only.";
                 context.warning(&table.spec.place, text);
             }
         }
@@ -450,7 +451,8 @@ impl Compiler {
         if proxy.mode == model::Mode::Http && proxy.options.others.iter().any(apart) {
             let name = &proxy.name;
             let text = format!(
-                "proxy '{name}' : 'option independent-streams' is not supported by lb in 'mode http' yet; leave it out."
+                "proxy '{name}' : 'option independent-streams' is not supported by lb in 'mode http' yet; \
+                 remove it."
             );
             context.error(&proxy.place, text);
         }
@@ -458,7 +460,7 @@ impl Compiler {
             context.error(
                 &proxy.place,
                 format!(
-                    "lb does not carry traffic of 'mode {mode}' (proxy '{}') yet; it knows 'mode http' and 'mode tcp'.",
+                    "lb does not support 'mode {mode}' (proxy '{}') yet; use 'mode http' or 'mode tcp'.",
                     proxy.name
                 ),
             );

@@ -52,24 +52,25 @@ fn report_unsupported(line: &Otel, context: &mut Context<'_>) {
     for (other, place) in &line.others {
         let text = match other {
             OtelOther::DebugLevel => {
-                let text = "'debug-level' has no meaning for lb and is ignored.";
+                let text = "'debug-level' has no effect in lb and is ignored.";
                 context.found(Severity::Notice, place, text);
                 continue;
             }
             OtelOther::Instrument => {
-                "'instrument' is not supported by lb, which sends traces and no metrics; use its Prometheus exporter"
+                "'instrument' is not supported by lb, which exports only traces; use the Prometheus exporter \
+                 for metrics"
             }
             OtelOther::LogRecord => {
-                "'log-record' is not supported by lb, which sends traces and no logs; use 'log'"
+                "'log-record' is not supported by lb, which exports only traces; use 'log'"
             }
             OtelOther::UseVars => {
-                "'use-vars' is not supported by lb; name a span as the parent, or write 'use-headers'"
+                "'use-vars' is not supported by lb; name a span as the parent, or use 'use-headers'"
             }
         };
         context.error(place, format!("{text}."));
     }
     if !line.logs.is_empty() && !line.dontlog_normal {
-        let text = "lb logs what goes wrong with traces alone, as with 'option dontlog-normal'.";
+        let text = "lb logs only the errors of traces, as if 'option dontlog-normal' were set.";
         context.found(Severity::Notice, &line.place, text);
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn static_transport(
 ) -> Result<(TransportOptions, Option<String>), String> {
     let name = constant_sni(line);
     if line.sni.is_some() && name.is_none() {
-        return Err("'sni' of a ring's server is a fixed name: 'str(NAME)'".into());
+        return Err("the 'sni' of a ring server must be a constant: use 'str(NAME)'".into());
     }
     let spoken = HttpUse { in_traffic: false, in_checks: false };
     let tls =

@@ -20,7 +20,7 @@ pub(crate) fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Opti
         words => ("set-var", words),
     };
     if VarKey::known(name).is_none() && VarKey::is_full() {
-        return Err("There are too many variables.".into());
+        return Err("Too many variables.".into());
     }
     let words: Vec<String> =
         std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();

@@ -25,12 +25,13 @@ pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
         for bind in &proxy.binds {
-            findings
-                .extend(check_line(bind, "bind", options, |held| format!("write `bind {held}:PORT` for it")));
+            findings.extend(check_line(bind, "bind", options, |held| {
+                format!("use `bind {held}:PORT` for the VIP")
+            }));
         }
     }
     for socket in &config.global.stats_sockets {
-        let help = |_| "give it an address of the node's own".to_owned();
+        let help = |_| "bind it to one of the node's own addresses".to_owned();
         findings.extend(check_line(&socket.bind, "stats socket", options, help));
         let own = socket.bind.addresses.iter().filter_map(|(address, text)| {
             let Address::Inet { host: Host::Ip(ip), .. } = address else { return None };
@@ -81,8 +82,8 @@ fn vip_conflict(bind: &Bind, keyword: &str, text: &str, held: IpAddr, help: &str
         place: Some(place.clone()),
         span: None,
         message: format!(
-            "config : parsing [{place}] : '{keyword} {text}' would answer for the virtual address {held} also while \
-             another node holds it; {help}."
+            "config : parsing [{place}] : '{keyword} {text}' would accept connections to the VIP {held} even \
+             while another node holds it; {help}."
         ),
         help: Some(help.to_owned()),
     }
@@ -122,10 +123,10 @@ mod tests {
                 error.contains("config : parsing [a.cfg:2] : 'bind ") && error.contains(" 127.0.9.9 "),
                 "{line}: {error}"
             );
-            assert!(error.contains("write `bind 127.0.9.9:PORT` for it."), "{line}: {error}");
+            assert!(error.contains("use `bind 127.0.9.9:PORT` for the VIP."), "{line}: {error}");
         }
         let error = wrong("frontend f\n bind :::80 v6only");
-        assert!(error.contains("for the virtual address ::9 "), "{error}");
+        assert!(error.contains("to the VIP ::9 "), "{error}");
         for socket in ["127.0.9.9:99", "*:99"] {
             let error = wrong(&format!("global\n stats socket {socket}\nfrontend f\n bind 127.0.0.1:80"));
             assert!(error.contains("'stats socket "), "{error}");

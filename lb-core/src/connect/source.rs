@@ -39,13 +39,13 @@ impl Source {
                 let ip = match host {
                     Host::Ip(ip) => *ip,
                     Host::Any | Host::AnyV4 => Ipv4Addr::UNSPECIFIED.into(),
-                    _ => return Err("an address that is no IP address is not supported by lb yet".into()),
+                    _ => return Err("a source that is not an IP address is not supported by lb yet".into()),
                 };
                 let ports = (low != high).then(|| Ports::new(*low, *high));
                 let chosen = !ip.is_unspecified() || *low != 0;
                 (chosen.then_some(SocketAddr::new(ip, *low)), ports)
             }
-            _ => return Err("an address that is no IP address is not supported by lb yet".into()),
+            _ => return Err("a source that is not an IP address is not supported by lb yet".into()),
         };
         let foreign = source.usesrc.as_ref().and_then(|words| words.first()).map(|word| UseSrc::parse(word));
         Ok(Self { address, ports, interface: source.interface.clone(), foreign: foreign.transpose()? })
@@ -90,7 +90,7 @@ impl UseSrc {
         if let Some(args) = word.strip_prefix("hdr_ip(").and_then(|rest| rest.strip_suffix(')')) {
             let (name, occurrence) = args.split_once(',').unwrap_or((args, "-1"));
             let occurrence = occurrence.trim().parse().map_err(|_| {
-                format!("'usesrc' : '{occurrence}' in '{word}' is no number of an occurrence")
+                format!("'usesrc' : '{occurrence}' in '{word}' is not a valid occurrence number")
             })?;
             return Ok(Self::Header(HeaderAddress::new(name.trim(), occurrence)));
         }

@@ -90,7 +90,7 @@ impl Service {
             serde_json::from_slice(&answer.body).map_err(|why| format!("{}: {why}", self.url))?;
         let is_filtered = answer.header("x-consul-results-filtered-by-acls") == Some("true");
         if is_filtered && instances.is_empty() {
-            return Err(format!("{}: the token may not read any instance", self.url));
+            return Err(format!("{}: the token is not allowed to read any instance", self.url));
         }
         self.resolve(&instances).await;
         let (mut found, mut warning) = servers(&instances, &self.hosts);
@@ -100,7 +100,9 @@ impl Service {
             self.complete.retain(|one| !visible.contains(&one.name));
             let room = discovery.line.max.saturating_sub(found.len());
             found.extend(self.complete.iter().take(room).cloned());
-            warning = Some("the token may not read all instances; hidden servers stay as they are".into());
+            warning = Some(
+                "the token is not allowed to read all instances; hidden servers are left unchanged".into(),
+            );
         } else {
             self.complete.clone_from(&found);
         }

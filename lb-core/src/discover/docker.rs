@@ -92,7 +92,8 @@ fn read(body: &[u8], line: &Docker) -> Result<(Vec<DiscoveredServer>, Option<Str
         let Some(ip) = addresses.next() else { continue };
         if addresses.next().is_some() {
             warning = Some(
-                "a container is in several networks and the first by name is used; choose one with 'network'"
+                "a container is in several networks, so the first in alphabetical order is used; choose one \
+                 with 'network'"
                     .into(),
             );
         }

@@ -43,7 +43,7 @@ impl FileSource {
 /// Removes a byte order mark and normalises line ends. Comments may be in any 8-bit encoding.
 fn decode(content: &[u8]) -> Result<String, String> {
     if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") {
-        return Err("the file is in UTF-16; save it as UTF-8".into());
+        return Err("the file is encoded in UTF-16; save it as UTF-8".into());
     }
     let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
     Ok(String::from_utf8_lossy(content).replace("\r\n", "\n").replace('\r', "\n"))
@@ -63,15 +63,15 @@ fn parse(text: &str) -> Result<Vec<DiscoveredServer>, String> {
             [] => continue,
             [name, address] => (name, address, None),
             [name, address, "weight", weight] => (name, address, Some(weight)),
-            _ => return Err(wrong("it is not NAME IP:PORT [weight N]")),
+            _ => return Err(wrong("expected NAME IP:PORT [weight N]")),
         };
         let address = address.parse().map_err(|_| wrong("the address is not IP:PORT"))?;
         let weight = weight.map(|text| text.parse().ok().filter(|weight| *weight <= 256));
         if weight == Some(None) {
-            return Err(wrong("a weight is a number up to 256"));
+            return Err(wrong("the weight must be a number from 0 to 256"));
         }
         if !names.insert(name) {
-            return Err(wrong("the name stands in a line before"));
+            return Err(wrong("duplicate server name"));
         }
         all.push(DiscoveredServer { name: name.to_owned(), address, weight: weight.flatten() });
     }
@@ -103,10 +103,10 @@ mod tests {
             );
         }
         for (text, why) in [
-            ("a 127.0.0.1:80\nb", "line 2: it is not"),
+            ("a 127.0.0.1:80\nb", "line 2: expected NAME"),
             ("a host:80", "line 1: the address"),
-            ("a 127.0.0.1:80 weight 257", "line 1: a weight"),
-            ("a 127.0.0.1:80\na 127.0.0.1:81", "line 2: the name"),
+            ("a 127.0.0.1:80 weight 257", "line 1: the weight"),
+            ("a 127.0.0.1:80\na 127.0.0.1:81", "line 2: duplicate server name"),
         ] {
             assert!(parse(text).unwrap_err().starts_with(why), "{text}");
         }

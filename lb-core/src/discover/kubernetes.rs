@@ -227,7 +227,7 @@ impl Slices {
         let text = String::from_utf8_lossy(&content);
         let token = text.trim_start_matches('\u{feff}').trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err("the token's file has no token".into());
+            return Err("the token file contains no valid token".into());
         }
         Ok(Some(format!("Bearer {token}")))
     }

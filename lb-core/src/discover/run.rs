@@ -95,13 +95,16 @@ async fn follow(line: Arc<Discovery>, apply: ApplyChanges) {
         match next_update(&mut source, &line, &apply).await {
             Ok(discovered) => {
                 if is_failing {
-                    report(Severity::Notice, "the directory answers again.");
+                    report(Severity::Notice, "the discovery source is available again.");
                 }
                 let max = line.line.max;
                 if discovered.len() > max && !is_full {
                     report(
                         Severity::Warning,
-                        &format!("{} servers are known, and {max} are taken ('max').", discovered.len()),
+                        &format!(
+                            "{} servers were discovered, but only {max} are used ('max').",
+                            discovered.len()
+                        ),
                     );
                 }
                 (pause, is_failing, is_full) = (RETRY_DELAY.0, false, discovered.len() > max);
@@ -110,7 +113,7 @@ async fn follow(line: Arc<Discovery>, apply: ApplyChanges) {
             }
             Err(why) => {
                 if !is_failing {
-                    report(Severity::Warning, &format!("{why}. The servers stay as they are."));
+                    report(Severity::Warning, &format!("{why}. The servers are left unchanged."));
                 }
                 is_failing = true;
                 sleep(pause).await;

@@ -102,7 +102,7 @@ impl Control {
             LocalSet::new().block_on(&runtime, thread.run());
         });
         let with_context =
-            |error: io::Error| io::Error::new(error.kind(), format!("no thread can be made: {error}"));
+            |error: io::Error| io::Error::new(error.kind(), format!("cannot start a thread: {error}"));
         started.map_err(with_context)?;
         *shared.handover.lock().unwrap_or_else(PoisonError::into_inner) = Some(handover);
         *self.flush_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(calls);

@@ -17,7 +17,7 @@ const YIELD_INTERVAL: Duration = Duration::from_nanos(sys::MIN_TIME_SLICE.unsign
 /// The kernel only preempts at scheduler ticks, which are milliseconds apart. A low-priority thread
 /// (nice(2)) is rarely scheduled, but each of its time slices is a pause that clients notice.
 /// System calls made under this guard may be interrupted; the kernel restarts them where it can.
-#[must_use = "the processor is offered as long as this is held"]
+#[must_use = "the thread yields the CPU only while this guard is held"]
 #[derive(Debug)]
 pub struct Yielding {
     _timer: Option<Timer>,

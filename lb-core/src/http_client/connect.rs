@@ -21,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) -> Result<Io, String> {
     let connector = match request.connector.or(settings.connector.as_deref()) {
         _ if !url.is_https => None,
-        None => return Err(format!("no certificate authorities are loaded for https://{}", url.authority())),
+        None => return Err(format!("no CA certificates are loaded for https://{}", url.authority())),
         connector => connector,
     };
     let dial =

@@ -292,7 +292,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                     Ok(Some(resumed)) => acceptor = resumed.register(&listener),
                     Ok(None) => return,
                     Err(error) => {
-                        tracing::error!(address = listener.address, %error, "cannot listen again");
+                        tracing::error!(address = listener.address, %error, "cannot resume listening");
                         return;
                     }
                 }
@@ -443,7 +443,7 @@ fn has_lease(listener: &Listener) -> bool {
 /// readable. Other errors affect only one connection.
 pub(super) async fn on_accept_error(listener: &Listener, error: &io::Error) {
     if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)) {
-        tracing::warn!(address = listener.address, %error, "cannot accept for now");
+        tracing::warn!(address = listener.address, %error, "temporarily unable to accept connections");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -84,12 +84,12 @@ impl Sockets {
             };
             let own: Vec<Socket> = fds.by_ref().take(count).map(Socket::from).collect();
             if own.len() < count {
-                return Err(io::Error::other("sockets are missing"));
+                return Err(io::Error::other("received fewer sockets than the listeners need"));
             }
             sockets.all.push((Arc::clone(&spec.listener), own));
         }
         if fds.next().is_some() {
-            return Err(io::Error::other("there are more sockets than addresses"));
+            return Err(io::Error::other("received more sockets than the listeners need"));
         }
         Ok(sockets)
     }
@@ -251,7 +251,7 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
         // The VIP may not be assigned to any local interface yet.
         let free =
             if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) };
-        free.map_err(|error| ("cannot bind to an address that may be elsewhere", error))?;
+        free.map_err(|error| ("cannot bind to the VIP with IP_FREEBIND", error))?;
     }
     prepare(spec, &socket)?;
     socket.bind(&address.into()).map_err(|error| ("cannot bind socket", error))?;

@@ -103,16 +103,19 @@ impl ListenerProber {
                     self.log(
                         Severity::Warning,
                         &match trouble {
-                            ProbeFailure::Closed => "clients are not served".to_owned(),
+                            ProbeFailure::Closed => "clients cannot be served".to_owned(),
                             ProbeFailure::BackendUnreachable(name) => {
-                                format!("clients are not served, for other nodes alone reach backend {name},")
+                                format!(
+                                    "clients cannot be served, because backend {name} is reachable only \
+                                         from other nodes,"
+                                )
                             }
                         },
                     );
                 }
             } else {
                 if failures > 1 {
-                    self.log(Severity::Notice, "clients are served again");
+                    self.log(Severity::Notice, "clients can be served again");
                 }
                 (complaints, failures) = (Vec::new(), 0);
             }

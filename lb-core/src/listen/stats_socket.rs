@@ -30,7 +30,7 @@ pub fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<
             let client = ClientInfo { level, shares: true, by };
             crate::task::spawn(session(io, None, 0, (client, false), admin, buffered));
         }
-        Err(error) => tracing::error!(%error, "cannot serve a session"),
+        Err(error) => tracing::error!(%error, "cannot start a master CLI session"),
     }
 }
 
@@ -75,9 +75,9 @@ async fn transfer_sockets(stream: &mut UnixStream, context: &admin::Context) {
     match handover::give(stream, &sockets).await {
         Ok(()) => {
             process::live().handed_over.store(true, Ordering::Relaxed);
-            tracing::info!(count = sockets.len(), "listening sockets were given to another process");
+            tracing::info!(count = sockets.len(), "passed the listening sockets to another process");
         }
-        Err(error) => tracing::warn!(%error, "listening sockets could not be given to another process"),
+        Err(error) => tracing::warn!(%error, "cannot pass the listening sockets to another process"),
     }
 }
 

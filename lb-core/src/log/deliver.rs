@@ -1,6 +1,7 @@
 //! Forwards the lines of ring buffers to their servers, reconnecting as needed.
 
 use super::Outlet;
+use crate::connect::ConnectError;
 use crate::net::{Buffer, Deadline, Fail, Io};
 use crate::plan::Plan;
 use std::sync::Arc;
@@ -28,16 +29,17 @@ impl Outlet {
             let reason = match opening.connect(b"", &mut deadline).await {
                 Ok((io, _)) => {
                     if std::mem::take(&mut failure_logged) {
-                        tracing::info!(server = self.name, "a server of a ring is reached again");
+                        tracing::info!(server = self.name, "ring server is reachable again");
                     }
                     let fail = self.serve(io).await;
-                    tracing::debug!(server = self.name, ?fail, "a connection to a server of a ring ended");
+                    tracing::debug!(server = self.name, ?fail, "connection to ring server closed");
                     None
                 }
                 Err(reason) => Some(reason),
             };
             if let Some(reason) = reason.filter(|_| !std::mem::replace(&mut failure_logged, true)) {
-                tracing::warn!(server = self.name, ?reason, "a server of a ring is not reached");
+                let reason = ConnectError::from(reason);
+                tracing::warn!(server = self.name, %reason, "cannot connect to ring server");
             }
             tokio::time::sleep_until((begun + RECONNECT_INTERVAL).into()).await;
         }

@@ -144,7 +144,7 @@ impl Logger {
         for log in targets {
             let Some(address) = &log.address else { continue };
             if log.profile.is_some() {
-                context.error(&log.place, "'log' : lb has no log profiles yet; leave 'profile' out");
+                context.error(&log.place, "'log' : lb does not support log profiles yet; remove 'profile'");
             }
             match Target::open(address, context) {
                 Ok(target) => outputs.push(Output {

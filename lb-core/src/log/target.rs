@@ -45,7 +45,9 @@ impl Target {
             Address::Fd(number) => descriptor(crate::sys::inherited_fd(*number).and_then(|fd| fd.try_clone_to_owned())),
             Address::Ring(name) => {
                 let ring = context.rings.iter().find(|ring| ring.name == *name);
-                ring.cloned().map(Self::Ring).ok_or_else(|| format!("there is no ring '{name}'; add a section 'ring {name}'"))
+                ring.cloned()
+                    .map(Self::Ring)
+                    .ok_or_else(|| format!("unknown ring '{name}'; add a 'ring {name}' section"))
             }
             Address::Sockpair(_) | Address::Other(..) => {
                 Err("this kind of log address is not supported; use a udp or unix address, stdout, stderr or fd@N".into())

@@ -16,7 +16,7 @@ pub(crate) fn drive(mailbox: &Mailbox) {
         crate::task::spawn_local(async move {
             while let Some(mail) = route.mails.recv().await {
                 if let Err(reason) = deliver(&route, &mail).await {
-                    tracing::warn!(address = ?route.address, reason, "a mail was not delivered");
+                    tracing::warn!(address = %route.address, reason, "cannot deliver email alert");
                 }
             }
         });
@@ -47,17 +47,20 @@ async fn deliver(route: &Mailer, mail: &Mail) -> Result<(), &'static str> {
     deadline.after(Instant::now(), Some(route.timeout));
     let way = connect::Route::straight(route.address.clone());
     let (mut io, _) =
-        ConnectParams::plain(way).connect(b"", &mut deadline).await.map_err(|_| "no connection")?;
+        ConnectParams::plain(way).connect(b"", &mut deadline).await.map_err(|_| "cannot connect")?;
     let date = jiff::Zoned::now().strftime("%a, %d %b %Y %T %z (%Z)").to_string();
     let mut answer = Buffer::new(MAX_REPLY_LEN);
     for (code, line) in dialogue(mail, &date) {
         answer.clear();
         while !is_complete_reply(answer.filled(), code)? {
-            if answer.is_full() || io.read(&mut answer, &mut deadline).await.map_err(|_| "no answer")? == 0 {
-                return Err("no answer");
+            if answer.is_full()
+                || io.read(&mut answer, &mut deadline).await.map_err(|_| "no reply from the mail server")?
+                    == 0
+            {
+                return Err("no reply from the mail server");
             }
         }
-        io.write_all(line.as_bytes(), &mut deadline).await.map_err(|_| "the connection broke")?;
+        io.write_all(line.as_bytes(), &mut deadline).await.map_err(|_| "the connection was lost")?;
     }
     Ok(())
 }
@@ -70,7 +73,7 @@ fn is_complete_reply(answer: &[u8], code: &str) -> Result<bool, &'static str> {
     match last {
         None => Ok(false),
         Some(line) if line.starts_with(code.as_bytes()) => Ok(true),
-        Some(_) => Err("another answer than was hoped for"),
+        Some(_) => Err("unexpected reply from the mail server"),
     }
 }
 

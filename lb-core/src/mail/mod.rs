@@ -113,7 +113,7 @@ impl Mailbox {
         };
         for queue in &self.queues {
             if queue.try_send(mail.clone()).is_err() {
-                let text = format!("Email alert [{}] could not be enqueued: too many wait", self.proxy);
+                let text = format!("Email alert [{}] could not be enqueued: the queue is full", self.proxy);
                 crate::process::report(Severity::Alert, &text);
             }
         }

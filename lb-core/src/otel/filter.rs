@@ -114,7 +114,7 @@ impl Filter {
             Some(rate) => format!("on for {:.2} % of streams", f64::from(rate) / f64::from(u32::MAX) * 100.0),
             None => "on".to_owned(),
         };
-        format!("{state}, {} spans wait, {sent} sent, {dropped} dropped", self.queue.len())
+        format!("{state}, {} spans queued, {sent} sent, {dropped} dropped", self.queue.len())
     }
 
     pub(super) fn scopes(&self, event: Event) -> &[Scope] {

@@ -250,7 +250,8 @@ fn unsupported_keywords_are_rejected_by_name() {
     let scopes = "otel-scope a\n instrument cnt_int n value int(1)\n log-record info str(x)\n span x root\n inject y use-vars\n \
                   otel-event on-http-wait-request\n";
     let wrong = compile(scopes, ("", ""), "nosuch").unwrap_err();
-    for text in ["'instrument'", "'log-record'", "'use-vars'", "otel.yml:4] : unknown type 'nosuch'"] {
+    for text in ["'instrument'", "'log-record'", "'use-vars'", "otel.yml:4] : unknown exporter type 'nosuch'"]
+    {
         assert!(wrong.iter().any(|finding| finding.message.contains(text)), "{text}: {wrong:#?}");
     }
 }
@@ -262,6 +263,6 @@ fn a_full_queue_drops_and_counts() {
         traced.exchange.trace_http_request();
     }
     assert_eq!(traced.end.counts.dropped.load(std::sync::atomic::Ordering::Relaxed), 3000 - 2048);
-    assert_eq!(traced.filter.status(), "on, 2048 spans wait, 0 sent, 952 dropped");
+    assert_eq!(traced.filter.status(), "on, 2048 spans queued, 0 sent, 952 dropped");
     assert_eq!(traced.ended().len(), 2048);
 }

@@ -184,7 +184,7 @@ impl State {
             }
         }
         if full {
-            self.fail(filter, || "a message has no room for the headers of a span".into());
+            self.fail(filter, || "no room in the message for the span's context headers".into());
         }
     }
 

@@ -34,8 +34,19 @@ pub(crate) fn literal_address(address: &Address) -> Result<ServerAddress, String
         Address::Unix(path) => Ok(ServerAddress::Unix(path.as_str().into())),
         Address::Abstract(name, false) => Ok(ServerAddress::Abstract(name.as_str().into())),
         Address::Other(kind, place) if kind == "rhttp" && place.is_empty() => Ok(ServerAddress::Reversed),
-        other => Err(format!(
-            "lb does not connect to addresses like '{other:?}' yet; use an IP address, a name or a UNIX socket"
-        )),
+        other => {
+            let prefix = match other {
+                Address::Abstract(..) => "abnsz",
+                Address::Sockpair(_) => "sockpair",
+                Address::Ring(_) => "ring",
+                Address::Other(prefix, _) => prefix.as_str(),
+                // `stdout` and `stderr` are aliases of `fd@1` and `fd@2`.
+                _ => "fd",
+            };
+            Err(format!(
+                "lb cannot connect to this '{prefix}@' address yet; use an IP address, a hostname or a UNIX \
+                 socket"
+            ))
+        }
     }
 }

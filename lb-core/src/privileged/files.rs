@@ -68,7 +68,10 @@ fn resolve(path: &Path) -> io::Result<(OwnedFd, OsString)> {
             }
             directory = entry;
         } else if status.st_uid != 0 && status.st_uid != geteuid().as_raw() {
-            return Err(io::Error::other(format!("'{}' is another user's symbolic link", name.display())));
+            return Err(io::Error::other(format!(
+                "'{}' is a symbolic link owned by another user",
+                name.display()
+            )));
         } else if links == MAX_LINKS {
             return Err(nix::Error::ELOOP.into());
         } else {

@@ -117,7 +117,7 @@ fn serve(socket: &mut UnixStream, grants: &Mutex<Grants>) -> io::Result<()> {
         request.filter(|request| grants.lock().unwrap_or_else(PoisonError::into_inner).0.contains(request));
     let result = match granted {
         Some((operation, path)) => execute(operation, Path::new(&path), &content),
-        None => Err(io::Error::other("the configuration does not name this file")),
+        None => Err(io::Error::other("the configuration does not refer to this file")),
     };
     match result {
         Ok(content) => send(socket, 0, &content),

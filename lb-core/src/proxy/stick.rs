@@ -32,10 +32,8 @@ impl Stick {
             let stores = proxy.stick.iter().filter(|rule| rule.kind != StickKind::Match && is_counted(rule));
             stores.map(|rule| rule.table.as_ref().unwrap_or(&proxy.name)).collect::<HashSet<_>>().len()
         };
-        let text = format!(
-            "Proxy '{}': one request can be stored in at most {MAX_STORES} stick-tables.",
-            proxy.name
-        );
+        let text =
+            format!("Proxy '{}': a request can be stored in at most {MAX_STORES} stick-tables.", proxy.name);
         if tables(|rule| rule.condition.is_none()) > MAX_STORES {
             context.error(&proxy.place, text);
         } else if tables(|_| true) > MAX_STORES {

@@ -509,7 +509,9 @@ impl Task {
                     )));
                     *slot = Some(socket);
                 }
-                Err(error) => tracing::error!(nameserver = server.name, %error, "cannot ask a name server"),
+                Err(error) => {
+                    tracing::error!(nameserver = server.name, %error, "cannot open a nameserver socket")
+                }
             }
         }
     }

@@ -253,178 +253,178 @@ fn optional(number: Option<u32>) -> Value {
 /// All columns in HAProxy's order. New columns are only ever appended.
 #[rustfmt::skip]
 pub static COLUMNS: &[Column] = &[
-    column("pxname", b"KNS", "Name of the proxy")
+    column("pxname", b"KNS", "Proxy name")
         .f(|f| text(&f.name)).b(|b| text(&b.name)).s(|b, _| text(&b.name)).l(|f, _| text(&f.name)),
-    column("svname", b"KNS", "FRONTEND, BACKEND, or the server's name")
+    column("svname", b"KNS", "FRONTEND, BACKEND, or the server name")
         .f(|_| Value::Str("FRONTEND".into())).b(|_| Value::Str("BACKEND".into())).s(|_, s| text(&s.name)).l(|_, l| text(&l.name)),
-    column("qcur", b"MGP", "Requests that wait in the queue")
+    column("qcur", b"MGP", "Current number of queued requests")
         .b(|b| Value::U32(b.stats.queued.load(Relaxed))).s(|_, s| Value::U32(s.queued.load(Relaxed))),
-    column("qmax", b"MMP", "Most requests that waited in the queue")
+    column("qmax", b"MMP", "Highest number of queued requests")
         .b(|b| Value::U32(b.stats.queued_max.load(Relaxed))).s(|_, s| Value::U32(s.queued_max.load(Relaxed))),
-    column("scur", b"MGP", "Sessions now")
+    column("scur", b"MGP", "Current number of sessions")
         .f(|f| current(&f.stats)).b(|b| current(&b.stats)).s(|_, s| Value::U32(s.served.load(Relaxed)))
         .l(|_, l| Value::U32(l.connections.current())),
-    column("smax", b"MMP", "Most sessions at once")
+    column("smax", b"MMP", "Highest number of concurrent sessions")
         .f(|f| Value::U32(f.stats.current_max.load(Relaxed))).b(|b| Value::U32(b.stats.current_max.load(Relaxed)))
         .s(|_, s| Value::U32(s.served_max.load(Relaxed)))
         .l(|_, l| l.stats.as_ref().map_or(Value::None, |stats| Value::U32(stats.current_max.load(Relaxed)))),
-    column("slim", b"CLP", "Limit of sessions: maxconn, or fullconn of a backend")
+    column("slim", b"CLP", "Session limit: maxconn, or fullconn for a backend")
         .f(|f| Value::U32(f.connections.max())).b(|b| Value::U32(b.fullconn))
         .s(|_, s| optional(Some(s.maxconn.load(Relaxed))))
         .l(|_, l| Value::U32(l.connections.max())),
-    counter!("stot", "Sessions since the start", c => c.sess_tot.get(), f b s l),
-    counter!("bin", "Bytes of requests", c => c.bin.get(), f b s l),
-    counter!("bout", "Bytes of responses", c => c.bout.get(), f b s l),
+    counter!("stot", "Total number of sessions", c => c.sess_tot.get(), f b s l),
+    counter!("bin", "Total request bytes", c => c.bin.get(), f b s l),
+    counter!("bout", "Total response bytes", c => c.bout.get(), f b s l),
     counter!("dreq", "Requests denied by rules", c => c.dreq.get(), f b l),
     counter!("dresp", "Responses denied by rules", c => c.dresp.get(), f b s l),
-    counter!("ereq", "Requests that were invalid or never complete", c => c.ereq.get(), f l),
-    counter!("econ", "Connections to servers that failed", c => c.econ.get(), b s),
-    counter!("eresp", "Responses that were invalid or never complete", c => c.eresp.get(), b s),
-    counter!("wretr", "Connections tried again", c => c.wretr.get(), b s),
-    counter!("wredis", "Requests sent to another server after a failure", c => c.wredis.get(), b s),
+    counter!("ereq", "Invalid or incomplete requests", c => c.ereq.get(), f l),
+    counter!("econ", "Failed connections to servers", c => c.econ.get(), b s),
+    counter!("eresp", "Invalid or incomplete responses", c => c.eresp.get(), b s),
+    counter!("wretr", "Connection retries", c => c.wretr.get(), b s),
+    counter!("wredis", "Requests redispatched to another server after a failure", c => c.wredis.get(), b s),
     column("status", b"SGP", "State: OPEN, UP, DOWN, MAINT, DRAIN, no check")
         .f(|f| Value::Str(frontend_status(f).into())).b(|b| Value::Str(backend_status(b).into())).s(|_, s| text(&status(s)))
         .l(|f, _| Value::Str(frontend_status(f).into())),
-    column("weight", b"MaP", "Weight in use")
+    column("weight", b"MaP", "Effective weight")
         .b(|b| Value::U32(b.balance.in_use(&b.servers.load()).2)).s(|_, s| Value::U32(s.weight.load(Relaxed))),
-    column("act", b"SGP", "Active servers that can be used; 1 for an active server")
+    column("act", b"SGP", "Usable active servers; 1 for an active server")
         .b(|b| Value::U32(b.balance.in_use(&b.servers.load()).0)).s(|_, s| Value::U32(u32::from(!s.config.backup))),
-    column("bck", b"SGP", "Backup servers that can be used; 1 for a backup server")
+    column("bck", b"SGP", "Usable backup servers; 1 for a backup server")
         .b(|b| Value::U32(b.balance.in_use(&b.servers.load()).1)).s(|_, s| Value::U32(u32::from(s.config.backup))),
     column("chkfail", b"MCP", "Failed health checks")
         .s(|_, s| enabled(s.check.as_deref(), |probe| Value::U64(probe.failures.load(Relaxed)))),
-    column("chkdown", b"MCP", "How often it went down")
+    column("chkdown", b"MCP", "Transitions from UP to DOWN")
         .b(|b| Value::U64(b.stats.downs.load(Relaxed)))
         .s(|_, s| enabled(s.check.as_deref(), |_| Value::U64(s.downs.load(Relaxed)))),
-    column("lastchg", b"MAP", "Seconds since the state changed")
+    column("lastchg", b"MAP", "Seconds since the last state change")
         .b(|b| since(&b.stats.changed)).s(|_, s| since(&s.changed)),
-    column("downtime", b"MCP", "Seconds that it was down")
+    column("downtime", b"MCP", "Total downtime, in seconds")
         .b(|b| match &b.servers.load()[..] {
             [] => Value::None,
             servers => downtime(&b.stats.downtime, &b.stats.changed, b.balance.in_use(servers).2 == 0),
         })
         .s(|_, s| enabled(s.check.as_deref(), |_| downtime(&s.downtime, &s.changed, s.state() == Operational::Stopped))),
-    column("qlimit", b"CGS", "maxqueue").s(|_, s| optional(s.config.maxqueue)),
-    column("pid", b"KGP", "Number of the worker process, always 1")
+    column("qlimit", b"CGS", "Queue limit (maxqueue)").s(|_, s| optional(s.config.maxqueue)),
+    column("pid", b"KGP", "Worker process number, always 1")
         .f(|_| Value::U32(1)).b(|_| Value::U32(1)).s(|_, _| Value::U32(1)).l(|_, _| Value::U32(1)),
-    column("iid", b"KGS", "Id of the proxy").f(|f| Value::U32(f.id)).b(|b| Value::U32(b.id)).s(|b, _| Value::U32(b.id))
+    column("iid", b"KGS", "Proxy ID").f(|f| Value::U32(f.id)).b(|b| Value::U32(b.id)).s(|b, _| Value::U32(b.id))
         .l(|f, _| Value::U32(f.id)),
-    column("sid", b"KGS", "Id of the server; 0 for proxies")
+    column("sid", b"KGS", "Server ID; 0 for proxies")
         .f(|_| Value::U32(0)).b(|_| Value::U32(0)).s(|_, s| Value::U32(s.id)).l(|_, l| Value::U32(l.id)),
-    column("throttle", b"CaP", "Share of the weight during slow start, in percent")
+    column("throttle", b"CaP", "Percentage of the weight in effect during slow start")
         .s(|_, s| s.throttle().map_or(Value::None, Value::U32)),
-    counter!("lbtot", "How often the algorithm chose it", c => c.lbtot.get(), b s),
-    column("tracked", b"CNS", "The server whose state it follows")
+    counter!("lbtot", "Selections by the load balancing algorithm", c => c.lbtot.get(), b s),
+    column("tracked", b"CNS", "Name of the tracked server")
         .s(|_, s| s.tracked().map_or(Value::None, |tracked| text(&format!("{}/{}", tracked.backend, tracked.name)))),
     column("type", b"CGS", "0 frontend, 1 backend, 2 server, 3 listener")
         .f(|_| Value::U32(0)).b(|_| Value::U32(1)).s(|_, _| Value::U32(2)).l(|_, _| Value::U32(3)),
     column("rate", b"MRP", "Sessions over the last second")
         .f(|f| rate!(f.stats.counters, sess_rate)).b(|b| rate!(b.stats.counters, sess_rate)).s(|_, s| rate!(s.counters, sess_rate)),
-    column("rate_lim", b"CLP", "Limit of sessions per second, 0 for none").f(|f| Value::U32(f.rate_limit)),
-    column("rate_max", b"MMP", "Most sessions in one second")
+    column("rate_lim", b"CLP", "Limit on sessions per second, 0 for none").f(|f| Value::U32(f.rate_limit)),
+    column("rate_max", b"MMP", "Highest number of sessions per second")
         .f(|f| rate!(max f.stats.counters, sess_rate)).b(|b| rate!(max b.stats.counters, sess_rate)).s(|_, s| rate!(max s.counters, sess_rate)),
     column("check_status", b"MOP", "Result of the last health check").s(|_, s| result(s.check.as_deref())),
     column("check_code", b"MOP", "Status code of the last health check").s(|_, s| code(s.check.as_deref())),
-    column("check_duration", b"MDP", "Milliseconds that the last health check took").s(|_, s| active(s.check.as_deref(), |_, last| {
+    column("check_duration", b"MDP", "Duration of the last health check, in milliseconds").s(|_, s| active(s.check.as_deref(), |_, last| {
         if last.report.status.is_result() { duration(last) } else { Value::None }
     })),
-    counter!("hrsp_1xx", "Responses of status 100 to 199", c => c.hrsp[0].get(), hf hb hs),
-    counter!("hrsp_2xx", "Responses of status 200 to 299", c => c.hrsp[1].get(), hf hb hs),
-    counter!("hrsp_3xx", "Responses of status 300 to 399", c => c.hrsp[2].get(), hf hb hs),
-    counter!("hrsp_4xx", "Responses of status 400 to 499", c => c.hrsp[3].get(), hf hb hs),
-    counter!("hrsp_5xx", "Responses of status 500 to 599", c => c.hrsp[4].get(), hf hb hs),
-    counter!("hrsp_other", "Responses of any other status", c => c.hrsp[5].get(), hf hb hs),
-    column("hanafail", b"MCP", "Health checks failed by observed traffic")
+    counter!("hrsp_1xx", "Responses with status 100 to 199", c => c.hrsp[0].get(), hf hb hs),
+    counter!("hrsp_2xx", "Responses with status 200 to 299", c => c.hrsp[1].get(), hf hb hs),
+    counter!("hrsp_3xx", "Responses with status 300 to 399", c => c.hrsp[2].get(), hf hb hs),
+    counter!("hrsp_4xx", "Responses with status 400 to 499", c => c.hrsp[3].get(), hf hb hs),
+    counter!("hrsp_5xx", "Responses with status 500 to 599", c => c.hrsp[4].get(), hf hb hs),
+    counter!("hrsp_other", "Responses with any other status", c => c.hrsp[5].get(), hf hb hs),
+    column("hanafail", b"MCP", "Health check failures caused by errors in observed traffic")
         .s(|_, s| if s.config.check.observe.is_some() { Value::U64(s.observed.reactions.load(Relaxed)) } else { Value::None }),
     column("req_rate", b"MRP", "Requests over the last second").f(|f| rate!(f.stats.counters, req_rate)),
-    column("req_rate_max", b"MMP", "Most requests in one second").f(|f| rate!(max f.stats.counters, req_rate)),
-    counter!("req_tot", "Requests since the start", c => c.req_tot.get(), f hb hs),
-    counter!("cli_abrt", "Exchanges that the client broke off", c => c.cli_abrt.get(), b s),
-    counter!("srv_abrt", "Exchanges that the server broke off", c => c.srv_abrt.get(), b s),
-    counter!("comp_in", "Bytes given to compression", c => c.comp_in.get(), f b),
-    counter!("comp_out", "Bytes that compression made of them", c => c.comp_out.get(), f b),
+    column("req_rate_max", b"MMP", "Highest number of requests per second").f(|f| rate!(max f.stats.counters, req_rate)),
+    counter!("req_tot", "Total number of requests", c => c.req_tot.get(), f hb hs),
+    counter!("cli_abrt", "Transfers aborted by the client", c => c.cli_abrt.get(), b s),
+    counter!("srv_abrt", "Transfers aborted by the server", c => c.srv_abrt.get(), b s),
+    counter!("comp_in", "Bytes before compression", c => c.comp_in.get(), f b),
+    counter!("comp_out", "Bytes after compression", c => c.comp_out.get(), f b),
     counter!("comp_byp", "Bytes that bypassed compression", c => c.comp_byp.get(), f b),
     counter!("comp_rsp", "Compressed responses", c => c.comp_rsp.get(), f b),
     column("lastsess", b"MAP", "Seconds since the last session; -1 for none")
         .b(|b| age(&b.stats.last_session)).s(|_, s| age(&s.last_session)),
-    column("last_chk", b"MOP", "Text of the last health check").s(|_, s| active(s.check.as_deref(), |_, last| info(last))),
-    column("last_agt", b"MOP", "Text of the last agent check").s(|_, s| active(s.agent.as_deref(), |_, last| info(last))),
-    time!("qtime", "Mean time in the queue, in milliseconds, over the last 512 requests", 0),
-    time!("ctime", "Mean time to connect, in milliseconds, over the last 512 requests", 1),
-    time!("rtime", "Mean time to the response, in milliseconds, over the last 512 requests", 2),
-    time!("ttime", "Mean time of an exchange, in milliseconds, over the last 512 requests", 3),
+    column("last_chk", b"MOP", "Output of the last health check").s(|_, s| active(s.check.as_deref(), |_, last| info(last))),
+    column("last_agt", b"MOP", "Output of the last agent check").s(|_, s| active(s.agent.as_deref(), |_, last| info(last))),
+    time!("qtime", "Average queue time over the last 512 requests, in milliseconds", 0),
+    time!("ctime", "Average connect time over the last 512 requests, in milliseconds", 1),
+    time!("rtime", "Average response time over the last 512 requests, in milliseconds", 2),
+    time!("ttime", "Average total time over the last 512 requests, in milliseconds", 3),
     column("agent_status", b"MOP", "Result of the last agent check").s(|_, s| result(s.agent.as_deref())),
     column("agent_code", b"MGP", "Unused").s(|_, s| code(s.agent.as_deref())),
-    column("agent_duration", b"MGP", "Milliseconds that the last agent check took")
+    column("agent_duration", b"MGP", "Duration of the last agent check, in milliseconds")
         .s(|_, s| active(s.agent.as_deref(), |_, last| duration(last))),
-    column("check_desc", b"MOP", "What the result of the last health check means")
+    column("check_desc", b"MOP", "Description of the last health check result")
         .s(|_, s| active(s.check.as_deref(), |_, last| Value::Str(last.report.status.text().into()))),
-    column("agent_desc", b"MOP", "What the result of the last agent check means")
+    column("agent_desc", b"MOP", "Description of the last agent check result")
         .s(|_, s| active(s.agent.as_deref(), |_, last| Value::Str(last.report.status.text().into()))),
-    column("check_rise", b"CGS", "Good health checks that turn it up")
+    column("check_rise", b"CGS", "Successful health checks needed to mark the server UP")
         .s(|_, s| active(s.check.as_deref(), |_, last| Value::U32(last.health.rise()))),
-    column("check_fall", b"CGS", "Bad health checks that turn it down")
+    column("check_fall", b"CGS", "Failed health checks needed to mark the server DOWN")
         .s(|_, s| active(s.check.as_deref(), |_, last| Value::U32(last.health.fall()))),
-    column("check_health", b"MGP", "Count of the health checks between 0 and rise + fall - 1")
+    column("check_health", b"MGP", "Health check counter, from 0 to rise + fall - 1")
         .s(|_, s| active(s.check.as_deref(), |_, last| Value::U32(last.health.value()))),
-    column("agent_rise", b"CGS", "Good agent checks that turn it up")
+    column("agent_rise", b"CGS", "Successful agent checks needed to mark the server UP")
         .s(|_, s| active(s.agent.as_deref(), |_, last| Value::U32(last.health.rise()))),
-    column("agent_fall", b"CGS", "Bad agent checks that turn it down")
+    column("agent_fall", b"CGS", "Failed agent checks needed to mark the server DOWN")
         .s(|_, s| active(s.agent.as_deref(), |_, last| Value::U32(last.health.fall()))),
-    column("agent_health", b"MGP", "Count of the agent checks between 0 and rise + fall - 1")
+    column("agent_health", b"MGP", "Agent check counter, from 0 to rise + fall - 1")
         .s(|_, s| active(s.agent.as_deref(), |_, last| Value::U32(last.health.value()))),
     column("addr", b"CGS", "Address and port").s(|_, s| address(s)).private().l(|_, l| text(&l.address)),
-    column("cookie", b"CNS", "The server's cookie, or the name of the backend's")
+    column("cookie", b"CNS", "Cookie value of a server, or cookie name of a backend")
         .b(|b| b.cookie.as_ref().map_or(Value::None, |cookie| text(&cookie.name)))
         .s(|_, s| s.config.cookie.as_deref().map_or(Value::None, text)).private(),
-    column("mode", b"CGS", "tcp or http").f(|f| mode(f.mode)).b(|b| mode(b.mode)).s(|b, _| mode(b.mode))
+    column("mode", b"CGS", "Proxy mode: tcp or http").f(|f| mode(f.mode)).b(|b| mode(b.mode)).s(|b, _| mode(b.mode))
         .l(|f, _| mode(f.mode)),
-    column("algo", b"CGS", "Balancing algorithm").b(|b| Value::Str(b.balance.name().into())).private(),
+    column("algo", b"CGS", "Load balancing algorithm").b(|b| Value::Str(b.balance.name().into())).private(),
     column("conn_rate", b"MRP", "Connections over the last second").f(|f| rate!(f.stats.counters, conn_rate)),
-    column("conn_rate_max", b"MMP", "Most connections in one second").f(|f| rate!(max f.stats.counters, conn_rate)),
-    counter!("conn_tot", "Connections since the start", c => c.conn_tot.get(), f l),
-    counter!("intercepted", "Requests that the proxy answered itself", c => c.intercepted.get(), hf),
+    column("conn_rate_max", b"MMP", "Highest number of connections per second").f(|f| rate!(max f.stats.counters, conn_rate)),
+    counter!("conn_tot", "Total number of connections", c => c.conn_tot.get(), f l),
+    counter!("intercepted", "Requests intercepted and answered by the proxy", c => c.intercepted.get(), hf),
     counter!("dcon", "Connections denied by rules", c => c.dcon.get(), f l),
     counter!("dses", "Sessions denied by rules", c => c.dses.get(), f l),
-    counter!("wrew", "Headers that could not be rewritten", c => c.wrew.get(), f b s l),
-    counter!("connect", "Connections to servers tried", c => c.connect.get(), b s),
-    counter!("reuse", "Requests on connections that were there already", c => c.reuse.get(), b s),
-    counter!("cache_lookups", "Look-ups in the cache", c => c.cache_lookups.get(), hf hb),
-    counter!("cache_hits", "Responses from the cache", c => c.cache_hits.get(), hf hb),
-    column("srv_icur", b"MGP", "Idle connections kept").s(|_, s| Value::U32(s.idle.load(Relaxed))),
-    column("src_ilim", b"CLP", "Limit of idle connections kept")
+    counter!("wrew", "Failed header rewrites", c => c.wrew.get(), f b s l),
+    counter!("connect", "Connection attempts to servers", c => c.connect.get(), b s),
+    counter!("reuse", "Requests sent on reused connections", c => c.reuse.get(), b s),
+    counter!("cache_lookups", "Cache lookups", c => c.cache_lookups.get(), hf hb),
+    counter!("cache_hits", "Cache hits", c => c.cache_hits.get(), hf hb),
+    column("srv_icur", b"MGP", "Current number of idle connections").s(|_, s| Value::U32(s.idle.load(Relaxed))),
+    column("src_ilim", b"CLP", "Limit on idle connections")
         .s(|_, s| s.config.pool_max_conn.filter(|limit| *limit >= 0).map_or(Value::None, |limit| Value::u32(limit.unsigned_abs()))),
-    time!(max "qtime_max", "Longest time in the queue, in milliseconds", 0),
-    time!(max "ctime_max", "Longest time to connect, in milliseconds", 1),
-    time!(max "rtime_max", "Longest time to the response, in milliseconds", 2),
-    time!(max "ttime_max", "Longest exchange, in milliseconds", 3),
+    time!(max "qtime_max", "Maximum queue time, in milliseconds", 0),
+    time!(max "ctime_max", "Maximum connect time, in milliseconds", 1),
+    time!(max "rtime_max", "Maximum response time, in milliseconds", 2),
+    time!(max "ttime_max", "Maximum total time, in milliseconds", 3),
     counter!("eint", "Internal errors", c => c.eint.get(), f b s l),
-    column("idle_conn_cur", b"MGP", "Idle connections that are not known to be safe"),
-    column("safe_conn_cur", b"MGP", "Idle connections that are known to be safe"),
+    column("idle_conn_cur", b"MGP", "Idle connections not known to be safe to reuse"),
+    column("safe_conn_cur", b"MGP", "Idle connections known to be safe to reuse"),
     column("used_conn_cur", b"MGP", "Connections in use"),
-    column("need_conn_est", b"MGP", "Estimate of connections needed"),
-    column("uweight", b"MaP", "Weight as set, before slow start")
+    column("need_conn_est", b"MGP", "Estimated number of connections needed"),
+    column("uweight", b"MaP", "Configured weight, before slow start is applied")
         .b(|b| Value::U32(b.balance.in_use(&b.servers.load()).2)).s(|_, s| Value::U32(s.weight.load(Relaxed))),
     column("agg_server_status", b"MGP", "Servers by state, for Prometheus"),
     column("agg_server_check_status", b"MGP", "Servers by state, for Prometheus; deprecated"),
     column("agg_check_status", b"MGP", "Servers by result of the last health check, for Prometheus"),
     column("srid", b"MGP", "Revision of the server's configuration"),
-    column("sess_other", b"MCP", "Sessions of any other protocol").f(|f| protocol_count(f, f.mode != Mode::Http, |c| c.sess_tot.get())),
-    column("h1sess", b"MCP", "Sessions of HTTP/1").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.sess_tot.get() - c.h2sess.get())),
-    column("h2sess", b"MCP", "Sessions of HTTP/2").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.h2sess.get())),
-    column("h3sess", b"MCP", "Sessions of HTTP/3"),
-    column("req_other", b"MCP", "Requests of any other protocol"),
-    column("h1req", b"MCP", "Requests of HTTP/1").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.req_tot.get() - c.h2req.get())),
-    column("h2req", b"MCP", "Requests of HTTP/2").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.h2req.get())),
-    column("h3req", b"MCP", "Requests of HTTP/3"),
+    column("sess_other", b"MCP", "Sessions using any other protocol").f(|f| protocol_count(f, f.mode != Mode::Http, |c| c.sess_tot.get())),
+    column("h1sess", b"MCP", "HTTP/1 sessions").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.sess_tot.get() - c.h2sess.get())),
+    column("h2sess", b"MCP", "HTTP/2 sessions").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.h2sess.get())),
+    column("h3sess", b"MCP", "HTTP/3 sessions"),
+    column("req_other", b"MCP", "Requests using any other protocol"),
+    column("h1req", b"MCP", "HTTP/1 requests").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.req_tot.get() - c.h2req.get())),
+    column("h2req", b"MCP", "HTTP/2 requests").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.h2req.get())),
+    column("h3req", b"MCP", "HTTP/3 requests"),
     column("proto", b"CNS", "Protocol").l(|_, l| Value::Str(protocol(l).into())),
-    column("priv_idle_cur", b"MGP", "Idle connections bound to one session"),
-    column("reqbin", b"MCP", "Bytes of requests received"),
-    column("reqbout", b"MCP", "Bytes of requests sent"),
-    column("resbin", b"MCP", "Bytes of responses received"),
-    column("resbout", b"MCP", "Bytes of responses sent"),
-    column("cache_hint_hits", b"MCP", "Hints of the cache used"),
-    column("-", b"MGP", "Separates the columns of modules from those of the core")
+    column("priv_idle_cur", b"MGP", "Idle connections private to one session"),
+    column("reqbin", b"MCP", "Request bytes received"),
+    column("reqbout", b"MCP", "Request bytes sent"),
+    column("resbin", b"MCP", "Response bytes received"),
+    column("resbout", b"MCP", "Response bytes sent"),
+    column("cache_hint_hits", b"MCP", "Cache hint hits"),
+    column("-", b"MGP", "Separator between the core columns and the module columns")
         .f(|_| Value::Str("-".into())).b(|_| Value::Str("-".into())).s(|_, _| Value::Str("-".into()))
         .l(|_, _| Value::Str("-".into())),
     column("h2_headers_rcvd", b"MCP", "HTTP/2 HEADERS frames received"),
@@ -432,20 +432,20 @@ pub static COLUMNS: &[Column] = &[
     column("h2_settings_rcvd", b"MCP", "HTTP/2 SETTINGS frames received"),
     column("h2_rst_stream_rcvd", b"MCP", "HTTP/2 RST_STREAM frames received"),
     column("h2_goaway_rcvd", b"MCP", "HTTP/2 GOAWAY frames received"),
-    column("h2_detected_conn_protocol_errors", b"MCP", "HTTP/2 connections with errors of protocol"),
-    column("h2_detected_strm_protocol_errors", b"MCP", "HTTP/2 streams with errors of protocol"),
+    column("h2_detected_conn_protocol_errors", b"MCP", "HTTP/2 connection protocol errors"),
+    column("h2_detected_strm_protocol_errors", b"MCP", "HTTP/2 stream protocol errors"),
     column("h2_rst_stream_resp", b"MCP", "HTTP/2 RST_STREAM frames sent for errors"),
     column("h2_goaway_resp", b"MCP", "HTTP/2 GOAWAY frames sent for errors"),
-    column("h2_open_connections", b"MGP", "HTTP/2 connections now"),
-    column("h2_backend_open_streams", b"MGP", "HTTP/2 streams to servers now"),
-    column("h2_total_connections", b"MCP", "HTTP/2 connections since the start"),
-    column("h2_backend_total_streams", b"MCP", "HTTP/2 streams to servers since the start"),
-    column("h1_open_connections", b"MGP", "HTTP/1 connections now"),
-    column("h1_open_streams", b"MGP", "HTTP/1 exchanges now"),
-    column("h1_total_connections", b"MCP", "HTTP/1 connections since the start"),
-    column("h1_total_streams", b"MCP", "HTTP/1 exchanges since the start"),
+    column("h2_open_connections", b"MGP", "Current number of HTTP/2 connections"),
+    column("h2_backend_open_streams", b"MGP", "Current number of HTTP/2 streams to servers"),
+    column("h2_total_connections", b"MCP", "Total number of HTTP/2 connections"),
+    column("h2_backend_total_streams", b"MCP", "Total number of HTTP/2 streams to servers"),
+    column("h1_open_connections", b"MGP", "Current number of HTTP/1 connections"),
+    column("h1_open_streams", b"MGP", "Current number of HTTP/1 streams"),
+    column("h1_total_connections", b"MCP", "Total number of HTTP/1 connections"),
+    column("h1_total_streams", b"MCP", "Total number of HTTP/1 streams"),
     column("h1_bytes_in", b"MCP", "Bytes received over HTTP/1"),
     column("h1_bytes_out", b"MCP", "Bytes sent over HTTP/1"),
-    column("h1_spliced_bytes_in", b"MCP", "Bytes received over HTTP/1 through pipes"),
-    column("h1_spliced_bytes_out", b"MCP", "Bytes sent over HTTP/1 through pipes"),
+    column("h1_spliced_bytes_in", b"MCP", "Bytes received over HTTP/1 by splicing"),
+    column("h1_spliced_bytes_out", b"MCP", "Bytes sent over HTTP/1 by splicing"),
 ];

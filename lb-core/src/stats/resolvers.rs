@@ -24,21 +24,21 @@ const fn number(name: &'static str, doc: &'static str) -> NameserverCounter {
 
 /// All nameserver counters in HAProxy's order.
 pub(super) static COUNTERS: &[NameserverCounter] = &[
-    number("sent", "Questions sent"),
-    NameserverCounter { name: "send_error", doc: "Questions that could not be sent", counter: "snd_error" },
-    number("valid", "Valid answers"),
-    number("update", "Answers that gave a server another address"),
-    number("cname", "Answers with other names only"),
-    number("cname_error", "Answers whose other names lead nowhere"),
-    number("any_err", "Answers without a record"),
-    number("nx", "Answers that there is no such name"),
-    number("timeout", "Questions without an answer in time"),
-    number("refused", "Questions that were refused"),
-    number("other", "Answers with another error"),
-    number("invalid", "Datagrams that answer nothing"),
-    number("too_big", "Answers that are too large"),
-    number("truncated", "Answers that were cut"),
-    number("outdated", "Answers that came late"),
+    number("sent", "Queries sent"),
+    NameserverCounter { name: "send_error", doc: "Queries that could not be sent", counter: "snd_error" },
+    number("valid", "Valid responses"),
+    number("update", "Responses that changed a server's address"),
+    number("cname", "Responses with only CNAME records"),
+    number("cname_error", "Responses with an invalid CNAME chain"),
+    number("any_err", "Responses without records"),
+    number("nx", "NXDOMAIN responses"),
+    number("timeout", "Queries that timed out"),
+    number("refused", "Refused queries"),
+    number("other", "Responses with any other error"),
+    number("invalid", "Invalid responses"),
+    number("too_big", "Oversized responses"),
+    number("truncated", "Truncated responses"),
+    number("outdated", "Late responses"),
 ];
 
 impl NameserverCounter {
@@ -62,8 +62,8 @@ pub fn print_resolvers(plan: &Plan, style: Style) -> String {
     let fields = |section: &Resolvers, server: &Nameserver| {
         let text = |text: &str| Value::Str(text.to_owned().into());
         let names = [
-            ("id", OWN, text(&server.name), "The name server"),
-            ("pid", OWN, text(&section.config.name), "Its section"),
+            ("id", OWN, text(&server.name), "Nameserver name"),
+            ("pid", OWN, text(&section.config.name), "Name of the resolvers section"),
         ];
         let numbers = COUNTERS.iter().map(|one| (one.name, COUNTED, Value::U64(one.read(server)), one.doc));
         names.into_iter().chain(numbers).enumerate().collect::<Vec<_>>()

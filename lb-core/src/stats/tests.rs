@@ -413,7 +413,7 @@ fn info_has_the_fields_hatop_needs() {
     }
     assert!(text.contains("\nUptime: 0d 0h00m00s\nUptime_sec: 0\n"), "{text}");
     let typed = print_info(&plan(), &process(), Style { typed: true, desc: true, ..Style::default() });
-    assert!(typed.starts_with("0.Name.1:POS:str:HAProxy:\"Name of the product\"\n"), "{typed}");
+    assert!(typed.starts_with("0.Name.1:POS:str:HAProxy:\"Product name\"\n"), "{typed}");
     let float = print_info(&plan(), &process(), Style { float: true, ..Style::default() });
     assert!(float.contains("\nUptime_sec: 0.0"), "{float}");
 }

@@ -22,9 +22,10 @@ pub(super) use openssl_sys::{
 /// The OpenSSL API version that this library emulates, if it is not OpenSSL itself.
 pub(crate) const INTERFACE: Option<&str> = Some("1.1.1");
 
-const NO_DHE: &str = "this build's TLS library cannot agree on keys by DHE, only by ECDHE";
-const NO_LEVEL: &str = "this build's TLS library cannot measure the security of keys and ciphers";
-const NO_CLIENT_LIST: &str = "this build's TLS library cannot have signature algorithms for clients' certificates alone; write `sigalgs`";
+const NO_DHE: &str = "this build's TLS library supports only ECDHE key exchange, not DHE";
+const NO_LEVEL: &str = "this build's TLS library does not support security levels";
+const NO_CLIENT_LIST: &str = "this build's TLS library cannot set separate signature algorithms for client \
+                              certificates; use `sigalgs`";
 
 /// TLS keywords that this library does not support, with the error message for each.
 pub(crate) const UNSUPPORTED_KEYWORDS: &[(&str, &str)] = &[

@@ -34,7 +34,7 @@ pub(crate) fn read(path: &str, world: &dyn World) -> Result<Vec<X509>, String> {
             let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
             let known = BUNDLES.iter().map(PathBuf::from);
             let found = named.into_iter().chain(known).find(|file| world.read(file).is_ok());
-            vec![found.ok_or_else(|| refuse("the system has none".into()))?]
+            vec![found.ok_or_else(|| refuse("no system CA bundle found".into()))?]
         }
         folder if world.is_dir(folder) => {
             let mut names = world.list_dir(folder).map_err(|error| refuse(reason(&error)))?;

@@ -145,7 +145,7 @@ impl Connector {
         store.load_trust_files(&settings, world)?;
         let certificates = match certificate.map(|word| store.find(word, world)).transpose()? {
             Some(CrtTarget::Certificates(names)) => names,
-            Some(CrtTarget::List(path)) => return Err(format!("'crt' : '{path}' is a folder")),
+            Some(CrtTarget::List(path)) => return Err(format!("'crt' : '{path}' is a directory")),
             None => Vec::new(),
         };
         let parameters = store.parameters(world)?;

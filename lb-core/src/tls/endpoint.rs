@@ -176,7 +176,7 @@ impl Endpoint {
         let own = || store.derived_ticket_keys.keys(format!("{}/{place}", proxy.name));
         let tickets = tickets
             .or_else(own)
-            .ok_or_else(|| EndpointError::Keyword("there is no chance for keys".into()))?;
+            .ok_or_else(|| EndpointError::Keyword("cannot generate random TLS ticket keys".into()))?;
         Ok(Self {
             context,
             table,
@@ -198,10 +198,7 @@ impl Endpoint {
             .map(|shown| (&shown.name, shown.pair.certificate.not_after()))
             .collect();
         names.dedup_by_key(|(name, _)| Arc::clone(name));
-        names
-            .into_iter()
-            .map(|(name, end)| format!("the certificate '{name}' has expired on {end}."))
-            .collect()
+        names.into_iter().map(|(name, end)| format!("the certificate '{name}' expired on {end}.")).collect()
     }
 
     /// Returns the current certificate table.

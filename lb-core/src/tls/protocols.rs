@@ -18,7 +18,7 @@ impl Protocols {
         let mut wire = Vec::new();
         for name in list.split(',') {
             let length = u8::try_from(name.len()).ok().filter(|&length| length > 0);
-            wire.push(length.ok_or("'alpn' : each protocol has 1 to 255 characters")?);
+            wire.push(length.ok_or("'alpn' : each protocol name must have 1 to 255 characters")?);
             wire.extend_from_slice(name.as_bytes());
         }
         let mut read = Self(wire);

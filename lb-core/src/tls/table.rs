@@ -256,8 +256,8 @@ impl CertificateChoice {
         let stamped = self.pairs.iter().find(|pair| pair.parts.sctl.is_some());
         match stamped.filter(|_| library::SHARES_TIMESTAMPS && self.pairs.len() > 1) {
             Some(pair) => Err(EndpointError::Keyword(format!(
-                "this build's TLS library cannot show the timestamps of '{}', for its names have certificates with other kinds of \
-                 keys as well",
+                "this build's TLS library cannot serve the certificate timestamps (SCTs) of '{}', because \
+                 its names also have certificates with other key types",
                 pair.name
             ))),
             None => Ok(()),

@@ -58,7 +58,7 @@ impl<T: Clone> Networks<T> {
             Some(NetworkKey::NonContiguous(low, high)) => {
                 drop(self.non_contiguous.insert(id, (low, high, value)))
             }
-            None => return Err(format!("'{text}' is not a network")),
+            None => return Err(format!("'{text}' is not a valid network address")),
         }
         Ok(())
     }

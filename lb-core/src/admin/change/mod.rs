@@ -322,7 +322,7 @@ pub(super) fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Refere
         Some(id) => reference.id() == id,
         None => reference.file.as_deref() == Some(name),
     });
-    found.ok_or_else(|| "There is no such list of patterns.".to_owned())
+    found.ok_or_else(|| "No such ACL or map.".to_owned())
 }
 
 /// Finds a backend by name.

@@ -191,7 +191,8 @@ row!(
         "" => Outcome::Error("'update ssl ocsp-response' expects a filename".into()),
         name if call.plan.store.update_now(name) => Outcome::Dump(String::new()),
         name => Outcome::Error(format!(
-            "There has been no response, or nobody could be asked for one.\nCan't send ocsp request for {name}!"
+            "The certificate has no OCSP response to update, or no OCSP responder.\n\
+             Can't send ocsp request for {name}!"
         )),
     }
 );

@@ -50,7 +50,7 @@ pub(super) const SET_WEIGHT: Command = Command {
 pub(super) const SET: Command = Command {
     words: &["set", "server"],
     usage: "set server <bk>/<srv> [opts]",
-    doc: "change a server's state, weight, address, name or ssl",
+    doc: "change a server's state, weight, address, FQDN or ssl",
     level: Level::Admin,
     run: |call| set(call).into(),
 };
@@ -198,7 +198,7 @@ fn set_addr(call: &Call<'_>, backend: String, server: String, found: &Server) ->
 fn port(text: &str) -> Result<u16, String> {
     let number: i64 = text.parse().map_err(|_| format!("problem converting port '{text}' to an int"))?;
     if text.starts_with(['+', '-']) {
-        return Err(format!("lb takes a port like '{text}', counted from the client's, from a file only."));
+        return Err(format!("A relative port such as '{text}' can only be set in the configuration file."));
     }
     u16::try_from(number).map_err(|_| format!("invalid port '{text}'"))
 }

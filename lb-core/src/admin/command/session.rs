@@ -64,7 +64,7 @@ pub(super) const PROMPT: Command = Command {
 pub(super) const EXPERIMENTAL: Command = Command {
     words: &["experimental-mode"],
     usage: "experimental-mode [on|off]",
-    doc: "take commands that may change or go",
+    doc: "allow experimental commands, which may change or be removed",
     level: Level::Admin,
     run: |call| Outcome::Session(Action::RestrictedMode(RestrictedMode::Experimental, parse_switch(call))),
 };
@@ -72,7 +72,7 @@ pub(super) const EXPERIMENTAL: Command = Command {
 pub(super) const EXPERT: Command = Command {
     words: &["expert-mode"],
     usage: "expert-mode [on|off]",
-    doc: "take commands that may do harm",
+    doc: "allow expert commands, which may be dangerous",
     level: Level::Admin,
     run: |call| Outcome::Session(Action::RestrictedMode(RestrictedMode::Expert, parse_switch(call))),
 };
@@ -139,7 +139,7 @@ fn prompt(call: &Call<'_>) -> Outcome {
         None => Outcome::Session(Action::Prompt(call.args.to_vec())),
         Some(_) => Outcome::Info(
             "prompt           : toggle interactive mode with a prompt\n\
-             prompt n         : one line of commands, then the end\n\
+             prompt n         : non-interactive: run one line of commands, then close\n\
              prompt i         : interactive, without a prompt\n\
              prompt p         : interactive, with a prompt\n\
              prompt timed     : toggle the uptime in the prompt"

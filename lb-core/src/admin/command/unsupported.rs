@@ -17,53 +17,60 @@ pub(super) static UNSUPPORTED: &[Command] = &[
     absent!(
         Admin,
         ["debug"],
-        "lb has no debugging commands; 'show activity', 'show pools' and 'show threads' tell what it does."
+        "lb has no debugging commands; use 'show activity', 'show pools' or 'show threads'."
     ),
-    absent!(Admin, ["set", "anon"], "lb has no anonymized mode: it shows names and addresses as they are."),
+    absent!(
+        Admin,
+        ["set", "anon"],
+        "lb has no anonymized mode: names and addresses are always shown in full."
+    ),
     absent!(
         Admin,
         ["set", "profiling"],
-        "lb does not profile itself; 'show activity' tells its threads' processor time."
+        "lb has no built-in profiler; 'show activity' reports the CPU time of each thread."
     ),
     absent!(
         User,
         ["show", "profiling"],
-        "lb does not profile itself; 'show activity' tells its threads' processor time."
+        "lb has no built-in profiler; 'show activity' reports the CPU time of each thread."
     ),
     absent!(
         Admin,
         ["trace"],
-        "lb does not trace itself; 'show sess' and 'show errors' tell of sessions, logs of each request."
+        "lb has no internal traces; use 'show sess', 'show errors' or the request logs."
     ),
     absent!(
         User,
         ["show", "trace"],
-        "lb does not trace itself; 'show sess' and 'show errors' tell of sessions, logs of each request."
+        "lb has no internal traces; use 'show sess', 'show errors' or the request logs."
     ),
     absent!(
         User,
         ["flt-otel"],
-        "lb takes what 'filter opentelemetry' is to do from its files alone; change them and reload."
+        "'filter opentelemetry' cannot be changed at runtime; edit its configuration files and reload."
     ),
     absent!(
         Admin,
         ["enable", "dynamic-cookie"],
-        "lb takes 'dynamic-cookie-key' from its file alone; change it there and reload."
+        "Dynamic cookies cannot be changed at runtime; edit 'dynamic-cookie-key' in the configuration and \
+         reload."
     ),
     absent!(
         Admin,
         ["disable", "dynamic-cookie"],
-        "lb takes 'dynamic-cookie-key' from its file alone; change it there and reload."
+        "Dynamic cookies cannot be changed at runtime; edit 'dynamic-cookie-key' in the configuration and \
+         reload."
     ),
     absent!(
         Admin,
         ["set", "dynamic-cookie-key"],
-        "lb takes 'dynamic-cookie-key' from its file alone; change it there and reload."
+        "Dynamic cookies cannot be changed at runtime; edit 'dynamic-cookie-key' in the configuration and \
+         reload."
     ),
     absent!(
         User,
         ["show", "default-server"],
-        "lb keeps no default servers: each server has what it took over, see 'show servers state'."
+        "lb does not keep 'default-server' settings after applying them to servers; see 'show servers state'."
     ),
     absent!(Operator, ["show", "anon"], "anonymized mode", |_| Outcome::Info(
         "Anonymized mode disabled".into()

@@ -25,7 +25,7 @@ fn set(call: &Call<'_>) -> Outcome {
     match call.args {
         [name, words @ ..] if !name.is_empty() => match compile::evaluate(call.plan, name, words) {
             Ok(Some(value)) => Outcome::Change(Change::Variable { name: name.clone(), value: value.into() }),
-            Ok(None) => Outcome::Error("The expression has no value here.".into()),
+            Ok(None) => Outcome::Error("The expression returned no value.".into()),
             Err(text) => Outcome::Error(text),
         },
         _ => Outcome::Error("Missing process-wide variable identifier.".into()),

@@ -17,9 +17,9 @@ pub(super) const WAIT: Command = Command {
 
 const HELP: &str = "Usage: wait {-h|<duration>} [condition [args...]]\n\
                     A number without a unit is milliseconds; units are us, ms, s, m, h and d. Conditions:\n\
-                    \x20 (none)                  : just wait so long\n\
-                    \x20 be-removable <bk>       : until the backend may be deleted, at most so long\n\
-                    \x20 srv-removable <bk>/<srv> : until the server may be deleted, at most so long";
+                    \x20 (none)                  : wait for the whole duration\n\
+                    \x20 be-removable <bk>       : until the backend can be deleted or time runs out\n\
+                    \x20 srv-removable <bk>/<srv> : until the server can be deleted or time runs out";
 
 /// Interval between checks of the wait condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -22,7 +22,7 @@ async fn backends_are_added_and_deleted() {
         ("add backend n/m from d", "character '/' is not permitted in backend name 'n/m'."),
         (
             "add backend n from r",
-            "Defaults section 'r' has patterns or maps, which added backends cannot have.",
+            "Defaults section 'r' uses ACL patterns or maps, which dynamic backends do not support.",
         ),
         (
             "add backend b from d",

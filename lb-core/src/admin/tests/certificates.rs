@@ -111,7 +111,7 @@ async fn certificate_responses_match_haproxy() {
     let (plan, dir, findings) = compiled("certificates");
     let dir = dir.as_str();
     let found: Vec<_> = findings.iter().map(|finding| finding.message.replace(dir, "DIR")).collect();
-    let old = "[t.cfg:16] : the certificate 'DIR/folder/x.pem' has expired on Feb  1 00:00:00 2026 GMT.";
+    let old = "[t.cfg:16] : the certificate 'DIR/folder/x.pem' expired on Feb  1 00:00:00 2026 GMT.";
     assert_eq!(found, [old]);
     let context = context_for(plan);
     let mut wrong = Vec::new();

@@ -132,7 +132,7 @@ async fn extension_writes_need_cluster_write() {
     assert!(refused.contains("'cluster-write'"), "{refused}");
     for shares in [true, false] {
         let refused = ask(&context, shares, "@local thing stop").await;
-        assert_eq!(refused, "'@local' cannot stand before 'thing stop': all nodes change.\n\n");
+        assert_eq!(refused, "'@local' cannot be used with 'thing stop', which always changes all nodes.\n\n");
         assert_eq!(ask(&context, shares, "@local thing look;thing look").await, "done\n\ndone\n\n");
     }
 }
@@ -147,7 +147,7 @@ async fn stale_reads_carry_a_warning_where_the_format_allows() {
     );
     assert_eq!(
         ask(&context, true, "get weight b/s").await,
-        "1 (initial 1)\n# this may be old: nobody leads\n\n"
+        "1 (initial 1)\n# this output may be stale: nobody leads\n\n"
     );
     assert!(!ask(&context, true, "show servers state").await.contains("old"));
     assert_eq!(ask(&context, true, "@local get weight b/s").await, "1 (initial 1)\n\n");

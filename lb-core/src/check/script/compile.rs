@@ -209,7 +209,7 @@ fn connection(
         Some("h1") => Some(false),
         Some("h2") if speaks_http => Some(true),
         Some(_) => {
-            let text = "'connect' : 'proto': checks over this protocol is not supported by lb yet.";
+            let text = "'connect' : 'proto': checks over this protocol are not supported by lb yet.";
             context.error(&line.place, text);
             return None;
         }

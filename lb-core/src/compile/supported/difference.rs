@@ -16,8 +16,8 @@ pub(super) struct Difference {
 pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         subject: "Balancing",
-        text: "without a 'balance' line the less busy of two servers drawn at random gets the request; \
-               HAProxy 3.2 takes turns: 'balance roundrobin'",
+        text: "without a 'balance' line, lb picks the less loaded of two random servers; for HAProxy 3.2's \
+               default, set 'balance roundrobin'",
         places: |config| {
             backends(config, |proxy| {
                 let many =
@@ -28,15 +28,16 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         subject: "HTTP",
-        text: "a client that ends its side after its request is answered 400; HAProxy 3.2 serves it: \
-               'no option abortonclose'",
+        text: "a client that half-closes after sending its request gets a 400; to serve it as HAProxy 3.2 \
+               does, set 'no option abortonclose'",
         places: |config| {
             backends(config, |proxy| proxy.mode == Mode::Http && proxy.options.abortonclose.is_none())
         },
     },
     Difference {
         subject: "Runtime API",
-        text: "commands about maps and lists need 'level admin'; HAProxy 3.2 takes them from any level, with a warning",
+        text: "map and ACL commands require 'level admin'; HAProxy 3.2 accepts them at any level, with a \
+               warning",
         places: |config| {
             let sockets = config.global.stats_sockets.iter().map(|socket| &socket.bind);
             let low = sockets.filter(|bind| bind.options.level.unwrap_or_default() < Level::Admin);

@@ -53,7 +53,7 @@ pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
                 _ => (
                     Kind::Ignored,
                     "Tuning",
-                    "it tunes the inside of HAProxy, or asks for what lb does anyway",
+                    "the setting tunes HAProxy internals, or enables behaviour that lb always has",
                 ),
             };
             Gap { kind, subject, reason: reason.into(), word: word.name, place: used.place }

@@ -137,7 +137,7 @@ fn diagnostic(used: &Use, support: Support) -> Option<Diagnostic> {
         Support::Full => return None,
         Support::Ignored => (
             Severity::Notice,
-            format!("{kind} '{name}' in section '{section}' has no meaning for lb and is ignored."),
+            format!("{kind} '{name}' in section '{section}' has no effect in lb and is ignored."),
         ),
         Support::Refused(reason) => (
             Severity::Alert,

@@ -31,8 +31,9 @@ pub(super) async fn send(outlet: &ExportConfig, http: &Http, spans: &[Span]) -> 
         ..Request::post(&http.url, kind, &body)
     };
     let response = tokio::time::timeout(http.timeout, request.send(MAX_RESPONSE)).await;
-    let response =
-        response.unwrap_or_else(|_| Err("no answer in time".into())).map_err(Failure::Unavailable)?;
+    let response = response
+        .unwrap_or_else(|_| Err("timed out waiting for the response".into()))
+        .map_err(Failure::Unavailable)?;
     let why = format!("status {}", response.status);
     match (response.status, response.retry_after()) {
         (200..300, _) => Ok(rejected_spans(&response).unwrap_or(0)),

@@ -209,7 +209,8 @@ impl Task {
             let ExportConfig { id, pace, .. } = &*self.outlet;
             let (target, queue) = (self.outlet.target(), pace.queue);
             let text = format!(
-                "opentelemetry '{id}': spans do not reach {target}: {why}; {queue} of them can wait, others are dropped."
+                "opentelemetry '{id}': cannot export spans to {target}: {why}; up to {queue} are queued and \
+                 the rest are dropped."
             );
             process::report(Severity::Warning, &text);
         }
@@ -224,7 +225,9 @@ impl Task {
             let (id, target) = (&self.outlet.id, self.outlet.target());
             process::report(
                 Severity::Notice,
-                &format!("opentelemetry '{id}': spans reach {target}; {lost} were dropped before."),
+                &format!(
+                    "opentelemetry '{id}': spans are being exported to {target}; {lost} were dropped earlier."
+                ),
             );
         }
     }

@@ -90,13 +90,14 @@ pub(super) fn read(node: &Node, findings: &mut SetupDiagnostics) -> Option<Expor
         }
         "otlp_grpc" | "zipkin" | "elasticsearch" | "memory" => {
             let text = format!(
-                "exporters of type '{kind}' are not supported by lb; it has 'otlp_http', 'otlp_file' and 'ostream'"
+                "exporters of type '{kind}' are not supported by lb; use 'otlp_http', 'otlp_file' or \
+                 'ostream'"
             );
             fields.findings.error(line, text);
             return None;
         }
         _ => {
-            fields.findings.error(line, format!("unknown type '{kind}' of an exporter"));
+            fields.findings.error(line, format!("unknown exporter type '{kind}'"));
             return None;
         }
     };
@@ -117,7 +118,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
     fields.reject_unsupported(HTTP_UNSUPPORTED_KEYS);
     let (url, line) = fields.text("endpoint").unwrap_or(("http://localhost:4318/v1/traces", 0));
     if !crate::http_client::is_url(url) {
-        fields.findings.error(line, format!("'endpoint' : '{url}' is no URL of http or https"));
+        fields.findings.error(line, format!("'endpoint' : '{url}' is not an http or https URL"));
     }
     let encoding = match fields.text("content_type") {
         None | Some(("json", _)) => Encoding::Json,
@@ -133,7 +134,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
         fields.text("json_bytes_mapping").filter(|(mapping, _)| *mapping != "hexid")
     {
         let text =
-            format!("'json_bytes_mapping' : lb writes ids as OTLP has them, by 'hexid', not '{mapping}'");
+            format!("'json_bytes_mapping' : lb supports only 'hexid', which OTLP specifies, not '{mapping}'");
         fields.findings.error(line, text);
     }
     let gzip = match fields.text("compression") {
@@ -142,7 +143,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
         Some((other, line)) => {
             fields
                 .findings
-                .error(line, format!("'compression' : '{other}' is not supported by lb; it has 'gzip'"));
+                .error(line, format!("'compression' : '{other}' is not supported by lb; use 'gzip'"));
             false
         }
     };
@@ -170,9 +171,10 @@ fn headers(fields: &mut Fields<'_, '_>) -> Vec<(String, String)> {
             {
                 headers.push((name.clone(), text.clone()));
             }
-            _ => fields
-                .findings
-                .error(*line, format!("'http_headers' : '{name}' is no header with one line of text")),
+            _ => fields.findings.error(
+                *line,
+                format!("'http_headers' : '{name}' must be a valid header name with a single-line value"),
+            ),
         }
     }
     headers

@@ -53,7 +53,7 @@ pub(crate) fn read(bytes: &[u8]) -> (Option<Setup>, Vec<SetupDiagnostic>) {
         Err(error) => {
             let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
             let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-            findings.error(u32::try_from(line).unwrap_or(u32::MAX), "it is no UTF-8");
+            findings.error(u32::try_from(line).unwrap_or(u32::MAX), "the file is not valid UTF-8");
             None
         }
     };
@@ -88,14 +88,13 @@ fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
     for (name, line, _) in signals {
         match name.as_str() {
             "traces" => {}
-            "metrics" | "logs" => {
-                findings.error(*line, format!("signal '{name}' is not supported by lb; it sends traces"))
-            }
+            "metrics" | "logs" => findings
+                .error(*line, format!("signal '{name}' is not supported by lb; only traces are exported")),
             _ => findings.error(*line, format!("unknown signal '{name}'")),
         }
     }
     let Some((_, line, traces)) = signals.iter().find(|(name, ..)| name == "traces") else {
-        findings.error(root.line, "there is no signal 'traces'");
+        findings.error(root.line, "signal 'traces' is missing");
         return None;
     };
     let mut fields = Fields::new(traces, "signal 'traces'", findings);
@@ -111,19 +110,21 @@ fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
             if section != "samplers" {
                 findings.notice(
                     *line,
-                    format!("'{entry}' of '{section}' is named by no signal that lb sends, and ignored"),
+                    format!(
+                        "'{entry}' in '{section}' is not used by any signal that lb exports and is ignored"
+                    ),
                 );
             }
         }
         let (name, line) = name?;
         let found = entries.iter().find(|(entry, ..)| entry == name).map(|(.., node)| node);
         if found.is_none() {
-            findings.error(line, format!("'{name}' does not stand in '{section}'"));
+            findings.error(line, format!("'{name}' is not defined in '{section}'"));
         }
         Some((name, found))
     });
     if let Some((_, line, _)) = root.section("readers", findings).first() {
-        findings.notice(*line, "'readers' are for metrics, and ignored");
+        findings.notice(*line, "'readers' apply only to metrics and are ignored");
     }
     let [exporter, sampler, processor, provider] = &mut chosen;
     if exporter.is_none() {
@@ -148,7 +149,7 @@ impl Node {
             // A YAML null counts as an empty map.
             Value::Text(text) if matches!(text.as_str(), "" | "~" | "null") => &[],
             _ => {
-                findings.error(self.line, "keys with values are expected here");
+                findings.error(self.line, "expected a mapping of keys to values");
                 &[]
             }
         }
@@ -208,7 +209,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         match text.parse() {
             Ok(number) if number >= least => number,
             _ => {
-                self.findings.error(line, format!("'{name}' : '{text}' is no number from {least} on"));
+                self.findings.error(line, format!("'{name}' : '{text}' is not a number of at least {least}"));
                 default
             }
         }
@@ -240,7 +241,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         for name in names {
             if let Some((_, line, _)) = self.entries.iter().find(|(key, ..)| key == name) {
                 self.used_keys.push(name);
-                self.findings.notice(*line, format!("'{name}' has no meaning for lb and is ignored"));
+                self.findings.notice(*line, format!("'{name}' has no effect in lb and is ignored"));
             }
         }
     }
@@ -249,7 +250,7 @@ impl<'a, 'f> Fields<'a, 'f> {
     fn reject_unsupported(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line)) = self.text(name) {
-                self.findings.error(line, format!("'{name}' is not supported by lb yet; leave it out"));
+                self.findings.error(line, format!("'{name}' is not supported by lb yet; remove it"));
             }
         }
     }
@@ -291,11 +292,11 @@ fn pace(processor: &Node, findings: &mut SetupDiagnostics) -> BatchConfig {
             let delay = fields.number("schedule_delay", 5000, 1);
             pace.delay = Duration::from_millis(delay as u64);
             if pace.queue > MAX_QUEUE_SIZE {
-                let text = format!("'max_queue_size' : more than {MAX_QUEUE_SIZE} spans cannot wait");
+                let text = format!("'max_queue_size' : the maximum is {MAX_QUEUE_SIZE} spans");
                 fields.findings.error(processor.line, text);
             }
         }
-        Some((kind, line)) => fields.findings.error(line, format!("unknown type '{kind}' of a processor")),
+        Some((kind, line)) => fields.findings.error(line, format!("unknown processor type '{kind}'")),
         None => {}
     }
     fields.finish();
@@ -313,13 +314,13 @@ fn sampler_of(name: &str, root: &Node, depth: usize, findings: &mut SetupDiagnos
             "always_on" => Sampler::On,
             "always_off" => Sampler::Off,
             _ => {
-                findings.error(root.line, format!("there is no sampler '{name}'"));
+                findings.error(root.line, format!("unknown sampler '{name}'"));
                 Sampler::On
             }
         };
     };
     if depth > 8 {
-        findings.error(*line, "samplers delegate to each other");
+        findings.error(*line, "samplers delegate to each other in a loop or too deeply");
         return Sampler::On;
     }
     let mut fields = Fields::new(node, format!("sampler '{name}'"), findings);
@@ -330,14 +331,16 @@ fn sampler_of(name: &str, root: &Node, depth: usize, findings: &mut SetupDiagnos
         Some(("trace_id_ratio_based", line)) => match fields.text("ratio") {
             Some((text, line)) => match text.parse() {
                 Ok(ratio) if (0.0..=1.0).contains(&ratio) => sampler = Sampler::ratio(ratio),
-                _ => fields.findings.error(line, format!("'ratio' : '{text}' is no number from 0.0 to 1.0")),
+                _ => {
+                    fields.findings.error(line, format!("'ratio' : '{text}' is not a number from 0.0 to 1.0"))
+                }
             },
             None => fields.findings.error(line, "a sampler of this type needs a 'ratio'"),
         },
         Some(("parent_based", _)) => {
             delegate = Some(fields.text("delegate").map_or("always_on", |(name, _)| name));
         }
-        Some((kind, line)) => fields.findings.error(line, format!("unknown type '{kind}' of a sampler")),
+        Some((kind, line)) => fields.findings.error(line, format!("unknown sampler type '{kind}'")),
         None => {}
     }
     fields.finish();

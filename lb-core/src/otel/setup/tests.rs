@@ -92,15 +92,15 @@ extra: 1
     let mut told: Vec<_> = findings.iter().map(|(_, line, text)| format!("{line} {text}")).collect();
     told.sort_by_key(|text| text.split(' ').next().and_then(|line| line.parse::<u32>().ok()));
     let expected = [
-        "4 'endpoint' : 'localhost:4318' is no URL of http or https",
+        "4 'endpoint' : 'localhost:4318' is not an http or https URL",
         "5 'content_type' : 'xml' is neither 'json' nor 'protobuf'",
-        "6 'ssl_min_tls' is not supported by lb yet; leave it out",
+        "6 'ssl_min_tls' is not supported by lb yet; remove it",
         "7 unknown key 'colour' of the exporter",
-        "9 'max_queue_size' : 'none' is no number from 1 on",
-        "13 'ratio' : '2' is no number from 0.0 to 1.0",
-        "19 'a' does not stand in 'providers'",
+        "9 'max_queue_size' : 'none' is not a number of at least 1",
+        "13 'ratio' : '2' is not a number from 0.0 to 1.0",
+        "19 'a' is not defined in 'providers'",
         "20 unknown key 'readers' of signal 'traces'",
-        "21 signal 'metrics' is not supported by lb; it sends traces",
+        "21 signal 'metrics' is not supported by lb; only traces are exported",
         "22 unknown section 'extra'",
     ];
     assert_eq!(told, expected);

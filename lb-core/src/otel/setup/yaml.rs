@@ -51,7 +51,7 @@ pub(super) fn read(text: &str) -> Result<Node, YamlError> {
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
             let line = u32::try_from(error.marker().line()).unwrap_or(u32::MAX);
-            (line, format!("it is no YAML: {}", error.info()))
+            (line, format!("invalid YAML: {}", error.info()))
         })?;
         let line = line(&span);
         let (node, anchor) = match event {
@@ -62,7 +62,7 @@ pub(super) fn read(text: &str) -> Result<Node, YamlError> {
                 continue;
             }
             Event::MappingStart(..) | Event::SequenceStart(..) => {
-                return Err((line, "it is nested too deeply".into()));
+                return Err((line, "the document is nested too deeply".into()));
             }
             Event::MappingEnd | Event::SequenceEnd => match open.pop() {
                 Some(done) => (done.node, done.anchor),
@@ -74,17 +74,17 @@ pub(super) fn read(text: &str) -> Result<Node, YamlError> {
             }
             Event::Alias(anchor) => {
                 let (node, size) =
-                    named.get(&anchor).ok_or((line, "the alias stands for nothing".to_owned()))?;
+                    named.get(&anchor).ok_or((line, "the alias refers to an undefined anchor".to_owned()))?;
                 count += size;
                 (node.clone(), 0)
             }
             Event::DocumentStart(_) if whole.is_some() => {
-                return Err((line, "a second document begins".into()));
+                return Err((line, "the file contains more than one YAML document".into()));
             }
             _ => continue,
         };
         if count > MAX_NODES {
-            return Err((line, "it is too long".into()));
+            return Err((line, "the document is too large".into()));
         }
         if anchor != 0 {
             named.insert(anchor, (node.clone(), size(&node)));
@@ -94,7 +94,7 @@ pub(super) fn read(text: &str) -> Result<Node, YamlError> {
             None => whole = Some(node),
         }
     }
-    whole.ok_or((1, "it is empty".into()))
+    whole.ok_or((1, "the file is empty".into()))
 }
 
 /// Appends a node to its parent list or map.
@@ -103,13 +103,13 @@ fn add(parent: &mut OpenCollection, node: Node) -> Result<(), YamlError> {
         (Value::List(list), _) => list.push(node),
         (Value::Map(map), Some((key, line))) => {
             if map.iter().any(|(known, ..)| *known == key) {
-                return Err((line, format!("'{key}' stands here twice")));
+                return Err((line, format!("duplicate key '{key}'")));
             }
             map.push((key, line, node));
         }
         (Value::Map(_), None) => match node.value {
             Value::Text(key) => parent.key = Some((key, node.line)),
-            _ => return Err((node.line, "a key must be a text".into())),
+            _ => return Err((node.line, "a key must be a string".into())),
         },
         (Value::Text(_), _) => {}
     }
@@ -165,6 +165,6 @@ mod tests {
             let before = vec![format!("*a{}", n - 1); 8].join(", ");
             text += &format!("a{n}: &a{n} [{before}]\n");
         }
-        assert!(read(&text).unwrap_err().1.contains("too long"));
+        assert!(read(&text).unwrap_err().1.contains("too large"));
     }
 }

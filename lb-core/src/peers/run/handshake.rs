@@ -41,18 +41,18 @@ impl HandshakeError {
 impl std::fmt::Display for HandshakeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Connection(error) => write!(f, "{error:?}"),
-            Self::Lost(Fail::Timeout) => f.write_str("it was silent"),
+            Self::Connection(error) => write!(f, "{error}"),
+            Self::Lost(Fail::Timeout) => f.write_str("the handshake timed out"),
             Self::Lost(Fail::Io(error)) => write!(f, "{error}"),
-            Self::Ended => f.write_str("the connection ended"),
-            Self::Encryption => f.write_str("no TLS session came about"),
+            Self::Ended => f.write_str("the connection was closed"),
+            Self::Encryption => f.write_str("the TLS handshake failed"),
             Self::Refused(status) => {
                 let why = match status {
                     300 => "try again later",
-                    502 => "it speaks another version",
-                    503 => "it has another name",
-                    504 => "it does not know the name that came",
-                    _ => "it does not speak the peers protocol",
+                    502 => "unsupported protocol version",
+                    503 => "the accepting peer has a different name",
+                    504 => "the connecting peer's name is unknown",
+                    _ => "protocol error",
                 };
                 write!(f, "{status}: {why}")
             }

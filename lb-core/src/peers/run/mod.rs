@@ -213,7 +213,7 @@ impl SectionState {
             });
         }
         let end = Session::new(self, peer, number, io).run(rest).await;
-        tracing::debug!(section = self.section.name, ?end, "a session with a peer ended");
+        tracing::debug!(section = self.section.name, ?end, "peer session ended");
         if let Some(peer) = self.peer(peer) {
             peer.update_state(|state| {
                 state.errors += u32::from(end == session::SessionEnd::Nonsense);
@@ -236,7 +236,7 @@ impl SectionState {
             match handshake::connect(&self.section, peer).await {
                 Ok((io, rest)) => {
                     if std::mem::take(&mut failure_logged) {
-                        tracing::info!(peer = peer.name, "a peer is reached again");
+                        tracing::info!(peer = peer.name, "peer is reachable again");
                     }
                     // If the peer has connected in the meantime, both sides drop the same one of
                     // the two connections.
@@ -250,7 +250,7 @@ impl SectionState {
                 Err(reason) => {
                     peer.update_state(|state| state.status = reason.status());
                     if !std::mem::replace(&mut failure_logged, true) {
-                        tracing::warn!(peer = peer.name, %reason, "a peer is not reached");
+                        tracing::warn!(peer = peer.name, %reason, "cannot connect to peer");
                     }
                     tokio::time::sleep(RECONNECT_DELAY).await;
                 }
@@ -270,7 +270,7 @@ impl SectionState {
                 self.run_session(index, io, &rest).await;
             }
             Err(handshake::HandshakeError::Refused(300)) => {}
-            Err(reason) => tracing::warn!(section = self.section.name, %reason, "a peer was turned away"),
+            Err(reason) => tracing::warn!(section = self.section.name, %reason, "rejected a peer connection"),
         }
     }
 }
@@ -326,7 +326,7 @@ pub(crate) async fn push_to_successor(section: Arc<Section>) {
             Ok(Ok((io, rest))) => {
                 let number = hub.begin(index);
                 let end = Session::new(&hub, index, number, io).teaching().run(&rest).await;
-                tracing::debug!(section = section.name, ?end, "a session with the successor ended");
+                tracing::debug!(section = section.name, ?end, "session with the new process ended");
                 if end == session::SessionEnd::Taught {
                     return;
                 }

@@ -24,7 +24,7 @@ fn attach(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         return Err(wrong(format!(": no such server '{text}'.")));
     };
     if !matches!(&line.address, Address::Other(kind, _) if kind == "rhttp") {
-        return Err(wrong(format!(": server '{text}' has an address; write 'rhttp@' in its place.")));
+        return Err(wrong(format!(": server '{text}' has an address; replace the address with 'rhttp@'.")));
     }
     let name = match build.args.get(1) {
         Some(ActionArg::Keyed("name", Some(value))) => Some(&**value),

@@ -14,7 +14,7 @@ fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let (slot, length) = match (build.number("slot"), build.number("id")) {
         (Some(slot), _) => {
             let length = build.number("len").and_then(|length| usize::try_from(length).ok());
-            let slot = usize::try_from(slot).map_err(|_| "no room for another slot")?;
+            let slot = usize::try_from(slot).map_err(|_| "too many capture slots")?;
             (slot, length.ok_or("length must be > 0")?)
         }
         // Use the slot's length. A backend rule does not know its frontend yet, so its limit is

@@ -57,7 +57,7 @@ pub(super) const ROWS: &[ActionSpec] = &[
 fn key(build: &ActionBuilder<'_, '_>) -> Result<HeaderKey, Error> {
     let name = build.text(0)?;
     if name.is_empty() {
-        Err("the header's name is empty".into())
+        Err("the header name is empty".into())
     } else {
         Ok(HeaderKey::new(&raw::bytes(name)))
     }

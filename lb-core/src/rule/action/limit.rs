@@ -64,7 +64,7 @@ fn set_timeout(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         "connect" => |limits| &mut limits.connect,
         "queue" => |limits| &mut limits.queue,
         "tarpit" => |limits| &mut limits.tarpit,
-        other => return Err(format!("there is no timeout '{other}' to set").into()),
+        other => return Err(format!("unknown timeout '{other}'").into()),
     };
     let millis = Number::new(Some(value), build)?;
     act((field, millis), |(field, millis), exchange| {

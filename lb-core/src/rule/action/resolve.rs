@@ -11,7 +11,7 @@ const REQUESTS: &[Kind] = &[Kind::HttpRequest, Kind::TcpContent];
 
 pub(super) const ROWS: &[ActionSpec] = &[action("do-resolve", REQUESTS, |build| {
     if build.context.proxy.is_some_and(|proxy| proxy.mode != Mode::Http) {
-        return Err("it waits for name servers in 'mode http' only so far".into());
+        return Err("this action is only supported in 'mode http'".into());
     }
     let variable = build.var(0)?;
     let section = section(build)?;

@@ -28,7 +28,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[convert("ipmask", Type::Ip, Type::Ip
 fn mask(args: &Args<'_>, index: usize, width: u32) -> Result<Option<u128>, String> {
     if let Ok(Some(bits)) = args.int(index) {
         let bits = u32::try_from(bits).ok().filter(|bits| *bits <= width);
-        let bits = bits.ok_or_else(|| format!("a mask has from 0 to {width} bits"))?;
+        let bits = bits.ok_or_else(|| format!("the mask must have 0 to {width} bits"))?;
         return Ok(Some(match bits {
             0 => 0,
             bits => u128::MAX << (width - bits) & (u128::MAX >> (128 - width)),

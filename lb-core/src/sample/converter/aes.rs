@@ -93,7 +93,7 @@ type CipherFn = fn(Cipher, &[u8], Option<&[u8]>, &[u8]) -> Result<Vec<u8>, opens
 /// Compiles `aes_cbc_enc(bits,nonce,key)` or `aes_cbc_dec`.
 fn cbc(args: &Args<'_>, crypt: CipherFn) -> Built {
     if args.text(3).is_some_and(|text| !text.is_empty()) {
-        return Err("CBC vouches for no further data; use GCM, or leave <aad> out".into());
+        return Err("CBC does not support additional authenticated data; use GCM or remove <aad>".into());
     }
     let given = AesArgs::read(args, [Cipher::aes_128_cbc(), Cipher::aes_192_cbc(), Cipher::aes_256_cbc()])?;
     with((given, crypt), |(given, crypt), input, exchange| {

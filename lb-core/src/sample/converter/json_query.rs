@@ -30,9 +30,10 @@ impl Query {
         let integer = match args.text(first + 1) {
             None | Some("") => false,
             Some("int") => true,
-            Some(other) => return Err(format!("invalid output type '{other}'; only 'int' is known")),
+            Some(other) => return Err(format!("invalid output type '{other}'; only 'int' is supported")),
         };
-        let path = path.strip_prefix('$').and_then(steps).ok_or("invalid JSON path; it begins with '$'")?;
+        let path =
+            path.strip_prefix('$').and_then(steps).ok_or("invalid JSON path; it must begin with '$'")?;
         Ok(Some(Self { path, integer }))
     }
 

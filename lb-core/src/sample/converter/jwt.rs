@@ -97,7 +97,8 @@ fn algorithm(args: &Args<'_>) -> Result<Operand<Algorithm>, String> {
         (Some(algorithm), _) => Ok(Operand::Fixed(algorithm)),
         (None, Some(key)) => Ok(Operand::Variable(key)),
         (None, None) => Err(format!(
-            "unknown JWT algorithm '{name}'; use 'HS256', 'RS256', 'ES256' and the like, 'none', or a variable"
+            "unknown JWT algorithm '{name}'; use one such as 'HS256', 'RS256' or 'ES256', 'none', or a \
+             variable"
         )),
     }
 }

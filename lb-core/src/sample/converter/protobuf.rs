@@ -80,7 +80,8 @@ impl Field {
             _ => return Err("missing field number".into()),
         };
         let path: Result<Vec<u64>, _> = text.split('.').map(str::parse).collect();
-        let path = path.map_err(|_| format!("'{text}' is no field number; write it as '1' or '1.2'"))?;
+        let path = path
+            .map_err(|_| format!("'{text}' is not a valid field number; use a form such as '1' or '1.2'"))?;
         let kind = match args.text(1).filter(|name| !name.is_empty()) {
             None => None,
             Some(name) => Some(ScalarType::of(name).ok_or(format!("Wrong protocol buffer type '{name}'"))?),

@@ -87,7 +87,7 @@ fn named(args: &Args<'_>, index: usize, context: &Context<'_>) -> Result<Arc<Tab
     let own = || context.proxy.and_then(|proxy| context.tables.get(&proxy.name));
     table(args, index, context)?
         .or_else(own)
-        .ok_or_else(|| "unable to find the section's own table".to_owned())
+        .ok_or_else(|| "no table is named and this section has no 'stick-table'".to_owned())
 }
 
 fn find(table: &Table, input: Sample<'_>) -> Option<Arc<Entry>> {

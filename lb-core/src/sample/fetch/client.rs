@@ -112,5 +112,5 @@ fn parse_tlv_type(text: &str) -> Result<u8, String> {
         "netns" => Some(tlv::NETNS),
         _ => None,
     };
-    number.or(named).ok_or_else(|| format!("'{text}' is no type of a TLV"))
+    number.or(named).ok_or_else(|| format!("'{text}' is not a valid TLV type"))
 }

@@ -33,7 +33,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("bin", Type::Bin, Nothing, |args, _| {
         let text = args.required(0)?;
-        let bytes = unhex(text.as_bytes()).ok_or("expects hexadecimal digits, two for each byte")?;
+        let bytes = unhex(text.as_bytes()).ok_or("expects a hexadecimal string with two digits per byte")?;
         constant(Sample::Bin(bytes.into()))
     }),
     fetch("meth", Type::Method, Nothing, |args, _| {

@@ -169,7 +169,7 @@ pub(super) const OTHERS: &[FetchSpec] = &[
 /// Parses a non-negative integer argument.
 fn number(args: &Args<'_>, index: usize) -> Result<usize, String> {
     let number = args.int(index)?.ok_or_else(|| format!("missing argument {}", index + 1))?;
-    usize::try_from(number).map_err(|_| format!("'{number}' is no number of a counter"))
+    usize::try_from(number).map_err(|_| format!("'{number}' is not a valid counter number"))
 }
 
 /// Parses the array index in the first argument.
@@ -233,7 +233,7 @@ fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, op: EntryO
     let index = if is_array { element(args)? } else { 0 };
     let named = table(args, usize::from(is_array), context)?;
     let own = context.proxy.and_then(|proxy| context.tables.get(&proxy.name));
-    let table = named.or(own).ok_or("unable to find the section's own table")?;
+    let table = named.or(own).ok_or("no table is named and this section has no 'stick-table'")?;
     with((table, index, op), |(table, index, op), exchange: &Exchange| {
         let key = of_sample(&table.spec, Sample::Ip(exchange.src()?.ip()))?;
         let entry = if op.creates() { table.enter(&key) } else { table.find(&key) };
@@ -244,7 +244,8 @@ fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, op: EntryO
 /// Compiles a fetch for a statistic of a whole table: the named one, or else the section's own.
 fn of_table(args: &Args<'_>, context: &mut Context<'_>, number: fn(&Table) -> i64) -> Built {
     let own = context.proxy.and_then(|proxy| context.tables.get(&proxy.name));
-    let table = table(args, 0, context)?.or(own).ok_or("unable to find the section's own table")?;
+    let table =
+        table(args, 0, context)?.or(own).ok_or("no table is named and this section has no 'stick-table'")?;
     with((table, number), |(table, number), _| Some(Sample::Int(number(table))))
 }
 

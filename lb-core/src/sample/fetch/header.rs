@@ -115,7 +115,7 @@ fn values(args: &Args<'_>, side: Side, split: Split, convert: Convert) -> Built 
         return Ok(never());
     }
     if occurrence < -10 {
-        return Err("occurrences are counted back to -10 at most".into());
+        return Err("the occurrence must not be less than -10".into());
     }
     Ok(Box::new(Values { key, side, split, occurrence, convert }))
 }

@@ -53,7 +53,7 @@ fn names(args: &[Arg]) -> impl Iterator<Item = (bool, &str)> {
 /// Compiles the fetch as a condition that requires all named ACLs to match.
 fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     if !is_shallow(args.list, context) {
-        return Err(format!("its ACLs name each other more than {MAX_ACL_DEPTH} deep"));
+        return Err(format!("ACL references are nested more than {MAX_ACL_DEPTH} levels deep"));
     }
     let here = context.here.clone();
     let terms = names(args.list)
@@ -72,7 +72,7 @@ fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let found = context.diagnostics.split_off(before.min(context.diagnostics.len()));
     let wrong = |diagnostic: &Diagnostic| diagnostic.severity == Severity::Alert;
     context.diagnostics.extend(found.into_iter().filter(wrong));
-    Ok(Box::new(AclFetch(compiled.ok_or("its ACLs cannot be used")?)))
+    Ok(Box::new(AclFetch(compiled.ok_or("the referenced ACLs are invalid")?)))
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ const GROUP_SPECS: &[(&str, &[CellSpec])] = &[
     ("Errors", &[
         ("Req", "ereq", Number, &[]),
         ("Conn", "econ", Number, &[]),
-        ("Resp", "eresp", Number, &[("Broken off by clients", &["cli_abrt"]), ("Broken off by servers", &["srv_abrt"])]),
+        ("Resp", "eresp", Number, &[("Aborted by clients", &["cli_abrt"]), ("Aborted by servers", &["srv_abrt"])]),
     ]),
     ("Warnings", &[
         ("Retr", "wretr", Number, &[]),
@@ -87,10 +87,10 @@ const GROUP_SPECS: &[(&str, &[CellSpec])] = &[
     ("Server", &[
         ("Status", "status", Text, &[]),
         ("LastChk", "check_status", Text, CHECK),
-        ("Wght", "weight", Number, &[("Weight as set", &["uweight"])]),
+        ("Wght", "weight", Number, &[("Configured weight", &["uweight"])]),
         ("Act", "act", Mark, &[]),
         ("Bck", "bck", Mark, &[]),
-        ("Chk", "chkfail", Number, &[("Failed by observed traffic", &["hanafail"])]),
+        ("Chk", "chkfail", Number, &[("Failures in observed traffic", &["hanafail"])]),
         ("Dwn", "chkdown", Number, &[]),
         ("Dwntme", "downtime", Duration, &[]),
         ("Thrtle", "throttle", Limit, &[]),
@@ -98,63 +98,63 @@ const GROUP_SPECS: &[(&str, &[CellSpec])] = &[
 ];
 
 const RATES: &[DetailSpec] = &[
-    ("Connections a second", &["conn_rate"]),
-    ("Sessions a second", &["rate"]),
-    ("Requests a second", &["req_rate"]),
+    ("Connections per second", &["conn_rate"]),
+    ("Sessions per second", &["rate"]),
+    ("Requests per second", &["req_rate"]),
 ];
 
 const MAX_RATES: &[DetailSpec] = &[
-    ("Connections in a second", &["conn_rate_max"]),
-    ("Sessions in a second", &["rate_max"]),
-    ("Requests in a second", &["req_rate_max"]),
+    ("Max connections per second", &["conn_rate_max"]),
+    ("Max sessions per second", &["rate_max"]),
+    ("Max requests per second", &["req_rate_max"]),
 ];
 
 const CONNECTIONS: &[DetailSpec] = &[
     ("Connections in use", &["used_conn_cur"]),
-    ("Connections idle", &["srv_icur"]),
-    ("of these safe to reuse", &["safe_conn_cur"]),
-    ("of these not", &["idle_conn_cur"]),
-    ("Connections needed", &["need_conn_est"]),
-    ("Limit of idle connections", &["src_ilim"]),
+    ("Idle connections", &["srv_icur"]),
+    ("Idle, safe to reuse", &["safe_conn_cur"]),
+    ("Idle, unsafe to reuse", &["idle_conn_cur"]),
+    ("Estimated connections needed", &["need_conn_est"]),
+    ("Idle connection limit", &["src_ilim"]),
 ];
 
 const TOTALS: &[DetailSpec] = &[
     ("Connections", &["conn_tot"]),
     ("Sessions", &["stot"]),
     ("New connections", &["connect"]),
-    ("Connections reused", &["reuse"]),
+    ("Reused connections", &["reuse"]),
     ("Requests", &["req_tot"]),
     ("Responses 1xx", &["hrsp_1xx"]),
     ("Responses 2xx", &["hrsp_2xx"]),
-    ("of these compressed", &["comp_rsp"]),
+    ("Responses 2xx, compressed", &["comp_rsp"]),
     ("Responses 3xx", &["hrsp_3xx"]),
     ("Responses 4xx", &["hrsp_4xx"]),
     ("Responses 5xx", &["hrsp_5xx"]),
     ("Other responses", &["hrsp_other"]),
-    ("Answered by the proxy itself", &["intercepted"]),
-    ("Look-ups in the cache", &["cache_lookups"]),
-    ("Found in the cache", &["cache_hits"]),
-    ("Failed rewrites of headers", &["wrew"]),
+    ("Intercepted requests", &["intercepted"]),
+    ("Cache lookups", &["cache_lookups"]),
+    ("Cache hits", &["cache_hits"]),
+    ("Failed header rewrites", &["wrew"]),
     ("Internal errors", &["eint"]),
-    ("Queue time, mean / longest ms", &["qtime", "qtime_max"]),
-    ("Connect time, mean / longest ms", &["ctime", "ctime_max"]),
-    ("Response time, mean / longest ms", &["rtime", "rtime_max"]),
-    ("Total time, mean / longest ms", &["ttime", "ttime_max"]),
+    ("Queue time, avg / max (ms)", &["qtime", "qtime_max"]),
+    ("Connect time, avg / max (ms)", &["ctime", "ctime_max"]),
+    ("Response time, avg / max (ms)", &["rtime", "rtime_max"]),
+    ("Total time, avg / max (ms)", &["ttime", "ttime_max"]),
 ];
 
 const COMPRESSION: &[DetailSpec] = &[
-    ("Given to compression", &["comp_in"]),
-    ("Made of it", &["comp_out"]),
-    ("Not compressed", &["comp_byp"]),
+    ("Bytes before compression", &["comp_in"]),
+    ("Bytes after compression", &["comp_out"]),
+    ("Bytes bypassed", &["comp_byp"]),
 ];
 
 const CHECK: &[DetailSpec] = &[
     ("Health check", &["check_desc"]),
-    ("It said", &["last_chk"]),
+    ("Check output", &["last_chk"]),
     ("Status code", &["check_code"]),
-    ("Milliseconds", &["check_duration"]),
+    ("Duration (ms)", &["check_duration"]),
     ("Agent", &["agent_status"]),
-    ("It means", &["agent_desc"]),
+    ("Agent result", &["agent_desc"]),
 ];
 
 /// Tooltip lines for a row's name (`stats show-legends`).
@@ -164,7 +164,7 @@ const LEGENDS: &[DetailSpec] = &[
     ("Address", &["addr"]),
     ("Cookie", &["cookie"]),
     ("Balancing", &["algo"]),
-    ("Follows", &["tracked"]),
+    ("Tracks", &["tracked"]),
 ];
 
 fn details(lines: &[DetailSpec]) -> Vec<Detail> {

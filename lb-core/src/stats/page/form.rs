@@ -42,11 +42,13 @@ impl Outcome {
             Self::Done => "Done: the servers were changed.",
             Self::Nothing => "Nothing was changed.",
             Self::Invalid => {
-                "Nothing was changed: the action, the backend or the servers are not known, or the change was refused."
+                "Nothing was changed: unknown action, backend or server, or the change was rejected."
             }
-            Self::TooLong => "Nothing was changed: the request is too long. Choose fewer servers at a time.",
-            Self::Partial => "Some servers were changed; others are not known.",
-            Self::Denied => "Denied: servers cannot be changed here.",
+            Self::TooLong => "Nothing was changed: the request is too large. Select fewer servers at a time.",
+            Self::Partial => {
+                "Some servers were changed; the others were not found or do not support the action."
+            }
+            Self::Denied => "Denied: this request is not allowed to change servers.",
         }
     }
 }

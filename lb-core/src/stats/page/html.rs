@@ -119,14 +119,14 @@ const PROCESS_FIELDS: &[(&str, &str)] = &[
     ("Process", PID),
     ("Threads", "Nbthread"),
     ("Uptime", "Uptime"),
-    ("Limit of files", "Ulimit-n"),
-    ("Limit of connections", "Maxconn"),
-    ("Connections now", "CurrConns"),
-    ("Connections a second", "ConnRate"),
-    ("Sessions a second", "SessRate"),
+    ("Open file limit", "Ulimit-n"),
+    ("Connection limit", "Maxconn"),
+    ("Current connections", "CurrConns"),
+    ("Connections per second", "ConnRate"),
+    ("Sessions per second", "SessRate"),
     ("Requests", "CumReq"),
     ("Bytes sent", "TotalBytesOut"),
-    ("Idle, percent", "Idle_pct"),
+    ("Idle (%)", "Idle_pct"),
 ];
 
 /// The legend that explains the row colours.

@@ -125,7 +125,8 @@ impl Table {
             return;
         }
         out.push_str(
-            "<p class=\"act\"><label>With the chosen servers: <select name=\"action\"><option value=\"\">",
+            "<p class=\"act\"><label>Action for the selected servers: <select name=\"action\"><option \
+             value=\"\">",
         );
         for action in ACTIONS {
             let _ = write!(out, "<option value=\"{}\">{}", action.value, action.text);

@@ -98,7 +98,7 @@ impl Family {
             Self::Process(fact) => fact.help(),
             Self::Nameserver(number) => number.doc,
             Self::Table((_, doc, _)) => doc,
-            Self::Column(_, metric) if metric.form == Form::Codes => "Responses by the class of their status",
+            Self::Column(_, metric) if metric.form == Form::Codes => "Responses by status class",
             Self::Column(_, metric) => {
                 column::named(metric.column).map_or(metric.column, |column| column.doc)
             }
@@ -254,7 +254,7 @@ pub(super) fn number(labels: Vec<proto::LabelPair>, value: f64) -> Sample {
 }
 
 /// Converts a statistics value to a float. Returns `None` if it is empty or text.
-#[expect(clippy::cast_precision_loss, reason = "Prometheus knows 64-bit floats only")]
+#[expect(clippy::cast_precision_loss, reason = "Prometheus values are 64-bit floats")]
 pub(super) fn as_number(value: &Value) -> Option<f64> {
     match value {
         Value::U32(number) => Some(f64::from(*number)),

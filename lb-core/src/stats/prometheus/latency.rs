@@ -5,14 +5,14 @@ use prometheus::proto;
 
 /// The name and help text of each latency histogram.
 pub(super) const LATENCIES: [(&str, &str); STAGES] = [
-    ("queue", "Time that requests waited in a queue, in seconds"),
-    ("connect", "Time until the connection to the server was there, in seconds"),
-    ("response", "Time from the connection to the head of the response, in seconds"),
+    ("queue", "Time that requests spent in a queue, in seconds"),
+    ("connect", "Time to connect to the server, in seconds"),
+    ("response", "Time from connecting to receiving the response headers, in seconds"),
     ("total", "Time from the first byte of the request to the end of the response, in seconds"),
 ];
 
 /// Merges the histogram at `index` over all threads.
-#[expect(clippy::cast_precision_loss, reason = "Prometheus knows 64-bit floats only")]
+#[expect(clippy::cast_precision_loss, reason = "Prometheus values are 64-bit floats")]
 pub(super) fn total<'a>(threads: impl Iterator<Item = &'a Box<Latency>>, index: usize) -> proto::Histogram {
     let (counts, sum) = Latency::total(threads, index);
     let bounds = BOUNDS.map(|bound| bound as f64 / 1e6);

@@ -210,8 +210,8 @@ const fn zero(name: &'static str, counter: bool, doc: &'static str) -> ProcessMe
 /// All process-level metrics.
 #[rustfmt::skip]
 pub(super) static PROCESS_METRICS: &[ProcessMetric] = &[
-    ProcessMetric { name: "node", counter: false, source: ValueSource::Label("node", "Name of the node", |process| &process.node) },
-    ProcessMetric { name: "build_info", counter: false, source: ValueSource::Label("version", "The exact version", |process| &process.version) },
+    ProcessMetric { name: "node", counter: false, source: ValueSource::Label("node", "Node name", |process| &process.node) },
+    ProcessMetric { name: "build_info", counter: false, source: ValueSource::Label("version", "Build version", |process| &process.version) },
     level("nbthread", "Nbthread"),
     level("nbproc", "Nbproc"),
     level("relative_process_id", "Process_num"),
@@ -253,8 +253,8 @@ pub(super) static PROCESS_METRICS: &[ProcessMetric] = &[
     total("http_comp_bytes_in_total", "CompressBpsIn"),
     total("http_comp_bytes_out_total", "CompressBpsOut"),
     level("limit_http_comp", "CompressBpsRateLim"),
-    zero("current_zlib_memory", false, "Memory of compression, in bytes"),
-    zero("max_zlib_memory", false, "Limit of the memory of compression, in bytes, 0 for none"),
+    zero("current_zlib_memory", false, "Memory used for compression, in bytes"),
+    zero("max_zlib_memory", false, "Limit on memory used for compression, in bytes, 0 for none"),
     level("current_tasks", "Tasks"),
     level("current_run_queue", "Run_queue"),
     level("idle_time_percent", "Idle_pct"),

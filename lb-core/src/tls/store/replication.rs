@@ -214,7 +214,9 @@ impl Store {
                 if let Some(keys) = keys
                     && !keys.replace(texts.iter().map(|text| text.0.as_str()))
                 {
-                    return Err(format!("keys of '{name}' have another size here"));
+                    return Err(format!(
+                        "the TLS ticket keys of '{name}' have a different size on this node"
+                    ));
                 }
             }
             Content::Gone(kind) => {
@@ -234,7 +236,7 @@ impl Store {
         for (number, text) in lines {
             let item = CrtListEntry::read(text, *number)?.unwrap_or_default();
             if files.pair(&item.certificate).is_none() {
-                return Err(format!("certificate '{}' is not there yet", item.certificate));
+                return Err(format!("certificate '{}' is not loaded on this node yet", item.certificate));
             }
             items.push(item);
         }

@@ -4,6 +4,7 @@ use super::route::Route;
 use super::socks4;
 use crate::net::{Deadline, Io, Lazy, ServerAddress, abstract_name};
 use socket2::{Domain, Protocol, Socket, Type};
+use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -33,6 +34,16 @@ impl ConnectError {
     /// Returns whether the server, network or SOCKS4 proxy refused the connection.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Proxy(_)) && !self.is_timeout()
+    }
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Timeout | Self::Proxy(socks4::Failure::TimedOut) => f.write_str("connection timed out"),
+            Self::Refused(error) | Self::Resource(error) => write!(f, "{error}"),
+            Self::Proxy(failure) => write!(f, "{failure}"),
+        }
     }
 }
 

@@ -42,7 +42,7 @@ impl fmt::Display for Failure {
             }
             Self::Denied => f.write_str("SOCKS4 Proxy deny the request"),
             Self::TimedOut => Ok(()),
-            Self::Family => f.write_str("SOCKS4 Proxy leads to IPv4 addresses only"),
+            Self::Family => f.write_str("SOCKS4 Proxy supports only IPv4 destinations"),
         }
     }
 }

@@ -47,7 +47,7 @@ fn dev(call: &Call<'_>) -> Outcome {
     let plans = (call.context.plans)();
     Outcome::Dump(format!(
         "Product: {}\nVersion: {}\nSystem: {system}\nCommand line: {}\nPid: {}\nThreads: {}\n\
-         Configuration: {} frontends, {} backends, {servers} servers, {} lists of patterns\n\
+         Configuration: {} frontends, {} backends, {servers} servers, {} pattern lists\n\
          Reloads: {}\nConfigurations in use: {}\n",
         process.product,
         process.version,

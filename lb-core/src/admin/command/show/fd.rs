@@ -20,7 +20,7 @@ const PROC_FD_DIR: &str = "/proc/self/fd";
 fn fd(call: &Call<'_>) -> Result<Outcome, String> {
     let wanted: Option<i32> = match call.arg(0) {
         "" => None,
-        word => Some(word.parse().map_err(|_| "Expects a descriptor's number.".to_owned())?),
+        word => Some(word.parse().map_err(|_| "Expects a file descriptor number.".to_owned())?),
     };
     let listed =
         std::fs::read_dir(PROC_FD_DIR).map_err(|error| format!("Cannot read {PROC_FD_DIR}: {error}."))?;

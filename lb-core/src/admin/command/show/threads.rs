@@ -86,7 +86,7 @@ fn threads(call: &Call<'_>) -> Outcome {
                 Some(ThreadActivity { tasks, sessions, cpu, .. }) => {
                     writeln!(out, "stuck=0 tasks={tasks} sessions={sessions} cpu_ms={}", cpu.as_millis())
                 }
-                None => writeln!(out, "stuck=1 (it has not answered in time)"),
+                None => writeln!(out, "stuck=1 (the thread did not respond in time)"),
             };
         }
         Ok(out)
@@ -102,8 +102,9 @@ fn pools(call: &Call<'_>) -> Outcome {
             ("exchange buffers", 2 * size as u64, sum(|pulse| pulse.sets)),
             ("body buffers", LARGE_BUFFER as u64, sum(|pulse| pulse.large)),
         ];
-        let mut out =
-            String::from("Dumping pools usage. What is listed lies ready and is given back when unused.\n");
+        let mut out = String::from(
+            "Dumping pools usage. The listed buffers are idle and are freed if they stay unused.\n",
+        );
         let mut total = 0;
         for (name, size, count) in pools {
             total += size * count;

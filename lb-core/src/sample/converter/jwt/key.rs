@@ -88,8 +88,7 @@ impl Key {
             .file(Path::new(path))
             .map_err(|error| format!("unable to read the key file '{path}': {error}"))?;
         let public = PKey::public_key_from_pem(&text).or_else(|_| X509::from_pem(&text)?.public_key());
-        let public =
-            public.map_err(|_| format!("'{path}' holds neither a public key nor a certificate in PEM"))?;
+        let public = public.map_err(|_| format!("'{path}' contains no PEM public key or certificate"))?;
         Ok(Self { secret: Vec::new(), public: Some(public) })
     }
 

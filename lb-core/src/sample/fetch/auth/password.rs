@@ -30,7 +30,8 @@ impl Password {
             Some("$5$") => Ok(Self::Sha256(text.into())),
             Some("$6$") => Ok(Self::Sha512(text.into())),
             _ => Err(format!(
-                "user '{}': password hashes other than SHA-256 ($5$) and SHA-512 ($6$) are not supported; make one with 'mkpasswd -m sha-512'",
+                "user '{}': password hashes other than SHA-256 ($5$) and SHA-512 ($6$) are not supported; \
+                 generate one with 'mkpasswd -m sha-512'",
                 user.name
             )),
         }

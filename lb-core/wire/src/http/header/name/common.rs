@@ -77,7 +77,10 @@ static TABLE: ([[u8; 16]; SLOTS], [HeaderId; SLOTS]) = {
             byte += 1;
         }
         let place = hash_slot(u128::from_le_bytes(name));
-        assert!(text.len() <= MAX_NAME_LEN && names[place][0] == 0xff, "the factor is to be found anew");
+        assert!(
+            text.len() <= MAX_NAME_LEN && names[place][0] == 0xff,
+            "name too long or hash collision; choose a new hash multiplier"
+        );
         (names[place], ids[place]) = (name, id);
         at += 1;
     }
