@@ -191,7 +191,7 @@ fn unserved_vip_warnings(node: &Cluster, plan: &Plan) -> Vec<Diagnostic> {
         place: Some(address.place.clone()),
         span: None,
         message: format!(
-            "config : parsing [{}] : no frontend listens on the virtual address {ip}; write `bind {ip}:PORT` in one.",
+            "config : parsing [{}] : no frontend listens on VIP {ip}; add `bind {ip}:PORT` to a frontend.",
             address.place,
             ip = address.ip
         ),

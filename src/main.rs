@@ -96,8 +96,7 @@ fn run_action(options: &Arc<Options>) -> u8 {
     match &options.action {
         Action::Version(form) => show(&version::text(*form)),
         Action::MemoryHelp => show(
-            "-dM and the words behind it steer the memory pools of HAProxy. lb has no such pools: it accepts\n\
-             them, and nothing changes.\n",
+            "-dM and its options control HAProxy's memory pools. lb has no such pools and ignores them.\n",
         ),
         Action::Print(page) => show(&page.text()),
         Action::Condition(text) => return condition::evaluate(text, &HostWorld::new(options), &messages),

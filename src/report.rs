@@ -21,9 +21,9 @@ pub(crate) enum ReportFormat {
 
 /// Each kind of compatibility gap, with its heading and its JSON key.
 const KINDS: [(Kind, &str, &str); 3] = [
-    (Kind::Unbuilt, "Not built in lb, so that the file is refused", "not_built"),
-    (Kind::Differs, "Other than in HAProxy 3.2", "differs"),
-    (Kind::Ignored, "Ignored without harm", "ignored"),
+    (Kind::Unbuilt, "Not implemented in lb (configuration rejected)", "not_built"),
+    (Kind::Differs, "Differs from HAProxy 3.2", "differs"),
+    (Kind::Ignored, "Safely ignored", "ignored"),
 ];
 
 /// Maximum number of lines listed per reason in the text report. JSON lists all.
@@ -88,11 +88,7 @@ impl Report {
                 }
             }
         }
-        if text.is_empty() {
-            text
-        } else {
-            format!("\nWhat lb makes of this configuration, by subject\n{text}")
-        }
+        if text.is_empty() { text } else { format!("\nCompatibility report\n{text}") }
     }
 
     /// Formats the report as a JSON object. `code` is the exit code of the check.
@@ -168,8 +164,8 @@ mod tests {
         let report = Report { gaps };
         assert_eq!(
             report.text(),
-            "\nWhat lb makes of this configuration, by subject\n\
-             Not built in lb, so that the file is refused: 2 lines\n  \
+            "\nCompatibility report\n\
+             Not implemented in lb (configuration rejected): 2 lines\n  \
              Lua: 1 line\n    why\n      lua-load, lua.x: a.cfg:3\n  \
              QUIC: 1 line\n    why\n      quic-socket: a.cfg:9\n"
         );

@@ -59,7 +59,7 @@ pub(crate) fn add_environment(added: &[(&str, String)]) -> io::Result<()> {
 /// # Errors
 /// Fails on an OS error or if the process has more than one thread.
 pub(crate) fn release_zero_pages() -> io::Result<()> {
-    require_one_thread("give memory back")?;
+    require_one_thread("release memory")?;
     let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)?.unwrap_or(4096);
     let page = usize::try_from(page).map_err(io::Error::other)?;
     for line in std::fs::read_to_string("/proc/self/maps")?.lines() {
@@ -209,7 +209,7 @@ fn require_one_thread(operation: &str) -> io::Result<()> {
     // any.
     let threads = std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
     if threads > 1 {
-        return Err(io::Error::other(format!("cannot {operation} while several threads run")));
+        return Err(io::Error::other(format!("cannot {operation} while multiple threads are running")));
     }
     Ok(())
 }

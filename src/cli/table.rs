@@ -53,7 +53,7 @@ fn ignore(_: &mut Options, _: &str) {}
 
 /// All flags. The first match wins, so a name must precede any name that is its prefix.
 pub(crate) const FLAGS: &[Flag] = &[
-    value("f", "<file|dir>", "read this file, or the *.cfg files of this folder; may be repeated", |o, v| {
+    value("f", "<file|dir>", "load this file, or the *.cfg files in this directory; repeatable", |o, v| {
         o.files.push(PathBuf::from(v));
         Ok(())
     }),
@@ -65,12 +65,12 @@ pub(crate) const FLAGS: &[Flag] = &[
             Ok(())
         }),
         argument: "<condition>",
-        doc: Some("evaluate a condition: exit 0 if it holds, 1 if not, 2 if it is wrong"),
+        doc: Some("evaluate a condition: exit 0 if true, 1 if false, 2 if invalid"),
     },
     value(
         "-modernise",
         "<file|dir>",
-        "print this file in today's keywords; warnings show each line that changes",
+        "print the configuration in current syntax, with a warning for each changed line",
         |o, v| {
             o.action = Action::Modernise;
             o.files.push(PathBuf::from(v));
@@ -80,61 +80,67 @@ pub(crate) const FLAGS: &[Flag] = &[
     value(
         "-trace",
         "<level>[,json]",
-        "tell lb's own events of this level (error, warn, info, debug) on stderr, as text or as JSON",
+        "log lb's events at this level (error, warn, info, debug) to stderr, as text or JSON",
         |o, v| {
             let wrong = || {
                 CliError::Invalid(format!(
-                    "'--trace' expects error, warn, info or debug, and ',json' or nothing, not '{v}'."
+                    "'--trace' expects error, warn, info or debug, optionally followed by ',json'; got '{v}'."
                 ))
             };
             o.trace = Some(Trace::parse(&v).ok_or_else(wrong)?);
             Ok(())
         },
     ),
-    switch("c", Some("check the configuration and exit: 0 good, 1 bad, 2 nothing to listen on"), |o, _| {
-        o.action = Action::Check;
-    }),
+    switch(
+        "c",
+        Some("check the configuration and exit: 0 if valid, 1 if invalid, 2 if no listener"),
+        |o, _| {
+            o.action = Action::Check;
+        },
+    ),
     Flag {
         name: "-report",
         matches_prefix: false,
         action: FlagAction::Switch(|o, _| (o.action, o.report) = (Action::Check, Some(ReportFormat::Text))),
         argument: "",
-        doc: Some("check as -c does, and tell what lb does otherwise than HAProxy even if the file is good"),
+        doc: Some("like -c, but report differences from HAProxy even if the configuration is valid"),
     },
     Flag {
         name: "-json",
         matches_prefix: false,
         action: FlagAction::Switch(|o, _| (o.action, o.report) = (Action::Check, Some(ReportFormat::Json))),
         argument: "",
-        doc: Some("the same report for programs, as a JSON object on standard output"),
+        doc: Some("like --report, but print a JSON object to stdout"),
     },
     value("-print", "<page>", "print lb.1, haproxy.cfg.5, lb.bash, _lb (zsh) or lb.fish", |o, v| {
         let wrong = || CliError::Invalid(format!("'--print' expects one of {}, not '{v}'.", manual::names()));
         o.action = Action::Print(Page::find(&v).ok_or_else(wrong)?);
         Ok(())
     }),
-    switch("vv", Some("print the version and what this build can do"), |o, _| {
+    switch("vv", Some("print the version and build options"), |o, _| {
         o.action = Action::Version(VersionForm::Build);
     }),
-    switch("vqs", Some("print the version's numbers only"), |o, _| {
+    switch("vqs", Some("print the short version number only"), |o, _| {
         o.action = Action::Version(VersionForm::Short);
     }),
     switch("vqb", Some("print the branch only"), |o, _| o.action = Action::Version(VersionForm::Branch)),
     switch("vq", Some("print the version only"), |o, _| o.action = Action::Version(VersionForm::Quiet)),
     switch("v", Some("print the version"), |o, _| o.action = Action::Version(VersionForm::Plain)),
-    switch("V", Some("say more, even with -q"), |o, _| o.verbose = true),
-    switch("q", Some("say nothing"), |o, _| o.quiet = true),
+    switch("V", Some("verbose mode; overrides -q"), |o, _| o.verbose = true),
+    switch("q", Some("quiet mode: suppress messages"), |o, _| o.quiet = true),
     switch("db", Some("stay in the foreground"), |o, _| o.foreground = true),
-    switch("dM", Some("memory debugging of HAProxy; accepted, no effect (-dMhelp)"), |o, rest| {
+    switch("dM", Some("HAProxy's memory debugging; accepted, no effect (-dMhelp)"), |o, rest| {
         if rest.split(',').any(|word| word == "help") {
             o.action = Action::MemoryHelp;
         }
     }),
     switch("de", Some("accepted, no effect: the poller is always epoll"), ignore),
     switch("dp", None, ignore),
-    switch("dS", Some("accepted, no effect: nothing is spliced"), |o, _| o.disabled.push("SPLICE")),
+    switch("dS", Some("accepted; to disable splicing, set 'nosplice' instead"), |o, _| {
+        o.disabled.push("SPLICE");
+    }),
     switch("dG", None, |o, _| o.disabled.push("GETADDRINFO")),
-    switch("dI", Some("accepted, no effect: processes may be started"), ignore),
+    switch("dI", Some("accepted, no effect: see 'insecure-fork-wanted'"), ignore),
     switch("dF", None, |o, _| o.disabled.push("FAST-FORWARD")),
     switch("dZ", None, ignore),
     Flag {
@@ -142,11 +148,13 @@ pub(crate) const FLAGS: &[Flag] = &[
         matches_prefix: false,
         action: FlagAction::Switch(|o, _| o.allow_unresolved = true),
         argument: "",
-        doc: Some("start with servers whose names have no address yet; they wait in maintenance"),
+        doc: Some("ignore server name resolution failures; such servers start in maintenance"),
     },
     switch("dL", Some("list the loaded object files after the check"), |o, _| o.list_objects = true),
-    switch("dW", Some("a warning is an error"), |o, _| o.zero_warning = true),
-    switch("dD", Some("show what is merely suspicious too"), |o, _| o.diagnostic = true),
+    switch("dW", Some("treat warnings as errors"), |o, _| o.zero_warning = true),
+    switch("dD", Some("diagnostic mode: also warn about suspicious configuration"), |o, _| {
+        o.diagnostic = true;
+    }),
     Flag {
         name: "dK",
         matches_prefix: true,
@@ -158,54 +166,56 @@ pub(crate) const FLAGS: &[Flag] = &[
     Flag { name: "dR", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
     Flag { name: "dV", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
     Flag { name: "dC", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
-    switch("d", Some("stay in the foreground and tell more"), |o, _| o.debug = true),
-    switch("D", Some("go to the background"), |o, _| o.daemon = true),
-    switch("Ws", Some("as -W, and tell systemd"), |o, _| (o.worker, o.notify) = (true, true)),
-    switch("W", Some("a monitor and a worker process"), |o, _| o.worker = true),
+    switch("d", Some("debug mode: stay in the foreground with verbose output"), |o, _| o.debug = true),
+    switch("D", Some("run in the background as a daemon"), |o, _| o.daemon = true),
+    switch("Ws", Some("like -W, with systemd notifications"), |o, _| (o.worker, o.notify) = (true, true)),
+    switch("W", Some("master-worker mode: run a monitor process and a worker process"), |o, _| {
+        o.worker = true;
+    }),
     Flag {
         name: "sf",
         matches_prefix: false,
         action: FlagAction::Pids { finish: true },
         argument: "<pid>...",
-        doc: Some("when ready, let these processes finish"),
+        doc: Some("once ready, stop these processes gracefully"),
     },
     Flag {
         name: "st",
         matches_prefix: false,
         action: FlagAction::Pids { finish: false },
         argument: "<pid>...",
-        doc: Some("when ready, end these processes"),
+        doc: Some("once ready, terminate these processes"),
     },
-    value("x", "<socket>", "take the listening sockets of the process with this stats socket", |o, v| {
+    value("x", "<socket>", "take over listening sockets from an old process's stats socket", |o, v| {
         // As in HAProxy, scripts pass `/dev/null` to mean no socket.
         o.old_socket = (v != "/dev/null").then(|| PathBuf::from(v));
         Ok(())
     }),
-    value("S", "<bind>[,<option>...]", "open the master socket here (needs -W)", |o, v| {
+    value("S", "<bind>[,<option>...]", "bind the master CLI to this address (requires -W)", |o, v| {
         o.master_socket = Some(v);
         Ok(())
     }),
-    value("p", "<file>", "write the process id to this file", |o, v| {
+    value("p", "<file>", "write the PID to this file", |o, v| {
         o.pidfile = Some(PathBuf::from(v));
         Ok(())
     }),
-    value("C", "<dir>", "change to this folder before reading files", |o, v| {
+    value("C", "<dir>", "change to this directory before loading the configuration", |o, v| {
         o.directory = Some(PathBuf::from(v));
         Ok(())
     }),
-    value("L", "<name>", "this node's name among its peers; default: the host name", |o, v| {
+    value("L", "<name>", "set the local peer name (default: the host name)", |o, v| {
         o.local_peer = Some(v);
         Ok(())
     }),
-    value("n", "<count>", "most connections of the process", |o, v| {
+    value("n", "<count>", "set the maximum number of connections of the process", |o, v| {
         o.maxconn = number(&v);
         Ok(())
     }),
-    value("N", "<count>", "most connections of each frontend that sets no maxconn", |o, v| {
+    value("N", "<count>", "set the default maxconn of frontends", |o, v| {
         o.proxy_maxconn = number(&v);
         Ok(())
     }),
-    value("m", "<MiB>", "most memory of the process", |o, v| {
+    value("m", "<MiB>", "limit the memory usage of the process", |o, v| {
         o.memory_mib = number(&v);
         Ok(())
     }),

@@ -27,14 +27,14 @@ type Section = (&'static str, fn(&Row) -> bool);
 
 const SECTIONS: &[Section] = &[
     ("Other sections", |row| row.class == Class::Section),
-    ("Keywords of global", |row| is_keyword(row, "global")),
-    ("Keywords of defaults, frontend, backend and listen", |row| is_keyword(row, "proxy")),
-    ("Keywords of other sections", |row| {
+    ("Global keywords", |row| is_keyword(row, "global")),
+    ("Proxy keywords (defaults, frontend, backend, listen)", |row| is_keyword(row, "proxy")),
+    ("Keywords in other sections", |row| {
         row.class == Class::Keyword && !matches!(row.section, "global" | "proxy")
     }),
-    ("Options of bind lines", |row| row.class == Class::Bind),
-    ("Options of server lines", |row| row.class == Class::Server),
-    ("Actions of rules", |row| row.class == Class::Action),
+    ("Bind options", |row| row.class == Class::Bind),
+    ("Server options", |row| row.class == Class::Server),
+    ("Rule actions", |row| row.class == Class::Action),
     ("Sample fetches", |row| row.class == Class::Fetch),
     ("Converters", |row| row.class == Class::Converter),
     ("ACL matchers and flags", |row| row.class == Class::Matcher),
@@ -48,12 +48,13 @@ fn is_keyword(row: &Row, section: &str) -> bool {
 type Entry = (String, String, &'static str);
 
 pub(super) fn page() -> String {
-    let mut page = Roff::new("haproxy.cfg", 5, "configuration of HAProxy, as lb reads it");
+    let mut page = Roff::new("haproxy.cfg", 5, "HAProxy configuration file, as supported by lb");
     page.heading("Description");
     page.text(
-        "The file has sections, and sections have lines: a keyword and its words. The language is that of HAProxy, whose manual \
-         explains it at length (https://docs.haproxy.org/). This page lists the words that lb knows: first what it acts on, each \
-         with a line that shows it, then what it ignores or refuses. 'lb -c -f FILE' tells what becomes of a file.",
+        "A configuration consists of sections. Each line in a section is a keyword followed by its \
+         arguments. The language is HAProxy's and is described in full in its manual \
+         (https://docs.haproxy.org/). This page lists the supported keywords, each with an example, and \
+         then those that lb ignores or rejects. Run 'lb -c -f FILE' to check a configuration.",
     );
     page.heading("Example");
     page.code(EXAMPLE);
@@ -79,10 +80,15 @@ pub(super) fn page() -> String {
         }
     }
     page.heading("Ignored");
-    page.text("These tune the inside of HAProxy, or ask for what lb does anyway. A notice says so.");
+    page.text(
+        "These keywords tune HAProxy's internals or request behaviour that lb always has. \
+         lb ignores them and prints a notice.",
+    );
     page.text(&listed(&ignored));
     page.heading("Refused");
-    page.text("HAProxy knows these and lb does not act on them: a file that has one does not start.");
+    page.text(
+        "lb does not support these HAProxy keywords and does not start with a configuration that uses them.",
+    );
     for (reason, words) in &refused {
         page.subheading(reason);
         page.text(&listed(words));

@@ -5,36 +5,43 @@ use crate::cli::FLAGS;
 
 /// Exit codes and their meanings.
 const EXIT_CODES: &[(&str, &str)] = &[
-    ("0", "It ended as it was asked to, or what -c read is good."),
-    ("1", "It could not start, or what -c read is wrong."),
-    ("2", "What -c read is good and listens on nothing; the condition of -cc is no condition."),
-    ("128 + N", "With a monitor and a worker: signal N ended the worker."),
+    ("0", "Normal shutdown. With -c: the configuration is valid."),
+    ("1", "Startup failed. With -c: the configuration is invalid."),
+    ("2", "With -c: the configuration is valid but has no listener. With -cc: the condition is invalid."),
+    ("128 + N", "In master-worker mode: the worker was terminated by signal N."),
 ];
 
 const SIGNALS: &[(&str, &str)] = &[
-    ("SIGUSR1", "Soft stop: accepts nothing more, finishes what runs, 'hard-stop-after' at the latest."),
-    ("SIGTERM, SIGINT", "Ends at once."),
-    ("SIGUSR2", "Reads the files again; a wrong one changes nothing."),
-    ("SIGHUP", "Prints the state of all servers; a monitor of -W reads the files again."),
-    ("SIGTTOU, SIGTTIN", "Stops accepting for a while; accepts again."),
+    (
+        "SIGUSR1",
+        "Soft stop: stops accepting connections and exits when the existing ones finish or \
+         'hard-stop-after' expires.",
+    ),
+    ("SIGTERM, SIGINT", "Exits immediately."),
+    ("SIGUSR2", "Reloads the configuration. If it is invalid, the running configuration is kept."),
+    (
+        "SIGHUP",
+        "Prints the state of all servers. Sent to the monitor process (-W), reloads the configuration.",
+    ),
+    ("SIGTTOU, SIGTTIN", "Pauses (SIGTTOU) or resumes (SIGTTIN) accepting connections."),
 ];
 
 const FILES: &[(&str, &str)] = &[
-    ("/etc/haproxy/haproxy.cfg", "The configuration that the service runs."),
-    ("/etc/default/lb", "Arguments of the service."),
-    ("/run/lb-master.sock", "Where the service takes commands for the whole, such as 'reload'."),
+    ("/etc/haproxy/haproxy.cfg", "Configuration file of the service."),
+    ("/etc/default/lb", "Command-line arguments of the service."),
+    ("/run/lb-master.sock", "Master CLI socket of the service, for commands such as 'reload'."),
 ];
 
 pub(super) fn page() -> String {
-    let mut page = Roff::new("lb", 1, "load balancer that runs haproxy.cfg, with failover built in");
+    let mut page = Roff::new("lb", 1, "HAProxy-compatible load balancer with built-in failover");
     page.heading("Synopsis");
     page.code("lb [-f <file|dir>]... [options] [-- <file>...]\nlb cluster keygen <dir> <node>...\nlb cluster import <keepalived.conf>\nlb cluster push [<options>] <file>");
     page.heading("Description");
     page.text(
-        "lb reads the configuration of HAProxy and does with it what HAProxy does. Several lb elect one of them, which holds a \
-         virtual address: sections 'cluster' of the configuration. 'lb cluster keygen' makes the certificates by which they \
-         know each other; 'lb cluster import' prints the sections that do what a keepalived.conf does; 'lb cluster push' has all nodes load a \
-         file, or none.",
+        "lb is a load balancer that runs HAProxy configurations. With a 'cluster' section, several lb nodes \
+         elect one node to hold a virtual IP address (VIP). 'lb cluster keygen' generates the certificates \
+         that the nodes use to authenticate each other. 'lb cluster import' converts a keepalived.conf to \
+         'cluster' sections. 'lb cluster push' loads a configuration on all nodes or on none.",
     );
     page.heading("Options");
     for flag in FLAGS {

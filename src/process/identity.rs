@@ -88,7 +88,7 @@ fn unknown(config: &Config, keyword: &str, name: &str, error: Option<nix::Error>
         place,
         span: None,
         message: format!("{start}cannot find {keyword} id for '{name}' ({number}:{text})"),
-        help: Some(format!("create the {keyword}, or name one that exists")),
+        help: Some(format!("create the {keyword}, or specify an existing one")),
     }
 }
 

@@ -168,7 +168,7 @@ fn prepare(
         Some(_) if !is_witness => ConfigWriter::create(options, &config),
         _ => Ok(None),
     };
-    let config_writer = config_writer.map_err(|error| cannot("make a socket pair", &error))?;
+    let config_writer = config_writer.map_err(|error| cannot("create a socket pair", &error))?;
     let layout = Layout::of(options, &config, &identity);
     let master = match (&options.master_socket, layout.monitor) {
         (Some(words), Some(MonitorMode::Master)) => Some(MasterSocket::open(words).map_err(|error| {
@@ -274,8 +274,9 @@ impl Startup {
         options: &Arc<Options>,
         messages: &Arc<Messages>,
     ) -> Result<u8, String> {
-        let (ours, theirs) = Channel::pair().map_err(|error| cannot("make a socket pair", &error))?;
-        let (mut broker, to_broker) = Broker::pair().map_err(|error| cannot("make a socket pair", &error))?;
+        let (ours, theirs) = Channel::pair().map_err(|error| cannot("create a socket pair", &error))?;
+        let (mut broker, to_broker) =
+            Broker::pair().map_err(|error| cannot("create a socket pair", &error))?;
         let monitor = Pid::this();
         let mut reloader = self.reloader(options, messages);
         match sys::fork().map_err(|error| cannot("fork", &error))? {
@@ -334,7 +335,7 @@ impl Startup {
                     let written = pidfile.as_mut().map_or(Ok(()), PidFile::write);
                     written.map_err(|error| cannot("write the pidfile", &error))
                 };
-                monitor.run(ready).map_err(|error| cannot("watch the worker", &error))
+                monitor.run(ready).map_err(|error| cannot("supervise the worker", &error))
             }
         }
     }
@@ -417,7 +418,7 @@ impl Startup {
             (Box::new(grip) as Box<dyn VipBackend>, notify)
         });
         let start = |node| Cluster::start_spread(node, addresses, grips.collect());
-        node.map(start).transpose().map_err(|error| cannot("start the cluster's thread", &error))
+        node.map(start).transpose().map_err(|error| cannot("start the cluster thread", &error))
     }
 
     fn start_engine(
@@ -430,7 +431,10 @@ impl Startup {
         let hooks = Hooks {
             thread_start: Box::new(move |thread| {
                 if let Err(error) = affinity::bind(&config.global.cpu_map, thread) {
-                    for_threads.warning(&format!("cpu-map: thread {} is not bound: {error}", thread + 1));
+                    for_threads.warning(&format!(
+                        "cpu-map: cannot set the CPU affinity of thread {}: {error}",
+                        thread + 1
+                    ));
                 }
             }),
             authority: cluster

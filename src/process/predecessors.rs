@@ -25,7 +25,9 @@ pub(crate) fn sockets(old_socket: Option<&Path>, messages: &Messages) -> Option<
             ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
                 format!("Failed to connect to the old process socket '{path}'")
             }
-            _ => format!("Failed to get the sockets of the old process by '{path}': {}", reason(&error)),
+            _ => {
+                format!("Failed to get the sockets from the old process socket '{path}': {}", reason(&error))
+            }
         });
         messages.alert("Failed to get the sockets from the old process!");
     });

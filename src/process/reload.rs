@@ -82,13 +82,11 @@ impl Reloader {
     /// Warns about changed keywords that take effect only after a restart.
     fn warn_restart_only(&self, loaded: &Loaded, messages: &Messages) {
         for name in cluster::changed(self.cluster.as_ref(), loaded.config.cluster.as_ref()) {
-            let text = format!(
-                "config : '{name}' of the cluster has changed, which takes effect at the next start only."
-            );
+            let text = format!("config : cluster setting '{name}' has changed; restart lb to apply it.");
             messages.warning(&text);
         }
         for name in restart_only_changes(&self.config.global, &loaded.config.global) {
-            let text = format!("config : '{name}' has changed, which takes effect at the next start only.");
+            let text = format!("config : '{name}' has changed; restart lb to apply it.");
             messages.warning(&text);
         }
     }
@@ -110,8 +108,9 @@ impl Reloader {
                 return Err(NO_LISTENER_MESSAGE.to_owned());
             }
             if self.cluster.is_some() && !cluster::lists_local_node(&loaded.config) {
-                return Err("config : at its next start this node would be in no cluster: its 'node' line is missing."
-                    .to_owned());
+                return Err(
+                    "config : this node has no 'node' line and would not rejoin after a restart.".to_owned()
+                );
             }
             self.warn_restart_only(&loaded, &messages);
             Ok(())
@@ -140,7 +139,7 @@ impl Reloader {
         known: &mut Vec<String>,
         hard: bool,
     ) -> Result<(), ReloadError> {
-        let failed = |error: std::io::Error| format!("The worker cannot be told: {error}.");
+        let failed = |error: std::io::Error| format!("Cannot pass the configuration to the worker: {error}.");
         let (loaded, bundle) = run_at_low_priority(|| {
             let recorder = Recorder::new(HostWorld::new(&self.options));
             let loaded = self.load(&recorder, None, true)?;
@@ -152,7 +151,7 @@ impl Reloader {
         channel.send_reload(bundle, sockets.into_fds(), hard).map_err(failed)?;
         let deadline = Instant::now().checked_add(WORKER_RELOAD_TIMEOUT);
         if wait(&[Some(channel.as_fd())], deadline).map_err(failed)? != [true] {
-            return Err("The worker gives no answer; it may take the configuration yet.".to_owned());
+            return Err("Timed out waiting for the worker; it may still apply the configuration.".to_owned());
         }
         match channel.receive() {
             Ok(Some(ChannelMessage::Reloaded)) => {
@@ -166,7 +165,7 @@ impl Reloader {
                 Ok(())
             }
             Ok(Some(ChannelMessage::Refused(why))) => Err(why),
-            Ok(_) => Err("The worker gave no answer.".to_owned()),
+            Ok(_) => Err("The worker did not report the result of the reload.".to_owned()),
             Err(error) => Err(failed(error)),
         }
     }
@@ -237,7 +236,7 @@ fn run_at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
         (None, Some(work)) => work(),
         // If the thread took the closure, it either returned a result or its panic was propagated
         // above.
-        (None, None) => unreachable!("the work is done by one of two threads"),
+        (None, None) => unreachable!("one of the two threads runs the closure"),
     }
 }
 

@@ -86,7 +86,8 @@ pub(crate) fn serve(
                     engine.serve_session(socket, level, buffered);
                 }
                 Ok(Some(ChannelMessage::DescriptorsLost { expects_reply })) => {
-                    let text = "The worker has no descriptors left for what the monitor sent.".to_owned();
+                    let text =
+                        "The worker ran out of file descriptors while receiving from the monitor.".to_owned();
                     tracing::error!("{text}");
                     if expects_reply {
                         monitor.send_reload_result(&Err(text))?;
@@ -145,7 +146,7 @@ pub(crate) fn serve(
             }
         }
         if finished && matches!(stopping, Stopping::No) {
-            messages.alert("The traffic threads have ended by themselves.");
+            messages.alert("The traffic threads exited unexpectedly.");
             return Ok(1);
         }
         if finished || stopping.proceed(&engine, messages) {
@@ -181,7 +182,7 @@ impl ConfigHost for InProcessHost<'_> {
                 Ok(()) => messages.notice("Loading success."),
                 Err(why) => {
                     messages.alert(why);
-                    messages.warning("Loading failure! The running configuration stays.");
+                    messages.warning("Loading failure! Keeping the running configuration.");
                 }
             }
             outcome.is_ok()
@@ -194,7 +195,7 @@ impl ConfigHost for InProcessHost<'_> {
 fn trace_reload(outcome: &Result<(), String>) {
     match outcome {
         Ok(()) => tracing::info!("reloaded"),
-        Err(why) => tracing::error!(why, "the configuration is not reloaded"),
+        Err(why) => tracing::error!(why, "configuration reload failed"),
     }
 }
 

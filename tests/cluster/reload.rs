@@ -17,10 +17,7 @@ fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
     );
     fs::write(&file, config).unwrap();
     site.signal(holder, Signal::SIGUSR2);
-    site.wait_for_log(
-        holder,
-        "'data-dir' of the cluster has changed, which takes effect at the next start only.",
-    );
+    site.wait_for_log(holder, "cluster setting 'data-dir' has changed; restart lb to apply it.");
     site.wait_for_log(holder, "Loading success.");
     let own = site.own(holder);
     assert!(lb_harness::eventually(crate::cluster::site::TIMEOUT, || {
@@ -36,6 +33,6 @@ fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
     .unwrap();
     site.signal(holder, Signal::SIGUSR2);
     site.wait_for_log(holder, "would accept connections to the VIP");
-    site.wait_for_log(holder, "The running configuration stays.");
+    site.wait_for_log(holder, "Keeping the running configuration.");
     watch.stop().assert_all_by(&Site::name(holder));
 }

@@ -247,7 +247,7 @@ fn check_ends_with_a_report_of_unsupported_features() {
     assert_eq!((ended.exit, ended.stdout.as_str()), (Exit::Code(1), ""));
     let (messages, report) = ended.stderr.split_once("\n\n").unwrap();
     assert!(messages.ends_with("config : Fatal errors found in configuration."), "{messages}");
-    assert!(report.contains("so that the file is refused: 3 lines\n"), "{report}");
+    assert!(report.contains("(configuration rejected): 3 lines\n"), "{report}");
     assert!(report.contains("  Limits: 2 lines\n") && report.contains("  SPOE: 1 line\n"), "{report}");
 
     let json = run(&sandbox, "-c -q --json -f mixed.cfg");

@@ -15,7 +15,7 @@ const BACKLOG: i32 = 64;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
     /// An unknown option or an invalid option value.
-    #[error("unknown option '{0}'; known are 'level user|operator|admin' and 'mode OCTAL'.")]
+    #[error("unknown option '{0}'; expected 'level user|operator|admin' or 'mode OCTAL'.")]
     Option(String),
     /// The address could not be bound.
     #[error("cannot listen on '{0}': {reason}.", reason = crate::load::reason(.1))]

@@ -41,12 +41,12 @@ const fn prefix(usage: &'static str, doc: &'static str) -> Command {
 pub(super) const COMMANDS: &[Command] = &[
     prefix("@!<pid>", "send a command to the <pid> process"),
     prefix("@<relative pid>", "send a command to the <relative pid> process"),
-    prefix("@@<pid>", "hand the session over to the <pid> process"),
+    prefix("@@<pid>", "attach the session to the <pid> process"),
     prefix("@master", "send a command to the master process"),
     row(
         &["hard-reload"],
         Level::Admin,
-        "reload, and end what runs on the configuration before at once",
+        "reload and immediately close the previous configuration's connections",
         |_, view| reload(view, true),
     ),
     row(
