@@ -104,7 +104,7 @@ impl Demo {
 
     /// Stops a tier with `--stop` or `--kill`, and waits until it has restarted and is marked UP.
     pub fn restart_tier(&self, how: &str, tier: &str) {
-        let again = format!("{tier} is started again");
+        let again = format!("{tier} restarted");
         let before = self.program.stdout().matches(&again).count();
         self.control(how, tier);
         assert!(

@@ -55,7 +55,7 @@ async fn request_id_and_timeout(request: Request<Body>, next: Next) -> Response 
     let given = request.headers().get(REQUEST_ID).cloned();
     let fresh = || HeaderValue::from_str(&Uuid::now_v7().to_string());
     let id = given.map_or_else(fresh, Ok);
-    let late = || Problem::Unavailable("it did not answer in time".into()).into_response();
+    let late = || Problem::Unavailable("request timed out".into()).into_response();
     let mut response = timeout(REQUEST_TIMEOUT, next.run(request)).await.unwrap_or_else(|_| late());
     if let Ok(id) = id {
         response.headers_mut().insert(REQUEST_ID, id);
@@ -104,10 +104,14 @@ async fn list(
     let Query(query) = query?;
     let limit = query.limit.unwrap_or(20);
     if !(1..=100).contains(&limit) {
-        return Err(Problem::Invalid("limit: 1 to 100".into()));
+        return Err(Problem::Invalid("limit: must be between 1 and 100".into()));
     }
-    if query.q.contains('\0') || query.after.as_ref().is_some_and(|after| !is_id(after)) {
-        return Err(Problem::Invalid("after: the next of an earlier page".into()));
+    // PostgreSQL text values cannot contain NUL.
+    if query.q.contains('\0') {
+        return Err(Problem::Invalid("q: must not contain NUL characters".into()));
+    }
+    if query.after.as_ref().is_some_and(|after| !is_id(after)) {
+        return Err(Problem::Invalid("after: must be the \"next\" value of a previous page".into()));
     }
     let database = app.reads().await?;
     Ok(Json(notes::list(&database, query.after.as_deref(), &query.q, limit).await?))

@@ -30,13 +30,13 @@ use tokio_postgres::{Config, NoTls};
 
 const USAGE: &str = "\
 usage: lb-example-app [OPTION...]
-  --listen ADDRESS        where to listen (127.0.0.1:8091)
-  --name NAME             what the answers say in X-App (app1)
+  --listen ADDRESS        listen address (127.0.0.1:8091)
+  --name NAME             value of the X-App response header (app1)
   --database URL          postgresql://USER@HOST:PORT/DATABASE (postgresql://app@127.0.0.1:5432/notes)
-  --reads URL             where reads go, which may be a standby that has every acknowledged write (as --database)
-  --pool N                connections to each (8)
-  --drain SECONDS         how long /health says 503 before the end (3)
-The database's password is DB_PASSWORD of the environment, if it is not in the URL.";
+  --reads URL             database for reads, such as a synchronous standby (same as --database)
+  --pool N                maximum connections per database (8)
+  --drain SECONDS         how long /health returns 503 before shutdown (3)
+If the URL has no password, it is read from the DB_PASSWORD environment variable.";
 
 /// Timeout for connecting to the database, and for waiting for a pooled connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -131,7 +131,10 @@ async fn migrate(pool: Pool) {
         let done = async { schema::migrate(&mut pool.get().await?).await };
         match done.await {
             Ok(()) => return,
-            Err(problem) => eprintln!("the tables cannot be made yet: {problem:?}"),
+            Err(problem::Problem::Unavailable(cause) | problem::Problem::Broken(cause)) => {
+                eprintln!("schema migration failed, retrying: {cause}");
+            }
+            Err(_) => eprintln!("schema migration failed, retrying"),
         }
         sleep(Duration::from_millis(500)).await;
     }

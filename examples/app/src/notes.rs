@@ -63,14 +63,14 @@ impl Draft {
     /// `Problem::Invalid` if a field has an invalid length or contains NUL.
     pub fn check(&self) -> Result<(), Problem> {
         if self.title.trim().is_empty() || self.title.chars().count() > MAX_TITLE_CHARS {
-            return Err(Problem::Invalid(format!("title: 1 to {MAX_TITLE_CHARS} characters")));
+            return Err(Problem::Invalid(format!("title: must be 1 to {MAX_TITLE_CHARS} characters")));
         }
         if self.body.chars().count() > MAX_BODY_CHARS {
-            return Err(Problem::Invalid(format!("body: at most {MAX_BODY_CHARS} characters")));
+            return Err(Problem::Invalid(format!("body: must be at most {MAX_BODY_CHARS} characters")));
         }
         // PostgreSQL text values cannot contain NUL.
         if self.title.contains('\0') || self.body.contains('\0') {
-            return Err(Problem::Invalid("no NUL characters".into()));
+            return Err(Problem::Invalid("title and body: must not contain NUL characters".into()));
         }
         Ok(())
     }
@@ -94,7 +94,7 @@ pub async fn create(database: &Client, draft: &Draft) -> Result<Note, Problem> {
     rows.first()
         .map(note_from_row)
         .transpose()?
-        .ok_or_else(|| Problem::Broken("a new note did not come back".into()))
+        .ok_or_else(|| Problem::Broken("INSERT returned no row".into()))
 }
 
 /// Returns up to `limit` notes that are older than `after` and contain `search`, newest first.

@@ -29,20 +29,20 @@ impl IntoResponse for Problem {
         let (status, code, message) = match &self {
             Self::Invalid(message) => (StatusCode::BAD_REQUEST, "invalid", message.clone()),
             Self::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, "too_large", "the request is too large".into()),
-            Self::NotFound => (StatusCode::NOT_FOUND, "not_found", "there is no such note".into()),
+            Self::NotFound => (StatusCode::NOT_FOUND, "not_found", "note not found".into()),
             Self::Conflict(version) => (
                 StatusCode::CONFLICT,
                 "conflict",
-                format!("the note has been changed: it has version {version} now"),
+                format!("the note was modified; its current version is {version}"),
             ),
             // Database errors are logged for the operator and not exposed to the client.
             Self::Unavailable(cause) => {
-                eprintln!("the database cannot be asked: {cause}");
-                (StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the database cannot be asked now".into())
+                eprintln!("database unavailable: {cause}");
+                (StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the database is unavailable".into())
             }
             Self::Broken(cause) => {
-                eprintln!("the database refuses: {cause}");
-                (StatusCode::INTERNAL_SERVER_ERROR, "internal", "something is wrong here".into())
+                eprintln!("database error: {cause}");
+                (StatusCode::INTERNAL_SERVER_ERROR, "internal", "internal server error".into())
             }
         };
         let mut response =

@@ -20,13 +20,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub fn take(database: &Path, to: &Path) -> Result<(), String> {
     let source = open(database, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let fail = |error: &dyn std::fmt::Display| format!("cannot write {}: {error}", to.display());
-    let mut name = to.file_name().ok_or_else(|| fail(&"it names no file"))?.to_owned();
+    let mut name = to.file_name().ok_or_else(|| fail(&"the path has no file name"))?.to_owned();
     name.push(".part");
     let part = to.with_file_name(name);
     if part.exists() {
         fs::remove_file(&part).map_err(|error| fail(&error))?;
     }
-    let text = part.to_str().ok_or_else(|| fail(&"its name is not text"))?;
+    let text = part.to_str().ok_or_else(|| fail(&"the path is not valid UTF-8"))?;
     source.execute("VACUUM INTO ?1", [text]).map_err(|error| fail(&error))?;
     let written = File::open(&part).and_then(|file| file.sync_all()).and_then(|()| fs::rename(&part, to));
     written.map_err(|error| fail(&error))
@@ -52,7 +52,7 @@ pub fn restore(from: &Path, database: &Path) -> Result<(), String> {
     // `step(-1)` copies everything in one transaction, which locks out writers.
     while copy.step(-1).map_err(|error| fail(database, &error))? != StepResult::Done {
         if begin.elapsed() > BUSY_TIMEOUT {
-            return Err(fail(database, &"somebody writes without a pause"));
+            return Err(fail(database, &"timed out waiting for the write lock"));
         }
         sleep(RETRY_INTERVAL);
     }

@@ -38,7 +38,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.left == 0 {
-            let text = format!("a message of more than {MAX_MESSAGE_BYTES} bytes");
+            let text = format!("message exceeds {MAX_MESSAGE_BYTES} bytes");
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, text)));
         }
         let before = buffer.filled().len();

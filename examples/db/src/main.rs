@@ -31,14 +31,14 @@ use tokio::sync::watch;
 
 const USAGE: &str = "\
 usage: lb-example-db [OPTION...]
-  --listen ADDRESS        where to listen (127.0.0.1:5432)
-  --file FILE             the database (notes.db)
-  --user NAME             the only account (app)
-  --max-connections N     how many clients at once (100)
-  --backup FILE           writes the database as it is now to this file, also while a server runs, and ends
-  --restore FILE          makes the database what this backup holds, also while a server runs, and ends
-The account's password is DB_PASSWORD of the environment. SIGTERM ends the server when the open transactions have
-ended, at most five seconds later.";
+  --listen ADDRESS        listen address (127.0.0.1:5432)
+  --file FILE             database file (notes.db)
+  --user NAME             name of the only account (app)
+  --max-connections N     maximum concurrent clients (100)
+  --backup FILE           write a snapshot of the database to FILE and exit; works while a server is running
+  --restore FILE          restore the database from FILE and exit; works while a server is running
+The password is read from the DB_PASSWORD environment variable. On SIGTERM, the server waits up to five
+seconds for open transactions and then exits.";
 
 struct Options {
     listen: String,
@@ -109,7 +109,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(options: Options) -> Result<(), Box<dyn Error>> {
-    let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
+    let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not set")?;
     let account = auth::Account::new(&options.user, &password)?;
     // Opening the file at startup reports errors early and runs crash recovery.
     let first = session::Session::open(&options.file)

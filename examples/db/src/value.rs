@@ -93,7 +93,7 @@ pub fn encode(row: &mut DataRowEncoder, column: &Column, value: ValueRef<'_>) ->
         }
         (&Type::BOOL, ValueRef::Integer(number)) => row.encode_field(&(number != 0)),
         (&Type::FLOAT8, ValueRef::Real(number)) => row.encode_field(&number),
-        #[expect(clippy::cast_precision_loss, reason = "as SQLite itself does")]
+        #[expect(clippy::cast_precision_loss, reason = "matches SQLite's own conversion")]
         (&Type::FLOAT8, ValueRef::Integer(number)) => row.encode_field(&(number as f64)),
         (&Type::BYTEA, ValueRef::Blob(bytes) | ValueRef::Text(bytes)) => row.encode_field(&bytes),
         (&Type::TEXT, ValueRef::Text(bytes)) => row.encode_field(&String::from_utf8_lossy(bytes).as_ref()),

@@ -207,7 +207,7 @@ impl ExtendedQueryHandler for QueryHandler {
         if !fits(&message.parameter_format_codes, message.parameters.len())
             || !fits(&message.result_column_format_codes, statement.statement.columns.len())
         {
-            return Err(error("08P01", "bind message has another number of formats than of values"));
+            return Err(error("08P01", "bind message has mismatched format and value counts"));
         }
         self.register_name(|kept| &mut kept.portals, message.portal_name.as_ref())?;
         client.portal_store().put_portal(Arc::new(Portal::try_new(&message, statement)?));

@@ -14,7 +14,7 @@ pub fn copy(folder: &Path, how: &str, file: &Path) -> Result<(), Box<dyn Error>>
     let file = std::path::absolute(file)?;
     let read = |name: &str| {
         let read = fs::read_to_string(folder.join(name));
-        read.map_err(|error| format!("no demo runs in {}: {error}", folder.display()))
+        read.map_err(|error| format!("no demo is running in {}: {error}", folder.display()))
     };
     let addresses = read("addresses")?;
     let address = |name: &str| addresses.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
@@ -29,5 +29,5 @@ pub fn copy(folder: &Path, how: &str, file: &Path) -> Result<(), Box<dyn Error>>
         command
     };
     let status = command.arg(how).arg(&file).env("DB_PASSWORD", read("password")?.trim()).status()?;
-    if status.success() { Ok(()) } else { Err(format!("the database has not done it ({status})").into()) }
+    if status.success() { Ok(()) } else { Err(format!("database {how} failed ({status})").into()) }
 }

@@ -31,7 +31,7 @@ impl Control {
     /// Fails if a demo is already running in this directory.
     pub fn open() -> io::Result<Self> {
         if UnixStream::connect(SOCKET).is_ok() {
-            return Err(io::Error::other("a demo with this data folder is running already"));
+            return Err(io::Error::other("a demo is already running in this data directory"));
         }
         let _ = fs::remove_file(SOCKET); // stale socket of a demo that was killed
         let listener = UnixListener::bind(SOCKET)?;
@@ -74,10 +74,10 @@ fn execute(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
     };
     let names = || tiers.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
     match tiers.iter().find(|tier| tier.name == name) {
-        None => Err(format!("there is no tier \"{name}\", but {}", names())),
+        None => Err(format!("unknown tier \"{name}\"; expected one of {}", names())),
         Some(tier) => match tier.signal(signal) {
-            Ok(()) => Ok(format!("{signal} to {name}")),
-            Err(error) => Err(format!("{name} {error}")),
+            Ok(()) => Ok(format!("sent {signal} to {name}")),
+            Err(error) => Err(format!("cannot signal {name}: {error}")),
         },
     }
 }
@@ -87,7 +87,7 @@ fn execute(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
 /// # Errors
 /// Fails if no demo is running there or the demo rejects the request.
 pub fn send_request(folder: &Path, word: &str, name: &str) -> Result<String, Box<dyn Error>> {
-    let none = |error| format!("no demo runs in {}: {error}", folder.display());
+    let none = |error| format!("no demo is running in {}: {error}", folder.display());
     std::env::set_current_dir(folder).map_err(none)?;
     let mut stream = UnixStream::connect(SOCKET).map_err(none)?;
     stream.set_read_timeout(Some(IO_TIMEOUT))?;

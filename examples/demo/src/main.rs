@@ -123,7 +123,7 @@ fn serve(
     let (Some(site), Some(https), Some(admin), Some(database)) =
         (address("SITE"), address("HTTPS"), address("STATS").or(address("ADMIN")), address("DB"))
     else {
-        return Err("the table of addresses has no SITE, HTTPS, ADMIN or DB".into());
+        return Err("the address table has no SITE, HTTPS, ADMIN or DB".into());
     };
     for tier in tiers.iter_mut() {
         tier.start()?;
@@ -133,7 +133,7 @@ fn serve(
         for tier in tiers.iter_mut() {
             if let Some(how) = tier.try_wait() {
                 let output = tier.log_tail();
-                return Err(format!("{} has ended ({how}) before all was up:\n{output}", tier.name).into());
+                return Err(format!("{} exited during startup ({how}):\n{output}", tier.name).into());
             }
         }
         if stop.load(Ordering::Relaxed) {
@@ -142,7 +142,7 @@ fn serve(
         if begin.elapsed() > START_TIMEOUT {
             let seconds = START_TIMEOUT.as_secs();
             return Err(format!(
-                "not well after {seconds} seconds; see the .log files in {}",
+                "not ready after {seconds} seconds; see the .log files in {}",
                 options.data.display()
             )
             .into());
@@ -165,7 +165,7 @@ fn serve(
                 show::event(
                     live,
                     &format!(
-                        "{} has ended ({how}); it starts again in {} s",
+                        "{} exited ({how}); restarting in {} s",
                         tier.name,
                         options.restart_after.as_secs()
                     ),
@@ -174,14 +174,14 @@ fn serve(
             }
             if tier.restart_at.is_some_and(|time| time <= Instant::now()) {
                 tier.start()?;
-                show::event(live, &format!("{} is started again", tier.name));
+                show::event(live, &format!("{} restarted", tier.name));
             }
         }
         if next <= Instant::now() {
             next = Instant::now() + REFRESH_INTERVAL;
             let now = self::holder(options);
             if let Some(name) = now.as_ref().filter(|_| now != holder) {
-                show::event(live, &format!("{name} holds {} now", options.network.virtual_address()));
+                show::event(live, &format!("{name} holds VIP {} now", options.network.virtual_address()));
             }
             holder = now.or(holder);
             if live {
@@ -210,8 +210,7 @@ fn holder(options: &Options) -> Option<String> {
 
 /// Creates a CA for this run and issues the site's certificate. Returns the certificate's path.
 fn certificate(addresses: &[(&'static str, SocketAddr)]) -> Result<String, Box<dyn Error>> {
-    let site =
-        addresses.iter().find(|(name, _)| *name == "HTTPS").ok_or("the table of addresses has no HTTPS")?;
+    let site = addresses.iter().find(|(name, _)| *name == "HTTPS").ok_or("the address table has no HTTPS")?;
     let host = site.1.ip().to_string();
     let _ = fs::remove_dir_all(CA_DIR); // CA of the previous run
     let program = std::env::current_exe()?.with_file_name("lb");

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 /// Text printed by `--help`.
 pub const USAGE: &str = "\
-usage: run [OPTION...]          builds and starts db1, app1, app2, web1, web2 and lb1, lb2, lb3; Ctrl-C stops them
-  --release                     as the first option: builds and runs optimised programs, for measurements
-  --data FOLDER                 where the database and the logs are (target/demo)
-  --proxy PROGRAM               runs this, one of it, instead of three lb, for example haproxy
-  --configuration FILE          its configuration (examples/haproxy.cfg)
-  --postgres                    runs PostgreSQL, which must be installed, with a standby: db1 and db2
-  --network ADDRESS             the /24 of loopback addresses that it uses, to run several demos (127.0.0.0)
-  --restart-after SECONDS       when a tier that has ended is started again (5)
-       run --kill NAME          kills a tier of the running demo (SIGKILL)
-       run --stop NAME          asks one to end (SIGTERM)
-       run --backup FILE        writes the running demo's database to a file
-       run --restore FILE       makes it what this backup holds";
+usage: run [OPTION...]          build and run db1, app1, app2, web1, web2, lb1, lb2, lb3 until Ctrl-C
+  --release                     use an optimised build, for measurements (must be the first option)
+  --data DIR                    directory for the database and logs (target/demo)
+  --proxy PROGRAM               run one instance of PROGRAM, such as haproxy, instead of three lb nodes
+  --configuration FILE          proxy configuration (examples/haproxy.cfg)
+  --postgres                    run PostgreSQL (must be installed) as a primary and a standby: db1 and db2
+  --network ADDRESS             loopback /24 network, to run several demos at once (127.0.0.0)
+  --restart-after SECONDS       delay before restarting a tier that has exited (5)
+       run --kill NAME          kill a tier of the running demo (SIGKILL)
+       run --stop NAME          stop a tier gracefully (SIGTERM)
+       run --backup FILE        back up the running demo's database to FILE
+       run --restore FILE       restore the running demo's database from FILE";
 
 /// Action selected on the command line.
 #[derive(Debug)]

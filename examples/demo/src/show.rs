@@ -16,7 +16,7 @@ pub fn table(
     let databases = if options.postgres { "db1, db2" } else { "db1" };
     let leads = holder.map_or_else(String::new, |name| {
         format!(
-            "  the leader     {name} holds {}; end it, and another does: ./examples/run --kill {name}\n",
+            "  VIP holder     {name} holds {}; to trigger a failover: ./examples/run --kill {name}\n",
             site.ip()
         )
     });
@@ -24,16 +24,16 @@ pub fn table(
         "\
 all is up after {:.1} s
 
-  the site       http://{site}/
-  encrypted      curl --cacert {data}/tls/ca.pem https://{https}/      (http://{site}/https leads there)
+  site           http://{site}/
+  HTTPS          curl --cacert {data}/tls/ca.pem https://{https}/      (http://{site}/https redirects there)
   statistics     http://{admin}/stats
   metrics        http://{admin}/metrics
-  the database   PGPASSWORD=$(cat {data}/password) psql -h {} -p {} -U app notes
+  database       PGPASSWORD=$(cat {data}/password) psql -h {} -p {} -U app notes
   files, logs    {data}
 
-{leads}  end a tier     ./examples/run --kill web1      (or app1, app2, web2, {databases}; --stop asks it to end)
-  a backup       ./examples/run --backup FILE      (--restore FILE brings it back)
-  end all        Ctrl-C
+{leads}  kill a tier    ./examples/run --kill web1   (or app1, app2, web2, {databases}; --stop for SIGTERM)
+  back up        ./examples/run --backup FILE      (--restore FILE restores it)
+  stop all       Ctrl-C
 
 ",
         took.as_secs_f32(),
@@ -66,7 +66,7 @@ impl View {
             lines.next().unwrap_or_default().trim_start_matches("# ").split(',').collect();
         let at = |name: &str| header.iter().position(|column| *column == name);
         let (Some(status), Some(requests)) = (at("status"), at("req_tot")) else {
-            return "the load balancer does not answer".into();
+            return "the load balancer is not responding".into();
         };
         let mut servers = String::new();
         let mut total = 0_u64;
@@ -124,6 +124,6 @@ mod tests {
 
     #[test]
     fn status_line_reports_missing_statistics() {
-        assert_eq!(View::default().line("", Duration::from_secs(1)), "the load balancer does not answer");
+        assert_eq!(View::default().line("", Duration::from_secs(1)), "the load balancer is not responding");
     }
 }

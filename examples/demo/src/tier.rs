@@ -51,7 +51,7 @@ pub fn all(
     cluster: &Path,
 ) -> Result<Vec<Tier>, Box<dyn Error>> {
     let own = std::env::current_exe()?;
-    let folder = own.parent().ok_or("this program is in no folder")?;
+    let folder = own.parent().ok_or("the executable's path has no parent directory")?;
     let value = |name: &str| {
         environment
             .iter()
@@ -63,7 +63,7 @@ pub fn all(
     let tier = |name: &'static str, program: &Path, arguments: &[&str]| -> Result<Tier, Box<dyn Error>> {
         // A bare name is resolved through `PATH`.
         if program.components().count() > 1 && !program.is_file() {
-            return Err(format!("{} does not exist: ./examples/run builds it", program.display()).into());
+            return Err(format!("{} does not exist; build it with ./examples/run", program.display()).into());
         }
         Ok(Tier {
             name,
@@ -80,7 +80,7 @@ pub fn all(
     };
     let (db, app, web) =
         (folder.join("lb-example-db"), folder.join("lb-example-app"), folder.join("lb-example-web"));
-    let text = |path: &'_ Path| path.to_str().map(str::to_owned).ok_or("a configuration's path is not text");
+    let text = |path: &'_ Path| path.to_str().map(str::to_owned).ok_or("configuration path is not UTF-8");
     let (configuration, cluster) = (text(configuration)?, text(cluster)?);
     let application = |name, listen: &str| {
         let mut arguments = vec!["--listen", listen, "--name", name, "--database", &database];
@@ -188,7 +188,7 @@ impl Tier {
     /// # Errors
     /// Fails if the process is not running.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
-        let child = self.child.as_ref().ok_or_else(|| io::Error::other("does not run"))?;
+        let child = self.child.as_ref().ok_or_else(|| io::Error::other("not running"))?;
         let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
         Ok(kill(Pid::from_raw(pid), signal)?)
     }

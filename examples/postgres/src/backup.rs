@@ -12,7 +12,7 @@ use std::process::Command;
 /// # Errors
 /// Fails if the database cannot be read or the file cannot be written; `pg_dump` prints the cause.
 pub fn take(database: SocketAddr, to: &Path) -> Result<(), String> {
-    let mut name = to.file_name().ok_or("--backup names no file")?.to_owned();
+    let mut name = to.file_name().ok_or("the --backup path has no file name")?.to_owned();
     name.push(".part");
     let part = to.with_file_name(name);
     run(database, "pg_dump", |command| command.args(["-F", "custom", "-f"]).arg(&part).arg("notes"))?;
@@ -35,11 +35,11 @@ fn run(
     program: &str,
     arguments: impl FnOnce(&mut Command) -> &mut Command,
 ) -> Result<(), String> {
-    let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
+    let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not set")?;
     let mut command = Command::new(bin_dir()?.join(program));
     command.args(["-h", &database.ip().to_string(), "-p", &database.port().to_string(), "-U", "app", "-w"]);
     // Normal requests never hold a table lock for 10 seconds, so fail rather than wait longer.
     command.env("PGPASSWORD", password).env("PGOPTIONS", "-c lock_timeout=10s");
     let status = arguments(&mut command).status().map_err(|error| format!("{program}: {error}"))?;
-    if status.success() { Ok(()) } else { Err(format!("{program} has failed ({status})")) }
+    if status.success() { Ok(()) } else { Err(format!("{program} failed ({status})")) }
 }

@@ -28,16 +28,16 @@ use tokio::signal::unix::{SignalKind, signal};
 const USAGE: &str = "\
 usage: lb-example-postgres --name NAME --peer NAME=ADDRESS [OPTION...]
        lb-example-postgres --listen ADDRESS --backup FILE | --restore FILE
-  --name NAME             this server's name
-  --peer NAME=ADDRESS     the other one's, and where it listens
-  --listen ADDRESS        where PostgreSQL listens (127.0.0.1:5432)
-  --page ADDRESS          where /primary, /replica, /read-only-sync and /health are (127.0.0.1:8008)
-  --folder FOLDER         where both keep their data (postgres); its owner runs PostgreSQL when this program is root's
-  --found                 may make the database where there is none
-  --backup FILE           writes what the database at --listen holds to this file, and ends
-  --restore FILE          makes its tables what this backup holds, and ends
-The account \"app\" and its database \"notes\" are made with DB_PASSWORD of the environment, the superuser \"admin\" with
-PGPASSWORD.";
+  --name NAME             name of this server
+  --peer NAME=ADDRESS     name and listen address of the other server
+  --listen ADDRESS        PostgreSQL listen address (127.0.0.1:5432)
+  --page ADDRESS          address serving /primary, /replica, /read-only-sync and /health (127.0.0.1:8008)
+  --folder DIR            data directory of both servers (postgres); under root, PostgreSQL runs as its owner
+  --found                 allow creating the database if none exists
+  --backup FILE           back up the database at --listen to FILE and exit
+  --restore FILE          restore the tables of the database at --listen from FILE and exit
+The account \"app\" owns the database \"notes\". Its password is read from the DB_PASSWORD environment
+variable, and that of the superuser \"admin\" from PGPASSWORD.";
 
 enum Task {
     /// Supervise a server and serve its health endpoints on this address.
@@ -74,10 +74,10 @@ fn task() -> Result<Option<Task>, lexopt::Error> {
         (None, None) => {}
         (Some(to), None) => return Ok(Some(Task::Backup(listen, to))),
         (None, Some(from)) => return Ok(Some(Task::Restore(from, listen))),
-        (Some(_), Some(_)) => return Err("--backup or --restore, not both".into()),
+        (Some(_), Some(_)) => return Err("--backup and --restore are mutually exclusive".into()),
     }
     let (Some(name), Some((peer, peer_address))) = (name, peer) else {
-        return Err("--name and --peer are needed".into());
+        return Err("--name and --peer are required".into());
     };
     let settings = Settings { name, peer, peer_address, listen, folder, bootstrap };
     Ok(Some(Task::Supervise(settings, page)))
@@ -87,12 +87,12 @@ fn task() -> Result<Option<Task>, lexopt::Error> {
 fn parse_name(text: &str) -> Result<String, &'static str> {
     let fits =
         !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
-    if fits { Ok(text.to_owned()) } else { Err("a name has small letters and digits only") }
+    if fits { Ok(text.to_owned()) } else { Err("a name must consist of lowercase letters and digits") }
 }
 
 fn peer(text: &str) -> Result<(String, SocketAddr), &'static str> {
-    let (name, address) = text.split_once('=').ok_or("NAME=ADDRESS is expected")?;
-    Ok((parse_name(name)?, address.parse().map_err(|_| "its address is not IP:PORT")?))
+    let (name, address) = text.split_once('=').ok_or("expected NAME=ADDRESS")?;
+    Ok((parse_name(name)?, address.parse().map_err(|_| "the peer address must be IP:PORT")?))
 }
 
 // Single-threaded, because the parent-death signal kills a child when the thread that spawned it

@@ -75,7 +75,7 @@ impl Node {
     /// # Errors
     /// Fails if `PGPASSWORD` is unset, PostgreSQL is not installed or the directory is unusable.
     pub fn new(settings: Settings, page: HealthPage) -> Outcome<Self> {
-        let password = std::env::var("PGPASSWORD").map_err(|_| "PGPASSWORD is not in the environment")?;
+        let password = std::env::var("PGPASSWORD").map_err(|_| "PGPASSWORD is not set")?;
         let installation = Installation::find(&settings.folder)?;
         // Use an absolute path, because PostgreSQL changes into its data directory.
         let folder = fs::canonicalize(&settings.folder)?;
@@ -101,7 +101,7 @@ impl Node {
     pub async fn run(&mut self) -> Outcome {
         loop {
             if let Some(how) = self.server.as_mut().and_then(Process::try_wait) {
-                return Err(format!("PostgreSQL has ended ({how})").into());
+                return Err(format!("PostgreSQL exited ({how})").into());
             }
             match self.state {
                 NodeState::Stopped => self.try_start().await?,
@@ -142,7 +142,7 @@ impl Node {
                 if copied.is_ok() {
                     self.start_server().await?;
                     self.state = NodeState::Standby;
-                    eprintln!("{} follows {}", self.settings.name, self.settings.peer);
+                    eprintln!("{} is now a standby of {}", self.settings.name, self.settings.peer);
                 }
                 self.log_outcome(copied);
                 Ok(())
@@ -181,7 +181,7 @@ impl Node {
         }
         self.state = NodeState::Primary(SyncState::default());
         self.page.set(Role::Primary);
-        eprintln!("{} leads", self.settings.name);
+        eprintln!("{} is now the primary", self.settings.name);
         self.create_account().await
     }
 
@@ -207,14 +207,17 @@ impl Node {
             match act {
                 SyncAction::List { standby: true } => {
                     self.roster.write(&[&self.settings.name, &peer])?;
-                    eprintln!("{peer} has all, and may lead");
+                    eprintln!("standby {peer} is in sync and eligible for promotion");
                 }
                 SyncAction::List { standby: false } => {
                     self.roster.write(&[&self.settings.name])?;
                     // Record the state in case the next action fails: commits still wait for the
                     // standby, which is listed again if it returns.
                     self.state = NodeState::Primary(SyncState::Settling(self.start.elapsed()));
-                    eprintln!("{peer} is away: nobody waits for it, and it may not lead");
+                    eprintln!(
+                        "standby {peer} is unavailable: commits will not wait for it, and it cannot be \
+                         promoted"
+                    );
                 }
                 SyncAction::Await(standby) => {
                     let names = if *standby { &*peer } else { "" };
@@ -246,7 +249,7 @@ impl Node {
         command.args(["-A", "scram-sha-256", "-E", "UTF8", "--locale", "C.UTF-8", "-U", ADMIN, "--pwfile"]);
         let made = Process::start(command.arg(&password_file).arg("-D").arg(&part))?.wait().await;
         fs::remove_file(&password_file)?;
-        self.install_data(&part, made.success(), "initdb has failed")
+        self.install_data(&part, made.success(), "initdb failed")
     }
 
     /// Replaces the local data directory with a base backup of the primary.
@@ -260,7 +263,7 @@ impl Node {
         let mut command = self.installation.command("pg_basebackup");
         command.args(["-h", &peer.ip().to_string(), "-p", &peer.port().to_string(), "-U", ADMIN]);
         let copied = Process::start(command.args(["-w", "-R", "-c", "fast", "-D"]).arg(&part))?.wait().await;
-        self.install_data(&part, copied.success(), "the primary cannot be copied yet")
+        self.install_data(&part, copied.success(), "cannot clone the primary yet: pg_basebackup failed")
     }
 
     /// Replaces the data directory with `part` if `good`, and fails with `otherwise` if not.
@@ -307,10 +310,10 @@ impl Node {
                 return Ok(());
             }
             if let Some(how) = self.server.as_mut().and_then(Process::try_wait) {
-                return Err(format!("PostgreSQL has ended ({how})").into());
+                return Err(format!("PostgreSQL exited ({how})").into());
             }
             if begin.elapsed() > START_TIMEOUT {
-                return Err(answer.err().unwrap_or_else(|| "PostgreSQL does not take over".into()));
+                return Err(answer.err().unwrap_or_else(|| "PostgreSQL is still in recovery".into()));
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -320,7 +323,7 @@ impl Node {
     async fn is_in_recovery(&mut self) -> Outcome<bool> {
         let client = self.client().await?;
         let rows = timeout(QUERY_TIMEOUT, client.query_typed("SELECT pg_is_in_recovery()", &[])).await??;
-        Ok(rows.first().ok_or("no answer")?.try_get(0)?)
+        Ok(rows.first().ok_or("pg_is_in_recovery() returned no row")?.try_get(0)?)
     }
 
     /// Creates the application's role and database if they do not exist.
@@ -328,8 +331,7 @@ impl Node {
         let rows =
             self.client().await?.query_typed("SELECT 1 FROM pg_roles WHERE rolname = 'app'", &[]).await?;
         if rows.is_empty() {
-            let password =
-                std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
+            let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not set")?;
             let sql = format!("CREATE ROLE app LOGIN PASSWORD '{}'", password.replace('\'', "''"));
             timeout(START_TIMEOUT, self.client().await?.simple_query(&sql)).await??;
         }
@@ -362,18 +364,14 @@ impl Node {
             tokio::spawn(connection);
             self.client = Some(client);
         }
-        self.client.as_ref().ok_or_else(|| "no connection".into())
+        self.client.as_ref().ok_or_else(|| "not connected to PostgreSQL".into())
     }
 
     /// Logs an error when it first occurs, and logs the recovery from it.
     fn log_outcome(&mut self, done: Outcome) {
         let trouble = done.err().map(|error| error.to_string()).unwrap_or_default();
         if trouble != self.last_error {
-            eprintln!(
-                "{}: {}",
-                self.settings.name,
-                if trouble.is_empty() { "all is well again" } else { &trouble }
-            );
+            eprintln!("{}: {}", self.settings.name, if trouble.is_empty() { "recovered" } else { &trouble });
             self.last_error = trouble;
         }
     }

@@ -12,9 +12,9 @@ fn invalid_arguments_print_an_error_and_the_usage() {
     let help = run(&["--help"]);
     assert!(help.status.success() && help.stdout.starts_with(b"usage: lb-example-postgres --name NAME"));
     for (arguments, why) in [
-        (&[][..], "--name and --peer are needed"),
-        (&["--name", "DB1"], "a name has small letters and digits only"),
-        (&["--backup", "a", "--restore", "b"], "not both"),
+        (&[][..], "--name and --peer are required"),
+        (&["--name", "DB1"], "a name must consist of lowercase letters and digits"),
+        (&["--backup", "a", "--restore", "b"], "mutually exclusive"),
     ] {
         let refused = run(arguments);
         let stderr = String::from_utf8(refused.stderr).unwrap();

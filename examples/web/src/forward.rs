@@ -56,7 +56,7 @@ impl Forward {
     pub async fn send(&self, mut request: Request) -> Response {
         let path = request.uri().path_and_query().cloned();
         let Some(target) = self.target(path) else {
-            return problem(StatusCode::BAD_GATEWAY, "bad_gateway", "the application's address is wrong");
+            return problem(StatusCode::BAD_GATEWAY, "bad_gateway", "invalid application address");
         };
         *request.uri_mut() = target;
         *request.version_mut() = Version::HTTP_11;
@@ -67,20 +67,14 @@ impl Forward {
                 response.map(Body::new)
             }
             Ok(Err(error)) if error.is_connect() => {
-                eprintln!("the application cannot be reached at {}: {error}", self.address);
-                problem(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "unavailable",
-                    "the application cannot be reached now",
-                )
+                eprintln!("cannot connect to the application at {}: {error}", self.address);
+                problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the application is unavailable")
             }
             Ok(Err(error)) => {
-                eprintln!("the application has not answered: {error}");
-                problem(StatusCode::BAD_GATEWAY, "bad_gateway", "the application has not answered")
+                eprintln!("no response from the application: {error}");
+                problem(StatusCode::BAD_GATEWAY, "bad_gateway", "no response from the application")
             }
-            Err(_) => {
-                problem(StatusCode::GATEWAY_TIMEOUT, "timeout", "the application has not answered in time")
-            }
+            Err(_) => problem(StatusCode::GATEWAY_TIMEOUT, "timeout", "the application timed out"),
         }
     }
 

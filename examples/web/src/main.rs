@@ -20,11 +20,11 @@ use tower_http::services::ServeDir;
 
 const USAGE: &str = "\
 usage: lb-example-web [OPTION...]
-  --listen ADDRESS        where to listen (127.0.0.1:8081)
-  --name NAME             what the answers say in X-Web (web1)
-  --api HOST:PORT         who is asked for /api (127.0.0.1:8090)
-  --site FOLDER           the files (those of the source)
-  --drain SECONDS         how long /health says 503 before the end (3)";
+  --listen ADDRESS        listen address (127.0.0.1:8081)
+  --name NAME             value of the X-Web response header (web1)
+  --api HOST:PORT         upstream for /api requests (127.0.0.1:8090)
+  --site DIR              directory of static files (examples/web/site in the source tree)
+  --drain SECONDS         how long /health returns 503 before shutdown (3)";
 
 struct Options {
     service: Service,

@@ -104,6 +104,12 @@ fn notebook(url: &str) {
             "{request} {body}"
         );
     }
+    for (query, parameter) in [("q=a%00", "q: "), ("after=%27", "after: ")] {
+        let answer = one.request(&format!("GET /api/notes?{query}"), "");
+        let body = json(&answer);
+        assert_eq!(answer.status, 400, "{query}");
+        assert!(body["error"]["message"].as_str().unwrap().starts_with(parameter), "{query}: {body}");
+    }
     let large = value!({"title": "a", "body": "x".repeat(70_000)}).to_string();
     assert_eq!(one.request("POST /api/notes", &large).status, 413);
     for request in ["GET /api/notes/%27%3B", "GET /api/", "GET /nowhere"] {

@@ -19,10 +19,7 @@ fn returns_503_during_database_outage_and_recovers() {
             let answer = app.request(request, "");
             assert_eq!((answer.status, answer.header("retry-after")), (503, Some("1")), "{request}");
             let error = &json(&answer)["error"];
-            assert_eq!(
-                *error,
-                value!({"code": "unavailable", "message": "the database cannot be asked now"})
-            );
+            assert_eq!(*error, value!({"code": "unavailable", "message": "the database is unavailable"}));
         }
         let ready = app.request("GET /ready", "");
         assert_eq!((ready.status, json(&ready)), (503, value!({"database": "down", "draining": false})));

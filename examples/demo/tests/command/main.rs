@@ -19,5 +19,5 @@ fn help_succeeds_and_unknown_option_fails() {
 fn kill_fails_without_a_running_demo() {
     let answer = run(&["--data", "/proc/self", "--kill", "web1"]);
     assert_eq!(answer.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&answer.stderr).contains("no demo runs in /proc/self"));
+    assert!(String::from_utf8_lossy(&answer.stderr).contains("no demo is running in /proc/self"));
 }
