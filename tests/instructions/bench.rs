@@ -107,7 +107,7 @@ fn main() -> ExitCode {
             "{:16} {figure:12.0} {:>12}{}",
             scenario.name,
             before.map_or("-".to_owned(), |before| format!("{before:.0}")),
-            if risen { "  more than recorded" } else { "" }
+            if risen { "  above the recorded count" } else { "" }
         );
         good &= !risen || records;
         lines += &format!("{} {figure:.0}\n", scenario.name);
@@ -149,13 +149,13 @@ fn count(scenario: &Scenario, valgrind: &Path, requests: u32) -> io::Result<u64>
         .start()?;
     drive(scenario, front, &server, requests)?;
     proxy.signal(Signal::SIGTERM)?;
-    proxy.wait(TIMEOUT).ok_or_else(|| io::Error::other("it does not end"))?;
+    proxy.wait(TIMEOUT).ok_or_else(|| io::Error::other("the proxy did not exit after SIGTERM"))?;
     let counted = std::fs::read_to_string(&out)?;
     let total =
         counted.lines().find_map(|line| line.strip_prefix("totals: ").or(line.strip_prefix("summary: ")));
     total
         .and_then(|total| total.trim().parse().ok())
-        .ok_or_else(|| io::Error::other("callgrind has counted nothing"))
+        .ok_or_else(|| io::Error::other("no instruction count in callgrind's output"))
 }
 
 /// Sends requests sequentially, acting as both client and server.
@@ -192,7 +192,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
         let mut sources: Vec<PollFd<'_>> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let limit = PollTimeout::try_from(TIMEOUT).unwrap_or(PollTimeout::MAX);
         if poll(&mut sources, limit)? == 0 {
-            return Err(io::Error::other("no request reaches the server"));
+            return Err(io::Error::other("timed out waiting for a request at the server"));
         }
         let ready = sources.iter().position(|source| source.any().unwrap_or(false));
         match ready {
@@ -223,7 +223,7 @@ fn read_message(socket: &mut TcpStream, end: &[u8], body: usize) -> io::Result<(
     loop {
         let length = socket.read(&mut buffer)?;
         if length == 0 {
-            return Err(io::Error::other("a connection ended"));
+            return Err(io::Error::other("connection closed unexpectedly"));
         }
         bytes.extend_from_slice(buffer.get(..length).unwrap_or_default());
         let head = bytes.windows(end.len()).position(|window| window == end);

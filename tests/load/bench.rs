@@ -48,7 +48,7 @@ fn main() -> ExitCode {
             return if debian::tools_required() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         }
     };
-    let rounds: usize = arguments.first().map_or(5, |text| text.parse().expect("a number of rounds"));
+    let rounds: usize = arguments.first().map_or(5, |text| text.parse().expect("invalid number of rounds"));
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("large.cfg");
     fs::write(&file, configuration()).unwrap();
@@ -67,7 +67,7 @@ fn main() -> ExitCode {
     let good = ours.cpu <= theirs.cpu && ours.memory <= theirs.memory;
     let ratio = |ours: i64, theirs: i64| ours as f64 / theirs.max(1) as f64;
     println!(
-        "load: {} (time {:.2}, memory {:.2} of haproxy's)",
+        "load: {} (time {:.2}, memory {:.2} relative to HAProxy)",
         if good { "good" } else { "MORE THAN HAPROXY" },
         ratio(ours.cpu, theirs.cpu),
         ratio(ours.memory, theirs.memory)
@@ -95,7 +95,13 @@ fn configuration() -> String {
 /// of the largest child.
 fn measure(program: &Path, file: &Path) -> Cost {
     let done = Command::new(env::current_exe().unwrap()).arg(MEASURE).args([program, file]).output().unwrap();
-    assert!(done.status.success(), "{} rejects the file: {done:?}", program.display());
+    let errors = String::from_utf8_lossy(&done.stderr);
+    assert!(
+        done.status.success(),
+        "{} rejected the configuration ({}): {errors}",
+        program.display(),
+        done.status
+    );
     let text = String::from_utf8(done.stdout).unwrap();
     let (cpu, memory) = text.trim().split_once(' ').unwrap();
     Cost { cpu: cpu.parse().unwrap(), memory: memory.parse().unwrap() }

@@ -77,7 +77,7 @@ fn main() -> ExitCode {
 fn measure_all(options: &Options, programs: &Programs) -> io::Result<bool> {
     let known = |name: &String| scenario::ALL.iter().any(|scenario| options::name_matches(name, scenario));
     if let Some(unknown) = options.scenarios.iter().find(|name| !known(name)) {
-        return Err(io::Error::other(format!("there is no scenario '{unknown}' (--list prints them)")));
+        return Err(io::Error::other(format!("unknown scenario '{unknown}' (see --list)")));
     }
     let processors = Cpus::choose()?;
     stand::raise_file_limit()?;
@@ -96,7 +96,7 @@ fn measure_all(options: &Options, programs: &Programs) -> io::Result<bool> {
         };
         let mut verdict = measure();
         if matches!(verdict, Verdict::FarBeyond(_)) {
-            println!("  far beyond its goal: all over again, with new processes");
+            println!("  goal missed by more than the tolerance; retrying with new processes");
             verdict = measure();
         }
         verdicts.push((scenario, verdict));

@@ -54,7 +54,7 @@ impl fmt::Display for Verdict {
             Verdict::Met(_) => "met",
             Verdict::Missed(_) => "missed",
             Verdict::FarBeyond(_) => "FAR BEYOND",
-            Verdict::NoBaseline => "no rival",
+            Verdict::NoBaseline => "no baseline",
             Verdict::Failed => "FAILED",
         })
     }
@@ -64,7 +64,7 @@ impl fmt::Display for Verdict {
 /// first, then the baseline for the ratios.
 pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Verdict {
     println!(
-        "  {:8} {:>10} {:>7} {:>11} {:>6} {:>9} {:>9} {:>6} {:>6}   ratio of each round",
+        "  {:8} {:>10} {:>7} {:>11} {:>6} {:>9} {:>9} {:>6} {:>6}   ratio per round",
         "", "us/request", "user", "requests/s", "busy", "p50 ms", "p99 ms", "ratio", "best"
     );
     let mut verdict = Verdict::NoBaseline;
@@ -101,7 +101,7 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
 
 /// Prints a table of bytes per idle connection. The arguments are laid out as for [`print_cpu`].
 pub(crate) fn print_idle(names: &[&str], rounds: &[Vec<f64>], goal: f64) -> Verdict {
-    println!("  {:8} {:>16}   of each round", "", "bytes/connection");
+    println!("  {:8} {:>16}   per round", "", "bytes/connection");
     let mut verdict = Verdict::NoBaseline;
     for (index, name) in names.iter().enumerate() {
         let own: Vec<f64> = rounds.iter().filter_map(|round| round.get(index).copied()).collect();

@@ -65,6 +65,6 @@ pub(crate) fn get(
     }
     Err(io::Error::new(
         ErrorKind::InvalidData,
-        format!("no 200 with {length} bytes over HTTP/2: {came} came"),
+        format!("expected an HTTP/2 200 response with {length} bytes; received {came} bytes"),
     ))
 }

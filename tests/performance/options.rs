@@ -6,13 +6,13 @@ use std::path::PathBuf;
 /// Text printed by `--help`.
 pub(crate) const USAGE: &str = "\
 cargo bench --workspace --bench performance [-- OPTIONS]
-  --scenario NAME    only this one, or with 'h2*' all whose names begin so (may stand several times); --list prints the
-                     names. Without it all run but those of HTTP/2
-  --rounds N         rounds per scenario, the proxies taking turns in each (default 5)
+  --scenario NAME    scenario to run, or a prefix such as 'h2*'; repeatable (default: all but HTTP/2)
+  --list             print the scenario names
+  --rounds N         rounds per scenario; each round runs every proxy in turn (default 5)
   --seconds N        seconds of load per proxy and round (default 3)
   --with PATH        measure this binary instead of the lb just built
-  --against LIST     the proxies to compare with, haproxy and/or nginx (default haproxy,nginx);
-                     ratios are to the first";
+  --against LIST     proxies to compare with: haproxy and/or nginx (default haproxy,nginx);
+                     ratios are relative to the first";
 
 /// A proxy to compare with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ pub(crate) fn parse(subject: PathBuf) -> Result<Action, lexopt::Error> {
 
 fn at_least_one(text: &str) -> Result<u32, String> {
     match text.parse() {
-        Ok(0) => Err("it must be at least 1".into()),
+        Ok(0) => Err("must be at least 1".into()),
         Ok(number) => Ok(number),
         Err(error) => Err(format!("{error}")),
     }

@@ -105,7 +105,7 @@ const ONE_STREAM: Client = Client::Streams { connections: CONNECTIONS, each: 1 }
 /// HTTP/2 requests that the proxy responds to itself, without a server.
 const H2_OWN: Scenario = Scenario {
     name: "h2-own",
-    description: "HTTP/2, 8 connections with 100 streams each, 61-byte body of the proxy's own",
+    description: "HTTP/2, 8 connections with 100 streams each, 61-byte body returned by the proxy",
     haproxy_cfg: include_str!("h2.cfg"),
     nginx_conf: None,
     path: "/own",
@@ -116,7 +116,7 @@ const H2_OWN: Scenario = Scenario {
 
 const H2_OWN_ONE: Scenario = Scenario {
     name: "h2-own-one",
-    description: "the same with 64 connections of one stream",
+    description: "h2-own with 64 connections of one stream each",
     client: ONE_STREAM,
     goal: Goal::CpuRatio(0.9),
     ..H2_OWN
@@ -125,7 +125,7 @@ const H2_OWN_ONE: Scenario = Scenario {
 /// HTTP/2 requests forwarded to the HTTP/1 backend.
 const H2: Scenario = Scenario {
     name: "h2",
-    description: "HTTP/2, 8 connections with 100 streams each, to a server of HTTP/1",
+    description: "HTTP/2, 8 connections with 100 streams each, to an HTTP/1 server",
     path: "/",
     goal: Goal::CpuRatio(0.8),
     ..H2_OWN
@@ -133,7 +133,7 @@ const H2: Scenario = Scenario {
 
 const H2_ONE: Scenario = Scenario {
     name: "h2-one",
-    description: "the same with 64 connections of one stream",
+    description: "h2 with 64 connections of one stream each",
     client: ONE_STREAM,
     goal: Goal::CpuRatio(0.9),
     ..H2
@@ -175,7 +175,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "tcp-small",
-        description: "mode tcp (nginx: http), 64 connections, a small request and a 61-byte body in turns",
+        description: "mode tcp (nginx: http), 64 connections, alternating small requests and 61-byte bodies",
         haproxy_cfg: include_str!("tcp.cfg"),
         goal: Goal::CpuRatio(1.0),
         ..PLAIN
@@ -228,7 +228,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     Scenario { name: "h2-tls-one", description: "h2-one over TLS", tls: true, ..H2_ONE },
     Scenario {
         name: "h2-idle",
-        description: "5,000 idle connections of HTTP/2 after one request each",
+        description: "5,000 idle HTTP/2 connections after one request each",
         // Warm up with one stream: memory from many concurrent requests would be released during
         // the measurement and skew it.
         client: Client::Streams { connections: 1, each: 1 },
@@ -237,7 +237,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "h2-download",
-        description: "1 GB from a server of HTTP/1 by HTTP/2",
+        description: "1 GB HTTP/2 download from an HTTP/1 server",
         path: "/huge",
         client: Client::Huge { sends: false },
         goal: Goal::CpuRatio(1.0),
@@ -245,7 +245,7 @@ pub(crate) const ALL: [Scenario; 22] = [
     },
     Scenario {
         name: "h2-upload",
-        description: "1 GB to a server of HTTP/1 by HTTP/2",
+        description: "1 GB HTTP/2 upload to an HTTP/1 server",
         client: Client::Huge { sends: true },
         goal: Goal::CpuRatio(1.0),
         ..H2

@@ -46,7 +46,7 @@ impl Cpus {
         let mut usable = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap_or(false));
         match (usable.next(), usable.next_back()) {
             (Some(load), Some(proxy)) => Ok(Cpus { load, proxy }),
-            _ => Err(io::Error::other("two processors are needed, one for the proxy and one for the load")),
+            _ => Err(io::Error::other("two CPUs are required: one for the proxy and one for the load")),
         }
     }
 }
@@ -93,7 +93,8 @@ impl Running {
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             if running.child.try_wait()?.is_some() || Instant::now() > deadline {
                 let said = fs::read_to_string(error_file).unwrap_or_default();
-                return Err(io::Error::other(format!("{command:?} doesn't listen: {said}")));
+                let program = command.get_program().to_string_lossy();
+                return Err(io::Error::other(format!("{program} is not listening on port {port}: {said}")));
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -179,7 +180,7 @@ pub(crate) fn send_request(stream: &mut impl Connection, scenario: &Scenario, be
         }
         if length == 0 || head.is_some_and(|head| answer.len() > head + scenario.body) {
             let begin = String::from_utf8_lossy(answer.get(..answer.len().min(400)).unwrap_or_default());
-            return Err(io::Error::new(ErrorKind::InvalidData, format!("unexpected answer: {begin}")));
+            return Err(io::Error::new(ErrorKind::InvalidData, format!("unexpected response: {begin}")));
         }
     }
 }

@@ -76,22 +76,23 @@ pub(crate) fn run(
     let scheme = if scenario.tls { "https" } else { "http" };
     let output = command.arg(format!("{scheme}://127.0.0.1:{port}{}", scenario.path)).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
+    let name = program.display();
     if !output.status.success() {
         return Err(io::Error::other(format!(
-            "{program:?} failed: {text}{}",
+            "{name} failed: {text}{}",
             String::from_utf8_lossy(&output.stderr)
         )));
     }
-    parse(&text).map_err(|what| io::Error::other(format!("{what} in the report of {program:?}:\n{text}")))
+    parse(&text).map_err(|what| io::Error::other(format!("{what} in the report of {name}:\n{text}")))
 }
 
 fn parse_h2load(report: &str) -> Result<LoadReport, &'static str> {
     let line = |start: &str| report.lines().find_map(|line| line.strip_prefix(start));
-    let counts = line("requests: ").ok_or("no count of requests")?;
+    let counts = line("requests: ").ok_or("no request count")?;
     let count = |what: &str| -> Option<u64> {
         counts.split(", ").find_map(|part| part.strip_suffix(what)?.trim().parse().ok())
     };
-    let requests = count("succeeded").filter(|count| *count > 0).ok_or("no answer")?;
+    let requests = count("succeeded").filter(|count| *count > 0).ok_or("no successful requests")?;
     let failures = [count("failed"), count("errored"), count("timeout")];
     if failures != [Some(0); 3]
         || !line("status codes: ").is_some_and(|codes| codes.contains(" 0 3xx, 0 4xx, 0 5xx"))
@@ -100,7 +101,7 @@ fn parse_h2load(report: &str) -> Result<LoadReport, &'static str> {
     }
     let rate =
         line("finished in ").and_then(|rest| rest.split(", ").nth(1)?.strip_suffix(" req/s")?.parse().ok());
-    Ok(LoadReport { requests, per_second: rate.ok_or("no rate")?, p50: None, p99: None })
+    Ok(LoadReport { requests, per_second: rate.ok_or("no request rate")?, p50: None, p99: None })
 }
 
 fn parse(report: &str) -> Result<LoadReport, &'static str> {
@@ -108,15 +109,15 @@ fn parse(report: &str) -> Result<LoadReport, &'static str> {
         return Err("failed requests");
     }
     let after = |label: &str| report.lines().find_map(|line| line.trim().strip_prefix(label)).map(str::trim);
-    let (requests, _) = report.split_once(" requests in ").ok_or("no count of requests")?;
+    let (requests, _) = report.split_once(" requests in ").ok_or("no request count")?;
     Ok(LoadReport {
         requests: requests
             .rsplit(char::is_whitespace)
             .next()
             .and_then(|count| count.parse().ok())
             .filter(|count| *count > 0)
-            .ok_or("no count of requests")?,
-        per_second: after("Requests/sec:").and_then(|rate| rate.parse().ok()).ok_or("no rate")?,
+            .ok_or("no request count")?,
+        per_second: after("Requests/sec:").and_then(|rate| rate.parse().ok()).ok_or("no request rate")?,
         p50: Some(after("50%").and_then(duration).ok_or("no median")?),
         p99: Some(after("99%").and_then(duration).ok_or("no 99th percentile")?),
     })

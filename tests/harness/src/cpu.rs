@@ -72,7 +72,7 @@ fn processes() -> io::Result<Vec<(u32, u32, Usage)>> {
 fn read(pid: u32) -> io::Result<(u32, Usage)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let malformed = || io::Error::other(format!("/proc/{pid}/stat has an unknown shape: {stat}"));
+    let malformed = || io::Error::other(format!("/proc/{pid}/stat has an unexpected format: {stat}"));
     let (parent, user, system) = parse_stat(&stat).ok_or_else(malformed)?;
     // A zombie process has no `VmRSS` line.
     let resident = parse_resident(&status).unwrap_or(0);

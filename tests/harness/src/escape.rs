@@ -83,7 +83,7 @@ pub fn decode(text: &str) -> Result<Vec<u8>, String> {
 fn decode_one<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Result<&'a str, String> {
     let bad = || {
         format!(
-            "`\\{}` is no escape: use \\r \\n \\t \\\\ \\xNN or \\(TEXT*N)",
+            "`\\{}` is not a valid escape: use \\r \\n \\t \\\\ \\xNN or \\(TEXT*N)",
             &text.chars().take(8).collect::<String>()
         )
     };
@@ -103,7 +103,7 @@ fn decode_one<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Result<&'a str, String>
             let (unit, count) = text[1..end].rsplit_once('*').ok_or_else(bad)?;
             let (unit, count) = (decode(unit)?, count.parse::<usize>().map_err(|_| bad())?);
             if unit.len().saturating_mul(count) > MAX_REPEAT_BYTES {
-                return Err(format!("`\\({}` stands for more than {MAX_REPEAT_BYTES} bytes", &text[1..=end]));
+                return Err(format!("`\\({}` expands to more than {MAX_REPEAT_BYTES} bytes", &text[1..=end]));
             }
             bytes.extend(unit.iter().copied().cycle().take(unit.len() * count));
             return Ok(&text[end + 1..]);

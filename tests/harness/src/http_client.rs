@@ -81,7 +81,7 @@ pub fn http_request(
     parse(&bytes).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("no answer: {:?}", String::from_utf8_lossy(&bytes)),
+            format!("invalid HTTP response: {:?}", String::from_utf8_lossy(&bytes)),
         )
     })
 }

@@ -112,8 +112,11 @@ impl Launch {
             return Ok(proxy);
         }
         let why = match proxy.wait(Duration::ZERO) {
-            Some(status) => format!("ended with {status}"),
-            None => format!("does not listen on {waited:?}"),
+            Some(status) => format!("exited with {status}"),
+            None => {
+                let addresses: Vec<String> = waited.iter().map(ToString::to_string).collect();
+                format!("is not listening on {}", addresses.join(", "))
+            }
         };
         Err(io::Error::other(format!("{} {why}\n{}", program.display(), proxy.combined_output())))
     }
@@ -128,7 +131,7 @@ impl Launch {
         let text = proxy.combined_output();
         status
             .map(|status| (status, text.clone()))
-            .ok_or_else(|| io::Error::other(format!("it runs\n{text}")))
+            .ok_or_else(|| io::Error::other(format!("the process did not exit in time\n{text}")))
     }
 
     fn spawn(self) -> io::Result<Proxy> {
@@ -209,7 +212,7 @@ impl Proxy {
     /// Fails if the process has exited or `kill` fails.
     pub fn signal(&mut self, signal: Signal) -> io::Result<()> {
         if !self.is_running() {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the program has ended"));
+            return Err(io::Error::new(io::ErrorKind::NotFound, "the process has exited"));
         }
         let pid = i32::try_from(self.child.id()).map_err(io::Error::other)?;
         Ok(kill(Pid::from_raw(pid), signal)?)

@@ -30,7 +30,7 @@ impl Build {
         let output = Command::new(program).arg("-vv").output()?;
         let build = Build::parse(&String::from_utf8_lossy(&output.stdout));
         if build.version.is_empty() {
-            return Err(io::Error::other(format!("{} -vv names no version", program.display())));
+            return Err(io::Error::other(format!("{} -vv printed no version", program.display())));
         }
         Ok(build)
     }
@@ -98,7 +98,7 @@ impl Requirements {
     pub fn skip_reason(&self, build: &Build) -> Option<String> {
         let kind = self.kind.as_deref().unwrap_or("default");
         if !TYPES.contains(&kind) {
-            return Some(format!("its type is {kind}"));
+            return Some(format!("test type {kind} is not run"));
         }
         if let Some(version) =
             self.at_least.as_ref().filter(|version| number(&build.version) < number(version))
@@ -110,7 +110,7 @@ impl Requirements {
             return Some(format!("needs a version below {version}"));
         }
         if self.excluded_targets.contains(&build.target) {
-            return Some(format!("not for target {}", build.target));
+            return Some(format!("excluded on target {}", build.target));
         }
         let lacks = |needed: &[Vec<String>], offered: &[String]| {
             let missing = needed.iter().find(|any| !any.iter().any(|name| offered.contains(name)));
@@ -184,8 +184,11 @@ mod tests {
     #[test]
     fn type_or_target_can_exclude_a_test() {
         assert_eq!(skipped("#REGTEST_TYPE=slow\n"), None);
-        assert_eq!(skipped("#REGTEST_TYPE=broken\n"), Some("its type is broken".into()));
+        assert_eq!(skipped("#REGTEST_TYPE=broken\n"), Some("test type broken is not run".into()));
         assert_eq!(skipped("#EXCLUDE_TARGET=freebsd, no abns there\n"), None);
-        assert_eq!(skipped("#EXCLUDE_TARGETS=dos,linux-glibc\n"), Some("not for target linux-glibc".into()));
+        assert_eq!(
+            skipped("#EXCLUDE_TARGETS=dos,linux-glibc\n"),
+            Some("excluded on target linux-glibc".into())
+        );
     }
 }

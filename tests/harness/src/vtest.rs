@@ -138,7 +138,7 @@ pub fn files_below(folder: &Path) -> io::Result<Vec<String>> {
 fn outcome(status: Option<ExitStatus>, log: &str) -> Outcome {
     match status.map(|status| status.code()) {
         Some(Some(0)) => Outcome::Passed,
-        Some(Some(SKIPPED_STATUS)) => Outcome::Skipped("a feature line doesn't hold".into()),
+        Some(Some(SKIPPED_STATUS)) => Outcome::Skipped("a `feature` requirement is not met".into()),
         Some(_) => Outcome::Failed(reason(log)),
         None => Outcome::Failed("vtest hung and was killed".into()),
     }
@@ -155,7 +155,8 @@ fn reason(log: &str) -> String {
     });
     let warning = find("zero-warning").and_then(|_| find("[WARNING]"));
     let missed = || log.lines().find(|line| line.starts_with("----"));
-    let line = find("panicked at").or(refused).or(warning).or_else(missed).unwrap_or("no reason in the log");
+    let line =
+        find("panicked at").or(refused).or(warning).or_else(missed).unwrap_or("no cause found in the log");
     // Strip vtest's prefix from a line like `***  h1  debug|[ALERT]    (123) : config : ...`.
     let line = line.rsplit_once("debug|").map_or(line, |(_, text)| text);
     let words: Vec<&str> = line.split_whitespace().collect();

@@ -25,11 +25,11 @@ pub fn violations(library: &Path, layers: &[&str]) -> io::Result<Vec<String>> {
     let upward = source.references.iter().filter_map(|Reference { module, path, file, line }| {
         let (own, other) = (layer_of(layers, module)?, layer_of(layers, path)?);
         let text =
-            format!("{}:{line}: `{module}` of floor {own} names `{path}` of floor {other}", file.display());
+            format!("{}:{line}: `{module}` (layer {own}) uses `{path}` (layer {other})", file.display());
         (own < other).then_some(text)
     });
-    let homeless = homeless.map(|module| format!("`{module}` has no floor"));
-    let missing = missing.map(|module| format!("there is no module `{module}`"));
+    let homeless = homeless.map(|module| format!("`{module}` is not assigned to a layer"));
+    let missing = missing.map(|module| format!("module `{module}` does not exist"));
     Ok(homeless.chain(missing).chain(upward).collect())
 }
 
@@ -81,7 +81,7 @@ mod tests {
             let line = if ground.contains("  ") { 3 } else { 2 };
             assert_eq!(
                 found(ground),
-                [format!("ground.rs:{line}: `ground` of floor 1 names `{name}` of floor {floor}")]
+                [format!("ground.rs:{line}: `ground` (layer 1) uses `{name}` (layer {floor})")]
             );
         }
     }
@@ -93,7 +93,7 @@ mod tests {
         fs::write(&library, "mod cellar { fn f() {} }").unwrap();
         assert_eq!(
             violations(&library, &["attic"]).unwrap(),
-            ["`cellar` has no floor", "there is no module `attic`"]
+            ["`cellar` is not assigned to a layer", "module `attic` does not exist"]
         );
     }
 
