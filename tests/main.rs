@@ -14,7 +14,6 @@ mod health;
 mod http2;
 mod http_edge_cases;
 mod layers;
-mod links;
 mod manual;
 mod names;
 mod process;

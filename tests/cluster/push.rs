@@ -79,7 +79,7 @@ impl Fleet {
             .env("PLACE", self.dir.path());
         self.nodes[index] = Some(launch.listening_on(self.own[index]).start().unwrap());
         // The cluster port opens after the frontends.
-        assert!(lb_harness::eventually(LIMIT, || std::net::TcpStream::connect(self.links[index]).is_ok()));
+        assert!(lb_harness::eventually(TIMEOUT, || std::net::TcpStream::connect(self.links[index]).is_ok()));
     }
 
     fn kill(&mut self, index: usize) {
