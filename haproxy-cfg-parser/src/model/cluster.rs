@@ -148,7 +148,7 @@ pub enum Guard {
     /// cannot be installed, the node holds no VIP.
     #[default]
     Kernel,
-    /// Only the address lifetime removes the VIP, up to 0.6 s late. For kernels that do not support
+    /// Only the address lifetime removes the VIP, up to 1.6 s late. For kernels that do not support
     /// the nftables guard.
     Weak,
 }
