@@ -84,30 +84,30 @@ pub const KEYWORDS: &[(&str, &str, Option<&str>)] = &[
 
 /// Match methods accepted by `-m` (manual 7.1.3), with descriptions.
 pub const MATCHERS: &[(&str, &str)] = &[
-    ("found", "The sample exists, whatever its value."),
-    ("bool", "The sample is true."),
-    ("int", "The sample is one of the numbers or ranges."),
-    ("ip", "The sample is in one of the networks."),
-    ("bin", "The sample is one of the byte strings, written in hexadecimal."),
-    ("len", "The sample's length is one of the numbers or ranges."),
-    ("str", "The sample is one of the texts."),
-    ("beg", "The sample begins with one of the texts."),
-    ("sub", "The sample contains one of the texts."),
-    ("dir", "One of the texts is a part of the sample between slashes."),
-    ("dom", "One of the texts is a part of the sample between dots."),
-    ("end", "The sample ends with one of the texts."),
-    ("reg", "One of the regular expressions matches the sample."),
+    ("found", "Matches if the sample exists, regardless of its value."),
+    ("bool", "Matches if the sample is true."),
+    ("int", "Matches the sample against integers or integer ranges."),
+    ("ip", "Matches the sample against IP addresses or networks."),
+    ("bin", "Matches the sample against byte strings written in hexadecimal."),
+    ("len", "Matches the sample's length against integers or integer ranges."),
+    ("str", "Matches if the sample equals a pattern."),
+    ("beg", "Matches if the sample starts with a pattern."),
+    ("sub", "Matches if the sample contains a pattern."),
+    ("dir", "Matches if a pattern equals a slash-delimited part of the sample."),
+    ("dom", "Matches if a pattern equals a dot-delimited part of the sample."),
+    ("end", "Matches if the sample ends with a pattern."),
+    ("reg", "Matches the sample against regular expressions."),
 ];
 
 /// Flags of an `acl` line (manual 7.1), with descriptions.
 pub const FLAGS: &[(&str, &str)] = &[
-    ("-i", "Patterns ignore case."),
-    ("-f", "Patterns come from a file."),
-    ("-m", "Names the matcher."),
-    ("-n", "Forbids looking names up."),
-    ("-M", "The file is a map, of which keys count."),
-    ("-u", "Gives the ACL an id."),
-    ("--", "Ends the flags."),
+    ("-i", "Makes the following patterns case-insensitive."),
+    ("-f", "Loads patterns from a file."),
+    ("-m", "Selects the match method."),
+    ("-n", "Disables DNS resolution of patterns."),
+    ("-M", "Loads the file as a map and uses its keys as patterns."),
+    ("-u", "Sets the ACL's unique ID."),
+    ("--", "Marks the end of the flags."),
 ];
 
 /// Match method of `http_auth_group`, which cannot be selected with `-m`.

@@ -20,7 +20,7 @@ pub fn rows() -> Vec<Row> {
     rows.extend(converter::all().map(|row| Row::new(Class::Converter, row.name, row.doc, row.args)));
     let matchers = acl::MATCHERS.iter().chain(acl::FLAGS);
     rows.extend(matchers.map(|(name, doc)| Row::new(Class::Matcher, name, doc, "")));
-    rows.push(Row::new(Class::Matcher, acl::AUTH, "The user is in one of the groups.", ""));
+    rows.push(Row::new(Class::Matcher, acl::AUTH, "Matches if the user belongs to one of the groups.", ""));
     rows
 }
 

@@ -86,11 +86,16 @@ pub(crate) fn rows() -> Vec<Row> {
     add(&mut rows, "userlist", userlist::KEYWORDS);
     rows.extend(option::OPTIONS.iter().map(|row| Row::keyword("proxy", row.name, row.doc, row.example)));
     for section in ["global", "proxy"] {
-        rows.push(Row::keyword(section, "log", "Where to log.", "log 127.0.0.1:514 local0"));
+        rows.push(Row::keyword(section, "log", "Adds a log target.", "log 127.0.0.1:514 local0"));
     }
-    rows.push(Row::keyword("http-errors", "errorfile", "An error page.", "errorfile 400 400.http"));
-    rows.push(Row::keyword("mailers", "mailer", "A mail server.", "mailer a 127.0.0.1:25"));
-    rows.push(Row::keyword("mailers", "timeout", "Time for sending a mail.", "timeout mail 10s"));
+    rows.push(Row::keyword(
+        "http-errors",
+        "errorfile",
+        "Loads the error page for a status code from a file.",
+        "errorfile 400 400.http",
+    ));
+    rows.push(Row::keyword("mailers", "mailer", "Declares an SMTP server.", "mailer a 127.0.0.1:25"));
+    rows.push(Row::keyword("mailers", "timeout", "Timeout for sending an email alert.", "timeout mail 10s"));
     let words = |name: &str, example: &str| format!("{name} {example}").trim_end().to_owned();
     rows.extend(
         bind::OPTIONS
@@ -119,9 +124,9 @@ fn add<T>(rows: &mut Vec<Row>, section: &'static str, table: &[Keyword<T>]) {
 
 /// Names and descriptions of the sections that are not listed in `other::SECTIONS`.
 const SECTIONS: &[(&str, &str)] = &[
-    ("cluster", "Nodes that share a virtual address and agree on health."),
+    ("cluster", "Nodes that elect a leader, fail over VIPs and share health check results."),
     ("http-errors", "A named set of error pages."),
-    ("mailers", "Mail servers for alerts."),
-    ("resolvers", "Name servers and how answers are kept."),
+    ("mailers", "SMTP servers for email alerts."),
+    ("resolvers", "DNS name servers and resolution settings."),
     ("userlist", "Users and groups for HTTP authentication."),
 ];

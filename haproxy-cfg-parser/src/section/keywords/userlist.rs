@@ -5,6 +5,6 @@ use crate::section::userlist;
 
 #[rustfmt::skip]
 pub(crate) const KEYWORDS: &[Keyword<()>] = &[
-    Keyword::new("group", BOTH, userlist::group, "A group, and users in it.", "group admins users a,b"),
-    Keyword::new("user", BOTH, userlist::user, "A user, the password, and groups.", "user a insecure-password b groups admins"),
+    Keyword::new("group", BOTH, userlist::group, "Declares a group and, optionally, its members.", "group admins users a,b"),
+    Keyword::new("user", BOTH, userlist::user, "Declares a user with a password and, optionally, groups.", "user a insecure-password b groups admins"),
 ];
