@@ -22,7 +22,7 @@ fn startup_errors_name_the_cause_and_location() {
     let output = wrong("secret-file ", "secret-file /nowhere");
     assert!(output.contains("cluster 'edge' cannot read '/nowhere"), "{output}");
     let output = wrong(" bind-only", " interface eth0");
-    assert!(output.contains("a loopback address, on an interface"), "{output}");
+    assert!(output.contains("on an interface: it is a loopback address"), "{output}");
     let output = wrong(" data-dir /", " data-dir /proc/nowhere/");
     assert!(output.contains("cluster 'edge' at [") && output.contains("/proc/nowhere/"), "{output}");
 

@@ -50,6 +50,10 @@ fn unresolved(proxy: &Proxy, server: &ServerLine, host: &str) -> Diagnostic {
     };
     let message =
         format!("[{}] : 'server {}/{name}' : could not resolve address '{host}'.", server.place, proxy.name);
-    let help = format!("`init-addr none` lets the server of {} '{}' wait", proxy.kind.title(), proxy.name);
+    let help = format!(
+        "add `init-addr none` to start {} '{}' without this server's address",
+        proxy.kind.title(),
+        proxy.name
+    );
     Diagnostic { help: Some(help), ..alert(&server.place, message) }
 }

@@ -65,7 +65,7 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Di
     let (title, name) = (format!("{} '{}'", proxy.kind.title(), proxy.name), &server.name);
     let text = format!("config: {title}: server '{name}' has neither service port nor check port{rule}.");
     diagnostics.push(Diagnostic {
-        help: Some("give the server a port, or `port` for its checks".to_owned()),
+        help: Some("add a port to the server's address, or set the check port with `port`".to_owned()),
         ..alert(&server.place, text)
     });
 }

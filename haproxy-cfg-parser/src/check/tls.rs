@@ -27,7 +27,7 @@ pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
         for list in curves.filter(|list| !group::is_valid_list(list)) {
             let text = format!("unable to set SSL curves list to '{list}' for {}", title(bind));
             diagnostics.push(Diagnostic {
-                help: Some("name groups that OpenSSL has, e.g. `X25519:P-256`".to_owned()),
+                help: Some("use groups that OpenSSL supports, e.g. `X25519:P-256`".to_owned()),
                 ..alert(&bind.place, format!("Proxy '{}': {text}.", proxy.name))
             });
         }

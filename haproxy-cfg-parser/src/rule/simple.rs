@@ -93,7 +93,7 @@ pub(crate) fn spoe_group(r: &mut Reader<'_, '_, '_>) -> Parsed {
 
 /// Parses `otel-group FILTER GROUP`.
 pub(crate) fn otel_group(r: &mut Reader<'_, '_, '_>) -> Parsed {
-    let [filter, group] = r.exactly("expects the id of a filter and the name of a group")?;
+    let [filter, group] = r.exactly("expects a filter ID and a group name")?;
     Ok(vec![ActionArg::Str(filter.into()), ActionArg::Str(group.into())])
 }
 

@@ -57,7 +57,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     };
     let Some(text) = word(cx, args) else { return };
     match known.iter().find(|kind| kind.eq_ignore_ascii_case(text)) {
-        None => cx.error(args, 1, format!("'{name}' expects one of {}; not '{text}'.", known.join(", "))),
+        None => cx.error(args, 1, format!("'{name}' expects one of {}, not '{text}'.", known.join(", "))),
         found => change(cx, |acme| match name {
             "challenge" => acme.challenge = found.copied(),
             "eab-mac-alg" => acme.eab_mac_alg = found.copied(),
@@ -71,7 +71,7 @@ pub(crate) fn bits(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let Some(text) = word(cx, args) else { return };
     match text.parse::<u32>() {
         Ok(bits) if bits >= 1024 => change(cx, |acme| acme.bits = Some(bits)),
-        _ => cx.error(args, 1, format!("'bits' expects a number of bits of at least 1024; not '{text}'.")),
+        _ => cx.error(args, 1, format!("'bits' expects a key size of at least 1024, not '{text}'.")),
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         index += 2;
     }
     if load.crt.is_empty() {
-        cx.error(args, 0, "'load' requires a 'crt' with its file.");
+        cx.error(args, 0, "'load' requires 'crt <file>'.");
     } else if let Some(store) = cx.config.crt_stores.last_mut() {
         store.loads.push(load);
     }

@@ -99,11 +99,7 @@ fn condition(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<Option<Condi
         return Some(None);
     }
     if !matches!(args.get(at), "if" | "unless") {
-        cx.error(
-            args,
-            at,
-            format!("'{name}' : unexpected '{}', 'if' or 'unless' may stand here.", args.get(at)),
-        );
+        cx.error(args, at, format!("'{name}' : unexpected '{}'; expected 'if' or 'unless'.", args.get(at)));
         return None;
     }
     let known = std::mem::take(&mut cx.acls);

@@ -17,10 +17,10 @@ impl NamedDefaults {
         let base = &self.base;
         let only_frontends = !base.tcp_request_connection.is_empty() || !base.tcp_request_session.is_empty();
         if only_frontends || (self.frontend && base.has_rules()) {
-            return Err(format!("Defaults section '{}' has rules that are for frontends.", self.name));
+            return Err(format!("Defaults section '{}' has frontend-only rules.", self.name));
         }
         if !(base.request_slots.is_empty() && base.response_slots.is_empty()) {
-            return Err(format!("Defaults section '{}' has captures, which are for frontends.", self.name));
+            return Err(format!("Defaults section '{}' has captures, which are frontend-only.", self.name));
         }
         let mut proxy = Proxy::clone(base);
         inherit(&mut proxy, ProxyKind::Backend, false, self.place.clone());

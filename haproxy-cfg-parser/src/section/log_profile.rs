@@ -29,7 +29,7 @@ pub(crate) fn tag(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 pub(crate) fn on(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(1);
     let Some(step) = STEPS.into_iter().find(|step| *step == word) else {
-        let text = format!("'on' expects a step, one of {}; not '{word}'.", STEPS.join(", "));
+        let text = format!("'on' expects a step ({}), not '{word}'.", STEPS.join(", "));
         cx.error(args, 1, text);
         if let Some(best) = suggest::closest(word, STEPS) {
             cx.help(format!("did you mean `{best}`?"));
@@ -52,7 +52,7 @@ pub(crate) fn on(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
                 cx.error(
                     args,
                     index,
-                    format!("'on {step}' : unknown word '{word}', 'drop', 'format' and 'sd' may stand here."),
+                    format!("'on {step}' : unknown keyword '{word}'; expected 'drop', 'format' or 'sd'."),
                 );
                 return;
             }

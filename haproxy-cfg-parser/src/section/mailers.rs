@@ -103,7 +103,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
         place: Some(mailers.place.clone()),
         span: None,
         message: format!("Removing incomplete section 'mailers {}'.", mailers.name),
-        help: Some("name it by `email-alert mailers` of a proxy".to_owned()),
+        help: Some("reference the section with `email-alert mailers` in a proxy".to_owned()),
     };
     idle.map(diagnostic).collect()
 }

@@ -251,7 +251,8 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else {
             let message =
                 format!("Removing incomplete section 'peers {}' (no peer named '{local}').", peers.name);
-            let help = format!("add `peer {local}` with its address, or name this process with `localpeer`");
+            let help =
+                format!("add `peer {local}` with its address, or set the local peer name with `localpeer`");
             warn(&peers.place, message, help);
             continue;
         };
@@ -266,14 +267,18 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
                 "Peers section '{local}': local peer have {listener} listener and {server} server configured at line {}.",
                 own.place
             );
-            warn(&peers.place, message, "give both `bind` and the local peer `ssl`, or neither".to_owned());
+            warn(
+                &peers.place,
+                message,
+                "set `ssl` on both `bind` and the local peer, or on neither".to_owned(),
+            );
         }
         let out_of_place = |peer: &&Peer| peer.server.shard != peers.shard(peer, local);
         for peer in peers.peers.iter().rev().filter(out_of_place) {
             let message =
                 format!("Peers section '{}': shard ignored for '{}' local peer", peers.name, peer.name);
             if peer.name == local {
-                warn(&peer.place, message, "this process is told nothing by itself: leave it out".to_owned());
+                warn(&peer.place, message, "remove `shard` from the local peer".to_owned());
             } else {
                 let (shard, count) = (peer.server.shard, peers.shards);
                 let message = format!(
@@ -282,7 +287,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
                 warn(
                     &peer.place,
                     message,
-                    "say `shards` with at least that number before the peers".to_owned(),
+                    "set `shards` to at least that value, before the peers".to_owned(),
                 );
             }
         }

@@ -121,7 +121,7 @@ fn address(text: &str, cx: &Cx<'_>) -> Result<SocketAddr, String> {
     // lb only sends DNS queries over UDP; after a truncated response it retries with another name
     // server.
     if text.starts_with("tcp") {
-        return Err(format!("lb asks name servers over UDP only so far; write the UDP address of '{text}'."));
+        return Err(format!("DNS over TCP is not supported; replace '{text}' with a UDP address."));
     }
     let ip = |host: &Host| match host {
         Host::Ip(ip) => Some(*ip),

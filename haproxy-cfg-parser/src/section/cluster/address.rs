@@ -14,7 +14,10 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.error(
             args,
             1,
-            format!("'virtual-ip' expects an IP address, maybe with a prefix (192.0.2.1/24), not '{text}'."),
+            format!(
+                "'virtual-ip' expects an IP address with an optional prefix length \
+                 (192.0.2.1/24), not '{text}'."
+            ),
         );
         return;
     };
@@ -23,18 +26,18 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         .map_or(Some(max_prefix), |bits| bits.parse().ok())
         .filter(|bits| (1..=max_prefix).contains(bits))
     else {
-        cx.error(args, 1, format!("'virtual-ip {text}' : the prefix must be between 1 and {max_prefix}."));
+        cx.error(args, 1, format!("'virtual-ip {text}' : prefix length must be between 1 and {max_prefix}."));
         return;
     };
     if ip.is_unspecified() || ip.is_multicast() {
-        cx.error(args, 1, format!("'virtual-ip {text}' : no node can hold this address."));
+        cx.error(args, 1, format!("'virtual-ip {text}' : a VIP cannot be a wildcard or multicast address."));
         return;
     }
     let (holding, last) = match (args.get(2), args.get(3)) {
         ("bind-only", _) => (Holding::BindOnly, 2),
         // The kernel limits interface names to 15 bytes.
         ("interface", name) if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) => {
-            cx.error(args, 3, format!("'virtual-ip {text}' : '{name}' is no name of an interface."));
+            cx.error(args, 3, format!("'virtual-ip {text}' : '{name}' is not a valid interface name."));
             return;
         }
         ("interface", name) => (Holding::Interface(name.to_owned()), 3),
@@ -50,7 +53,7 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some((with, preferred)) = placement_clause(cx, args, last + 1) else { return };
     if let Some(other) = draft.cluster.addresses.iter().find(|other| other.ip == ip) {
         let there = other.place.clone();
-        cx.error(args, 1, format!("'virtual-ip {text}' stands at {there} already."));
+        cx.error(args, 1, format!("'virtual-ip {text}' is already declared at {there}."));
         return;
     }
     let place = cx.place.clone();
@@ -68,7 +71,7 @@ fn placement_clause(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<(Opti
                 cx.error(
                     args,
                     at + 1,
-                    format!("'virtual-ip {text}' : 'with' expects the address of another line."),
+                    format!("'virtual-ip {text}' : 'with' expects the IP address of another VIP."),
                 );
                 return None;
             };
@@ -76,15 +79,12 @@ fn placement_clause(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<(Opti
         }
         "prefer" if args.has(at + 1) => Some((None, args.owned(at + 1))),
         "prefer" => {
-            let text =
-                format!("'virtual-ip {text}' : 'prefer' expects the names of nodes, the best one first.");
+            let text = format!("'virtual-ip {text}' : 'prefer' expects node names, highest priority first.");
             cx.error(args, at, text);
             None
         }
         other => {
-            let text = format!(
-                "'virtual-ip {text}' : unexpected '{other}', where only 'with' or 'prefer' may stand."
-            );
+            let text = format!("'virtual-ip {text}' : unexpected '{other}'; expected 'with' or 'prefer'.");
             cx.error(args, at, text);
             None
         }

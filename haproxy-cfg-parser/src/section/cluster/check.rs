@@ -49,8 +49,8 @@ impl ClusterChecker<'_> {
     fn tracked_interfaces(&mut self) {
         let is_placed = |address: &VirtualAddress| address.holding != Holding::BindOnly;
         if !self.cluster.interfaces.is_empty() && !self.cluster.addresses.iter().any(is_placed) {
-            let text = "has a 'track-interface', and no 'virtual-ip' on an interface.".to_owned();
-            self.error(text, Some("have a `track-script` look at it"));
+            let text = "uses 'track-interface', which requires a 'virtual-ip' on an interface.".to_owned();
+            self.error(text, Some("check the interface with a `track-script` instead"));
         }
     }
 
@@ -60,21 +60,23 @@ impl ClusterChecker<'_> {
         let candidates = self.cluster.nodes.iter().filter(|node| !node.witness).count();
         if self.cluster.data_dir.is_empty() {
             self.error(
-                "has no 'data-dir': votes must survive a restart.".to_owned(),
+                "has no 'data-dir', which is required to store the Raft log and votes.".to_owned(),
                 Some("add `data-dir /var/lib/lb`"),
             );
         }
         if voters < MIN_VOTERS {
-            let text = format!("has {voters} of the {MIN_VOTERS} nodes that it takes to outvote a lost one.");
-            self.error(text, Some("a third node may be a `witness`, which only votes"));
+            let text =
+                format!("has {voters} of the {MIN_VOTERS} nodes needed to keep a quorum when one fails.");
+            self.error(text, Some("add a node; it can be a `witness`, which only votes"));
         } else if voters.is_multiple_of(2) {
-            let text = format!("has {voters} nodes: an even number bears no more losses than one less.");
+            let text =
+                format!("has {voters} nodes: an even number tolerates no more failures than one node fewer.");
             self.report(Severity::Warning, &place, text, Some("add a `witness`"));
         }
         if candidates == 0 && voters > 0 {
-            self.error("has witnesses only: no node may hold an address.".to_owned(), None);
+            self.error("has only witness nodes, so no node can hold a VIP.".to_owned(), None);
         } else if candidates == 1 && voters >= MIN_VOTERS {
-            let text = "has one node that is no witness: nothing takes over from it.".to_owned();
+            let text = "has only one non-witness node, so failover is not possible.".to_owned();
             self.report(Severity::Warning, &place, text, None);
         }
     }
@@ -82,18 +84,28 @@ impl ClusterChecker<'_> {
     fn addresses(&mut self) {
         let place = self.cluster.place.clone();
         if self.cluster.addresses.is_empty() {
-            let text = "has no 'virtual-ip': its leader holds nothing.".to_owned();
+            let text = "has no 'virtual-ip', so there is no VIP to fail over.".to_owned();
             self.report(Severity::Warning, &place, text, None);
         }
         for address in &self.cluster.addresses {
             let ip = address.ip;
             if let Some(node) = self.cluster.nodes.iter().find(|node| node.address.ip() == ip) {
-                let text = format!("would move {ip}, by which node '{}' is reached.", node.name);
-                self.report(Severity::Alert, &address.place, text, Some("a virtual address is nobody's own"));
+                let text = format!("uses {ip} both as a VIP and as the address of node '{}'.", node.name);
+                self.report(
+                    Severity::Alert,
+                    &address.place,
+                    text,
+                    Some("choose a VIP that is not a node's address"),
+                );
             }
             if ip.is_loopback() && matches!(address.holding, Holding::Interface(_)) {
-                let text = format!("cannot announce {ip}, a loopback address, on an interface.");
-                self.report(Severity::Alert, &address.place, text, Some("write `bind-only`"));
+                let text = format!("cannot announce {ip} on an interface: it is a loopback address.");
+                self.report(
+                    Severity::Alert,
+                    &address.place,
+                    text,
+                    Some("use `bind-only` instead of `interface`"),
+                );
             }
         }
     }
@@ -104,7 +116,7 @@ impl ClusterChecker<'_> {
         let ms = |time: Duration| time.as_millis();
         if longest < MIN_ELECTION_TIMEOUT_UPPER || longest > MAX_ELECTION_TIMEOUT {
             let text = format!(
-                "has an 'election-timeout' of up to {} ms; it must be between {} ms and {} s.",
+                "has a maximum 'election-timeout' of {} ms; it must be between {} ms and {} s.",
                 ms(longest),
                 ms(MIN_ELECTION_TIMEOUT_UPPER),
                 MAX_ELECTION_TIMEOUT.as_secs()
@@ -113,17 +125,19 @@ impl ClusterChecker<'_> {
         }
         if shortest >= longest {
             let text = format!(
-                "has an 'election-timeout' from {} to {} ms: nodes that wait equally long split their votes.",
+                "has an 'election-timeout' from {} to {} ms; without a range to randomise over, \
+                 elections end in split votes.",
                 ms(shortest),
                 ms(longest)
             );
-            self.error(text, Some("the second time must be longer than the first"));
+            self.error(text, Some("make the maximum greater than the minimum"));
         }
         // A lease must survive a few lost heartbeats, and a follower must not time out before the
         // next heartbeat is due.
         if heartbeat < Duration::from_millis(1) || heartbeat * 3 > longest || heartbeat * 3 > shortest * 2 {
             let text = format!(
-                "has a 'heartbeat' of {} ms; it must be from 1 ms to a third of the longest wait of 'election-timeout', {} ms, and two thirds of the shortest, {} ms.",
+                "has a 'heartbeat' of {} ms; it must be at least 1 ms, at most a third of the \
+                 maximum 'election-timeout' ({} ms) and at most two thirds of the minimum ({} ms).",
                 ms(heartbeat),
                 ms(longest),
                 ms(shortest)
@@ -139,13 +153,13 @@ impl ClusterChecker<'_> {
             let has_placement = address.with.is_some() || !address.preferred.is_empty();
             let text = match address.with {
                 _ if has_placement && !self.cluster.spread => {
-                    format!(
-                        "has 'with' or 'prefer' at {}, and one node that holds all addresses.",
-                        address.ip
-                    )
+                    format!("uses 'with' or 'prefer' on VIP {}, which requires 'spread on'.", address.ip)
                 }
                 Some(with) if !addresses.iter().any(|other| other.ip == with && other.with.is_none()) => {
-                    format!("has {} with {with}, which no line has that is without 'with'.", address.ip)
+                    format!(
+                        "places VIP {} with {with}, which is not a declared VIP or has a 'with' of its own.",
+                        address.ip
+                    )
                 }
                 _ => continue,
             };
@@ -154,8 +168,8 @@ impl ClusterChecker<'_> {
         }
         let count = self.cluster.groups().len();
         if count > MAX_GROUPS {
-            let text = format!("spreads {count} addresses; {MAX_GROUPS} may have holders of their own.");
-            self.error(text, Some("keep some together: `virtual-ip ... with IP`"));
+            let text = format!("has {count} independent VIP groups; the maximum is {MAX_GROUPS}.");
+            self.error(text, Some("group VIPs with `virtual-ip ... with IP`"));
         }
     }
 
@@ -165,9 +179,11 @@ impl ClusterChecker<'_> {
         for list in lists {
             for (index, name) in list.iter().enumerate() {
                 let reason = match cluster.nodes.iter().find(|node| node.name == *name) {
-                    None => "which is no node of it",
-                    Some(node) if node.witness => "a witness, which holds nothing",
-                    _ if list.iter().take(index).any(|other| other == name) => "twice",
+                    None => "which is not a declared node",
+                    Some(node) if node.witness => "which is a witness and cannot hold a VIP",
+                    _ if list.iter().take(index).any(|other| other == name) => {
+                        "which is listed more than once"
+                    }
                     Some(_) => continue,
                 };
                 self.error(format!("prefers '{name}', {reason}."), None);

@@ -46,7 +46,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
     cx.too_many(args, 1);
     if let Some(other) = &cx.config.cluster {
         let there = other.place.clone();
-        cx.error(args, 0, format!("a process is a node of one cluster only, and {there} has one already."));
+        cx.error(args, 0, format!("only one 'cluster' section is allowed; the first is at {there}."));
         return None;
     }
     let cluster = Cluster {
@@ -104,13 +104,13 @@ fn invalid_cluster_name_char(name: &str) -> Option<char> {
 /// addresses must be known before DNS is available.
 fn node_address(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|_| {
-        format!("'{text}' is no IP address with a port; write it as 192.0.2.1:7000 or [2001:db8::1]:7000.")
+        format!("'{text}' is not an IP address with a port, such as 192.0.2.1:7000 or [2001:db8::1]:7000.")
     })?;
     let ip = address.ip();
     match address.port() {
-        0 => Err(format!("'{text}' has no port.")),
+        0 => Err(format!("'{text}' needs a port other than 0.")),
         _ if ip.is_unspecified() || ip.is_multicast() => {
-            Err(format!("'{text}' is no address that other nodes can reach."))
+            Err(format!("'{text}' is a wildcard or multicast address, which other nodes cannot connect to."))
         }
         _ => Ok(address),
     }
@@ -141,7 +141,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             cx.error(
                 args,
                 3,
-                format!("'node {name}' : unknown keyword '{other}'; only 'witness' may stand here."),
+                format!("'node {name}' : unknown keyword '{other}'; only 'witness' is allowed here."),
             );
             return;
         }
@@ -153,7 +153,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if let Some(other) = known {
         let what = if other.name == name { "name" } else { "address" };
         let there = other.place.clone();
-        cx.error(args, 1, format!("'node {name}' has the {what} of the node at {there}."));
+        cx.error(args, 1, format!("'node {name}' has the same {what} as the node at {there}."));
         return;
     }
     draft.cluster.nodes.push(Node { name: name.to_owned(), address, witness, place: cx.place.clone() });
@@ -171,7 +171,7 @@ fn single_argument<'a>(cx: &mut Cx<'_>, args: &Args<'a>, what: &str) -> Option<&
 
 /// Parses `data-dir DIR`.
 pub(crate) fn data_dir(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if let Some(folder) = single_argument(cx, args, "a folder") {
+    if let Some(folder) = single_argument(cx, args, "a directory") {
         draft.cluster.data_dir = folder.to_owned();
     }
 }
@@ -212,7 +212,8 @@ fn trust(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, trust: Trust) {
         cx.error(
             args,
             0,
-            "nodes know each other either by 'crt' and 'ca-file' or by one 'secret-file', said once.",
+            "node authentication is already configured; use either one 'crt' and 'ca-file' line or \
+             one 'secret-file' line.",
         );
         return;
     }
@@ -222,11 +223,7 @@ fn trust(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, trust: Trust) {
 /// Parses `election-timeout MIN MAX`.
 pub(crate) fn election(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
-        cx.error(
-            args,
-            0,
-            "'election-timeout' expects the shortest and the longest wait, two times, as arguments.",
-        );
+        cx.error(args, 0, "'election-timeout' expects a minimum and a maximum time as arguments.");
         return;
     }
     if cx.too_many(args, 2) {
@@ -286,7 +283,7 @@ fn on_off(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<bool> {
 /// Parses `prefer NODE...`.
 pub(crate) fn prefer(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.error(args, 0, "'prefer' expects the names of nodes, the best one first.");
+        cx.error(args, 0, "'prefer' expects node names, highest priority first.");
         return;
     }
     draft.cluster.preferred = args.owned(1);
@@ -296,7 +293,7 @@ pub(crate) fn prefer(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let command = args.get(1).to_owned();
     if command.is_empty() || (args.has(2) && (args.get(2) != "timeout" || args.get(3).is_empty())) {
-        cx.error(args, 0, "'notify' expects a command, maybe with 'timeout' and a time after it.");
+        cx.error(args, 0, "'notify' expects a command, optionally followed by 'timeout <time>'.");
         return;
     }
     let timeout = match args.has(2) {
@@ -307,7 +304,9 @@ pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         return;
     }
     match timeout {
-        Some(timeout) if timeout.is_zero() => cx.error(args, 3, "'notify' : a command needs some time."),
+        Some(timeout) if timeout.is_zero() => {
+            cx.error(args, 3, "'notify' : 'timeout' must be greater than 0.")
+        }
         Some(timeout) => draft.cluster.notify = Some(Notify { command, timeout }),
         None => {}
     }
@@ -316,7 +315,7 @@ pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 /// Parses `track-interface NAME...`.
 pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
-        cx.error(args, 0, "'track-interface' expects names of interfaces.");
+        cx.error(args, 0, "'track-interface' expects one or more interface names.");
         return;
     }
     draft.cluster.interfaces.extend(args.owned(1));
@@ -326,11 +325,11 @@ pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
 pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let words: Vec<_> = args.get(1).split_whitespace().map(str::to_owned).collect();
     if words.is_empty() {
-        cx.error(args, 0, "'track-script' expects a command, in quotes where it has arguments.");
+        cx.error(args, 0, "'track-script' expects a command, in quotes if it has arguments.");
         return;
     }
     if draft.cluster.scripts.len() == MAX_SCRIPTS {
-        cx.error(args, 0, format!("'track-script' : there may be {MAX_SCRIPTS} of them."));
+        cx.error(args, 0, format!("'track-script' : at most {MAX_SCRIPTS} scripts are allowed."));
         return;
     }
     let (mut interval, mut timeout, mut rise, mut fall) = (SCRIPT_INTERVAL, None, 1, 1);
@@ -341,7 +340,7 @@ pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
             "interval" | "timeout" => {
                 let Some(time) = cx.time(args, at + 1, "ms", "'track-script'") else { return };
                 if time.is_zero() {
-                    cx.error(args, at + 1, format!("'track-script' : '{word}' must be more than 0."));
+                    cx.error(args, at + 1, format!("'track-script' : '{word}' must be greater than 0."));
                     return;
                 }
                 if word == "interval" { interval = time } else { timeout = Some(time) }
@@ -359,7 +358,7 @@ pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) 
             },
             _ => {
                 let text = format!(
-                    "'track-script' : unexpected '{word}', where only 'interval', 'timeout', 'rise' and 'fall' may stand."
+                    "'track-script' : unexpected '{word}'; expected 'interval', 'timeout', 'rise' or 'fall'."
                 );
                 cx.error(args, at, text);
                 return;

@@ -106,77 +106,79 @@ fn spread_assigns_vips_to_separate_groups() {
     assert_eq!(groups(messages), together);
     let many: String = (1..=16).map(|last| format!(" virtual-ip 10.0.1.{last} bind-only\n")).collect();
     let (_, messages) = read(&format!("{NODES}{many} spread on\n"));
-    assert!(
-        messages.concat().contains("spreads 17 addresses; 16 may have holders of their own"),
-        "{messages:?}"
-    );
+    assert!(messages.concat().contains("has 17 independent VIP groups; the maximum is 16"), "{messages:?}");
 }
 
 #[test]
 fn invalid_lines_are_reported() {
     for (line, part) in [
         ("node lb4", "'node' expects <name> and <ip>:<port>"),
-        ("node lb4 lb4.local:7000", "is no IP address with a port"),
-        ("node lb4 10.0.0.4", "is no IP address with a port"),
-        ("node lb4 10.0.0.4:0", "has no port"),
-        ("node lb4 0.0.0.0:7000", "no address that other nodes can reach"),
-        ("node lb4 10.0.0.4:7000 observer", "only 'witness' may stand here"),
-        ("node lb1 10.0.0.4:7000", "has the name of the node at c.cfg:2"),
-        ("node lb4 10.0.0.1:7000", "has the address of the node at c.cfg:2"),
+        ("node lb4 lb4.local:7000", "is not an IP address with a port"),
+        ("node lb4 10.0.0.4", "is not an IP address with a port"),
+        ("node lb4 10.0.0.4:0", "needs a port other than 0"),
+        ("node lb4 0.0.0.0:7000", "is a wildcard or multicast address"),
+        ("node lb4 10.0.0.4:7000 observer", "only 'witness' is allowed here"),
+        ("node lb1 10.0.0.4:7000", "has the same name as the node at c.cfg:2"),
+        ("node lb4 10.0.0.1:7000", "has the same address as the node at c.cfg:2"),
         ("node lb4 10.0.0.4:7000 witness", "has 4 nodes: an even number"),
         ("node l/b 10.0.0.4:7000", "character '/' is not permitted in node name"),
-        ("virtual-ip 10.0.0.100 bind-only", "stands at c.cfg:6 already"),
+        ("virtual-ip 10.0.0.100 bind-only", "is already declared at c.cfg:6"),
         ("virtual-ip 10.0.0.101", "expects 'interface <name>' or 'bind-only'"),
-        ("virtual-ip 10.0.0.101 interface", "'' is no name of an interface"),
-        ("virtual-ip 10.0.0.101 interface a-name-that-is-too-long", "is no name of an interface"),
-        ("virtual-ip 10.0.0.101/33 interface eth0", "the prefix must be between 1 and 32"),
+        ("virtual-ip 10.0.0.101 interface", "'' is not a valid interface name"),
+        ("virtual-ip 10.0.0.101 interface a-name-that-is-too-long", "is not a valid interface name"),
+        ("virtual-ip 10.0.0.101/33 interface eth0", "prefix length must be between 1 and 32"),
         ("virtual-ip web.local interface eth0", "expects an IP address"),
-        ("virtual-ip 224.0.0.1 bind-only", "no node can hold this address"),
-        ("virtual-ip 127.0.0.9 interface lo", "a loopback address, on an interface"),
-        ("virtual-ip 10.0.0.2 interface eth0", "by which node 'lb2' is reached"),
-        ("virtual-ip 10.0.0.101 bind-only prefer", "'prefer' expects the names of nodes"),
-        ("virtual-ip 10.0.0.101 bind-only near lb1", "unexpected 'near', where only 'with' or 'prefer'"),
-        ("virtual-ip 10.0.0.101 bind-only with lb1", "'with' expects the address of another line"),
-        ("virtual-ip 10.0.0.101 bind-only prefer lb1", "one node that holds all addresses"),
+        ("virtual-ip 224.0.0.1 bind-only", "a VIP cannot be a wildcard or multicast address"),
+        ("virtual-ip 127.0.0.9 interface lo", "on an interface: it is a loopback address"),
+        ("virtual-ip 10.0.0.2 interface eth0", "as the address of node 'lb2'"),
+        ("virtual-ip 10.0.0.101 bind-only prefer", "'prefer' expects node names"),
+        ("virtual-ip 10.0.0.101 bind-only near lb1", "unexpected 'near'; expected 'with' or 'prefer'"),
+        ("virtual-ip 10.0.0.101 bind-only with lb1", "'with' expects the IP address of another VIP"),
+        ("virtual-ip 10.0.0.101 bind-only prefer lb1", "which requires 'spread on'"),
         (
             "spread on\n    virtual-ip 10.0.0.101 bind-only prefer lb9",
-            "prefers 'lb9', which is no node of it",
+            "prefers 'lb9', which is not a declared node",
         ),
-        ("spread on\n    virtual-ip 10.0.0.101 bind-only with 10.0.0.9", "with 10.0.0.9, which no line has"),
+        (
+            "spread on\n    virtual-ip 10.0.0.101 bind-only with 10.0.0.9",
+            "with 10.0.0.9, which is not a declared VIP",
+        ),
         ("spread maybe", "'spread' expects 'on' or 'off', not 'maybe'"),
         ("bind *:7000", "expects one IP address with a port"),
         ("crt node.pem", "'crt' expects a file, then 'ca-file'"),
         ("secret-file", "'secret-file' expects a file as argument"),
-        ("election-timeout 150ms", "expects the shortest and the longest wait"),
+        ("election-timeout 150ms", "expects a minimum and a maximum time"),
         ("election-timeout 100ms 200ms", "must be between 300 ms and 60 s"),
-        ("election-timeout 300ms 300ms", "split their votes"),
-        ("heartbeat 51ms", "300 ms, and two thirds of the shortest, 75 ms"),
-        ("election-timeout 299ms 300ms\n    heartbeat 101ms", "a third of the longest wait"),
+        ("election-timeout 300ms 300ms", "split votes"),
+        ("heartbeat 51ms", "(300 ms) and at most two thirds of the minimum (75 ms)"),
+        ("election-timeout 299ms 300ms\n    heartbeat 101ms", "a third of the maximum"),
         ("heartbeat 1x", "unexpected character 'x' in 'heartbeat'"),
         ("shared-health maybe", "'shared-health' expects 'on' or 'off', not 'maybe'"),
         ("shared-config", "'shared-config' expects 'on' or 'off'"),
         ("guard strong", "'guard' expects 'kernel' or 'weak'"),
-        ("prefer lb9", "which is no node of it"),
-        ("prefer lb3", "a witness, which holds nothing"),
-        ("prefer lb1 lb1", "prefers 'lb1', twice"),
+        ("prefer lb9", "which is not a declared node"),
+        ("prefer lb3", "is a witness and cannot hold a VIP"),
+        ("prefer lb1 lb1", "prefers 'lb1', which is listed more than once"),
         ("notify /etc/lb/moved after 2s", "'notify' expects a command"),
-        ("track-interface", "'track-interface' expects names of interfaces"),
+        ("track-interface", "'track-interface' expects one or more interface names"),
         ("track-script", "'track-script' expects a command"),
         ("track-script a often", "unexpected 'often'"),
-        ("track-script a interval 0", "'interval' must be more than 0"),
+        ("track-script a interval 0", "'interval' must be greater than 0"),
         ("track-script a fall 0", "'fall' expects a number from 1 to 1000"),
-        ("data-dir", "'data-dir' expects a folder"),
+        ("data-dir", "'data-dir' expects a directory"),
         ("data-dir a b", "cannot handle unexpected argument 'b'"),
         (
             "virtual_ip 10.0.0.1",
             "unknown keyword 'virtual_ip' in 'cluster' section; did you mean 'virtual-ip' maybe ?",
         ),
-        ("cluster other", "a process is a node of one cluster only, and c.cfg:1 has one already"),
+        ("cluster other", "only one 'cluster' section is allowed; the first is at c.cfg:1"),
     ] {
         let messages = messages_for(line);
         assert!(messages.contains(part), "{line}: {messages}");
     }
-    assert!(messages_for("secret-file a\n    secret-file b").contains("said once"));
+    assert!(
+        messages_for("secret-file a\n    secret-file b").contains("authentication is already configured")
+    );
 }
 
 #[test]
@@ -187,7 +189,7 @@ fn invalid_sections_are_reported() {
         ("cluster a\n node x 10.0.0.1:1\n data-dir d\n", "has 1 of the 3 nodes"),
         ("cluster a\n node x 10.0.0.1:1\n", "has no 'data-dir'"),
         ("cluster a\n", "has no 'virtual-ip'"),
-        ("cluster a\n node x 10.0.0.1:1 witness\n", "has witnesses only"),
+        ("cluster a\n node x 10.0.0.1:1 witness\n", "has only witness nodes"),
     ] {
         let (_, messages) = read(text);
         assert!(messages.iter().any(|messages| messages.contains(part)), "{text}: {messages:?}");

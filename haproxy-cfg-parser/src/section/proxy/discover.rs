@@ -40,7 +40,11 @@ pub(crate) fn discover(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         index += 2;
     }
     if let Directory::Docker(Docker { port: 0, .. }) = line.directory {
-        return cx.error(args, 1, "'discover docker' expects 'port', on which the containers listen.");
+        return cx.error(
+            args,
+            1,
+            "'discover docker' expects 'port' with the port that the containers listen on.",
+        );
     }
     draft.proxy.discover.push(line);
 }
@@ -58,22 +62,22 @@ fn directory(args: &Args<'_>) -> Result<(Directory, usize), (usize, String)> {
         if fits {
             Ok(url.to_owned())
         } else {
-            Err((2, format!("'discover' : '{url}' is not like {example}.")))
+            Err((2, format!("'discover' : invalid URL '{url}'; expected a URL like {example}.")))
         }
     };
     match args.get(1) {
         "file" if args.has(2) => Ok((Directory::File(one.into()), 3)),
-        "file" => Err((1, "'discover file' expects the path of a file.".into())),
+        "file" => Err((1, "'discover file' expects a file path.".into())),
         "consul" => {
-            pair("a URL and the name of a service")?;
+            pair("a URL and a service name")?;
             let url = url(&["http://", "https://"], "http://127.0.0.1:8500")?;
             if !is_name(two) {
-                return Err((3, format!("'discover consul' : '{two}' is no name of a service.")));
+                return Err((3, format!("'discover consul' : '{two}' is not a valid service name.")));
             }
             Ok((Directory::Consul { url, service: two.into(), token: None }, 4))
         }
         "docker" => {
-            pair("the path of a socket and a label")?;
+            pair("a socket path and a label")?;
             let (socket, label) = (one.into(), two.into());
             Ok((Directory::Docker(Docker { socket, label, port: 0, network: None }), 4))
         }
@@ -96,8 +100,11 @@ fn directory(args: &Args<'_>) -> Result<(Directory, usize), (usize, String)> {
 fn parameter(directory: &mut Directory, word: &str, value: &str) -> Result<(), String> {
     let place = match (directory, word) {
         (Directory::Docker(docker), "port") => {
-            docker.port =
-                value.parse().ok().filter(|port| *port != 0).ok_or("'port' expects a number up to 65535.")?;
+            docker.port = value
+                .parse()
+                .ok()
+                .filter(|port| *port != 0)
+                .ok_or("'port' expects a number from 1 to 65535.")?;
             return Ok(());
         }
         (Directory::Consul { token, .. }, "token") => token,
@@ -107,12 +114,12 @@ fn parameter(directory: &mut Directory, word: &str, value: &str) -> Result<(), S
         (Directory::Kubernetes(service), "ca-file") => &mut service.ca_file,
         _ => {
             return Err(format!(
-                "'discover' : '{word}' is no parameter of this directory, nor 'max' or 'server'."
+                "'discover' : '{word}' is not an option of this source, nor 'max' or 'server'."
             ));
         }
     };
     if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!("'{word}' expects a word without spaces."));
+        return Err(format!("'{word}' expects a value of printable ASCII characters without spaces."));
     }
     *place = Some(value.into());
     Ok(())
@@ -178,18 +185,18 @@ mod tests {
     fn invalid_lines_are_rejected() {
         for (line, why) in [
             ("discover", "expects 'file', 'consul'"),
-            ("discover docker /s", "expects the path of a socket and a label"),
+            ("discover docker /s", "expects a socket path and a label"),
             ("discover docker /s app=web", "expects 'port'"),
             ("discover docker /s app=web port 0", "'port' expects a number"),
             ("discover kubernetes https://a web", "is not NAMESPACE/SERVICE"),
-            ("discover kubernetes https://a default/web token x", "'token' is no parameter of"),
-            ("discover file", "expects the path"),
+            ("discover kubernetes https://a default/web token x", "'token' is not an option of"),
+            ("discover file", "expects a file path"),
             ("discover consul http://a", "expects a URL and"),
-            ("discover consul ftp://a web", "is not like http://127.0.0.1:8500"),
-            ("discover consul http://a/b web", "is not like http://127.0.0.1:8500"),
-            ("discover consul http://a we/b", "is no name of a service"),
+            ("discover consul ftp://a web", "expected a URL like http://127.0.0.1:8500"),
+            ("discover consul http://a/b web", "expected a URL like http://127.0.0.1:8500"),
+            ("discover consul http://a we/b", "is not a valid service name"),
             ("discover file f max 0", "expects a number from 1"),
-            ("discover file f token x", "'token' is no parameter of"),
+            ("discover file f token x", "'token' is not an option of"),
         ] {
             let (lines, found) = read(line);
             assert!(lines.is_empty() && found.contains(why), "{line}: {found}");

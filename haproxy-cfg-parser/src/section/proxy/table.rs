@@ -195,7 +195,8 @@ pub(crate) fn table(
     if table.cluster && (table.peers.is_some() || table.write_to.is_some() || name.contains('/')) {
         return Err(wrong(
             0,
-            "the nodes of a 'cluster' share a table without 'peers' and 'write-to'.".to_owned(),
+            "'cluster' cannot be combined with 'peers' or 'write-to', or used in a 'peers' section."
+                .to_owned(),
         ));
     }
     match (table.size, typed) {

@@ -97,7 +97,7 @@ impl FilterParser<'_> {
             ("no", "option") => section.option(cx, &args.skip(1), false),
             ("no", "log") => log::line(cx, &mut section.logs, &args.skip(1), Modifier::No, false),
             ("no", word) => {
-                cx.error(args, 1, format!("'no' stands before 'option' and 'log', not '{word}'."))
+                cx.error(args, 1, format!("'no' is only supported before 'option' and 'log', not '{word}'."))
             }
             ("option", _) => section.option(cx, args, true),
             ("log", _) => log::line(cx, &mut section.logs, args, Modifier::Set, false),
@@ -110,7 +110,7 @@ impl FilterParser<'_> {
             ("config", "") => cx.error(args, 0, "'config' expects a file."),
             ("config", path) => {
                 if std::mem::replace(&mut section.has_config, true) {
-                    return cx.error(args, 0, "'config' stands here twice.");
+                    return cx.error(args, 0, "'config' is specified more than once.");
                 }
                 cx.too_many(args, 1);
                 match cx.read(path) {
@@ -127,7 +127,7 @@ impl FilterParser<'_> {
             ("debug-level", level) => {
                 let digits = level.strip_prefix("0x").map_or((level, 10), |digits| (digits, 16));
                 if u32::from_str_radix(digits.0, digits.1).is_err() {
-                    return cx.error(args, 1, format!("'debug-level' : '{level}' is no number."));
+                    return cx.error(args, 1, format!("'debug-level' : '{level}' is not a number."));
                 }
                 cx.too_many(args, 1);
                 self.others.push((OtelOther::DebugLevel, cx.place.clone()));
@@ -138,7 +138,7 @@ impl FilterParser<'_> {
                     cx.too_many(args, 1);
                 }
                 _ => {
-                    let text = format!("'rate-limit' : '{value}' is no percentage from 0.0 to 100.0.");
+                    let text = format!("'rate-limit' : '{value}' is not a percentage between 0.0 and 100.0.");
                     cx.error(args, 1, text);
                 }
             },

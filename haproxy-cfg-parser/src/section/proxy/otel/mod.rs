@@ -25,14 +25,14 @@ const MAX_NAME_LEN: usize = 64;
 pub(crate) fn filter(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some([id, config]) = pairs(cx, args, ["id", "config"]) else { return };
     let Some((at, path)) = config else {
-        return cx.error(args, 1, "'filter opentelemetry' : missing 'config' and its file.");
+        return cx.error(args, 1, "'filter opentelemetry' : missing 'config <file>'.");
     };
     let id = id.map_or(DEFAULT_ID, |(_, id)| id);
     if draft.proxy.otel.iter().any(|other| other.id == id) {
         return cx.error(
             args,
             1,
-            format!("'filter opentelemetry' : the section has a filter '{id}' already."),
+            format!("'filter opentelemetry' : this proxy already has a filter with ID '{id}'."),
         );
     }
     let bytes = match cx.read(path) {
@@ -132,7 +132,7 @@ impl<'a> FilterParser<'a> {
             };
             let args = Args::new(&words);
             if words.len() > MAX_WORDS {
-                cx.error(&args, MAX_WORDS, format!("more than {MAX_WORDS} words."));
+                cx.error(&args, MAX_WORDS, format!("the line has more than {MAX_WORDS} words."));
             } else if !words.is_empty() {
                 self.line(cx, &args);
             }
@@ -149,7 +149,7 @@ impl<'a> FilterParser<'a> {
                     SectionKind::Instrumentation => self.instrumentation_line(cx, args),
                     SectionKind::Group => self.group_line(cx, args),
                     SectionKind::Scope => self.scope_line(cx, args),
-                    SectionKind::None => cx.error(args, 0, format!("'{word}' stands in no section.")),
+                    SectionKind::None => cx.error(args, 0, format!("'{word}' is outside any section.")),
                 };
             }
         };
@@ -183,9 +183,9 @@ impl<'a> FilterParser<'a> {
             }
             _ if args.has(2) => format!("'{kind}' : unexpected argument '{}'.", args.get(2)),
             _ if is_known && self.part == SectionKind::Instrumentation => {
-                format!("'{kind}' : the filter '{}' has an instrumentation already.", self.id)
+                format!("'{kind}' : filter '{}' already has an instrumentation section.", self.id)
             }
-            _ if is_known => format!("'{kind}' : there is a '{name}' already."),
+            _ if is_known => format!("'{kind}' : '{name}' is already defined."),
             _ => return Some(name.to_owned()),
         };
         self.part = SectionKind::None;
@@ -219,7 +219,9 @@ impl<'a> FilterParser<'a> {
                 used.insert(name.clone());
                 match self.scopes.iter().find(|scope| scope.name == *name) {
                     Some(scope) => found.push(scope.clone()),
-                    None => error_at(cx, place, |here| format!("{here} : there is no otel-scope '{name}'.")),
+                    None => {
+                        error_at(cx, place, |here| format!("{here} : otel-scope '{name}' is not defined."))
+                    }
                 }
             }
             found
@@ -231,7 +233,7 @@ impl<'a> FilterParser<'a> {
                 Some(group) => {
                     groups.push(OtelGroup { name: name.clone(), scopes: find(cx, &group.scopes) });
                 }
-                None => error_at(cx, place, |here| format!("{here} : there is no otel-group '{name}'.")),
+                None => error_at(cx, place, |here| format!("{here} : otel-group '{name}' is not defined.")),
             }
         }
         let idle = |name: &str, place: &Place, kind: &str| (place.clone(), format!("{kind} '{name}'"));
@@ -250,7 +252,11 @@ impl<'a> FilterParser<'a> {
         );
         for (place, what) in unused {
             let saved_place = std::mem::replace(&mut cx.place, place);
-            cx.warn(&Args::new(&[]), 0, format!("{what} is named by no instrumentation and never runs."));
+            cx.warn(
+                &Args::new(&[]),
+                0,
+                format!("{what} is not referenced by 'otel-instrumentation' and never runs."),
+            );
             cx.place = saved_place;
         }
         for scope in &scopes {
@@ -273,11 +279,11 @@ fn heading(text: &str) -> Option<&str> {
 /// Appends the line's arguments to `names`, reporting duplicates.
 fn append_names(cx: &mut Cx<'_>, args: &Args<'_>, names: &mut Vec<(String, Place)>) {
     if args.get(1).is_empty() {
-        return cx.error(args, 0, format!("'{}' expects names.", args.get(0)));
+        return cx.error(args, 0, format!("'{}' expects one or more names.", args.get(0)));
     }
     for (index, name) in (1..).zip(args.rest(1)) {
         if names.iter().any(|(known, _)| known == name) {
-            cx.error(args, index, format!("'{}' : '{name}' is named twice.", args.get(0)));
+            cx.error(args, index, format!("'{}' : '{name}' is listed more than once.", args.get(0)));
         } else {
             names.push((name.to_owned(), cx.place.clone()));
         }

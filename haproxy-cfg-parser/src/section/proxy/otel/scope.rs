@@ -50,17 +50,22 @@ pub(super) fn check(cx: &mut Cx<'_>, scope: &OtelScope) {
     let name = &scope.name;
     let Some(event) = scope.event else {
         return error_at(cx, &scope.place, |here| {
-            format!("{here} : otel-scope '{name}' has no 'otel-event' to run it.")
+            format!("{here} : otel-scope '{name}' has no 'otel-event' to trigger it.")
         });
     };
     match (event, scope.idle) {
         (OtelEvent::IdleTimeout, None) => {
-            error_at(cx, &scope.place, |here| format!("{here} : otel-scope '{name}' has no 'idle-timeout'."));
+            error_at(cx, &scope.place, |here| {
+                format!("{here} : otel-scope '{name}' : 'on-idle-timeout' requires 'idle-timeout'.")
+            });
         }
         (OtelEvent::IdleTimeout, Some(_)) | (_, None) => {}
         (event, Some(_)) => error_at(cx, &scope.place, |here| {
             let event = event.name();
-            format!("{here} : otel-scope '{name}' : 'idle-timeout' is for 'on-idle-timeout', not '{event}'.")
+            format!(
+                "{here} : otel-scope '{name}' : 'idle-timeout' requires event 'on-idle-timeout', \
+                 not '{event}'."
+            )
         }),
     }
     let inject = scope.spans.iter().any(|span| !span.inject.is_empty());
@@ -68,7 +73,10 @@ pub(super) fn check(cx: &mut Cx<'_>, scope: &OtelScope) {
         let word = if inject { "inject" } else { "extract" };
         error_at(cx, &scope.place, |here| {
             let event = event.name();
-            format!("{here} : otel-scope '{name}' : '{word}' : there are no headers at '{event}'.")
+            format!(
+                "{here} : otel-scope '{name}' : '{word}' needs HTTP headers, which are not \
+                 available at '{event}'."
+            )
         });
     }
 }
@@ -86,12 +94,12 @@ impl FilterParser<'_> {
                     scope.contexts.push(name);
                 }
             }
-            "finish" if args.get(1).is_empty() => cx.error(args, 0, "'finish' expects names."),
+            "finish" if args.get(1).is_empty() => {
+                cx.error(args, 0, "'finish' expects one or more span or context names.")
+            }
             "finish" => scope.finish.extend(args.owned(1)),
             "idle-timeout" => match cx.time(args, 1, "ms", "'idle-timeout'") {
-                Some(time) if time.is_zero() => {
-                    cx.error(args, 1, "'idle-timeout' : the time must not be zero.")
-                }
+                Some(time) if time.is_zero() => cx.error(args, 1, "'idle-timeout' must be greater than 0."),
                 Some(time) => {
                     scope.idle = Some(time);
                     cx.too_many(args, 1);
@@ -101,7 +109,7 @@ impl FilterParser<'_> {
             "otel-event" => self.event(cx, args),
             word @ ("attribute" | "baggage" | "event" | "inject" | "link" | "status") => {
                 let Some(span) = scope.spans.last_mut() else {
-                    return cx.error(args, 0, format!("'{word}' stands below no 'span'."));
+                    return cx.error(args, 0, format!("'{word}' must follow a 'span' line."));
                 };
                 if word == "inject" {
                     span.inject.extend(prefix(cx, args, &mut self.others));
@@ -125,7 +133,7 @@ impl FilterParser<'_> {
             return;
         };
         if scope.event.replace(event).is_some() {
-            cx.error(args, 0, "'otel-event' stands here twice.");
+            cx.error(args, 0, "'otel-event' is specified more than once.");
         }
         match args.get(2) {
             "if" | "unless" => match expr::condition(cx, &self.own_acls, &args.rest(2), ANYWHERE) {
@@ -169,7 +177,9 @@ fn span(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<OtelSpan> {
             }
             "parent" if span.parent.is_none() => span.parent = Some(value.to_owned()),
             "link" if span.links.is_empty() => span.links.push(value.to_owned()),
-            "parent" | "link" => cx.error(args, index, format!("'span' : '{word}' stands here twice.")),
+            "parent" | "link" => {
+                cx.error(args, index, format!("'span' : '{word}' is specified more than once."))
+            }
             word => {
                 cx.error(args, index, format!("'span' : unknown keyword '{word}'."));
                 break;
@@ -213,11 +223,11 @@ fn span_property(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Resul
     let key = args.get(1).to_owned();
     match args.get(0) {
         "link" => {
-            missing(1, "expects names of spans or contexts")?;
+            missing(1, "expects one or more span or context names")?;
             span.links.extend(args.owned(1));
         }
         "event" => {
-            missing(3, "expects a name, a key and samples")?;
+            missing(3, "expects a name, a key and one or more samples")?;
             span.events.push((key, args.get(2).to_owned(), value(cx, args, 3)?));
         }
         "status" => {
@@ -234,13 +244,13 @@ fn span_property(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Resul
                 }
             };
             if span.status.is_some() {
-                return Err((0, "the span has a status already".into()));
+                return Err((0, "the span already has a status".into()));
             }
             let text = if args.has(2) { Some(value(cx, args, 2)?) } else { None };
             span.status = Some((status, text));
         }
         word => {
-            missing(2, "expects a key and samples")?;
+            missing(2, "expects a key and one or more samples")?;
             let list = if word == "baggage" { &mut span.baggage } else { &mut span.attributes };
             list.push((key, value(cx, args, 2)?));
         }

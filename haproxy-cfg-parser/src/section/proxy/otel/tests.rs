@@ -154,20 +154,21 @@ otel-scope nobodys
     assert!(found.is_empty());
     let expected = [
         "[otel.cfg:3] : 'config' : error opening file 'none.yml' : entity not found.",
-        "[otel.cfg:4] : 'rate-limit' : '101' is no percentage from 0.0 to 100.0.",
+        "[otel.cfg:4] : 'rate-limit' : '101' is not a percentage between 0.0 and 100.0.",
         "[otel.cfg:5] : unknown option 'fast' (expects 'disabled', 'dontlog-normal' or 'hard-errors').",
-        "[otel.cfg:8] : 'attribute' stands below no 'span'.",
+        "[otel.cfg:8] : 'attribute' must follow a 'span' line.",
         "[otel.cfg:9] : 'span' : 'parent' expects the name of a span or context.",
-        "[otel.cfg:10] : 'attribute' : expects a key and samples.",
+        "[otel.cfg:10] : 'attribute' : expects a key and one or more samples.",
         "[otel.cfg:11] : 'attribute' : unknown fetch method 'nosuch'.",
         "[otel.cfg:12] : 'status' : unknown status 'great' (expects 'ignore', 'unset', 'ok' or 'error').",
         "[otel.cfg:13] : 'inject' : unknown keyword 'use-cookies'.",
         "[otel.cfg:14] : 'otel-event' : unknown event 'on-frontend-http-requests'.",
-        "[otel.cfg:6] : there is no otel-scope 'missing'.",
-        "[otel.cfg:20] : otel-scope 'nobodys' is named by no instrumentation and never runs.",
-        "[otel.cfg:7] : otel-scope 'a' has no 'otel-event' to run it.",
-        "[otel.cfg:15] : otel-scope 'idle' has no 'idle-timeout'.",
-        "[otel.cfg:17] : otel-scope 'late' : 'extract' : there are no headers at 'on-stream-stop'.",
+        "[otel.cfg:6] : otel-scope 'missing' is not defined.",
+        "[otel.cfg:20] : otel-scope 'nobodys' is not referenced by 'otel-instrumentation' and never runs.",
+        "[otel.cfg:7] : otel-scope 'a' has no 'otel-event' to trigger it.",
+        "[otel.cfg:15] : otel-scope 'idle' : 'on-idle-timeout' requires 'idle-timeout'.",
+        "[otel.cfg:17] : otel-scope 'late' : 'extract' needs HTTP headers, which are not available at \
+         'on-stream-stop'.",
     ];
     assert_eq!(wrong, expected);
 }
@@ -175,7 +176,7 @@ otel-scope nobodys
 #[test]
 fn filter_requires_config_file_and_instrumentation() {
     for (line, text) in [
-        ("filter opentelemetry", "'filter opentelemetry' : missing 'config' and its file."),
+        ("filter opentelemetry", "'filter opentelemetry' : missing 'config <file>'."),
         ("filter opentelemetry config", "'filter opentelemetry' : 'config' option without value"),
         ("filter opentelemetry file x", "'filter opentelemetry' : unknown keyword 'file'."),
         (

@@ -44,7 +44,7 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool 
         }
         "appsession" => {
             cx.error(args, 0, "'appsession' is not supported anymore since HAProxy 1.6.");
-            cx.help("write `stick-table` and `stick` rules on a cookie".to_owned());
+            cx.help("use a `stick-table` with `stick` rules on the cookie".to_owned());
         }
         "grace" => {
             let text = format!(
@@ -52,9 +52,7 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool 
                 cx.location_prefix()
             );
             cx.alert_word(args, 0, text);
-            cx.help(
-                "remove the line; `grace` in `global` keeps listening while the process stops".to_owned(),
-            );
+            cx.help("remove the line; to keep listening during shutdown, use `grace` in `global`".to_owned());
         }
         "monitor-net" => super::verbatim::monitor_net(cx, draft, args),
         "bind-process" => {
