@@ -1,7 +1,7 @@
 //! Checks the alert rules and the Grafana dashboard in `examples/monitoring`, and the runbook's tables.
 
-use crate::cluster::site::{LIMIT, Site};
-use lb_harness::{ask, debian, eventually, framing};
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::{debian, eventually, framing, http_request};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -58,7 +58,7 @@ fn collect_expressions(value: &Value, found: &mut Vec<String>) {
 
 /// Returns the Prometheus exposition of one node.
 fn scrape(site: &Site, index: usize) -> String {
-    let response = ask(site.own(index), "GET /metrics?scope=global", &[], "").unwrap();
+    let response = http_request(site.own(index), "GET /metrics?scope=global", &[], "").unwrap();
     let body = framing::unchunked(&response.body).unwrap_or(response.body);
     String::from_utf8(body).unwrap()
 }
@@ -131,7 +131,7 @@ fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
 
     // Per-peer metrics appear only after the peers have reported.
     let mut exposition = String::new();
-    let complete = eventually(LIMIT, || {
+    let complete = eventually(TIMEOUT, || {
         exposition = scrape(&site, 0);
         used.is_subset(&series(&exposition)) && in_runbook.is_subset(&families(&exposition))
     });
