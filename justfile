@@ -107,6 +107,10 @@ farm ROUNDS="5":
 soak SECONDS="900":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::soak::
 
+# Inject ROUNDS faults into each of three nodes, two nodes with a witness, and a pair (needs root).
+rounds ROUNDS="70":
+    LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::rounds::
+
 # Flap the preferred node's link every second (needs root).
 flap SECONDS="300":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::flap::

@@ -151,7 +151,13 @@ pub(crate) fn load_in(
     if is_witness {
         config.proxies.clear();
     }
-    let held = node.as_ref().map(cluster::held_vips).unwrap_or_default();
+    let mut held = node.as_ref().map(cluster::held_vips).unwrap_or_default();
+    // A VIP that a reload adds exists only after a restart, but its `bind` lines must be accepted now.
+    for added in config.cluster.iter().filter(|_| node.is_some()).flat_map(cluster::held_vips) {
+        if held.iter().all(|known| known.ip != added.ip) {
+            held.push(added);
+        }
+    }
 
     let (threads, previous) = match stage {
         Stage::Start => {
@@ -180,6 +186,24 @@ pub(crate) fn load_in(
         return Err(Failure::Refused(text, config));
     }
     Ok(Loaded { config, identity, limits, plan: Arc::new(plan), membership, renewed_credentials, is_witness })
+}
+
+/// Checks the settings that a reload ignores but the next start depends on: the user and group, the
+/// cluster credentials and the interfaces.
+///
+/// # Errors
+/// Returns the errors that the next start would print.
+pub(crate) fn check_restart(config: &Config, world: &dyn World) -> Result<(), String> {
+    let mut diagnostics: Vec<Diagnostic> = Identity::resolve(config).err().into_iter().collect();
+    let membership = Membership::read(config, world, &mut diagnostics);
+    let alerts = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity == Severity::Alert);
+    let missing_root = config.global.chroot.iter().filter(|root| !world.is_dir(Path::new(root.as_str())));
+    let errors: Vec<String> = alerts
+        .map(|diagnostic| diagnostic.message)
+        .chain(membership.iter().flat_map(Membership::missing_interfaces))
+        .chain(missing_root.map(|root| format!("Cannot chroot({root}).")))
+        .collect();
+    if errors.is_empty() { Ok(()) } else { Err(format!("this node could not restart: {}", errors.join(" "))) }
 }
 
 /// Returns a warning for each VIP that no frontend listens on.

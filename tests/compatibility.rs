@@ -27,18 +27,18 @@ struct Category {
 type Selection = (&'static str, fn(&Row) -> bool);
 
 const CATEGORIES: &[Selection] = &[
-    ("Sections beside `global`, `defaults` and proxies", |row| row.class == Class::Section),
-    ("Keywords of `global`", |row| is_keyword(row, "global") && !is_tuning(row)),
+    ("Sections other than `global`, `defaults` and proxies", |row| row.class == Class::Section),
+    ("`global` keywords", |row| is_keyword(row, "global") && !is_tuning(row)),
     ("`tune.*`", |row| is_keyword(row, "global") && is_tuning(row)),
-    ("Keywords of proxies", |row| is_keyword(row, "proxy") && !is_option(row) && !is_timeout(row)),
+    ("Proxy keywords", |row| is_keyword(row, "proxy") && !is_option(row) && !is_timeout(row)),
     ("`option`", |row| is_keyword(row, "proxy") && is_option(row)),
     ("`timeout`", |row| is_keyword(row, "proxy") && is_timeout(row)),
-    ("Keywords of other sections", |row| {
+    ("Keywords in other sections", |row| {
         row.class == Class::Keyword && !matches!(row.section, "global" | "proxy")
     }),
-    ("Options of `bind`", |row| row.class == Class::Bind),
-    ("Options of `server`", |row| row.class == Class::Server),
-    ("Actions of rules", |row| row.class == Class::Action),
+    ("`bind` options", |row| row.class == Class::Bind),
+    ("`server` options", |row| row.class == Class::Server),
+    ("Rule actions", |row| row.class == Class::Action),
     ("Sample fetches", |row| row.class == Class::Fetch),
     ("Converters", |row| row.class == Class::Converter),
     ("ACL matchers and flags", |row| row.class == Class::Matcher),
@@ -82,7 +82,8 @@ fn categories() -> Vec<Category> {
 
 /// Renders the table of keyword counts per category.
 fn summary(kinds: &[Category]) -> String {
-    let mut text = "| | accepted | ignored with a notice | refused |\n|---|--:|--:|--:|\n".to_owned();
+    let mut text =
+        "| Category | Accepted | Ignored with a notice | Rejected |\n|---|--:|--:|--:|\n".to_owned();
     for Category { title, full, ignored, refused } in kinds {
         let refused: usize = refused.values().map(BTreeSet::len).sum();
         writeln!(text, "| {title} | {} | {} | {refused} |", full.len(), ignored.len()).unwrap();
@@ -97,12 +98,13 @@ fn format_names(names: &BTreeSet<String>) -> String {
 
 /// Renders the contents of the file at [`LIST_PATH`].
 fn list(kinds: &[Category]) -> String {
-    let mut text = "# What lb makes of HAProxy's language\n\n\
-        Printed from the program's tables by `tests/compatibility.rs`; not written by hand.\n\n\
-        - **Accepted**: lb acts on it. Some of these only accompany what is refused (ciphers without `ssl`), and say\n  \
-        nothing by themselves, as in HAProxy.\n\
-        - **Ignored with a notice**: it tunes what only HAProxy has inside, or is a hint.\n\
-        - **Refused**: HAProxy has it and lb does not; `lb -c` names the word, the file, the line and the reason.\n\n"
+    let mut text = "# HAProxy compatibility\n\n\
+        Generated from lb's keyword tables by `tests/compatibility.rs`. Do not edit.\n\n\
+        - **Accepted**: lb implements the keyword. As in HAProxy, some keywords have no effect without\n  \
+        another one (`ciphers` without `ssl`), which may itself be rejected.\n\
+        - **Ignored with a notice**: the keyword tunes HAProxy's internals or is only a hint.\n\
+        - **Rejected**: lb does not support the keyword. `lb -c` reports it with its file, line and\n  \
+        the reason.\n\n"
         .to_owned();
     text.push_str(&summary(kinds));
     for Category { title, full, ignored, refused } in kinds {
@@ -113,7 +115,7 @@ fn list(kinds: &[Category]) -> String {
             }
         }
         if !refused.is_empty() {
-            text.push_str("\n**Refused**:\n\n");
+            text.push_str("\n**Rejected**:\n\n");
         }
         for (reason, names) in refused {
             writeln!(text, "- {reason}: {}", format_names(names)).unwrap();

@@ -138,7 +138,7 @@ fn file_discovery_tracks_changes_and_survives_reloads() {
     let told = |fixture: &Fixture| fixture.proxy.stderr().matches("line 1: expected NAME").count();
     assert!(
         eventually(TIMEOUT, || told(&fixture) == 2),
-        "once for each of the two lines: {}",
+        "expected one message for each of the two lines: {}",
         fixture.proxy.stderr()
     );
     write(&format!("two {one}\nthree {two}\nfour {two}\nfive {two}\n"));

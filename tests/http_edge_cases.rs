@@ -132,7 +132,7 @@ fn client_disconnect_closes_the_server_connection() -> TestResult {
         drop(client);
         let ended =
             |heard: &[lb_harness::Received]| heard.iter().all(|heard| heard.end != lb_harness::End::Open);
-        assert!(server.wait_for(ended, TIMEOUT), "with an answer: {answers}");
+        assert!(server.wait_for(ended, TIMEOUT), "server responds: {answers}");
         drop(proxy);
     }
     Ok(())

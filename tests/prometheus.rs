@@ -179,7 +179,7 @@ fn real_prometheus_scrapes_the_exporter() {
         TcpStream::connect(web).is_ok()
             && get(web, &format!("/api/v1/query?query={query}")).contains(&format!("\"{value}\"]"))
     };
-    assert!(eventually(TIMEOUT, || has("up", "1")), "it is not scraped");
+    assert!(eventually(TIMEOUT, || has("up", "1")), "Prometheus did not scrape lb");
     assert!(eventually(TIMEOUT, || has("haproxy_frontend_requests_denied_total", "20")));
     assert!(eventually(TIMEOUT, || has("lb_backend_total_time_seconds_count%7Bproxy%3D%22bad%22%7D", "20")));
 }

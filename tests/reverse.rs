@@ -58,7 +58,7 @@ fn check_reverse_http(edge_is: &Path, device_is: &Path) -> TestResult {
     let answers =
         |status| eventually(TIMEOUT, || get(front, "here").is_some_and(|answer| answer.status == status));
     let first = edge(edge_is, front, private)?;
-    assert!(answers(503), "nobody has connected yet");
+    assert!(answers(503), "no device has connected yet");
     let _device = device(device_is, private)?;
     assert!(answers(200), "the device has connected");
     for _ in 0..20 {

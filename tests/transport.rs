@@ -139,7 +139,7 @@ fn usesrc_hdr_ip_uses_the_address_in_a_header() -> TestResult {
             // A different address in the client's next request requires a new server connection.
             let header = format!("X-Forwarded-For: 127.77.1.9, 127.77.1.{last}\r\n");
             assert_eq!(get_status(&mut stream, &header)?, "200");
-            let [(from, _)] = &seen.take()[..] else { return Err("not one connection".into()) };
+            let [(from, _)] = &seen.take()[..] else { return Err("expected exactly one connection".into()) };
             assert_eq!(from.ip(), Ipv4Addr::new(127, 77, 1, last));
         }
         Ok(())

@@ -55,6 +55,48 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: lb_cluster_quorum{job="lb",instance="a"}
+        values: 1x19 0x60
+      - series: lb_cluster_pair_alone{job="lb",instance="a"}
+        values: 0x19 1x60
+      - series: lb_cluster_quorum{job="lb",instance="b"}
+        values: 1x19 0x60
+      - series: lb_cluster_pair_alone{job="lb",instance="b"}
+        values: 0x79
+    alert_rule_test:
+      - alertname: LbClusterPairAlone
+        eval_time: 19m
+        exp_alerts: []
+      - alertname: LbClusterPairAlone
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lb, instance: a}
+            exp_annotations:
+              summary: a serves the VIPs without its peer.
+      - alertname: LbClusterNoQuorum
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lb, instance: b}
+            exp_annotations:
+              summary: b has no quorum.
+
+  - interval: 1m
+    input_series:
+      - series: lb_cluster_pair_tie_breaker_up{job="lb",instance="a"}
+        values: 1x19 0x60
+    alert_rule_test:
+      - alertname: LbClusterTieBreakerUnreachable
+        eval_time: 19m
+        exp_alerts: []
+      - alertname: LbClusterTieBreakerUnreachable
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lb, instance: a}
+            exp_annotations:
+              summary: a cannot reach its tie-breaker.
+
+  - interval: 1m
+    input_series:
       - series: up{job="lb",instance="a"}
         values: 1x19 0x60
       - series: lb_cluster_info{job="lb",instance="a"}
@@ -182,7 +224,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: lb, instance: a}
             exp_annotations:
-              summary: The node certificate of a expires within 30 days.
+              summary: The node certificate of a or its CA expires within 30 days.
 
   - interval: 1m
     input_series:

@@ -19,13 +19,30 @@ groups:
         annotations:
           summary: "Several nodes hold the VIP {{ $labels.address }}."
 
+      # A node of a pair that serves alone has its own alert.
       - alert: LbClusterNoQuorum
-        expr: lb_cluster_quorum == 0
+        expr: lb_cluster_quorum == 0 unless on (job, instance) lb_cluster_pair_alone == 1
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has no quorum."
+
+      - alert: LbClusterPairAlone
+        expr: lb_cluster_pair_alone == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} serves the VIPs without its peer."
+
+      - alert: LbClusterTieBreakerUnreachable
+        expr: lb_cluster_pair_tie_breaker_up == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach its tie-breaker."
 
       # The second operand restricts the alert to jobs that scrape a cluster.
       - alert: LbClusterScrapeFailed
@@ -86,7 +103,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The node certificate of {{ $labels.instance }} expires within 30 days."
+          summary: "The node certificate of {{ $labels.instance }} or its CA expires within 30 days."
 
       - alert: LbClusterConfigDrift
         expr: lb_cluster_config_differences > 0

@@ -212,7 +212,7 @@ fn min_cpu_time(text: &str, times: usize) -> u64 {
         (0..times).for_each(|_| run(text));
         thread_cpu_time() - start
     };
-    (0..3).map(|_| time()).min().expect("three times")
+    (0..3).map(|_| time()).min().expect("three measurements")
 }
 
 /// One file with 16 times the lines must take about as long as 16 small files, allowing for cache

@@ -13,9 +13,9 @@ use crate::state::{LeaseTerm, Member, NodeId};
 use crate::status::{About, Group, Observer};
 use crate::transport::Counted;
 use crate::urgency;
-use crate::vip::VipBackend;
-use driver::Driver;
-pub(crate) use driver::DriverConfig;
+use crate::vip::{VipBackend, kernel};
+use driver::{Driver, Parent};
+pub(crate) use driver::{DriverConfig, DriverFlags, HOW_TO_REJOIN};
 use lb_core::admin::Authority;
 use lb_core::check::ProbePolicy;
 use lb_core::process::Severity;
@@ -23,7 +23,7 @@ use members::MainNode;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -54,22 +54,26 @@ pub(crate) enum DriverCommand {
     /// Hands over the VIPs permanently. This node remains a voter.
     Retire,
     /// Adds a node to the cluster.
-    Admit(Member, MembershipReply),
+    Admit(Member, CommandReply),
     /// Removes a node from the cluster.
-    Remove(NodeId, MembershipReply),
+    Remove(NodeId, CommandReply),
+    /// Puts the named node into maintenance (`true`) or takes it out.
+    Maintenance(String, bool, CommandReply),
+    /// Makes this node the only voter, after the others are lost.
+    Recover(CommandReply),
     /// Stops the node.
     Stop,
 }
 
-/// Channel that receives the result of a membership change.
-pub(crate) type MembershipReply = oneshot::Sender<Result<(), String>>;
+/// Channel that receives the result of a command.
+pub(crate) type CommandReply = oneshot::Sender<Result<(), String>>;
 
 /// Handle to a running Raft node and its VIP state machine. Dropping it stops both.
 pub struct Cluster {
     observer: Observer,
     sharing: Arc<CommandReplicator>,
-    /// Per VIP group: whether connections to its VIPs could survive a planned handover.
-    spares: Vec<Arc<AtomicBool>>,
+    /// Flags of each VIP group's driver.
+    flags: Vec<Arc<DriverFlags>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -123,12 +127,21 @@ impl Cluster {
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let (replica, health) = (prepared.replica(), settings.health.clone());
         let runtime = runtime::build()?;
-        let mut driver_config = DriverConfig::new(settings, first, notify, view_tx).with_requests(questions);
+        // A loopback VIP reaches every node on its machine, and a weak guard cannot keep a VIP silent.
+        let may_linger = about
+            .addresses
+            .iter()
+            .all(|(ip, guard)| *guard != kernel::GuardKind::Weak.name() && !ip.is_loopback());
+        let mut driver_config = DriverConfig::new(settings, first, notify, view_tx)
+            .with_requests(questions)
+            .with_lingering(may_linger);
         if !parts.is_empty() {
             driver_config = driver_config.with_group_name(first_group_name(&about.addresses, &parts));
         }
-        let mut spares = vec![driver_config.can_keep_connections()];
+        let mut flags = vec![driver_config.flags()];
         let known = MainNode::default();
+        let parent =
+            Parent { node: Arc::clone(&known), replica: Arc::clone(&replica), flags: driver_config.flags() };
         let (mut groups, mut node_tasks) = (Vec::new(), Vec::new());
         for (part, (hands, notify)) in parts.into_iter().zip(hands) {
             let (orders, commands_rx) = mpsc::channel(8);
@@ -136,8 +149,9 @@ impl Cluster {
             let driver_config = DriverConfig::new(part.settings(), hands, notify, view_tx);
             let driver_config = driver_config
                 .with_group_name(part.group.name())
-                .with_parent(events.clone(), Arc::clone(&known));
-            spares.push(driver_config.can_keep_connections());
+                .with_lingering(may_linger)
+                .with_parent(events.clone(), parent.clone());
+            flags.push(driver_config.flags());
             groups.push(Group { addresses: part.group.addresses.clone(), view, orders });
             let doors = doors.clone();
             let starting = async { part.start(doors).await.map(Arc::new) };
@@ -150,8 +164,18 @@ impl Cluster {
             Ok(node)
         };
         let groups = groups.into();
-        let observer =
-            Observer { about: Arc::new(about), view, orders, groups, events, counts, replica, health, files };
+        let observer = Observer {
+            about: Arc::new(about),
+            view,
+            orders,
+            groups,
+            events,
+            counts,
+            replica,
+            health,
+            files,
+            flags: parent.flags,
+        };
         let work = move || {
             urgency::raise_priority();
             // Spawned as tasks because waking the `block_on` future costs an extra poll of the I/O
@@ -163,7 +187,7 @@ impl Cluster {
             });
         };
         let thread = thread::Builder::new().name("lb-cluster".into()).spawn(work)?;
-        Ok(Self { observer, sharing: Arc::new(sharing), spares, thread: Some(thread) })
+        Ok(Self { observer, sharing: Arc::new(sharing), flags, thread: Some(thread) })
     }
 
     /// Returns the current cluster view, or `None` during start-up quarantine or if the node failed
@@ -203,7 +227,22 @@ impl Cluster {
     /// Returns whether local connections to the VIPs, which [`Self::stop`] would close, could
     /// survive [`Self::retire`].
     pub fn spares(&self) -> bool {
-        self.spares.iter().any(|spares| spares.load(Ordering::Relaxed))
+        self.flags.iter().any(|flags| flags.keeps_connections.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether the kernel is still sending data on VIP connections that could survive
+    /// [`Self::retire`]. The engine may have closed them already.
+    #[doc(hidden)]
+    pub fn is_sending(&self) -> bool {
+        let vips: Vec<IpAddr> = self.observer.about.addresses.iter().map(|(ip, _)| *ip).collect();
+        self.spares() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
+    }
+
+    /// Returns whether clients may depend on this node until another node's `notify` command has
+    /// moved an address. [`Self::retire`] brings that to an end.
+    #[doc(hidden)]
+    pub fn lingers(&self) -> bool {
+        self.flags.iter().any(|flags| flags.lingers.load(Ordering::Relaxed))
     }
 
     /// Hands over the VIPs and stops the node.

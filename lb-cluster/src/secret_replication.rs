@@ -19,7 +19,7 @@ use lb_core::admin::ActivePlan;
 use lb_core::process::{self, Severity};
 use lb_core::tls::{FileCopy, Seeds};
 use records::{Body, Record, Records};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -28,6 +28,8 @@ use tokio::sync::{oneshot, watch};
 
 /// Interval between membership polls, and delay before retrying an unreachable peer.
 const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between membership polls until this node has joined a cluster.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between anti-entropy comparisons. Changes are pushed immediately, so a comparison only
 /// repairs lost messages.
 const ANTI_ENTROPY_INTERVAL: Duration = Duration::from_secs(3);
@@ -59,6 +61,8 @@ struct Inner {
     /// Whether the initial sync with a peer is complete. Records received afterwards are live
     /// changes.
     is_level: AtomicBool,
+    /// Current peers with which this node has completed a sync since its start.
+    synced_peers: Mutex<BTreeSet<NodeId>>,
 }
 
 /// Optional channel that is signalled once the pending records have been processed.
@@ -146,6 +150,11 @@ impl SecretReplicator {
     /// Returns whether this node was the leader at the last status poll.
     pub(crate) fn is_leader(&self) -> bool {
         self.0.is_leader.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this node has received all records of `peer` since its start.
+    pub(crate) fn is_synced_with(&self, peer: NodeId) -> bool {
+        lock(&self.0.synced_peers).contains(&peer)
     }
 
     /// Merges a peer's sync message and returns the response.
@@ -239,9 +248,11 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
     let mut talks = Tasks::new();
     let mut peers: BTreeMap<NodeId, (Member, oneshot::Sender<Infallible>)> = BTreeMap::new();
     let mut led: Option<Instant> = None;
+    let mut is_member = false;
     loop {
         if let Some(View { status, .. }) = view.borrow().clone() {
             let me = status.node;
+            is_member = !status.seats.is_empty();
             *lock(&mirror.0.me) = Some(me);
             let leads = status.role == Role::Leader;
             mirror.0.is_leader.store(leads, Ordering::Relaxed);
@@ -250,6 +261,7 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
             let seats = seats.filter(|seat| seat.voter && !seat.member.witness && seat.node != me);
             let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member)).collect();
             peers.retain(|id, (member, _)| others.get(id) == Some(member));
+            lock(&mirror.0.synced_peers).retain(|id| others.contains_key(id));
             for (id, member) in others {
                 peers.entry(id).or_insert_with(|| {
                     let (stays, gone) = oneshot::channel();
@@ -271,7 +283,8 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
         tokio::select! {
             biased;
             Some(_) = talks.join_next() => {}
-            () = sleep_coarse(PEER_POLL_INTERVAL) => {}
+            () = sleep_coarse(PEER_POLL_INTERVAL), if is_member => {}
+            () = sleep(JOIN_POLL_INTERVAL), if !is_member => {}
         }
     }
 }
@@ -294,6 +307,7 @@ async fn sync_peer(mut line: Line, mirror: SecretReplicator) {
                 if last_response.is_some() && before.replace(now) != Some(now) {
                     continue;
                 }
+                lock(&mirror.0.synced_peers).insert(line.to());
             }
             Err(error) => {
                 tracing::debug!("cluster: {error}");

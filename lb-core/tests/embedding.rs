@@ -42,7 +42,7 @@ fn plan(text: &str) -> Plan {
     let (config, findings): (Config, Vec<Diagnostic>) = parse(&[Source::new("program.cfg", text)], &world);
     assert!(findings.iter().all(|finding| finding.severity != Severity::Alert), "{findings:#?}");
     let options = Options { threads: 2, maxconn: 100, world: &world, previous: None, held: &[] };
-    compile(&Arc::new(config), &options).expect("the configuration is good").0
+    compile(&Arc::new(config), &options).expect("the configuration is valid").0
 }
 
 /// Returns an unused loopback address.

@@ -1,7 +1,20 @@
 //! Detects changes to the `cluster` section on reload. They take effect only at the next start,
 //! because all nodes must agree on these settings.
 
-use haproxy_cfg_parser::model::{Cluster, VirtualAddress};
+use haproxy_cfg_parser::model::{Cluster, ClusterOptions, VirtualAddress};
+
+/// Returns the keywords of `ClusterOptions` whose values differ.
+pub(crate) fn changed_options(
+    before: &ClusterOptions,
+    now: &ClusterOptions,
+) -> impl Iterator<Item = &'static str> + use<> {
+    let differs = [
+        ("pair", before.pair != now.pair),
+        ("tie-breaker", before.tie_breaker != now.tie_breaker),
+        ("notify-verify", before.verify != now.verify),
+    ];
+    differs.into_iter().filter_map(|(name, differs)| differs.then_some(name))
+}
 
 /// Returns the keywords whose values differ from the running settings, or `cluster` if the section
 /// was added or removed.

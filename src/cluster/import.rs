@@ -2,8 +2,10 @@
 //! comments for the directives that have no equivalent.
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+
+mod script;
 
 /// A keepalived directive and its nested block.
 #[derive(Debug, Default, PartialEq)]
@@ -51,6 +53,8 @@ fn section(text: &str) -> Result<String, String> {
              priority"
                 .to_owned(),
         );
+    } else if preempts(first) && first.all("priority").next().is_some() {
+        notes.push("'priority': list the nodes in a 'prefer' line, highest priority first".to_owned());
     }
     for group in &groups {
         let preferred = match (known, is_master(group[0]), preempts(group[0])) {
@@ -64,9 +68,26 @@ fn section(text: &str) -> Result<String, String> {
         group.iter().for_each(|instance| addresses(instance, &mut head, &mut out, &mut notes));
     }
     tracked(&file, &instances, &mut out, &mut notes);
+    if groups.len() > 1 && out.contains("\n    track-") {
+        notes.push("'track_script', 'track_interface': in lb they apply to all VIPs of a node".to_owned());
+    }
     out.push_str("    data-dir /var/lib/lb\n    crt /etc/lb/node.pem ca-file /etc/lb/ca.pem\n");
     notes.push("certificates: generate them with `lb cluster keygen`".to_owned());
-    instances.iter().for_each(|instance| note_unconverted(instance, &mut notes));
+    let sync_groups = file.iter().filter(|entry| entry.name() == "vrrp_sync_group");
+    instances.iter().copied().chain(sync_groups).for_each(|entry| note_unconverted(entry, &mut notes));
+    let peers = |instance: &'_ Entry| {
+        instance
+            .all("unicast_peer")
+            .flat_map(|list| &list.block)
+            .map(|peer| peer.name().to_owned())
+            .collect::<Vec<_>>()
+    };
+    for other in instances.iter().filter(|instance| peers(instance) != peers(first)) {
+        notes.push(format!(
+            "'vrrp_instance {}': its 'unicast_peer' list differs; a cluster has one set of nodes",
+            other.value()
+        ));
+    }
     let is_done =
         |entry: &&Entry| matches!(entry.name(), "vrrp_instance" | "vrrp_script" | "vrrp_sync_group");
     file.iter().filter(|entry| !is_done(entry)).for_each(|entry| notes.push(top_level_note(entry)));
@@ -112,31 +133,52 @@ struct GroupHead {
     preferred: Option<&'static str>,
 }
 
-/// Writes `node` lines derived from `unicast_src_ip` and `unicast_peer`. Returns the number of
-/// nodes, excluding any witness.
+/// Returns the addresses of an instance's `unicast_src_ip` or `unicast_peer` lines.
+fn unicast_addresses<'a>(words: impl Iterator<Item = &'a str>, notes: &mut Vec<String>) -> Vec<IpAddr> {
+    let parse = |word: &str| {
+        let ip = word.split('/').next().and_then(|ip| ip.parse().ok());
+        ip.or_else(|| {
+            notes.push(format!("'{word}': not an IP address; add a 'node' line for this machine"));
+            None
+        })
+    };
+    words.filter_map(parse).collect()
+}
+
+/// Writes `node` lines derived from `unicast_src_ip` and `unicast_peer`, with placeholders for
+/// unknown addresses. Returns the number of nodes, excluding any witness.
 fn nodes(instance: &Entry, out: &mut String, notes: &mut Vec<String>) -> usize {
-    let own = instance.all("unicast_src_ip").map(Entry::value);
-    let peers = instance.all("unicast_peer").flat_map(|entry| &entry.block).map(Entry::name);
-    let known: Vec<IpAddr> = own.chain(peers).filter_map(|word| word.parse().ok()).collect();
-    if known.is_empty() {
-        out.push_str("    node lb1 ADDRESS-OF-LB1:7000\n    node lb2 ADDRESS-OF-LB2:7000\n");
-        notes.push("lb does not use multicast: fill in the addresses on the 'node' lines".to_owned());
-    }
-    for (number, address) in (1..).zip(&known) {
+    let own = unicast_addresses(instance.all("unicast_src_ip").map(Entry::value), notes).first().copied();
+    let peers = unicast_addresses(
+        instance.all("unicast_peer").flat_map(|entry| &entry.block).map(Entry::name),
+        notes,
+    );
+    let mut nodes: Vec<Option<IpAddr>> = vec![own];
+    nodes.extend(peers.into_iter().map(Some).filter(|peer| *peer != own));
+    nodes.resize(nodes.len().max(2), None);
+    for (number, address) in (1..).zip(&nodes) {
         let _ = match address {
-            IpAddr::V4(address) => writeln!(out, "    node lb{number} {address}:7000"),
-            IpAddr::V6(address) => writeln!(out, "    node lb{number} [{address}]:7000"),
+            Some(address) => writeln!(out, "    node lb{number} {}", SocketAddr::new(*address, 7000)),
+            None => writeln!(out, "    node lb{number} ADDRESS-OF-LB{number}:7000"),
         };
     }
-    if known.len().is_multiple_of(2) {
-        out.push_str("    node w1 ADDRESS-OF-A-THIRD-MACHINE:7000 witness\n");
+    if nodes.contains(&None) {
         notes.push(
-            "two nodes cannot distinguish a crash from a partition: the witness provides quorum and carries \
-             no traffic"
-                .to_owned(),
+            "fill in the addresses on the 'node' lines, one line per machine; lb1 is this file's".to_owned(),
         );
     }
-    known.len().max(2)
+    if nodes.len() == 2 {
+        out.push_str("    pair on\n");
+        notes.push(
+            "'pair on': the gateway must answer ping, or set 'tie-breaker'; a third node, which can be a witness, \
+             rules out split brain"
+                .to_owned(),
+        );
+    } else if nodes.len().is_multiple_of(2) {
+        out.push_str("    node w1 ADDRESS-OF-A-WITNESS:7000 witness\n");
+        notes.push("the witness makes the number of votes odd and carries no traffic".to_owned());
+    }
+    nodes.len()
 }
 
 fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &mut Vec<String>) {
@@ -161,15 +203,21 @@ fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &m
         head.first.get_or_insert_with(|| ip.to_owned());
         let interface = after("dev").unwrap_or(interface);
         let _ = writeln!(out, "    virtual-ip {address} interface {interface}{suffix}");
-        if let Some(label) = after("label") {
-            notes.push(format!("'label {label}': address labels are not supported"));
+        let mut options = line.words.get(1..).unwrap_or_default().to_vec();
+        if let Some(at) = options.iter().position(|word| word == "dev") {
+            options.drain(at..options.len().min(at + 2));
+        }
+        if !options.is_empty() {
+            notes.push(format!("'{}': not supported for {ip}", options.join(" ")));
         }
     }
 }
 
 /// Writes the `track-interface` and `track-script` lines that decide whether a node may hold VIPs.
 fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut Vec<String>) {
-    let within = |name| instances.iter().flat_map(move |one| one.all(name)).flat_map(|list| &list.block);
+    let sync_groups = file.iter().filter(|entry| entry.name() == "vrrp_sync_group");
+    let owners: Vec<&Entry> = instances.iter().copied().chain(sync_groups).collect();
+    let within = |name| owners.iter().flat_map(move |one| one.all(name)).flat_map(|list| &list.block);
     let mut written: Vec<String> = Vec::new();
     let mut write = |line: String| {
         if !written.contains(&line) {
@@ -177,26 +225,20 @@ fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut V
             written.push(line);
         }
     };
-    within("track_interface").for_each(|line| write(format!("track-interface {}", line.name())));
-    for name in within("track_script").map(Entry::name) {
-        let scripts = file.iter().filter(|entry| entry.name() == "vrrp_script" && entry.value() == name);
-        for script in scripts {
-            let value = |word| script.all(word).next()?.words.get(1..).map(|words| words.join(" "));
-            let command = value("script").unwrap_or_default();
-            if command.contains("haproxy") {
-                notes
-                    .push(format!("'vrrp_script {name}': not needed, lb checks that it accepts connections"));
-                continue;
-            }
-            let mut line = format!("track-script \"{}\"", command.replace('\\', "\\\\").replace('"', "\\\""));
-            for (word, unit) in [("interval", "s"), ("timeout", "s"), ("rise", ""), ("fall", "")] {
-                if let Some(number) =
-                    value(word).filter(|text| text.parse::<u32>().is_ok_and(|number| number > 0))
-                {
-                    let _ = write!(line, " {word} {number}{unit}");
-                }
-            }
-            write(line);
+    for line in within("track_interface") {
+        write(format!("track-interface {}", line.name()));
+        if line.words.len() > 1 {
+            notes.push(format!(
+                "'{}': lb has no priorities; a node without carrier comes last",
+                line.words.join(" ")
+            ));
+        }
+    }
+    for reference in within("track_script") {
+        let name = reference.name();
+        match file.iter().find(|entry| entry.name() == "vrrp_script" && entry.value() == name) {
+            Some(script) => script::convert(script, reference, notes).into_iter().for_each(&mut write),
+            None => notes.push(format!("'track_script {name}': this file has no such 'vrrp_script'")),
         }
     }
 }
@@ -218,6 +260,7 @@ fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
                 "VIPs are announced continuously"
             }
             "interface"
+            | "group"
             | "state"
             | "priority"
             | "nopreempt"
@@ -285,11 +328,15 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
 
 /// Splits a line into words, treating quoted text as one word.
 fn split(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut quoted) = (Vec::new(), String::new(), false);
-    for c in line.chars() {
+    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut chars = line.chars().peekable();
+    while let Some(c) = chars.next() {
         match c {
-            '"' => quoted = !quoted,
-            _ if quoted => word.push(c),
+            '\\' if quote.is_some() => word.push(chars.next_if(|next| Some(*next) == quote).unwrap_or(c)),
+            _ if Some(c) == quote => quote = None,
+            _ if quote.is_some() => word.push(c),
+            '"' => quote = Some(c),
+            '\'' if word.is_empty() => quote = Some(c),
             '#' | '!' => break,
             '{' | '}' => {
                 words.extend([std::mem::take(&mut word), c.to_string()]);
@@ -377,9 +424,44 @@ mod tests {
     }
 
     #[test]
-    fn unknown_nodes_get_placeholders_and_a_witness() {
+    fn scripts_are_converted_or_reported() {
+        let import = |script: &str| {
+            let text = format!(
+                "vrrp_script s {{\n{script}\n}}\nvrrp_instance a {{\n track_script {{\n s\n gone\n}}\n}}\n"
+            );
+            section(&text).unwrap()
+        };
+        for (script, expected) in [
+            ("script \"a | grep 'b c' $X\"", r#"track-script "/bin/sh -c 'a | grep '\\''b c'\\'' \$X'""#),
+            (
+                "script \"</dev/tcp/127.0.0.1/80\"\n interval 0.5",
+                "\"/bin/bash -c '</dev/tcp/127.0.0.1/80'\" interval 500ms",
+            ),
+            ("script /etc/haproxy/check.sh", "track-script \"/etc/haproxy/check.sh\""),
+            ("script '/bin/check arg'", "track-script \"/bin/check arg\""),
+            (r#"script "sh -c \"a | b\"""#, r#"track-script "/bin/sh -c 'sh -c \"a | b\"'""#),
+            ("script a\n weight -2", "# 'vrrp_script s': 'weight -2': "),
+            ("script a\n weight 2 reverse", "track-script \"/bin/sh -c '! ( a )'\""),
+            ("script a\n user nobody", "# 'vrrp_script s': 'user nobody': "),
+            ("script a", "# 'track_script gone': "),
+        ] {
+            assert!(import(script).contains(expected), "{expected}\n{}", import(script));
+        }
+    }
+
+    #[test]
+    fn peer_is_not_mistaken_for_this_node() {
+        let text = section("vrrp_instance a {\n unicast_peer {\n 10.0.0.2/24\n}\n}\n").unwrap();
+        assert!(
+            text.contains("node lb1 ADDRESS-OF-LB1:7000\n    node lb2 10.0.0.2:7000\n    pair on\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn unknown_nodes_get_placeholders_and_form_a_pair() {
         let text = section("vrrp_instance a {\n virtual_ipaddress {\n 2001:db8::9/64\n}\n}\n").unwrap();
-        assert!(text.contains("node lb2 ADDRESS-OF-LB2:7000\n") && text.contains(" witness\n"), "{text}");
+        assert!(text.contains("node lb2 ADDRESS-OF-LB2:7000\n") && text.contains("    pair on\n"), "{text}");
         assert!(text.contains("virtual-ip 2001:db8::9/64 interface eth0\n"), "{text}");
     }
 

@@ -7,5 +7,5 @@ pub(crate) mod keygen;
 pub(crate) mod push;
 mod section;
 
-pub(crate) use changes::changed;
+pub(crate) use changes::{changed, changed_options};
 pub(crate) use section::{Membership, credentials, held_vips, is_witness, lists_local_node, vip_guards};

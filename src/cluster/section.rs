@@ -2,13 +2,14 @@
 
 use crate::load::reason;
 use haproxy_cfg_parser::model::{
-    AddressGroup, Cluster, Config, Guard, Holding, Node, Place, TrackedScript, Trust, VirtualAddress,
+    AddressGroup, Cluster, ClusterOptions, Config, Guard, Holding, Node, Place, TrackedScript, Trust,
+    VirtualAddress,
 };
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use lb_cluster::Events;
 use lb_cluster::counts::Counts;
 use lb_cluster::health::Health;
-use lb_cluster::notify::Command;
+use lb_cluster::notify::{Command, Verification};
 use lb_cluster::raft::{Error, Group, Prepared, Settings};
 use lb_cluster::state::Member;
 use lb_cluster::table_replication::TableReplicator;
@@ -16,9 +17,9 @@ use lb_cluster::track::Script;
 use lb_cluster::transport::{Credentials, Identity};
 use lb_cluster::vip::Lease;
 use lb_cluster::vip::kernel::{GuardKind, InterfaceAddress, Linux};
+use lb_cluster::vip::tie_breaker::{self, ProbeService, RemoteProber};
 use lb_core::compile::Vip;
 use lb_core::process::hostname;
-use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub(crate) struct Membership {
     /// interfaces with the kernel guard.
     preserves_connections: bool,
     notify: Option<Command>,
+    options: ClusterOptions,
     scripts: Vec<Script>,
     /// Interfaces from `track-interface`, monitored in addition to those of the VIPs.
     interfaces: Vec<String>,
@@ -181,6 +183,7 @@ impl Membership {
             guard,
             preserves_connections,
             notify,
+            options: config.cluster_options.clone(),
             scripts,
             interfaces,
             place: place.clone(),
@@ -264,6 +267,23 @@ impl Membership {
         self.notify.clone().map(|notify| Command { addresses, ..notify })
     }
 
+    /// Returns the command that verifies the effect of `notify`.
+    pub(crate) fn verification(&self) -> Option<Verification> {
+        self.options.verify.clone().map(|(program, interval)| Verification { program, interval })
+    }
+
+    /// Opens the prober of a group in pair mode. Requires privileges.
+    pub(crate) fn prober(&self, group: usize) -> Result<Option<(RemoteProber, ProbeService)>, String> {
+        let Some(vips) = self.placed.get(group).filter(|_| self.options.pair) else { return Ok(None) };
+        tie_breaker::open(vips.clone(), self.options.tie_breaker).map(Some).map_err(|error| {
+            let (cluster, place) = (&self.settings.cluster, &self.place);
+            format!(
+                "cluster '{cluster}' at [{place}]: cannot open the raw sockets of 'pair on': {}.",
+                reason(&error)
+            )
+        })
+    }
+
     /// Returns the `track-script` checks that decide whether this node may hold VIPs.
     pub(crate) fn scripts(&self) -> &[Script] {
         &self.scripts
@@ -289,9 +309,6 @@ impl Membership {
             |prepared: Prepared| if groups.len() > 1 { prepared.spread(&groups) } else { Ok(prepared) };
         prepared.and_then(spread).map_err(|error| {
             let advice = match &error {
-                Error::Listen { source, .. } if source.kind() == io::ErrorKind::AddrNotAvailable => {
-                    "; use a local address on the 'node' line, or set one with 'bind'"
-                }
                 Error::Store(lb_cluster::store::Error::Locked { .. }) => {
                     " Each node needs its own 'data-dir'."
                 }
@@ -367,9 +384,9 @@ fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identit
     }
     let days = identity.days_left().filter(|days| *days <= EXPIRY_WARNING_DAYS);
     let warning = days.map(|days| match days {
-        ..0 => format!("has an expired certificate, '{crt}', which other nodes will reject; renew it."),
+        ..0 => format!("has an expired certificate, '{crt}' or its CA, which other nodes will reject; renew it."),
         _ => format!(
-            "has a certificate, '{crt}', that expires in {days} days; renew it before its validity ends."
+            "has a certificate, '{crt}' or its CA, that expires in {days} days; renew it before its validity ends."
         ),
     });
     Ok((identity, warning))

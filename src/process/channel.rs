@@ -235,7 +235,7 @@ mod tests {
         let (_near, far) = std::os::unix::net::UnixStream::pair().unwrap();
         let long =
             Session { socket: far.into(), level: Level::Operator, buffered: vec![b'x'; MAX_PACKET_BYTES] };
-        assert!(one.send_session(long).is_err(), "what would arrive cut short is not sent");
+        assert!(one.send_session(long).is_err(), "a message that would be truncated is rejected");
     }
 
     #[test]

@@ -6,10 +6,11 @@
 
 use super::cannot;
 use crate::cluster::Membership;
-use lb_cluster::notify::{self, Command, Runner, Sender};
+use lb_cluster::notify::{self, Command, Runner, Sender, Verification};
 use lb_cluster::track::{self, Script, Tracker, Watch};
 use lb_cluster::vip::agent::{self, Remote, Service};
 use lb_cluster::vip::kernel::Linux;
+use lb_cluster::vip::tie_breaker::{ProbeService, RemoteProber};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -26,14 +27,22 @@ pub(super) struct PrivilegedHelpers {
 /// the `notify` command.
 struct GroupHelpers {
     agent: Option<(Remote, OwnedFd, Linux, Duration)>,
-    runner: Option<(Sender, OwnedFd, Command)>,
+    runner: Option<(Sender, OwnedFd, Command, Option<Verification>)>,
+    /// Sender of the probes of pair mode.
+    prober: Option<(RemoteProber, ProbeService)>,
+}
+
+/// The node's handles to the helpers of one VIP group.
+pub(super) struct GroupHandles {
+    pub(super) agent: Option<Remote>,
+    pub(super) notify: Option<Sender>,
+    pub(super) prober: Option<RemoteProber>,
 }
 
 /// The cluster node's ends of the helper sockets.
 #[derive(Default)]
 pub(super) struct HelperHandles {
-    /// Handles to the VIP agent and the `notify` runner of each VIP group.
-    pub(super) groups: Vec<(Option<Remote>, Option<Sender>)>,
+    pub(super) groups: Vec<GroupHandles>,
     pub(super) watch: Option<Watch>,
 }
 
@@ -47,25 +56,30 @@ pub(crate) struct HelperThreads {
 
 impl GroupHelpers {
     fn new(membership: &Membership, group: usize) -> Result<Self, String> {
-        let keeper = membership.kernel(group)?.map(|linux| {
+        let agent = membership.kernel(group)?.map(|linux| {
             let (remote, orders) = agent::pair().map_err(socket_pair_error)?;
             Ok::<_, String>((remote.at(membership.drainable_vips(group)), orders, linux, membership.lease()))
         });
         let runner = membership.notify(group).map(|command| {
             let (sender, notices) = notify::pair().map_err(socket_pair_error)?;
-            Ok::<_, String>((sender, notices, command))
+            Ok::<_, String>((sender, notices, command, membership.verification()))
         });
-        Ok(Self { agent: keeper.transpose()?, runner: runner.transpose()? })
+        Ok(Self { agent: agent.transpose()?, runner: runner.transpose()?, prober: membership.prober(group)? })
     }
 
-    fn start_in_process(self) -> io::Result<(Option<Remote>, Option<Sender>)> {
-        let keeper = self.agent.map(|(remote, orders, linux, lease)| {
+    fn start_in_process(self) -> io::Result<GroupHandles> {
+        let agent = self.agent.map(|(remote, orders, linux, lease)| {
             Service::start(orders, linux, lease).map(|service| remote.with(service))
         });
-        let notify = self.runner.map(|(sender, notices, command)| {
-            Runner::start(notices, command).map(|runner| sender.with(runner))
+        let notify = self.runner.map(|(sender, notices, command, verify)| {
+            Runner::start_verified(notices, command, verify).map(|runner| sender.with(runner))
         });
-        Ok((keeper.transpose()?, notify.transpose()?))
+        let prober = self.prober.map(|(prober, service)| service.start().map(|()| prober));
+        Ok(GroupHandles {
+            agent: agent.transpose()?,
+            notify: notify.transpose()?,
+            prober: prober.transpose()?,
+        })
     }
 }
 
@@ -100,8 +114,10 @@ impl PrivilegedHelpers {
 
     /// Keeps only the node's handles, in a worker whose helpers run in the monitor process.
     pub(super) fn into_handles(self) -> HelperHandles {
-        let ends = |group: GroupHelpers| {
-            (group.agent.map(|(remote, ..)| remote), group.runner.map(|(sender, ..)| sender))
+        let ends = |group: GroupHelpers| GroupHandles {
+            agent: group.agent.map(|(remote, ..)| remote),
+            notify: group.runner.map(|(sender, ..)| sender),
+            prober: group.prober.map(|(prober, _)| prober),
         };
         HelperHandles {
             groups: self.groups.into_iter().map(ends).collect(),
@@ -114,10 +130,12 @@ impl PrivilegedHelpers {
         let failed = |error| cannot("start a thread", &error);
         let mut threads = HelperThreads::default();
         // Drop the node's ends here, so that the helpers see EOF when the worker dies.
-        for GroupHelpers { agent, runner } in self.groups {
+        for GroupHelpers { agent, runner, prober } in self.groups {
+            prober.map_or(Ok(()), |(_, service)| service.start()).map_err(failed)?;
             let agent = agent.map(|(_, orders, linux, lease)| Service::start(orders, linux, lease));
             threads.agents.extend(agent.transpose().map_err(failed)?);
-            let runner = runner.map(|(_, notices, command)| Runner::start(notices, command));
+            let runner =
+                runner.map(|(_, notices, command, verify)| Runner::start_verified(notices, command, verify));
             threads.runners.extend(runner.transpose().map_err(failed)?);
         }
         let tracker = self.tracker.map(|(_, theirs, scripts)| Tracker::start(theirs, scripts));

@@ -348,6 +348,7 @@ impl Startup {
             config: Arc::clone(&self.config),
             threads: self.plan.threads,
             cluster: self.config.cluster.clone(),
+            cluster_options: self.config.cluster_options.clone(),
             identity: self.membership.as_ref().map(Membership::identity),
             broker: None,
         }
@@ -413,11 +414,11 @@ impl Startup {
         install_message_sink(messages);
         let addresses = self.config.cluster.as_ref().map(cluster::vip_guards).unwrap_or_default();
         let watch = ends.watch.map(|watch| Arc::new(Mutex::new(watch)));
-        let grips = self.plan.permits.all().zip(ends.groups).map(|(permit, (keeper, notify))| {
-            let grip = DefaultVipBackend::new(permit.clone(), keeper).watching_with(watch.clone());
-            (Box::new(grip) as Box<dyn VipBackend>, notify)
+        let backends = self.plan.permits.all().zip(ends.groups).map(|(lease, group)| {
+            let backend = DefaultVipBackend::new(lease.clone(), group.agent).watching_with(watch.clone());
+            (Box::new(backend.with_prober(group.prober)) as Box<dyn VipBackend>, group.notify)
         });
-        let start = |node| Cluster::start_spread(node, addresses, grips.collect());
+        let start = |node| Cluster::start_spread(node, addresses, backends.collect());
         node.map(start).transpose().map_err(|error| cannot("start the cluster thread", &error))
     }
 

@@ -309,6 +309,7 @@ mod tests {
             config: Arc::default(),
             threads: 1,
             cluster: None,
+            cluster_options: Default::default(),
             identity: None,
             broker: None,
         };

@@ -36,6 +36,7 @@ pub(crate) struct Reloader {
     pub(crate) threads: usize,
     /// The `cluster` section that this node was started with.
     pub(crate) cluster: Option<Cluster>,
+    pub(crate) cluster_options: haproxy_cfg_parser::model::ClusterOptions,
     /// The running node's cluster credentials, which a reload renews.
     pub(crate) identity: Option<Identity>,
     /// In the monitor: performs file operations for the worker.
@@ -81,7 +82,11 @@ impl Reloader {
 
     /// Warns about changed keywords that take effect only after a restart.
     fn warn_restart_only(&self, loaded: &Loaded, messages: &Messages) {
-        for name in cluster::changed(self.cluster.as_ref(), loaded.config.cluster.as_ref()) {
+        let changed = cluster::changed(self.cluster.as_ref(), loaded.config.cluster.as_ref());
+        for name in changed
+            .into_iter()
+            .chain(cluster::changed_options(&self.cluster_options, &loaded.config.cluster_options))
+        {
             let text = format!("config : cluster setting '{name}' has changed; restart lb to apply it.");
             messages.warning(&text);
         }
@@ -112,6 +117,7 @@ impl Reloader {
                     "config : this node has no 'node' line and would not rejoin after a restart.".to_owned()
                 );
             }
+            load::check_restart(&loaded.config, &world)?;
             self.warn_restart_only(&loaded, &messages);
             Ok(())
         };

@@ -103,12 +103,21 @@ pub(crate) fn serve(
             clerk.take_if(|clerk| !clerk.serve(&mut host));
         }
         for signal in signals.pending() {
+            if let (Signal::SIGTERM | Signal::SIGUSR1, Stopping::No, Some(cluster)) =
+                (signal, stopping, &cluster)
+                && cluster.lingers()
+            {
+                // Keep accepting connections until the successor's `notify` command has moved the address.
+                cluster.retire();
+                wait_while(|| cluster.lingers(), &signals, None)?;
+            }
             match signal {
                 // Hand the VIPs over and let their connections drain. A second signal terminates
                 // immediately.
                 Signal::SIGTERM
                     if cluster.as_ref().is_some_and(Cluster::spares)
-                        && engine.plan().permits.running() > 0
+                        && (engine.plan().permits.running() > 0
+                            || cluster.as_ref().is_some_and(Cluster::is_sending))
                         && stopping.begin(&engine, Some(VIP_DRAIN_TIMEOUT)) =>
                 {
                     ends_by = Some(signal);
@@ -150,6 +159,10 @@ pub(crate) fn serve(
             return Ok(1);
         }
         if finished || stopping.proceed(&engine, messages) {
+            if let (Some(cluster), Stopping::Soft(deadline)) = (&cluster, stopping) {
+                // Stopping the cluster node would truncate responses that the kernel is still sending.
+                wait_while(|| cluster.is_sending(), &signals, deadline)?;
+            }
             if let Some(signal) = ends_by {
                 drop(cluster.take());
                 die_by(signal)
@@ -157,6 +170,19 @@ pub(crate) fn serve(
             return Ok(0);
         }
     }
+}
+
+/// Waits while `condition` holds, until a signal arrives or `deadline` (by default
+/// `VIP_DRAIN_TIMEOUT`) passes.
+fn wait_while(condition: impl Fn() -> bool, signals: &Signals, deadline: Option<Instant>) -> io::Result<()> {
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
+    let deadline = deadline.unwrap_or_else(|| Instant::now() + VIP_DRAIN_TIMEOUT);
+    while Instant::now() < deadline && condition() {
+        if wait(&[Some(signals.as_fd())], Some(Instant::now() + POLL_INTERVAL))? == [true] {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Performs configuration checks and reloads in single-process mode.

@@ -37,7 +37,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Case>, String> {
             cases.push(Case { name: name.into(), connections: vec![Vec::new()], ..Case::default() });
             continue;
         }
-        let case = cases.last_mut().ok_or("a line before the first case")?;
+        let case = cases.last_mut().ok_or("unexpected line before the first case")?;
         match line.split_once(' ').unwrap_or((line, "")) {
             ("~", _) => case.connections.push(Vec::new()),
             ("=", line) => case.expected.lines.push(line.into()),

@@ -83,7 +83,7 @@ fn check_cases(file: &str) -> TestResult {
     let text = fs::read_to_string(&path)?;
     let cases = case::read(&text)?;
     if env::var_os("LB_RECORD").is_some() {
-        let haproxy = debian::HAPROXY.require().ok_or("no haproxy to record from")?;
+        let haproxy = debian::HAPROXY.require().ok_or("recording requires haproxy")?;
         let seen = run(&haproxy, &cases.iter().collect::<Vec<_>>())?;
         return Ok(fs::write(&path, case::write(&text, &seen))?);
     }

@@ -146,7 +146,8 @@ fn each_server_has_one_prober_which_fails_over() {
     }
     // One HAProxy would send 20 or 21 checks per server, and three would send three times as many.
     assert!(total < 6 * 21 * 2, "{total}");
-    // Pick a node that does not probe every server, so that it has saved some checks.
+    // Pick a node that leaves the first server's checks to another node, so its saved-probes counter is
+    // not zero.
     let other = (0..3).find(|index| fixture.prober(0, 0) != Some(*index)).unwrap();
     let metrics = http_request(fixture.site.own(other), "GET /metrics?scope=global", &[], "").unwrap().text();
     assert!(metrics.contains("\nlb_cluster_health_shared 1\n"), "{metrics}");

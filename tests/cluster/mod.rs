@@ -5,18 +5,21 @@
 //! node after another has taken over, unless the VIP was handed back, and a failed request outside
 //! a failover.
 
+mod availability;
 mod backend;
 mod drain;
 mod eligibility;
 mod failover;
 mod health;
 mod latency;
+mod maintenance;
 mod members;
 mod monitoring;
 mod paused;
 mod preferred;
 mod push;
 mod quorum;
+mod recovery;
 mod reload;
 mod rest;
 mod site;

@@ -127,7 +127,11 @@ fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
     let mut used = identifiers(&read(ALERTS), METRIC_PREFIX);
     used.extend(identifiers(&read(DASHBOARD), METRIC_PREFIX));
     assert!(!used.is_empty());
-    let in_runbook = documented(METRIC_PREFIX);
+    let mut in_runbook = documented(METRIC_PREFIX);
+    // Only a pair exports these; `vip::pair` checks them.
+    for name in ["lb_cluster_pair_alone", "lb_cluster_pair_tie_breaker_up"] {
+        assert!(used.remove(name) && in_runbook.remove(name), "{name}");
+    }
 
     // Per-peer metrics appear only after the peers have reported.
     let mut exposition = String::new();

@@ -85,7 +85,7 @@ impl Fleet {
     fn kill(&mut self, index: usize) {
         let mut node = self.nodes[index].take().unwrap();
         node.signal(Signal::SIGKILL).unwrap();
-        node.wait(TIMEOUT).expect("it does not end");
+        node.wait(TIMEOUT).expect("the process does not exit");
     }
 
     fn socket(&self, index: usize) -> PathBuf {
@@ -148,7 +148,7 @@ impl Fleet {
             leader = (0..3).find(|index| self.cli(*index, "show cluster").contains(", leader, term"));
             leader.is_some()
         });
-        assert!(found, "nobody leads\n{}", self.all_stderr());
+        assert!(found, "there is no leader\n{}", self.all_stderr());
         leader.unwrap()
     }
 }
@@ -236,7 +236,7 @@ fn offline_node_catches_up_and_local_edits_are_kept() {
         assert!(tried, "{}", fleet.all_stderr());
         let mut node = fleet.nodes[leader].take().unwrap();
         node.signal(Signal::SIGKILL).unwrap();
-        node.wait(TIMEOUT).expect("it does not end");
+        node.wait(TIMEOUT).expect("the process does not exit");
         push.join().unwrap().unwrap()
     });
     assert!(pushed.contains(&format!("lb{} does not answer any more", leader + 1)), "{pushed}");
@@ -263,4 +263,48 @@ fn wiped_node_does_not_block_a_push_and_syncs_when_added() {
     let follower = usize::from(fleet.leader() == 0);
     assert_eq!(fleet.cli(follower, &added), "\n");
     fleet.assert_runs("three", &three);
+}
+
+#[test]
+fn pushed_file_must_allow_a_restart() {
+    let fleet = Fleet::start(&[]);
+    let two = fleet.config("two", "");
+    fleet.push_ok(0, &two, "--watch 1");
+    for (text, error) in [
+        (two.clone() + " virtual-ip 192.0.2.9 interface missing0\n", "missing0"),
+        (two.replace("$PLACE/secret", "$PLACE/no-secret"), "no-secret"),
+        (two.replace("global\n", "global\n user no-such-user\n"), "no-such-user"),
+    ] {
+        let (code, output) = fleet.push(0, &text, "--watch 1");
+        assert!(
+            code == 1 && output.contains(error) && output.ends_with("Nothing was changed.\n"),
+            "{output}"
+        );
+    }
+    // A new VIP takes effect at the next start, but the file that binds it is accepted now.
+    let added = fleet.config("three", " bind 192.0.2.9:8080") + " virtual-ip 192.0.2.9 bind-only\n";
+    fleet.push_ok(0, &added, "--watch 1");
+    fleet.assert_runs("three", &added);
+}
+
+#[test]
+fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
+    let mut fleet = Fleet::start(&[]);
+    let two = fleet.config("two", "");
+    fleet.push_ok(0, &two, "--watch 1");
+    // The first check fails only after the crash, because the server accepts but never responds.
+    let silent = TcpListener::bind(fleet.spare[0]).unwrap();
+    let bad = fleet.config("bad", "").replace(
+        &format!(" server s1 {} check inter 100ms", fleet.web.at),
+        &format!(" option httpchk\n server s1 {} check inter 60s", fleet.spare[0]),
+    );
+    let socket = fleet.socket(0);
+    thread::scope(|scope| {
+        scope.spawn(|| command(&socket, &format!("cluster config push watch 60 <<E\n{bad}E"), TIMEOUT));
+        fleet.assert_runs("bad", &bad);
+        (0..3).for_each(|index| fleet.kill(index));
+    });
+    drop(silent);
+    (0..3).for_each(|index| fleet.start_node(index));
+    fleet.assert_runs("two", &two);
 }

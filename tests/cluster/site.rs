@@ -23,7 +23,9 @@ pub(crate) struct Site {
     links: Vec<SocketAddr>,
     nodes: Vec<Option<Proxy>>,
     /// Index of the witness node, which only votes.
-    witness: Option<usize>,
+    pub(crate) witness: Option<usize>,
+    /// Nodes that have no `node` line in the configuration.
+    pub(crate) omitted: Vec<usize>,
     /// Extra command-line arguments for every node.
     args: Vec<&'static str>,
     /// Extra lines for the `cluster` section, optionally followed by further sections.
@@ -52,6 +54,7 @@ impl Site {
             links,
             nodes: vec![None, None, None],
             witness: None,
+            omitted: Vec::new(),
             args: Vec::new(),
             cluster_lines: String::new(),
             frontend_lines: String::new(),
@@ -156,7 +159,7 @@ impl Site {
         let (name, own, front) = (Self::name(index), self.own[index], self.front);
         let kind = |of| if self.witness == Some(of) { " witness" } else { "" };
         let node = |of| format!(" node {} {}{}\n", Self::name(of), self.links[of], kind(of));
-        let nodes: String = (0..self.nodes.len()).map(node).collect();
+        let nodes: String = (0..self.nodes.len()).filter(|of| !self.omitted.contains(of)).map(node).collect();
         let trust = match &self.keys {
             Some(keys) => format!("crt {0}/{name}.pem ca-file {0}/ca.pem", keys.display()),
             None => format!("secret-file {}", self.path("secret").display()),
@@ -203,7 +206,7 @@ impl Site {
     pub(crate) fn stop_node(&mut self, index: usize, signal: Signal) -> String {
         self.signal(index, signal);
         let mut node = self.nodes[index].take().unwrap();
-        node.wait(TIMEOUT).expect("it does not end");
+        node.wait(TIMEOUT).expect("the process does not exit");
         node.stderr()
     }
 
@@ -211,7 +214,7 @@ impl Site {
     pub(crate) fn wait_for_log_and_exit(&mut self, index: usize, text: &str) -> String {
         self.wait_for_log(index, text);
         let mut node = self.nodes[index].take().unwrap();
-        node.wait(TIMEOUT).expect("it does not end");
+        node.wait(TIMEOUT).expect("the process does not exit");
         node.stderr()
     }
 
@@ -233,11 +236,11 @@ impl Site {
             holder = self.responder(self.front).filter(|index| which(*index));
             holder.is_some()
         });
-        assert!(found, "nobody answers at {}\n{}", self.front, self.all_stderr());
+        assert!(found, "no node responds at {}\n{}", self.front, self.all_stderr());
         holder.unwrap()
     }
 
-    fn all_stderr(&self) -> String {
+    pub(crate) fn all_stderr(&self) -> String {
         self.nodes.iter().flatten().map(Proxy::stderr).collect()
     }
 
@@ -246,13 +249,17 @@ impl Site {
         let moved = || self.responder(self.front).is_some_and(|index| index != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
         let given = retry_until(TIMEOUT, || drop(self.command(holder, "cluster step-down")), moved);
-        assert!(given, "nobody takes over\n{}", self.all_stderr());
+        assert!(given, "no node takes over\n{}", self.all_stderr());
         self.holder_among(|index| index != holder)
     }
 
     /// Waits until a node has logged `text`.
     pub(crate) fn wait_for_log(&mut self, index: usize, text: &str) {
         let node = self.node(index);
-        assert!(eventually(TIMEOUT, || node.stderr().contains(text)), "not said: {text}\n{}", node.stderr());
+        assert!(
+            eventually(TIMEOUT, || node.stderr().contains(text)),
+            "not logged: {text}\n{}",
+            node.stderr()
+        );
     }
 }

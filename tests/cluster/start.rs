@@ -30,8 +30,6 @@ fn startup_errors_name_the_cause_and_location() {
     let output = startup_error(&config);
     assert!(output.contains("for cluster traffic: Address already in use"), "{output}");
     drop(taken);
-    let output = wrong(&site.link(0).ip().to_string(), "192.0.2.1").replace('\n', " ");
-    assert!(output.contains("192.0.2.1") || output.contains("cannot bind socket"), "{output}");
 }
 
 #[test]

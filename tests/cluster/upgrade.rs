@@ -64,7 +64,7 @@ fn reload_renews_certificates_without_closing_links() {
     );
     site.keys = Some(keys.clone());
     site.start_all();
-    site.wait_for_log(0, "lb1.pem', that expires in ");
+    site.wait_for_log(0, "lb1.pem' or its CA, that expires in ");
     assert!((4.0..=6.0).contains(&metric(&site, 0, "lb_cluster_certificate_days")));
 
     sh(&format!("rm keys/lb?.pem\n{lb} cluster keygen keys lb1 lb2 lb3"), keys.parent().unwrap());

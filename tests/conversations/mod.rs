@@ -126,7 +126,7 @@ fn random_conversations_match_haproxy() {
         }
     }
     for (pattern, times) in expected {
-        println!("{times} differ as known.txt says: {pattern}");
+        println!("{times} differences match known.txt: {pattern}");
     }
     let mut found: Vec<_> = kinds.into_values().collect();
     found.sort_by_key(|(count, _)| std::cmp::Reverse(*count));

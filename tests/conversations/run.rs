@@ -100,7 +100,7 @@ pub(crate) fn play(program: &Path, conversations: &[Conversation]) -> io::Result
         }
     });
     if !proxy.is_running() {
-        return Err(io::Error::other(format!("{} has ended\n{}", program.display(), proxy.stderr())));
+        return Err(io::Error::other(format!("{} has exited\n{}", program.display(), proxy.stderr())));
     }
     let lines = collect_logs(&syslog);
     let heard = heard.into_inner().unwrap_or_else(PoisonError::into_inner);

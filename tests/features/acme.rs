@@ -97,7 +97,7 @@ fn certificates_persist_and_follow_the_configuration() {
     let status = site.cli("acme status");
     assert!(
         status.contains("\tScheduled\t") && !status.contains("\t0d "),
-        "a restart orders nothing: {status}"
+        "a restart places no new order: {status}"
     );
 
     site.reload(&config(&pebble, "a.test,b.test"));
@@ -109,7 +109,7 @@ fn certificates_persist_and_follow_the_configuration() {
         std::fs::read_to_string(site.path("certs/site.pem")).unwrap().contains("a.test,b.test")
     });
     site.start(&config(&other, "a.test,b.test"));
-    wait_until("the other authority's certificate", || served(site.at[0]).1 != issuer);
+    wait_until("a certificate from the other CA", || served(site.at[0]).1 != issuer);
 }
 
 #[test]

@@ -9,4 +9,5 @@ mod language;
 mod operation;
 mod outbound;
 mod packaged;
+mod process_counters;
 mod registries;

@@ -47,7 +47,7 @@ fn run(program: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     drop(proxy);
     let lines = sink.lines();
     if !came {
-        return Err(format!("{}: no mail came: {lines:#?}", program.display()).into());
+        return Err(format!("{}: no email received: {lines:#?}", program.display()).into());
     }
     Ok(lines.iter().map(|line| normalise(line)).collect())
 }

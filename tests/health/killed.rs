@@ -27,13 +27,13 @@ fn killed_server_fails_no_more_requests_than_on_haproxy() -> TestResult {
     // Requests in flight on the killed server fail: at most one per client.
     let allowed = theirs.as_ref().map_or(0, |theirs| theirs.errors) + CLIENTS;
     let Outcome { errors, requests, .. } = ours;
-    assert!(errors <= allowed, "{errors} of {requests} requests failed, where {allowed} may");
+    assert!(errors <= allowed, "{errors} of {requests} requests failed; the limit is {allowed}");
     if let Some(theirs) = &theirs {
         assert_eq!(ours.lines, theirs.lines);
     }
     for outcome in theirs.iter().chain([&ours]) {
         // Slow start begins at 1/16 of the server's weight, which is 1/17 of all requests.
-        assert!(outcome.back * 6 < outcome.other, "it came back at once: {outcome:?}");
+        assert!(outcome.back * 6 < outcome.other, "slow start had no effect: {outcome:?}");
     }
     Ok(())
 }
@@ -102,9 +102,7 @@ fn run(program: &Path) -> Result<Outcome, Box<dyn Error>> {
     }
     drop(proxy);
     if !ok {
-        return Err(
-            format!("{}: what was waited for did not come: {:?}", program.display(), syslog.lines()).into()
-        );
+        return Err(format!("{}: timed out; log: {:?}", program.display(), syslog.lines()).into());
     }
     let lines = syslog
         .lines()

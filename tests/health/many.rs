@@ -22,10 +22,7 @@ fn checking_300_servers_is_cheap_and_evenly_spread() -> TestResult {
     // This load takes only a few clock ticks, so the bound is loose and catches only gross
     // regressions.
     let (ours, theirs) = compare(300, 2)?;
-    assert!(
-        ours.cpu <= theirs.cpu * 3 + Duration::from_millis(150),
-        "{ours:?}, where haproxy has {theirs:?}"
-    );
+    assert!(ours.cpu <= theirs.cpu * 3 + Duration::from_millis(150), "lb {ours:?}, haproxy {theirs:?}");
     Ok(())
 }
 
@@ -38,7 +35,7 @@ fn checking_5000_servers_costs_no_more_cpu_than_haproxy() -> TestResult {
         ratios.push(ours.cpu.as_secs_f64() / theirs.cpu.as_secs_f64());
     }
     ratios.sort_by(f64::total_cmp);
-    println!("CPU time of checks by haproxy's: {ratios:.2?}, the median to be at most 1");
+    println!("CPU time of checks relative to haproxy: {ratios:.2?}; the median must be at most 1");
     assert!(ratios[ratios.len() / 2] <= 1.0, "{ratios:.2?}");
     Ok(())
 }
@@ -59,8 +56,8 @@ fn compare(servers: usize, intervals: u32) -> Result<(Measurement, Measurement),
     let ours = measure(&lb, servers, intervals)?;
     println!("{servers} servers: haproxy {theirs:?}\nlb {ours:?}");
     let expected = servers * intervals as usize;
-    assert!(ours.checks * 10 >= expected * 7, "{} checks, where {expected} are due", ours.checks);
-    assert!(ours.peak < 3.0_f64.max(theirs.peak * 1.5), "not spread: {ours:?}, where haproxy has {theirs:?}");
+    assert!(ours.checks * 10 >= expected * 7, "{} checks, expected {expected}", ours.checks);
+    assert!(ours.peak < 3.0_f64.max(theirs.peak * 1.5), "unevenly spread: lb {ours:?}, haproxy {theirs:?}");
     Ok((ours, theirs))
 }
 

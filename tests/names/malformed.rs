@@ -53,13 +53,13 @@ fn responses(label: &str) -> Vec<(String, Vec<u8>)> {
     let whole = message(0x8180, [1, 1, 0, 0], &[&asked, &good]);
     let mut all: Vec<(String, Vec<u8>)> = Vec::new();
     let mut add = |what: &str, bytes: Vec<u8>| all.push((what.to_owned(), bytes));
-    add("nothing is wrong", whole.clone());
+    add("valid response", whole.clone());
     for length in 0..whole.len() {
-        add(&format!("cut to {length}"), whole[..length].to_vec());
+        add(&format!("truncated to {length} bytes"), whole[..length].to_vec());
     }
     let flagged = |flags| message(flags, [1, 1, 0, 0], &[&asked, &good]);
-    add("a question", flagged(0x0100));
-    add("cut, as it says", flagged(0x8380));
+    add("QR bit clear", flagged(0x0100));
+    add("TC bit set", flagged(0x8380));
     for code in 1..16 {
         add(&format!("code {code}"), flagged(0x8180 | code));
     }
@@ -76,35 +76,32 @@ fn responses(label: &str) -> Vec<(String, Vec<u8>)> {
     let of = |parts: &[&[u8]]| message(0x8180, [1, 1, 0, 0], parts);
     add("another name in the question", of(&[&question("other", 1, 1), &good]));
     add("another type in the question", of(&[&question(label, 28, 1), &good]));
-    add("a circle in the question", of(&[b"\xc0\x0c\0\x01\0\x01", &good]));
+    add("a compression loop in the question", of(&[b"\xc0\x0c\0\x01\0\x01", &good]));
     add("a long label in the question", of(&[&[63], &[b'a'; 63], b"\0\0\x01\0\x01", &good]));
     for length in [0, 3, 5, 16, 65535] {
         add(&format!("an address of {length} bytes"), of(&[&asked, &record(1, 1, &IP, length)]));
     }
     add("a short address", of(&[&asked, &record(1, 1, &IP[..3], 3)]));
-    add("an address of IPv6 that is short", of(&[&asked, &record(28, 1, &IP, 4)]));
-    add("a text", of(&[&asked, &record(16, 1, &IP, 4)]));
+    add("a short AAAA record", of(&[&asked, &record(28, 1, &IP, 4)]));
+    add("a TXT record", of(&[&asked, &record(16, 1, &IP, 4)]));
     add("a record of type 0", of(&[&asked, &record(0, 1, &IP, 4)]));
     add(
-        "an owner that points at itself",
+        "an owner name that points to itself",
         of(&[&asked, &record_with_owner(&[0xc0, first_record_offset(&asked)], 1, 1, &IP, 4)]),
     );
-    add("an owner that points far away", of(&[&asked, &record_with_owner(&[0xff, 0xff], 1, 1, &IP, 4)]));
-    add("an owner of reserved form", of(&[&asked, &record_with_owner(&[0x80, 12], 1, 1, &IP, 4)]));
+    add("an owner name pointer out of range", of(&[&asked, &record_with_owner(&[0xff, 0xff], 1, 1, &IP, 4)]));
+    add("a reserved label type", of(&[&asked, &record_with_owner(&[0x80, 12], 1, 1, &IP, 4)]));
     add("another owner", of(&[&asked, &record_with_owner(b"\x05other\0", 1, 1, &IP, 4)]));
-    add("the root for owner", of(&[&asked, &record_with_owner(b"\0", 1, 1, &IP, 4)]));
-    add("an owner without end", of(&[&asked, &record_with_owner(&[63; 60], 1, 1, &IP, 4)]));
-    add("an alias of itself", of(&[&asked, &record(5, 1, &[0xc0, 12], 2)]));
-    add("an alias to nowhere", of(&[&asked, &record(5, 1, b"\x04else\0", 6)]));
-    add("an alias that is cut", of(&[&asked, &record(5, 1, b"\x09else", 5)]));
+    add("the root as owner name", of(&[&asked, &record_with_owner(b"\0", 1, 1, &IP, 4)]));
+    add("an unterminated owner name", of(&[&asked, &record_with_owner(&[63; 60], 1, 1, &IP, 4)]));
+    add("a CNAME to itself", of(&[&asked, &record(5, 1, &[0xc0, 12], 2)]));
+    add("a dangling CNAME", of(&[&asked, &record(5, 1, b"\x04else\0", 6)]));
+    add("a truncated CNAME", of(&[&asked, &record(5, 1, b"\x09else", 5)]));
     let two = |first: &[u8], second: &[u8]| message(0x8180, [1, 2, 0, 0], &[&asked, first, second]);
     let to_else = record(5, 1, b"\x04else\0", 6);
-    add(
-        "an alias, and an address of a third",
-        two(&to_else, &record_with_owner(b"\x05third\0", 1, 1, &IP, 4)),
-    );
+    add("a CNAME and an unrelated A record", two(&to_else, &record_with_owner(b"\x05third\0", 1, 1, &IP, 4)));
     let long = message(0x8180, [1, 2, 0, 0], &[&asked, &good, &record(16, 1, &[0; 600], 600)]);
-    add("longer than is accepted", long);
+    add("an oversized response", long);
     for (what, byte) in [("zeroes", 0), ("ones", 0xff), ("letters", b'a')] {
         for length in [12, 40, 500] {
             let mut bytes = vec![byte; length];
@@ -163,7 +160,7 @@ fn resolved_addresses(program: &Path) -> Result<BTreeMap<String, String>, Box<dy
             && at("n0", &seen).is_some_and(|ip| ip != "-")
     });
     let seen = addresses(&socket)?;
-    assert!(settled, "not all names were asked for: {seen:?}");
+    assert!(settled, "not all names were queried: {seen:?}");
     Ok(labels.into_iter().map(|(label, what)| (what, at(&label, &seen).unwrap_or_default())).collect())
 }
 
@@ -172,12 +169,12 @@ fn malformed_responses_set_no_address() -> TestResult {
     let found = resolved_addresses(Path::new(crate::lb()))?;
     assert!(found.len() > 90, "{} answers", found.len());
     let believed: Vec<_> = found.iter().filter(|(_, ip)| *ip != "-").map(|(what, _)| what.as_str()).collect();
-    assert_eq!(believed, ["nothing is wrong"]);
+    assert_eq!(believed, ["valid response"]);
     if let Some(haproxy) = debian::HAPROXY.require() {
         let theirs = resolved_addresses(&haproxy)?;
         let more: Vec<_> =
             theirs.iter().filter(|(_, ip)| *ip != "-").map(|(what, _)| what.as_str()).collect();
-        println!("haproxy believes: {more:?}");
+        println!("haproxy accepts: {more:?}");
         // HAProxy accepts every response that lb accepts.
         assert!(believed.iter().all(|what| more.contains(what)), "{more:?}");
     }

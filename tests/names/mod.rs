@@ -99,14 +99,17 @@ fn check_resolution(names: usize) -> TestResult {
         let mut wrong = Vec::new();
         let followed = eventually(TIMEOUT, || {
             let seen = addresses(&socket).unwrap_or_default();
-            assert!(!seen.values().any(|ip| *ip == FORGED_ADDRESS.to_string()), "a stranger was believed");
+            assert!(
+                !seen.values().any(|ip| *ip == FORGED_ADDRESS.to_string()),
+                "a forged response was accepted"
+            );
             let expected =
                 |name: &usize| seen.get(&format!("s{name}")) == Some(&address(*name, moves).to_string());
             wrong = (0..names).filter(|name| !expected(name)).collect();
             wrong.is_empty()
         });
         if !followed {
-            return Err(format!("after {moves} moves these are not followed: {wrong:?}").into());
+            return Err(format!("stale addresses after {moves} changes: {wrong:?}").into());
         }
     }
     Ok(())
@@ -150,10 +153,14 @@ fn check_srv_additional_records(program: &Path) -> TestResult {
             let known: BTreeSet<String> = seen.values().filter(|ip| *ip != "-").cloned().collect();
             known == wanted
         });
-        if good { Ok(()) } else { Err(format!("{wanted:?} expected, but {seen:?}")) }
+        if good { Ok(()) } else { Err(format!("expected {wanted:?}, found {seen:?}")) }
     };
     at(&[1, 2])?;
-    assert_eq!((server.queries("h1.test"), server.queries("h2.test")), (0, 0), "nobody need ask");
+    assert_eq!(
+        (server.queries("h1.test"), server.queries("h2.test")),
+        (0, 0),
+        "the SRV targets need no queries"
+    );
     server.srv("_web._tcp.test", DnsReply::ServicesWithAddresses(services.clone(), hosts(3, 4)));
     at(&[3, 4])?;
     // A target missing from the additional section is resolved with its own query.

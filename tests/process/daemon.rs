@@ -43,7 +43,7 @@ fn parent_exits_with_success_once_the_daemon_listens() {
         let session = std::fs::read_to_string(format!("/proc/{}/stat", daemon.0)).unwrap();
         let session: i32 =
             session.rsplit_once(')').unwrap().1.split_whitespace().nth(3).unwrap().parse().unwrap();
-        assert_eq!(session, daemon.0, "leads its own session");
+        assert_eq!(session, daemon.0, "the daemon is a session leader");
         if !is_lb() {
             std::thread::sleep(std::time::Duration::from_millis(500)); // HAProxy installs its signal handlers later.
         }

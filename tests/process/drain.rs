@@ -38,7 +38,7 @@ fn soft_stop_finishes_running_requests_and_stops_listening() {
     for mode in ["-db", "-W"] {
         let sandbox = Sandbox::new();
         let server = TcpListener::bind((sandbox.front.ip(), 0)).unwrap();
-        let config = sandbox.forwarding_config("", server.local_addr().unwrap());
+        let config = sandbox.forwarding_config(" nbthread 1", server.local_addr().unwrap());
         let mut running = sandbox.start([mode, "-f", config.to_str().unwrap()]);
         let (client, mut served) = request(&sandbox, &server);
         running.signal(Signal::SIGUSR1);

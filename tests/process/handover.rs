@@ -153,7 +153,7 @@ fn assert_handover(from: (&Path, usize), to: (&Path, usize), more: &[&str]) {
     let pid = command(&addresses.cli(), "show info");
     let pid = pid.lines().find_map(|line| line.strip_prefix("Pid: ")?.parse::<i32>().ok());
     let answering = after.worker().unwrap_or(after.pid());
-    assert_eq!(pid, Some(answering), "the stats socket is the new one's");
+    assert_eq!(pid, Some(answering), "the new process serves the stats socket");
 }
 
 #[test]

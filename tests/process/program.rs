@@ -165,7 +165,7 @@ impl Sandbox {
         let mut running = self.spawn_program(program, args);
         if !eventually(TIMEOUT, || self.listens() || running.has_ended()) || running.has_ended() {
             let end = running.wait();
-            panic!("does not listen: {:?}", running.output(end));
+            panic!("the process is not listening: {:?}", running.output(end));
         }
         running.wait_for_signal_handlers();
         running
@@ -220,25 +220,25 @@ impl Running {
 
     /// Waits for the process to exit and returns its status.
     pub(crate) fn wait(&mut self) -> Exit {
-        assert!(eventually(TIMEOUT, || self.has_ended()), "does not end");
+        assert!(eventually(TIMEOUT, || self.has_ended()), "the process did not exit");
         let status = self.child.wait().unwrap();
         match (status.code(), status.signal()) {
             (Some(code), _) => Exit::Code(code),
             (None, Some(signal)) => Exit::Signal(signal),
-            _ => unreachable!("neither code nor signal"),
+            _ => unreachable!("neither an exit code nor a signal"),
         }
     }
 
     /// Waits until `text` has appeared `times` times on stderr.
     pub(crate) fn wait_for_stderr(&self, text: &str, times: usize) {
         let said = || self.stderr.text().matches(text).count() >= times;
-        assert!(eventually(TIMEOUT, said), "not said {times} times: {text}\n{}", self.stderr.text());
+        assert!(eventually(TIMEOUT, said), "not logged {times} times: {text}\n{}", self.stderr.text());
     }
 
     /// Returns the complete output, once every process holding stdout or stderr has closed them.
     pub(crate) fn output(&self, exit: Exit) -> Finished {
         let is_whole = || self.stdout.reader.is_finished() && self.stderr.reader.is_finished();
-        assert!(eventually(TIMEOUT, is_whole), "somebody keeps the output open");
+        assert!(eventually(TIMEOUT, is_whole), "another process holds the output pipe open");
         Finished { exit, stdout: self.stdout.text(), stderr: self.stderr.text() }
     }
 

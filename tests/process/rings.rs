@@ -123,12 +123,12 @@ fn reload_keeps_connections_to_unchanged_servers() {
     for stream in [&mut stays, &mut comes] {
         assert_eq!(read(stream, false, 1).len(), 1);
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
-        assert!(stream.read(&mut [0; 1]).is_err(), "another line");
+        assert!(stream.read(&mut [0; 1]).is_err(), "unexpected extra data");
     }
     sandbox.write("lb.cfg", &config(&sandbox, &line_two));
     running.signal(nix::sys::signal::Signal::SIGUSR2);
     stays.set_read_timeout(Some(TIMEOUT)).unwrap();
-    assert_eq!(stays.read(&mut [0; 1]).unwrap(), 0, "the connection of what is gone ends");
+    assert_eq!(stays.read(&mut [0; 1]).unwrap(), 0, "a removed ring closes its connection");
     request(sandbox.front, 1);
     assert_eq!(read(&mut comes, false, 1).len(), 1);
 }

@@ -128,7 +128,7 @@ fn show_sess_lists_running_sessions() {
     }
     assert_eq!(fixture.cli("show sess all").matches(" source=").count(), 3);
     served.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap();
-    assert!(eventually(TIMEOUT, || fixture.rows().len() == 1), "what has ended is not listed");
+    assert!(eventually(TIMEOUT, || fixture.rows().len() == 1), "closed sessions are not listed");
     drop((idle, client));
 }
 
@@ -177,7 +177,7 @@ fn shutdown_sessions_server_ends_sessions_in_every_phase() {
     assert!(read_remaining(&mut data).ends_with("\r\n\r\nabc"));
     assert!(read_remaining(&mut tunnel).ends_with("\r\n\r\nabc"));
     assert_eq!(read_remaining(&mut body), "");
-    assert!(is_open(&mut tcp), "of another server");
+    assert!(is_open(&mut tcp), "sessions of other servers stay open");
     assert_eq!(fixture.cli("shutdown sessions server t/s1"), "\n");
     assert_eq!(read_remaining(&mut tcp), "");
     assert!(eventually(TIMEOUT, || fixture.rows().is_empty()));

@@ -182,7 +182,7 @@ fn bad_input_causes_no_hang_leak_or_panic() {
     assert!(command(&sandbox.path("cli"), "show info").contains("\nPid: "));
     if is_lb() {
         let closed = eventually(TIMEOUT, || open().lines().count() <= before.lines().count());
-        assert!(closed, "{}, where there was\n{before}", open());
+        assert!(closed, "{}, but previously\n{before}", open());
     }
     let said = running.stop_with(nix::sys::signal::Signal::SIGTERM).stderr;
     assert!(!said.contains("panic"), "{said}");

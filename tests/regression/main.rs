@@ -71,7 +71,7 @@ fn run(options: &Options) -> io::Result<bool> {
         timeout: TIMEOUT,
     };
     let build = Build::of(&runner.proxy)?;
-    println!("{} says that it is version {}", runner.proxy.display(), build.version);
+    println!("{} reports version {}", runner.proxy.display(), build.version);
 
     let mut outcomes = Outcomes::new();
     let mut applicable = Vec::new();

@@ -157,7 +157,7 @@ impl Client {
             match self.stream.read(&mut space) {
                 Ok(length @ 1..) => self.bytes.extend_from_slice(&space[..length]),
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
-                    return Err(io::Error::other(format!("nothing came behind {}", self.verdict())));
+                    return Err(io::Error::other(format!("timed out after {}", self.verdict())));
                 }
                 _ => self.received.ended = true,
             }
@@ -198,7 +198,7 @@ impl Client {
             )
             .collect();
         if self.received.ended {
-            parts.push("end without a word".into());
+            parts.push("closed without GOAWAY".into());
         }
         if parts.is_empty() { "nothing".into() } else { parts.join(", ") }
     }

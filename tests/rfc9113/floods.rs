@@ -20,20 +20,20 @@ pub(crate) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let post = frame(HEADERS, END_HEADERS, 1, &fields(&POST));
     vec![
         (
-            "requests that are reset",
+            "rapid reset",
             odd.clone().flat_map(|id| [request(id, &get), reset(id)].concat()).collect(),
             "end ENHANCE_YOUR_CALM, glitch 100",
         ),
         (
-            "requests that are none",
+            "malformed requests",
             odd.flat_map(|id| request(id, &bad)).collect(),
             "end ENHANCE_YOUR_CALM, glitch 100, error",
         ),
         ("pings", frame(PING, 0, 0, &[0; 8]).repeat(100_000), "nothing"),
         ("settings", frame(SETTINGS, 0, 0, b"").repeat(100_000), "nothing"),
-        ("windows that shrink", shrinking_windows().collect(), "end ENHANCE_YOUR_CALM, glitch 100"),
+        ("shrinking initial window", shrinking_windows().collect(), "end ENHANCE_YOUR_CALM, glitch 100"),
         ("priorities", frame(PRIORITY, 0, 1, &[0; 5]).repeat(100_000), "nothing"),
-        ("data without any", [post, frame(DATA, 0, 1, b"").repeat(100_000)].concat(), "nothing"),
+        ("empty DATA frames", [post, frame(DATA, 0, 1, b"").repeat(100_000)].concat(), "nothing"),
     ]
 }
 

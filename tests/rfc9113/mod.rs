@@ -19,14 +19,14 @@ type TestResult = Result<(), Box<dyn Error>>;
 /// Cases in which lb follows the RFC and differs from HAProxy, with lb's expected verdict.
 const LB_DIFFERENCES: &[(&str, &str)] = &[
     // Frames of unknown type must be ignored.
-    ("4.1 an unknown frame of an idle stream", "1 200"),
+    ("4.1 unknown frame on an idle stream", "1 200"),
     // The frame may have been in flight when the stream was reset.
-    ("5.1 data behind a refusal", "1 reset PROTOCOL_ERROR, glitch 1, error"),
-    ("5.1 headers behind a refusal", "1 reset PROTOCOL_ERROR, glitch 1, error"),
-    ("6.5 an acknowledgement with settings", "end FRAME_SIZE_ERROR, glitch 1"),
-    ("6.9.2 windows too large by a setting", "end FLOW_CONTROL_ERROR, glitch 1"),
+    ("5.1 DATA after a stream error", "1 reset PROTOCOL_ERROR, glitch 1, error"),
+    ("5.1 HEADERS after a stream error", "1 reset PROTOCOL_ERROR, glitch 1, error"),
+    ("6.5 SETTINGS ACK with a payload", "end FRAME_SIZE_ERROR, glitch 1"),
+    ("6.9.2 SETTINGS overflows a stream window", "end FLOW_CONTROL_ERROR, glitch 1"),
     // A response that contradicts its Content-Length is not forwarded if that is detected in time.
-    ("8.1.1 nothing of what was announced, by a server", "502, reset PROTOCOL_ERROR"),
+    ("8.1.1 content-length without a body, from a server", "502, reset PROTOCOL_ERROR"),
 ];
 
 /// Collects the cases whose verdict differs from the expected one.
@@ -55,18 +55,14 @@ fn run_cases(program: &Path, is_lb: bool) -> TestResult {
     }
     let farm = ServerFixture::new(program)?;
     for answer in responses::all() {
-        let what = format!("{} {}, by a server", answer.section, answer.description);
+        let what = format!("{} {}, from a server", answer.section, answer.description);
         differing.check(&what, farm.verdict(&answer.bytes), answer.verdict);
     }
     let mut stage = floods::start_proxy(program)?;
     for (what, bytes, verdict) in floods::all() {
         differing.check(what, stage.verdict(&bytes), verdict);
     }
-    differing.check(
-        "an answer that is not taken",
-        floods::unread_response(program),
-        "end NO_ERROR, logged 200 LR",
-    );
+    differing.check("unread response", floods::unread_response(program), "end NO_ERROR, logged 200 LR");
     if differing.all.is_empty() { Ok(()) } else { Err(format!("\n{}", differing.all.join("\n")).into()) }
 }
 

@@ -29,33 +29,33 @@ pub(crate) fn all() -> Vec<ResponseCase> {
     let (ok, early) = ((":status", "200"), (":status", "103"));
     let data = |flags, bytes: &[u8]| frame(DATA, flags, 1, bytes);
     vec![
-        answer("8.1", "an answer", &[head(0, &[ok]), data(END_STREAM, b"a")], "200"),
-        answer("8.1", "an early answer, and one", &[head(0, &[early]), head(END_STREAM, &[ok])], "200"),
-        answer("8.1", "an early answer that ends", &[head(END_STREAM, &[early])], "502, reset PROTOCOL_ERROR"),
-        answer("8.1", "data before the answer", &[data(END_STREAM, b"a")], "502, reset PROTOCOL_ERROR"),
-        answer("8.1", "trailers that end nothing", &[head(0, &[ok]), head(0, &[("x", "y")])], "200 cut, end PROTOCOL_ERROR"),
-        answer("8.1.1", "more than announced", &[head(0, &[ok, ("content-length", "1")]), data(END_STREAM, b"ab")], "200, reset PROTOCOL_ERROR"),
-        answer("8.1.1", "less than announced", &[head(0, &[ok, ("content-length", "3")]), data(END_STREAM, b"ab")], "200, reset PROTOCOL_ERROR"),
-        answer("8.1.1", "nothing of what was announced", &[head(END_STREAM, &[ok, ("content-length", "3")])], "200, reset PROTOCOL_ERROR"),
-        answer("8.2", "a name in capitals", &[head(END_STREAM, &[ok, ("X", "y")])], "502, reset PROTOCOL_ERROR"),
+        answer("8.1", "valid response", &[head(0, &[ok]), data(END_STREAM, b"a")], "200"),
+        answer("8.1", "103, then a final response", &[head(0, &[early]), head(END_STREAM, &[ok])], "200"),
+        answer("8.1", "103 with END_STREAM", &[head(END_STREAM, &[early])], "502, reset PROTOCOL_ERROR"),
+        answer("8.1", "DATA before HEADERS", &[data(END_STREAM, b"a")], "502, reset PROTOCOL_ERROR"),
+        answer("8.1", "trailers without END_STREAM", &[head(0, &[ok]), head(0, &[("x", "y")])], "200 cut, end PROTOCOL_ERROR"),
+        answer("8.1.1", "body longer than content-length", &[head(0, &[ok, ("content-length", "1")]), data(END_STREAM, b"ab")], "200, reset PROTOCOL_ERROR"),
+        answer("8.1.1", "body shorter than content-length", &[head(0, &[ok, ("content-length", "3")]), data(END_STREAM, b"ab")], "200, reset PROTOCOL_ERROR"),
+        answer("8.1.1", "content-length without a body", &[head(END_STREAM, &[ok, ("content-length", "3")])], "200, reset PROTOCOL_ERROR"),
+        answer("8.2", "upper-case field name", &[head(END_STREAM, &[ok, ("X", "y")])], "502, reset PROTOCOL_ERROR"),
         answer("8.2.1", "a line feed in a value", &[head(END_STREAM, &[ok, ("x", "a\nb")])], "502, reset PROTOCOL_ERROR"),
         answer("8.2.2", "connection", &[head(END_STREAM, &[ok, ("connection", "close")])], "502, reset PROTOCOL_ERROR"),
         answer("8.2.2", "transfer-encoding", &[head(0, &[ok, ("transfer-encoding", "chunked")])], "502, reset PROTOCOL_ERROR"),
-        answer("8.3", "a status behind headers", &[head(END_STREAM, &[("x", "y"), ok])], "502, reset PROTOCOL_ERROR"),
-        answer("8.3", "a part that nobody knows", &[head(END_STREAM, &[ok, (":x", "y")])], "502, reset PROTOCOL_ERROR"),
+        answer("8.3", ":status after a regular field", &[head(END_STREAM, &[("x", "y"), ok])], "502, reset PROTOCOL_ERROR"),
+        answer("8.3", "unknown pseudo-header", &[head(END_STREAM, &[ok, (":x", "y")])], "502, reset PROTOCOL_ERROR"),
         answer("8.3.2", "no status", &[head(END_STREAM, &[("x", "y")])], "502, reset PROTOCOL_ERROR"),
         answer("8.3.2", "two statuses", &[head(END_STREAM, &[ok, ok])], "502, reset PROTOCOL_ERROR"),
-        answer("8.3.2", "a status that is none", &[head(END_STREAM, &[(":status", "2x0")])], "502, reset PROTOCOL_ERROR"),
-        answer("8.6", "a switch of protocols", &[head(0, &[(":status", "101")])], "502, reset PROTOCOL_ERROR"),
-        answer("4.3", "headers that cannot be read", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[0xfe])], "502, end COMPRESSION_ERROR"),
-        answer("5.1", "an answer on an idle stream", &[frame(HEADERS, END_STREAM | END_HEADERS, 3, &fields(&[ok]))], "502, end PROTOCOL_ERROR"),
-        answer("5.1.1", "an answer on a stream of its own", &[frame(HEADERS, END_STREAM | END_HEADERS, 2, &fields(&[ok]))], "502, end PROTOCOL_ERROR"),
-        answer("6.4", "a reset", &[frame(RST_STREAM, 0, 1, &[0, 0, 0, 2])], "502"),
-        answer("6.5", "settings that cannot be", &[frame(SETTINGS, 0, 0, &[0, 5, 0, 0, 0, 1])], "502, end PROTOCOL_ERROR"),
-        answer("6.6", "a push", &[frame(PUSH_PROMISE, END_HEADERS, 1, &[&[0, 0, 0, 2][..], &fields(&[ok])].concat())], "502, end PROTOCOL_ERROR"),
-        answer("6.7", "half a ping", &[frame(PING, 0, 0, &[0; 7])], "502, end FRAME_SIZE_ERROR"),
-        answer("6.8", "a farewell, and an answer", &[frame(GOAWAY, 0, 0, &[0, 0, 0, 1, 0, 0, 0, 0]), head(END_STREAM, &[ok])], "200"),
-        answer("6.10", "a continuation of nothing", &[frame(CONTINUATION, END_HEADERS, 1, &fields(&[ok]))], "502, end PROTOCOL_ERROR"),
+        answer("8.3.2", "invalid :status", &[head(END_STREAM, &[(":status", "2x0")])], "502, reset PROTOCOL_ERROR"),
+        answer("8.6", "status 101", &[head(0, &[(":status", "101")])], "502, reset PROTOCOL_ERROR"),
+        answer("4.3", "undecodable field block", &[frame(HEADERS, END_STREAM | END_HEADERS, 1, &[0xfe])], "502, end COMPRESSION_ERROR"),
+        answer("5.1", "response on an idle stream", &[frame(HEADERS, END_STREAM | END_HEADERS, 3, &fields(&[ok]))], "502, end PROTOCOL_ERROR"),
+        answer("5.1.1", "response on an even stream ID", &[frame(HEADERS, END_STREAM | END_HEADERS, 2, &fields(&[ok]))], "502, end PROTOCOL_ERROR"),
+        answer("6.4", "RST_STREAM", &[frame(RST_STREAM, 0, 1, &[0, 0, 0, 2])], "502"),
+        answer("6.5", "invalid SETTINGS value", &[frame(SETTINGS, 0, 0, &[0, 5, 0, 0, 0, 1])], "502, end PROTOCOL_ERROR"),
+        answer("6.6", "PUSH_PROMISE", &[frame(PUSH_PROMISE, END_HEADERS, 1, &[&[0, 0, 0, 2][..], &fields(&[ok])].concat())], "502, end PROTOCOL_ERROR"),
+        answer("6.7", "short PING", &[frame(PING, 0, 0, &[0; 7])], "502, end FRAME_SIZE_ERROR"),
+        answer("6.8", "GOAWAY, then a response", &[frame(GOAWAY, 0, 0, &[0, 0, 0, 1, 0, 0, 0, 0]), head(END_STREAM, &[ok])], "200"),
+        answer("6.10", "CONTINUATION without HEADERS", &[frame(CONTINUATION, END_HEADERS, 1, &fields(&[ok]))], "502, end PROTOCOL_ERROR"),
     ]
 }
 
@@ -121,10 +121,10 @@ fn read_until(stream: &mut TcpStream, bytes: &mut Vec<u8>, kind: u8) -> io::Resu
         }
         let mut space = [0; 4096];
         match stream.read(&mut space) {
-            Ok(0) => return Ok(said + ", end without a word"),
+            Ok(0) => return Ok(said + ", closed without GOAWAY"),
             Ok(length) => bytes.extend_from_slice(&space[..length]),
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
-                return Ok(said + ", end without a word");
+                return Ok(said + ", closed without GOAWAY");
             }
             Err(error) => return Err(error),
         }

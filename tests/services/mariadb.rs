@@ -60,7 +60,7 @@ fn mariadb() -> TestResult {
         let direct = ask(at, &input)?;
         assert!(direct.len() > 1_000_000);
         for front in fronts {
-            assert!(ask(front, &input)? == direct, "MariaDB says something else through {front}");
+            assert!(ask(front, &input)? == direct, "MariaDB's output differs through {front}");
         }
     }
     checks::assert_checks(

@@ -60,7 +60,7 @@ fn postgresql() -> TestResult {
     let direct = ask(at, &input)?;
     assert!(direct.len() > 1_000_000);
     for front in fronts {
-        assert!(ask(front, &input)? == direct, "PostgreSQL says something else through {front}");
+        assert!(ask(front, &input)? == direct, "PostgreSQL's output differs through {front}");
     }
     drop(lb);
     checks::assert_checks(

@@ -37,7 +37,7 @@ fn redis() -> TestResult {
     let direct = ask(at, &input)?;
     assert!(direct.len() > 1_000_000);
     for front in fronts {
-        assert!(ask(front, &input)? == direct, "redis says something else through {front}");
+        assert!(ask(front, &input)? == direct, "Redis's output differs through {front}");
     }
     drop(lb);
     checks::assert_checks(

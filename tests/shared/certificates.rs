@@ -53,6 +53,13 @@ fn committed_certificate_is_served_by_all_nodes() {
     trio.start_node(2);
     trio.reload(0);
     assert!(eventually(TIMEOUT, || all_show("new.test")));
+    // A node is ready only once it has the certificate, so a rolling restart cannot lose it.
+    for index in ALL {
+        trio.kill(index);
+        trio.start_node(index);
+        trio.wait_until_ready(index);
+        assert_eq!(served_name(at[index]), "new.test");
+    }
     let newer = ca.issue("newer", &["newer.test"], 9).unwrap();
     std::fs::copy(newer, &file).unwrap();
     trio.reload(0);

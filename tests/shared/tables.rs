@@ -60,14 +60,13 @@ fn count_limit_applies_across_all_nodes() {
             trio.command(index, "show table b")
         );
     }
-    // A killed node's share of the count is lost. After restarting, it receives the other nodes'
-    // shares.
+    // The other nodes keep a killed node's share of the count, and return it after the restart.
     trio.kill(1);
     trio.start_node(1);
     trio.settle();
     for index in ALL {
         assert!(
-            eventually(TIMEOUT, || counted(&trio, index) == Some(22)),
+            eventually(TIMEOUT, || counted(&trio, index) == Some(33)),
             "{}",
             trio.command(index, "show table b")
         );
@@ -81,6 +80,26 @@ fn count_limit_applies_across_all_nodes() {
             shown()
         );
     }
+}
+
+#[test]
+fn ban_outlives_a_rolling_restart() {
+    let mut trio = Trio::start_with(|_| COUNT_LIMIT_RULES.to_owned());
+    assert_eq!(trio.command(0, "set table b key /b/banned data.gpc0 30"), "\n");
+    let wait_for_ban = |trio: &Trio| {
+        for index in ALL {
+            let shown = || trio.command(index, "show table b key /b/banned");
+            assert!(eventually(TIMEOUT, || shown().contains(" gpc0=30 ")), "{index}: {}", shown());
+        }
+    };
+    wait_for_ban(&trio);
+    for index in ALL {
+        trio.kill(index);
+        trio.start_node(index);
+        trio.wait_until_ready(index);
+    }
+    wait_for_ban(&trio);
+    assert_eq!(http_request(trio.front(0), "GET /b/banned", &[], "").unwrap().status, 429);
 }
 
 /// Returns backend lines that allow `limit` requests per second.

@@ -61,6 +61,13 @@ impl Trio {
         }
     }
 
+    /// Waits until a node reports its Raft role, as a rolling restart does.
+    pub(crate) fn wait_until_ready(&self, index: usize) {
+        let status = || self.command(index, "show cluster");
+        let is_ready = || [", follower, ", ", leader, "].iter().any(|role| status().contains(role));
+        assert!(eventually(TIMEOUT, is_ready), "{}", status());
+    }
+
     /// Returns the indexes of the running nodes.
     pub(crate) fn running(&self) -> Vec<usize> {
         ALL.into_iter().filter(|index| self.nodes[*index].is_some()).collect()
@@ -150,7 +157,7 @@ impl Trio {
     pub(crate) fn kill(&mut self, index: usize) {
         let mut node = self.nodes[index].take().unwrap();
         node.signal(Signal::SIGKILL).unwrap();
-        node.wait(TIMEOUT).expect("it does not end");
+        node.wait(TIMEOUT).expect("the process does not exit");
     }
 
     /// Sends a command to a node and returns the response, or an empty string on error. While a
@@ -183,7 +190,7 @@ impl Trio {
             });
             leader.is_some()
         });
-        assert!(found, "nobody leads");
+        assert!(found, "there is no leader");
         leader.unwrap()
     }
 

@@ -30,7 +30,7 @@ impl Browser {
             Launch::server(chromedriver).arg(format!("--port={}", driver.port())).listening_on(driver);
         let program = program.env("HOME", profile.path()).start().unwrap();
         let ready = || http_request(driver, "GET /status", &[], "").is_ok_and(|answer| answer.status == 200);
-        assert!(eventually(Duration::from_secs(20), ready), "chromedriver does not answer");
+        assert!(eventually(Duration::from_secs(20), ready), "chromedriver is not responding");
         let mut browser = Self { driver, session: String::new(), _program: program, _profile: profile };
         let folder = browser._profile.path().join("profile");
         let flags = json!([
@@ -159,7 +159,7 @@ fn stats_page_fits_a_laptop_and_shows_status_on_a_phone() {
         row[13].innerHTML = row[14].innerHTML = '12<i>345</i><i>678</i><i>901</i>'; \
         row[10].innerHTML = row[11].innerHTML = '23<i>456</i><i>789</i>'; \
         return [row[13].innerText, [...document.querySelectorAll('.wide')].filter(e => e.scrollWidth > e.clientWidth).length]";
-    assert_eq!(ask(script), json!(["12345678901", 0]), "what is copied, and how many tables are too wide");
+    assert_eq!(ask(script), json!(["12345678901", 0]), "copied text and number of overflowing tables");
     let check = ask("return document.getElementById('pages/web1').parentNode.innerText");
     assert!(check.as_str().is_some_and(|row| row.contains("L7OK/200 in ")), "{check}");
 

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const PATHS: [&str; 2] = ["/", "/api/notes?limit=5"];
 
 /// Error message for a truncated response.
-const TRUNCATED: &str = "the answer is cut";
+const TRUNCATED: &str = "truncated response";
 
 /// Returns whether `failure` is a truncated response.
 pub fn is_truncated(failure: &str) -> bool {

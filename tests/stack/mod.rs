@@ -114,9 +114,9 @@ fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
     assert!(eventually(TIMEOUT, || writers.acknowledged() >= 50));
     demo.restart_tier("--kill", "db1");
     let before = writers.acknowledged();
-    assert!(eventually(TIMEOUT, || writers.acknowledged() >= before + 50), "it recovers by itself");
+    assert!(eventually(TIMEOUT, || writers.acknowledged() >= before + 50), "writes resume automatically");
     let ended = writers.end();
-    assert!(ended.refused > 0, "while it is down, the answer is 503");
+    assert!(ended.refused > 0, "requests get 503 during the outage");
     assert_eq!(ended.unexpected, [""; 0]);
     notes::assert_all_present(site, &ended.acknowledged);
     notes::assert_backup_restores(&demo, &ended.acknowledged);

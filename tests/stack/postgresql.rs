@@ -19,7 +19,7 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
             // The standby only receives reads once it has caught up.
             let ready = || demo.is_server_up("db", primary) && demo.is_server_up("reads", standby);
             assert!(eventually(TIMEOUT, ready), "{}", demo.output());
-            assert!(!demo.is_server_up("db", standby), "a standby takes no writes");
+            assert!(!demo.is_server_up("db", standby), "a standby rejects writes");
             let writers = notes::Writers::start(site);
             assert!(eventually(TIMEOUT, || writers.acknowledged() >= 50));
             demo.control("--kill", primary);

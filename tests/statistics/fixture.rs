@@ -72,7 +72,7 @@ impl Fixture {
             Launch::new(program).config(&config).listening_on(front).listening_on(tcp).start().unwrap();
         let fixture = Self { folder, front, refusing, tcp, slow, _proxy: proxy };
         let down = || fixture.columns().get("be/s4").is_some_and(|row| row["status"].starts_with("DOWN"));
-        assert!(eventually(TIMEOUT, down), "no check came");
+        assert!(eventually(TIMEOUT, down), "no health check received");
         fixture
     }
 
@@ -108,7 +108,7 @@ impl Fixture {
             self.slow.wait();
         }
         let busy = || self.columns().values().any(|row| row["scur"] != "0" && row["pxname"] != "GLOBAL");
-        assert!(eventually(TIMEOUT, || !busy()), "sessions do not end");
+        assert!(eventually(TIMEOUT, || !busy()), "sessions are still open");
     }
 
     /// Returns `show stat` as a map from `proxy/server` to its columns.

@@ -18,7 +18,7 @@ fn haproxy() -> Option<PathBuf> {
 
 /// Columns that are not compared, with reasons. All others must match exactly.
 const EXCLUDED_COLUMNS: &Exclusions = &[
-    ("addr", "each run has its own"),
+    ("addr", "differs between runs"),
     ("bin", BYTES),
     ("check_duration", TIME),
     ("conn_rate", RATE),
@@ -50,11 +50,11 @@ const EXCLUDED_COLUMNS: &Exclusions = &[
     ("ttime_max", TIME),
 ];
 
-const TIME: &str = "it tells times";
-const RATE: &str = "it tells how much came in one second";
-const CODEC: &str = "lb does not count connections and bytes by their codec";
-const DOUBLE_COUNTED: &str = "haproxy 3.2 counts a server that gives no answer twice";
-const POOL: &str = "a thread of lb keeps as many idle connections as it lately had in use at once";
+const TIME: &str = "depends on timing";
+const RATE: &str = "per-second rate";
+const CODEC: &str = "lb does not count connections and bytes per HTTP version";
+const DOUBLE_COUNTED: &str = "haproxy 3.2 counts a missing response twice";
+const POOL: &str = "lb sizes each thread's idle pool by its recent peak concurrency";
 
 type Exclusions = [(&'static str, &'static str)];
 
@@ -120,17 +120,17 @@ const EXCLUDED_METRICS: &Exclusions = &[
     ("haproxy_process_current_session_rate", RATE),
     ("haproxy_process_max_session_rate", RATE),
     ("haproxy_process_bytes_out_rate", RATE),
-    ("haproxy_process_bytes_out_total", "haproxy counts what goes to servers and operators, too"),
-    ("haproxy_process_build_info", "each has its version"),
-    ("haproxy_process_connections_total", "haproxy counts checks and commands, too"),
-    ("haproxy_process_requests_total", "haproxy counts commands, too"),
+    ("haproxy_process_bytes_out_total", "haproxy includes server and CLI traffic"),
+    ("haproxy_process_build_info", "the versions differ"),
+    ("haproxy_process_connections_total", "haproxy includes checks and CLI connections"),
+    ("haproxy_process_requests_total", "haproxy includes CLI commands"),
     ("haproxy_process_current_tasks", "the programs have different tasks"),
-    ("haproxy_process_jobs", "haproxy 3.2 has a job more of its own"),
-    ("haproxy_process_max_fds", "haproxy asks the system for what it needs, lb takes what there is"),
-    ("haproxy_process_max_sockets", "haproxy asks the system for what it needs, lb takes what there is"),
-    ("haproxy_process_max_pipes", "haproxy allows for none where the file splices nothing"),
-    ("haproxy_process_pool_allocated_bytes", "lb has no pools of memory"),
-    ("haproxy_process_pool_used_bytes", "lb has no pools of memory"),
+    ("haproxy_process_jobs", "haproxy 3.2 has one more internal job"),
+    ("haproxy_process_max_fds", "haproxy computes its limit; lb uses the system's"),
+    ("haproxy_process_max_sockets", "haproxy computes its limit; lb uses the system's"),
+    ("haproxy_process_max_pipes", "haproxy reserves no pipes without splicing"),
+    ("haproxy_process_pool_allocated_bytes", "lb has no memory pools"),
+    ("haproxy_process_pool_used_bytes", "lb has no memory pools"),
     ("haproxy_process_current_zlib_memory", "the oracle's haproxy is built without zlib"),
     ("haproxy_process_max_zlib_memory", "the oracle's haproxy is built without zlib"),
     ("haproxy_frontend_bytes_in_total", BYTES),
@@ -175,7 +175,7 @@ const EXCLUDED_METRICS: &Exclusions = &[
     ("haproxy_server_need_connections_current", POOL),
 ];
 
-const BYTES: &str = "lb counts bytes as they came, haproxy 2.6 its own form of the message";
+const BYTES: &str = "lb counts wire bytes; haproxy 2.6 counts its internal representation";
 
 fn metric(sample: &str) -> &str {
     sample.split('{').next().unwrap()
@@ -227,7 +227,7 @@ fn dashboard_metrics_exist_and_change_under_traffic() {
         if is.is_empty() {
             wrong.push(format!("{name} is missing"));
         } else if moves && was == is {
-            wrong.push(format!("{name} does not move: {is:?}"));
+            wrong.push(format!("{name} did not change: {is:?}"));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

@@ -32,7 +32,7 @@ fn env_number(name: &str, usual: u64) -> u64 {
 fn difference(stages: &mut [Stage; 2], steps: &[Step]) -> Option<[String; 2]> {
     let mut found = None;
     for _ in 0..CONFIRMATION_RUNS {
-        let [oracle, lb] = stages.each_mut().map(|stage| stage.play(steps).expect("both answer"));
+        let [oracle, lb] = stages.each_mut().map(|stage| stage.play(steps).expect("both proxies respond"));
         found = oracle.into_iter().zip(lb).find(|(oracle, lb)| oracle != lb).map(<[String; 2]>::from);
         found.as_ref()?;
     }
@@ -66,7 +66,7 @@ fn random_table_operations_match_haproxy() {
     let lb = crate::lb();
     let (seed, count) = (env_number("LB_SEED", 1), env_number("LB_OPERATIONS", 4000) as usize);
     println!("LB_SEED={seed} LB_OPERATIONS={count}");
-    let mut stages = [oracle, lb.into()].map(|program| Stage::start(&program).expect("it runs"));
+    let mut stages = [oracle, lb.into()].map(|program| Stage::start(&program).expect("the proxy starts"));
     let (mut rng, mut found) = (Rng::new(seed), Vec::new());
     for _ in 0..count.div_ceil(BATCH) {
         let steps: Vec<Step> = (0..BATCH).map(|_| generate::step(&mut rng)).collect();

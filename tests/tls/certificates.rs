@@ -47,7 +47,7 @@ fn commit_ssl_cert_replaces_the_certificate() -> TestResult {
     assert!(answer.contains("inconsistencies between private key and certificate"), "{answer}");
     assert_eq!(Client::default().served_name(at)?, "old.test");
     cli(&format!("set ssl cert {name} <<\n{new}\n"))?;
-    assert_eq!(Client::default().served_name(at)?, "old.test", "it was not committed");
+    assert_eq!(Client::default().served_name(at)?, "old.test", "the update is not committed yet");
     let answer = cli(&format!("commit ssl cert {name}"))?;
     assert!(answer.contains(&format!("Committing {name}.\nSuccess!")), "{answer}");
     assert_eq!(Client::default().served_name(at)?, "new.test");
@@ -252,7 +252,7 @@ fn session_resumes_on_a_listener_with_the_same_ticket_keys() -> TestResult {
     move_to(two)?;
     assert!(resumes()?, "the keys are the same");
     move_to(alone)?;
-    assert!(!resumes()?, "the keys are others");
+    assert!(!resumes()?, "the keys differ");
     Ok(())
 }
 

@@ -36,8 +36,8 @@ fn certificate_is_generated_for_an_unknown_name() -> TestResult {
     let long = format!("{}.{}.test", "a".repeat(60), "b".repeat(60));
     for name in ["www.site.test", "a.b.site.test", &long] {
         let first = verified_serial(&ca, name, at)?;
-        assert_eq!(verified_serial(&ca, &name.to_uppercase(), at)?, first, "{name} is made once");
-        assert_ne!(verified_serial(&ca, name, strict)?, first, "each line has its own");
+        assert_eq!(verified_serial(&ca, &name.to_uppercase(), at)?, first, "{name} is generated once");
+        assert_ne!(verified_serial(&ca, name, strict)?, first, "each bind line generates its own");
     }
     // A configured certificate takes precedence, and an invalid host name gets the default one.
     for name in ["own.test", "_a.test", "*.site.test"] {

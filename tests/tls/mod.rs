@@ -5,6 +5,7 @@ pub(crate) mod ca;
 mod certificates;
 pub(crate) mod client;
 mod early;
+mod forwarded;
 mod generated;
 mod rings;
 mod sni_auto;

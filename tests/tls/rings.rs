@@ -43,6 +43,6 @@ fn messages_only_reach_a_verified_server() -> TestResult {
     BufReader::new(stream).read_line(&mut line)?;
     assert_eq!(line, "told /\n");
     stranger.set_nonblocking(true)?;
-    assert!(stranger.accept().is_err(), "lines went to a server whose certificate has another name");
+    assert!(stranger.accept().is_err(), "logs were sent to a server whose certificate name does not match");
     Ok(())
 }

@@ -150,7 +150,8 @@ fn partition(site: &Site, host: usize, others: &str) {
     cut(site, &format!("iifname {own} oifname {others} drop\n oifname {own} iifname {others} drop"));
 }
 
-fn cut(site: &Site, rules: &str) {
+/// Applies nftables `rules` to the frames that the bridges forward.
+pub(crate) fn cut(site: &Site, rules: &str) {
     let net = site.world.net();
     site.world.sh(&format!(
         "ip netns exec {net} nft -f - <<'E'\n\

@@ -2,10 +2,12 @@
 //! namespaces, with faults injected into the holder. Skipped without root, `ip` and `nft`.
 //!
 //! `just bench-vip` prints outage times over many rounds, compared with keepalived. `just farm`,
-//! `moves`, `starve`, `under-load`, `soak`, `flap`, `stranger` and `versions` each run one long
+//! `moves`, `rounds`, `starve`, `under-load`, `soak`, `flap`, `stranger` and `versions` each run one long
 //! campaign; `LB_VIP_SECONDS` sets its duration.
 
 mod client;
+mod cloud;
+mod draining;
 mod farm;
 mod fault;
 mod flap;
@@ -15,6 +17,8 @@ mod margin;
 mod migration;
 mod moves;
 mod outages;
+mod pair;
+mod rounds;
 mod site;
 mod soak;
 mod spread;

@@ -63,16 +63,21 @@ fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fa
             let dual = seen.claims.overlap();
             if site.is_lb() {
                 let (first, claimants) = (episode.first, seen.claims.claimants());
-                assert_eq!(dual, Duration::ZERO, "{fault:?} of {first}: two answer\n{}", site.all_logs());
+                assert_eq!(
+                    dual,
+                    Duration::ZERO,
+                    "{fault:?} of {first}: two nodes respond\n{}",
+                    site.all_logs()
+                );
                 let least = if fault.observation_time().is_some() { 1 } else { 2 };
-                assert!(claimants.iter().all(|count| *count >= least), "{fault:?}: {claimants:?} were heard");
+                assert!(claimants.iter().all(|count| *count >= least), "{fault:?}: {claimants:?} responded");
                 if let Some(second) = episode.second.filter(|_| fault.observation_time().is_none()) {
                     assert_order(seen.answers.iter(), first, second);
                     let late = seen.claims.late_claims();
                     assert_eq!(
                         late,
                         Duration::ZERO,
-                        "{fault:?} of {first}: it answers again\n{}",
+                        "{fault:?} of {first}: the former holder responds again\n{}",
                         site.all_logs()
                     );
                 }

@@ -4,7 +4,7 @@ use crate::vip::client::{Client, Echo, Observations, probe_http};
 use crate::vip::fault::Fault;
 use crate::vip::freezer::Freezer;
 use crate::vip::world::{VIP6, World};
-use lb_harness::{command, retry_until};
+use lb_harness::{command, eventually, retry_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::{self, File};
@@ -111,8 +111,9 @@ impl Site {
             path("sock").display(),
             index + 1
         );
+        let role = |node| if self.world.witness == Some(node) { " witness" } else { "" };
         let nodes: String = (0..self.world.hosts)
-            .map(|node| format!(" node {} 10.78.0.{}:7000\n", Self::name(node), node + 1))
+            .map(|node| format!(" node {} 10.78.0.{}:7000{}\n", Self::name(node), node + 1, role(node)))
             .collect();
         let (config, arguments) = match self.failover {
             Failover::Lb { long_timeouts, arguments, more, front } => {
@@ -220,6 +221,23 @@ impl Site {
         self.start_host(index);
     }
 
+    /// Reloads a host's configuration and waits for the result.
+    pub(crate) fn reload(&self, index: usize) {
+        let reloads = || self.log(index).matches("Loading success.").count();
+        let before = reloads();
+        kill(self.processes(index)[0], Signal::SIGUSR2).unwrap();
+        assert!(eventually(TIMEOUT, || reloads() > before), "{}", self.log(index));
+    }
+
+    /// Waits until a host has caught up with the cluster and has a quorum.
+    pub(crate) fn wait_until_following(&self, index: usize) {
+        let follows = || {
+            let status = self.command(index, "show cluster");
+            status.contains("\nquorum: yes\n") && !status.contains(", silent")
+        };
+        assert!(eventually(TIMEOUT, follows), "{}\n{}", self.command(index, "show cluster"), self.all_logs());
+    }
+
     /// Waits until one host responds on the VIPs and returns its index.
     pub(crate) fn holder(&self) -> usize {
         self.holder_among(|_| true)
@@ -236,7 +254,7 @@ impl Site {
             }
             sleep(Duration::from_millis(20));
         }
-        panic!("nobody answers\n{}", self.all_logs());
+        panic!("no node responds\n{}", self.all_logs());
     }
 
     /// Makes `holder` step down and returns the next holder.
@@ -244,7 +262,7 @@ impl Site {
         let moved = || self.responder("10.77.0.100").is_some_and(|host| host != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
         let given = retry_until(TIMEOUT, || drop(self.command(holder, "cluster step-down")), moved);
-        assert!(given, "nobody takes over\n{}", self.all_logs());
+        assert!(given, "no node takes over\n{}", self.all_logs());
         self.holder_among(|host| host != holder)
     }
 

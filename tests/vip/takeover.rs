@@ -11,13 +11,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Returns the `ip addr` output for a host's `eth0`.
-fn addresses(site: &Site, host: usize) -> String {
+pub(crate) fn addresses(site: &Site, host: usize) -> String {
     let shown =
         Command::new("ip").args(["-n", &site.world.host(host), "addr", "show", "dev", "eth0"]).output();
     String::from_utf8(shown.unwrap().stdout).unwrap()
 }
 
-fn has_address(site: &Site, host: usize) -> bool {
+pub(crate) fn has_address(site: &Site, host: usize) -> bool {
     let shown = addresses(site, host);
     shown.contains("10.77.0.100/32") && shown.contains("fd77::100/128")
 }
@@ -39,7 +39,7 @@ fn vip_is_removed_when_the_worker_is_killed() {
     let worker = site.worker(first);
     let begun = Instant::now();
     kill(worker, Signal::SIGKILL).unwrap();
-    eventually("the address stays", || !addresses(&site, first).contains("10.77.0.100"));
+    eventually("the VIP is not removed", || !addresses(&site, first).contains("10.77.0.100"));
     eprintln!("gone after {:?}", begun.elapsed());
     site.reap(first);
     site.holder_among(|host| host != first);
@@ -53,7 +53,7 @@ fn holder_releases_and_reacquires_after_its_guard_is_flushed() {
     let Some(site) = Site::start("f", LB) else { return };
     let holder = site.holder();
     site.world.sh(&format!("ip netns exec {} nft flush ruleset", site.world.host(holder)));
-    eventually("the loss is not told", || site.log(holder).contains("the nftables guard was lost"));
+    eventually("the loss is not logged", || site.log(holder).contains("the nftables guard was lost"));
     site.holder();
     let tables = format!("ip netns exec {} nft list tables | grep -q lb_edge", site.world.host(holder));
     site.world.sh(&tables);
@@ -72,7 +72,7 @@ fn address_conflict_is_logged() {
             "ip netns exec {client} sh -c 'echo 1 >/proc/sys/net/{tells}'\nip -n {client} addr add {address} dev eth0
              ip -n {client} link set eth0 address 02:4c:42:00:00:98"
         ));
-        eventually("the claim is not told", || site.log(holder).contains("another host claims"));
+        eventually("the conflict is not logged", || site.log(holder).contains("another host claims"));
     }
 }
 
@@ -114,7 +114,11 @@ pub(crate) fn site_with_sessions(name: &str) -> Option<Site> {
 
 /// Starts a cluster with a server on each host at 127.0.0.1:83.
 pub(crate) fn site_with_local_servers(name: &str, mover: Failover) -> Option<Site> {
-    let world = World::new(name, 3)?;
+    World::new(name, 3).map(|world| site_with_local_servers_in(world, mover))
+}
+
+/// Like [`site_with_local_servers`], on an existing network.
+pub(crate) fn site_with_local_servers_in(world: World, mover: Failover) -> Site {
     for host in 0..world.hosts {
         // The server thread runs until the test process exits.
         World::within(&world.host(host), || {
@@ -124,7 +128,7 @@ pub(crate) fn site_with_local_servers(name: &str, mover: Failover) -> Option<Sit
             }
         });
     }
-    Some(Site::start_in(world, mover))
+    Site::start_in(world, mover)
 }
 
 /// Responds to every request until the connection closes.
@@ -153,7 +157,7 @@ pub(crate) fn session(site: &Site, at: &str) -> TcpStream {
 }
 
 /// Returns whether a host has nftables rules that relay packets to another node.
-fn relays(site: &Site, host: usize) -> bool {
+pub(crate) fn relays(site: &Site, host: usize) -> bool {
     let tables = format!("ip netns exec {} nft list tables", site.world.host(host));
     let tables = Command::new("sh").args(["-c", &tables]).output().unwrap();
     String::from_utf8_lossy(&tables.stdout).contains("lb_edge_relay")
@@ -177,7 +181,7 @@ fn connections_outlive_a_step_down() {
     assert_eq!(site.holder(), second);
     assert!(relays(&site, second));
     drop(kept);
-    eventually("the address stays", || !has_address(&site, first) && !relays(&site, second));
+    eventually("the VIP is not removed", || !has_address(&site, first) && !relays(&site, second));
     assert!(new.iter_mut().all(responds));
 }
 
@@ -229,7 +233,7 @@ fn terminated_holder_drains_its_connections() {
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     drop(kept);
     site.reap(first);
-    eventually("packets are sent on to nobody", || !relays(&site, second));
+    eventually("the relay outlives the drain", || !relays(&site, second));
 }
 
 /// Returns the number of current connections on a host's `all` frontend.
@@ -252,7 +256,19 @@ fn externally_removed_vip_is_restored() {
     let Some(site) = Site::start("d", LB) else { return };
     let holder = site.holder();
     site.world.sh(&format!("ip -n {} addr del 10.77.0.100/32 dev eth0", site.world.host(holder)));
-    eventually("it stays away", || has_address(&site, holder));
+    eventually("the VIP is not restored", || has_address(&site, holder));
     sleep(OBSERVATION_TIME);
     assert_eq!(site.holder(), holder);
+}
+
+#[test]
+fn node_that_starts_before_its_address_exists_joins_later() {
+    let Some(mut site) = Site::start("b", LB) else { return };
+    let late = (site.holder() + 1) % 3;
+    let address = format!("10.78.0.{}/24 dev eth1", late + 1);
+    site.world.sh(&format!("ip -n {} addr del {address}", site.world.host(late)));
+    site.restart(late);
+    eventually("the node does not start", || site.command(late, "show cluster").contains("\nquorum: no\n"));
+    site.world.sh(&format!("ip -n {} addr add {address}", site.world.host(late)));
+    site.wait_until_following(late);
 }

@@ -30,6 +30,8 @@ pub(crate) const CLIENT_MAC: Mac = mac(0x99);
 pub(crate) struct World {
     tag: String,
     pub(crate) hosts: usize,
+    /// The host that runs a witness, if any.
+    pub(crate) witness: Option<usize>,
     pub(crate) dir: TempDir,
 }
 
@@ -39,7 +41,7 @@ impl World {
         debian::require_all([debian::IP, debian::NFT]).filter(|_| skip::unless_root())?;
         let tag = format!("lbv{}{name}", std::process::id());
         let dir = tempfile::Builder::new().prefix("lbv").tempdir().unwrap();
-        let world = Self { tag, hosts, dir };
+        let world = Self { tag, hosts, witness: None, dir };
         if !world.try_sh(&format!("ip netns add {}", world.net())) {
             skip::because("cannot create a network namespace");
             return None;
@@ -85,6 +87,15 @@ impl World {
                  ip netns exec {0} nft delete table netdev probe\n",
                 self.host(0)
             )
+    }
+
+    /// Makes the client the default gateway of all hosts.
+    pub(crate) fn add_default_routes(&self) {
+        for host in (0..self.hosts).map(|host| self.host(host)) {
+            self.sh(&format!(
+                "ip -n {host} route add default via 10.77.0.99\nip -n {host} route add default via {CLIENT6}"
+            ));
+        }
     }
 
     /// Adds a network of backend servers with `count` addresses, starting at 10.79.0.101.

@@ -170,7 +170,7 @@ fn parse_line(line: &str, case: &mut Case, lines: &mut Lines<'_>) -> Result<(), 
         "server" if rest == "next" => case.server.push(Vec::new()),
         "server" => {
             let keyword =
-                ServerAction::KEYWORDS.into_iter().find(|w| *w == rest).ok_or("a server can't do that")?;
+                ServerAction::KEYWORDS.into_iter().find(|w| *w == rest).ok_or("unknown server action")?;
             if case.server.is_empty() {
                 case.server.push(Vec::new());
             }
@@ -181,7 +181,7 @@ fn parse_line(line: &str, case: &mut Case, lines: &mut Lines<'_>) -> Result<(), 
             case.lb_outcome = Some((rest.into(), Outcome::default()))
         }
         "--" => case.record = Some((rest.into(), Outcome::default())),
-        _ => return Err(format!("`{first}` is none of # config client server --")),
+        _ => return Err(format!("`{first}`: expected #, config, client, server or --")),
     }
     Ok(())
 }
@@ -198,20 +198,20 @@ fn parse_act(text: &str, lines: &mut Lines<'_>) -> Result<ClientAction, String> 
         "half-close" => ClientAction::HalfClose,
         "close" => ClientAction::Close,
         "reset" => ClientAction::Reset,
-        _ => return Err("a client can't do that".into()),
+        _ => return Err("unknown client action".into()),
     })
 }
 
 fn parse_record(first: &str, rest: &str, case: &mut Case, lines: &mut Lines<'_>) -> Result<(), String> {
     let Some((_, outcome)) = case.lb_outcome.as_mut().or(case.record.as_mut()) else {
-        return Err("no record begun".into());
+        return Err("line outside a record".into());
     };
     let mut heard = || -> Result<Received, String> {
         let end = match rest {
             "open" => End::Open,
             "closed" => End::Closed,
             "reset" => End::Reset,
-            _ => return Err(format!("`{rest}` is none of open closed reset")),
+            _ => return Err(format!("`{rest}`: expected open, closed or reset")),
         };
         Ok(Received { end, bytes: lines.block()?.bytes })
     };
@@ -225,13 +225,13 @@ fn parse_record(first: &str, rest: &str, case: &mut Case, lines: &mut Lines<'_>)
         "log" => {
             let words: Vec<&str> = rest.splitn(5, ' ').collect();
             let [server, status, bytes, termination, request] = words[..] else {
-                return Err("a log line has server, status, bytes, termination state, request".into());
+                return Err("a log line needs server, status, bytes, termination state and request".into());
             };
             let [server, status, bytes, termination, request] =
                 [server, status, bytes, termination, request].map(str::to_owned);
             outcome.log.push(Log { server, status, bytes, termination, request });
         }
-        _ => return Err(format!("`{first}` is none of client server log")),
+        _ => return Err(format!("`{first}`: expected client, server or log")),
     }
     Ok(())
 }

@@ -71,7 +71,7 @@ fn lb_matches_the_recording() {
     let listed = |name: &str| pending.contains(name) && !env_flag("LB_WIRE_CASE");
     println!("{}", report.summary());
     for name in report.matching().filter(|name| pending.contains(name)) {
-        println!("hint: {name} matches now: take it out of tests/wire/pending.txt");
+        println!("hint: {name} matches now; remove it from tests/wire/pending.txt");
     }
     let failed = report.text(|name| !listed(name));
     assert!(failed.is_empty(), "\n{failed}");
@@ -81,8 +81,7 @@ fn lb_matches_the_recording() {
 fn haproxy_matches_the_recording() {
     let record = env_flag("LB_WIRE_RECORD");
     let Some(program) = haproxy_path() else { return };
-    let version =
-        replay::haproxy_version(&program).expect("haproxy must be there to check or write the record");
+    let version = replay::haproxy_version(&program).expect("checking or writing the record requires haproxy");
     let mut records = Records::load();
     if record && env::var("LB_WIRE_RECORD").as_deref() != Ok("new") {
         records.clear_recordings();
@@ -108,7 +107,7 @@ fn haproxy_matches_the_recording() {
     let report = report::Report::new(Side::Oracle, records.cases(), &results, true);
     println!("haproxy {version}: {}", report.summary());
     let failed = report.text(|name| !RACY_CASES.contains(&name));
-    assert!(failed.is_empty(), "haproxy {version} does not do what the record says\n{failed}");
+    assert!(failed.is_empty(), "haproxy {version} differs from the record\n{failed}");
 }
 
 #[test]
@@ -125,7 +124,7 @@ fn every_case_has_a_recording_description_and_config() {
     let records = Records::load();
     for case in records.cases() {
         assert!(env_flag("LB_WIRE_RECORD") || case.record.is_some(), "{} has no record", case.name);
-        assert!(!case.doc.is_empty(), "{} has no line that says what it is about", case.name);
+        assert!(!case.doc.is_empty(), "{} has no description", case.name);
         assert!(records.config(&case.config).is_some(), "{}: no configs/{}.cfg", case.name, case.config);
     }
 }

@@ -18,7 +18,7 @@ impl Pending {
         for name in names.iter().filter(|name| *name != LOG_BYTES) {
             assert!(
                 records.cases().any(|case| case.name == *name),
-                "pending.txt names {name}, which is no case"
+                "pending.txt lists the unknown case {name}"
             );
         }
         Self(names)

@@ -86,7 +86,7 @@ impl Records {
 /// Returns the path and contents of each file in a directory with the given extension, sorted by
 /// name.
 fn read_files(folder: &str, ending: &str) -> impl Iterator<Item = (PathBuf, String)> {
-    let folder = fs::read_dir(path(folder)).expect("the folders of tests/wire");
+    let folder = fs::read_dir(path(folder)).expect("listing a directory of tests/wire");
     let mut paths: Vec<PathBuf> = folder.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|e| e == ending));
     paths.sort();

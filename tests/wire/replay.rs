@@ -130,7 +130,7 @@ impl<'a> Stage<'a> {
         let mut results = played.into_inner().unwrap();
         self.add_logs(&mut results);
         if !self.proxy.is_running() {
-            let text = format!("the program has ended\n{}", self.proxy.stderr());
+            let text = format!("the proxy has exited\n{}", self.proxy.stderr());
             results.values_mut().for_each(|result| *result = Err(text.clone()));
         }
         results

@@ -45,6 +45,20 @@ pub struct Cluster {
     pub shared_config: bool,
 }
 
+/// Further settings of the `cluster` section. [`Cluster`] cannot gain fields without breaking
+/// programs that construct it.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterOptions {
+    /// `pair`: two nodes, each of which may hold the VIPs while the other is silent.
+    pub pair: bool,
+    /// `tie-breaker`: host that a node of a pair must reach; by default the gateway.
+    pub tie_breaker: Option<IpAddr>,
+    /// `notify-verify`: command that checks the effect of `notify`, and its interval.
+    pub verify: Option<(String, Duration)>,
+}
+
 /// A member of a [`Cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {

@@ -90,6 +90,8 @@ pub struct Config {
     pub mailers: Vec<Mailers>,
     /// The `cluster` section.
     pub cluster: Option<Cluster>,
+    #[doc(hidden)]
+    pub cluster_options: ClusterOptions,
     /// Environment variables after all `setenv`, `presetenv`, `unsetenv` and `resetenv` lines.
     pub environment: Vec<(String, String)>,
     /// Every keyword that the configuration uses, so that the engine can reject those it does not

@@ -91,7 +91,7 @@ fn names_are_unique_and_documented() {
         assert!(!row.doc.is_empty(), "{} has no doc", row.name);
         assert!(row.doc.ends_with('.'), "{}: {}", row.name, row.doc);
         if row.class != Class::Keyword && row.class != Class::Action {
-            assert!(seen.insert((row.class, row.name)), "{} stands twice", row.name);
+            assert!(seen.insert((row.class, row.name)), "{} is listed twice", row.name);
         }
     }
     for names in [

@@ -33,11 +33,11 @@ fn main() -> ExitCode {
     }
     let arguments: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
     let [corpus, rest @ ..] = &arguments[..] else {
-        println!("mutation: skipped, no corpus named");
+        println!("mutation: skipped, no corpus specified");
         return ExitCode::SUCCESS;
     };
     let Some(oracle) = oracle::program() else {
-        println!("mutation: skipped, no haproxy here");
+        println!("mutation: skipped, haproxy is not installed");
         return ExitCode::SUCCESS;
     };
     let number = |index: usize, usual| rest.get(index).map_or(usual, |text| text.parse().expect("a number"));

@@ -1,278 +1,142 @@
-//! Event loop of the cluster thread: polls Raft, steps the VIP state machine and applies its
+//! Event loop of the cluster thread: polls Raft, steps the VIP state machines and applies their
 //! actions.
 
+mod commands;
+mod config;
 mod handover;
+mod pair;
+mod ranking;
+mod registration;
 mod relay;
 mod reporting;
 mod succession;
 mod ticks;
 
+pub(super) use config::Parent;
+pub(crate) use config::{DriverConfig, DriverFlags};
+pub(crate) use reporting::HOW_TO_REJOIN;
+
 use super::expiry::Expiry;
-use super::members::{self, MainNode};
-use super::{DriverCommand, MembershipReply, View};
-use crate::command_replication::{self, RequestQueue};
-use crate::counts::Counts;
-use crate::events::Events;
-use crate::files;
-use crate::health::{self, Health};
-use crate::notify::{Notice, Sender};
-use crate::raft::{Error, Node, Role, Settings, Status};
+use super::{DriverCommand, View, members};
+use crate::notify::Notice;
+use crate::raft::{Node, Rank, Role, Status};
 use crate::runtime::{self, Tasks, now, since};
-use crate::secret_replication;
-use crate::state::{Decision, LeaseTerm, NodeId};
-use crate::table_replication::{self, TableReplicator};
-use crate::transport::Identity;
-use crate::vip::{Action, Holder, Inputs, Lease, Preference, Reason, VipBackend, VipStatus};
-use handover::Handover;
+use crate::state::{Decision, LeaseTerm};
+use crate::vip::handover::Cause;
+use crate::vip::{Action, Holder, Inputs, Lease, Reason, VipStatus};
+use crate::{command_replication, files, health, secret_replication, table_replication};
+use handover::Outgoing;
 use lb_core::process::Severity;
+use pair::PairMode;
+use ranking::Standing;
 use relay::Relay;
 use reporting::ReportedState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use succession::Transfer;
 use ticks::ACTIVE_TICK;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
-/// A leader whose disk write takes longer than this hands over leadership.
-const DISK_STALL_LIMIT: Duration = Duration::from_secs(1);
 /// Maximum time a stopping node waits for a successor to take over.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between checks of the node certificate's expiry.
 const CERT_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
-/// Minimum interval between warnings about a VIP address conflict.
-const CONFLICT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum interval between repetitions of a warning.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Settings and handles needed to construct a `Driver`.
-pub(crate) struct DriverConfig {
-    /// Whether this node is a witness, which votes but never holds the VIPs.
-    pub(crate) witness: bool,
-    /// Maximum election timeout.
-    election: Duration,
-    /// Interval between leader heartbeats.
-    heartbeat: Duration,
-    /// Delay before a new leader may acquire the VIPs.
-    succession: Duration,
-    identity: Identity,
-    backend: Box<dyn VipBackend>,
-    notify: Option<Sender>,
-    /// Names of the preferred VIP holders, best first.
-    preferred: Vec<String>,
-    view_tx: watch::Sender<Option<View>>,
-    events: Events,
-    counts: Arc<Counts>,
-    /// Queue of requests from runtime API sessions.
-    requests: Option<RequestQueue>,
-    health: Health,
-    shares: TableReplicator,
-    can_keep_connections: Arc<AtomicBool>,
-    /// Description of the VIPs for log messages.
-    addresses: String,
-    /// The main cluster node, if this driver serves a VIP group with its own Raft log.
-    cluster: Option<MainNode>,
-}
-
-impl DriverConfig {
-    /// Creates a driver configuration from the node's settings and its VIP backend.
-    pub(crate) fn new(
-        settings: &Settings,
-        backend: Box<dyn VipBackend>,
-        notify: Option<Sender>,
-        view_tx: watch::Sender<Option<View>>,
-    ) -> Self {
-        Self {
-            witness: settings.me.witness,
-            election: settings.election.1,
-            heartbeat: settings.heartbeat,
-            succession: settings.succession,
-            identity: settings.identity.clone(),
-            backend,
-            notify,
-            preferred: settings.preferred.clone(),
-            view_tx,
-            events: settings.events.clone(),
-            counts: Arc::clone(&settings.counts),
-            requests: None,
-            health: settings.health.clone(),
-            shares: settings.shares.clone(),
-            can_keep_connections: Arc::default(),
-            addresses: "the VIPs".to_owned(),
-            cluster: None,
-        }
-    }
-
-    /// Makes the driver serve requests from runtime API sessions.
-    pub(super) fn with_requests(self, questions: RequestQueue) -> Self {
-        Self { requests: Some(questions), ..self }
-    }
-
-    /// Sets the VIP group's name for log messages, for clusters with several groups.
-    pub(super) fn with_group_name(self, addresses: String) -> Self {
-        Self { addresses, ..self }
-    }
-
-    /// Marks the driver as serving an additional VIP group, whose membership follows that of
-    /// `cluster`.
-    pub(super) fn with_parent(self, events: Events, cluster: MainNode) -> Self {
-        Self { events, cluster: Some(cluster), ..self }
-    }
-
-    /// Returns the flag through which the driver reports that VIP connections could survive a
-    /// handover.
-    pub(super) fn can_keep_connections(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.can_keep_connections)
-    }
-
-    /// Removes relay rules and VIPs left over from a previous run, and rebuilds the guard in the
-    /// closed state.
-    pub(super) fn clean_up(&mut self) {
-        self.backend.relay_no_more(&[]);
-        self.backend.rebuild();
-        self.backend.close();
-        self.backend.remove();
-    }
-
-    /// Returns the event log.
-    pub(super) fn events(&self) -> Events {
-        self.events.clone()
-    }
-}
-
-/// Connects a Raft node to the VIP state machine and the VIP backend.
+/// Connects a Raft node to the VIP state machines and the VIP backend.
 pub(super) struct Driver {
     node: Arc<Node>,
+    config: DriverConfig,
     holder: Holder,
-    backend: Box<dyn VipBackend>,
-    notify: Option<Sender>,
-    preference: Preference,
+    standing: Standing,
+    outgoing: Outgoing,
+    /// Connections relayed to previous VIP holders, by node name.
+    relays: BTreeMap<String, Relay>,
+    pair: Option<PairMode>,
+    /// Leadership transfer that is due because this node has given up the VIPs.
+    transfer: Option<Transfer>,
+    /// Term and time of an operator's pending step-down.
+    step_down: Option<(u64, Instant)>,
     /// Whether this node is barred from holding the VIPs, as a witness or after retiring.
     ineligible: bool,
     /// Time at which retirement was requested. It completes once the VIP connections have drained.
     retiring_since: Option<Instant>,
-    /// Maximum election timeout.
-    election: Duration,
-    /// Heartbeat interval and the time of the next heartbeat while this node leads.
-    heartbeat: (Duration, Instant),
+    stopping: Option<Instant>,
+    next_heartbeat: Instant,
     /// Time of an idle follower's next full step, and the time until which it runs one on every
     /// tick.
     full_step_times: (Instant, Instant),
-    /// Origin of the VIP state machine's clock.
+    /// Time at which this node last started a pre-vote to replace an unreachable leader.
+    last_campaign: Option<Instant>,
+    /// Origin of the state machines' clock.
     origin: Instant,
     /// Last fence and address-conflict counters reported by the VIP backend.
     backend_counters: (u64, u64),
-    /// Time of the last warning about an address conflict.
-    last_conflict_warning: Option<Instant>,
     /// Number of followers that acknowledged this leader within the election timeout.
     reachable_followers: usize,
-    /// Term in which a step-down was requested.
-    leaving: Option<u64>,
-    /// Successor selected for the pending handover.
-    chosen_successor: Option<NodeId>,
-    /// Term in which leadership must be transferred once the VIP backend has executed all commands.
-    /// The VIPs have no holder until another node leads, so the transfer is retried: the request
-    /// may be lost or the successor briefly unreachable.
-    transfer_term: Option<u64>,
-    /// Time of the last leadership transfer attempt.
-    last_transfer_attempt: Option<Instant>,
-    /// Time at which this node last started a pre-vote to replace an unreachable leader.
-    last_campaign: Option<Instant>,
-    /// Progress of the outgoing planned handover.
-    departure: Handover,
-    /// Connections relayed to previous VIP holders, by node name.
-    relays: BTreeMap<String, Relay>,
-    stopping: Option<Instant>,
-    view_tx: watch::Sender<Option<View>>,
     /// Background tasks: replication, proposals and handover requests.
     tasks: Tasks,
-    events: Events,
-    counts: Arc<Counts>,
-    told: ReportedState,
-    identity: Identity,
+    reported: ReportedState,
     expiry: Expiry,
-    can_keep_connections: Arc<AtomicBool>,
-    /// Description of the VIPs for log messages.
-    addresses: String,
-    /// Whether this driver serves an additional VIP group. Only the main driver logs leader
-    /// changes.
-    is_extra_group: bool,
+}
+
+/// Starts the tasks that replicate commands, health, secrets, files and tables.
+fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
+    let (mut tasks, node) = (Tasks::new(), || Arc::clone(node));
+    if let Some(requests) = config.requests.take() {
+        tasks.spawn(command_replication::serve(node(), requests));
+    }
+    let view = || config.view_tx.subscribe();
+    tasks.spawn(health::run(node(), config.health.clone(), Arc::clone(&config.counts), view()));
+    if let Some(parent) = &config.parent {
+        tasks.spawn(members::reconcile(node(), Arc::clone(&parent.node)));
+    }
+    if let Some(secrets) = config.shares.secrets() {
+        tasks.spawn(secret_replication::run(node(), secrets.clone(), view()));
+    }
+    if let Some(files) = config.shares.files().filter(|files| files.accepts_pushes()) {
+        tasks.spawn(files::run(node(), files.clone(), view()));
+    }
+    if config.shares.is_enabled() {
+        tasks.spawn(table_replication::run(node(), config.shares.clone(), view()));
+    }
+    tasks
 }
 
 impl Driver {
-    pub(super) fn new(node: Arc<Node>, config: DriverConfig) -> Self {
-        let DriverConfig {
-            witness,
-            election,
-            heartbeat,
-            succession,
-            backend,
-            notify,
-            preferred,
-            identity,
-            view_tx,
-            events,
-            counts,
-            requests,
-            health,
-            shares,
-            can_keep_connections,
-            addresses,
-            cluster,
-        } = config;
-        let mut tasks = Tasks::new();
-        if let Some(requests) = requests {
-            tasks.spawn(command_replication::serve(Arc::clone(&node), requests));
-        }
-        tasks.spawn(health::run(Arc::clone(&node), health, Arc::clone(&counts), view_tx.subscribe()));
-        let is_extra_group = cluster.is_some();
-        if let Some(cluster) = cluster {
-            tasks.spawn(members::reconcile(Arc::clone(&node), cluster));
-        }
-        if let Some(mirror) = shares.secrets() {
-            tasks.spawn(secret_replication::run(Arc::clone(&node), mirror.clone(), view_tx.subscribe()));
-        }
-        if let Some(files) = shares.files().filter(|files| files.accepts_pushes()) {
-            tasks.spawn(files::run(Arc::clone(&node), files.clone(), view_tx.subscribe()));
-        }
-        if shares.is_enabled() {
-            tasks.spawn(table_replication::run(Arc::clone(&node), shares, view_tx.subscribe()));
-        }
+    pub(super) fn new(node: Arc<Node>, mut config: DriverConfig) -> Self {
+        let origin = now();
         Self {
-            node,
-            holder: Holder::new(Lease::new(election), succession),
-            backend,
-            notify,
-            preference: Preference::new(preferred),
-            ineligible: witness,
-            retiring_since: None,
-            election,
-            heartbeat: (heartbeat, now()),
-            full_step_times: (now(), now()),
-            origin: now(),
-            backend_counters: (0, 0),
-            last_conflict_warning: None,
-            reachable_followers: 0,
-            leaving: None,
-            chosen_successor: None,
-            transfer_term: None,
-            last_transfer_attempt: None,
-            last_campaign: None,
-            departure: Handover::default(),
+            tasks: spawn_services(&node, &mut config),
+            holder: Holder::new(Lease::new(config.election), config.succession),
+            standing: Standing::new(
+                config.parent.as_ref().map_or_else(|| node.replica(), |main| Arc::clone(&main.replica)),
+            ),
+            outgoing: Outgoing::default(),
             relays: BTreeMap::new(),
+            pair: config.backend.prober().is_some().then(|| PairMode::new(origin, &config)),
+            transfer: None,
+            step_down: None,
+            ineligible: config.witness,
+            retiring_since: None,
             stopping: None,
-            view_tx,
-            tasks,
-            events,
-            counts,
-            told: ReportedState { leader: None, quorum: true, quorum_lost_at: None },
-            identity,
+            next_heartbeat: origin,
+            full_step_times: (origin, origin),
+            last_campaign: None,
+            origin,
+            backend_counters: (0, 0),
+            reachable_followers: 0,
+            reported: ReportedState::default(),
             expiry: Expiry::default(),
-            can_keep_connections,
-            addresses,
-            is_extra_group,
+            node,
+            config,
         }
     }
 
-    pub(super) async fn run(mut self, mut orders: mpsc::Receiver<DriverCommand>) {
+    pub(super) async fn run(mut self, mut commands: mpsc::Receiver<DriverCommand>) {
         let mut changes = self.node.changes();
         let mut tick = runtime::interval(ACTIVE_TICK);
         let mut cert_check = runtime::interval(CERT_CHECK_INTERVAL);
@@ -282,28 +146,19 @@ impl Driver {
             // Rare events come first, so that frequent ones cannot starve them.
             tokio::select! {
                 biased;
-                order = orders.recv(), if self.stopping.is_none() => match order {
-                    Some(DriverCommand::StepDown) => self.step_down(),
-                    Some(DriverCommand::Retire) => self.retire(),
-                    Some(DriverCommand::Admit(member, answer)) => {
-                        let node = Arc::clone(&self.node);
-                        self.change_membership(answer, async move { node.admit(member).await.map(drop) });
-                    }
-                    Some(DriverCommand::Remove(id, answer)) => {
-                        let node = Arc::clone(&self.node);
-                        self.change_membership(answer, async move { node.remove(id).await });
-                    }
-                    Some(DriverCommand::Stop) | None => self.stopping = Some(now()),
-                },
-                () = cert_check.tick(), if !self.is_extra_group => {
-                    if let Some(text) = self.expiry.check(self.identity.days_left()) {
-                        self.events.tell(Severity::Warning, text);
+                command = commands.recv(), if self.stopping.is_none() => {
+                    self.execute(command.unwrap_or(DriverCommand::Stop));
+                }
+                () = cert_check.tick(), if self.config.parent.is_none() => {
+                    if let Some(text) = self.expiry.check(self.config.identity.days_left()) {
+                        self.config.events.tell(Severity::Warning, text);
                     }
                 }
                 () = tick.tick() => is_quiet = true,
                 Some(_) = self.tasks.join_next() => {}
                 () = self.node.relay_inbox().received() => {}
-                () = self.node.health_queried() => self.on_health_query(),
+                () = self.node.eligibility().queried() => self.on_health_query(),
+                () = self.node.eligibility().updated() => {}
                 true = changes.next() => has_changed = true,
             }
             self.node.refresh_status(&mut status, has_changed);
@@ -327,49 +182,130 @@ impl Driver {
 
     /// Returns whether a stopping node may exit. It waits a bounded time for a new leader: losing
     /// leadership is not enough, because the successor needs this node's vote and its transfer
-    /// announcement to the other voters.
+    /// announcement to the other voters. The other one of two voters also needs this node for its
+    /// first lease.
     fn may_exit(&self, status: &Status) -> bool {
-        let is_replaced = status.leader.is_some_and(|leader| leader != status.node);
-        let is_over = status.role != Role::Leader && (self.transfer_term.is_none() || is_replaced);
-        self.stopping.is_some_and(|begun| is_over || since(begun) > STEP_DOWN_TIMEOUT)
+        let Some(begun) = self.stopping else { return false };
+        let is_replaced = match pair::only_peer(status) {
+            Some(peer) => self.node.holder().is_some_and(|holder| holder.node == peer),
+            None => status.leader.is_some_and(|leader| leader != status.node),
+        };
+        let is_over = status.role != Role::Leader && (self.transfer.is_none() || is_replaced);
+        is_over || since(begun) > STEP_DOWN_TIMEOUT
+    }
+
+    fn holds(&self) -> bool {
+        self.holder.held_until().is_some()
     }
 
     fn step(&mut self, status: &Status) {
         // Set up relaying before the VIPs can be acquired: some incoming packets will belong to the
         // previous holder.
         self.update_relays();
-        self.advance_handover(status);
-        self.can_keep_connections.store(self.can_preserve_connections(), Ordering::Relaxed);
-        let inputs = self.gather_inputs(status);
+        let backend = self.poll_backend();
+        let leads = (status.role == Role::Leader && status.settled).then_some(status.term);
+        self.update_standing(status, leads, &backend);
+        // A leadership transfer bypasses leases, so it waits until the guard is closed.
+        if backend.settled {
+            self.transfer_if_due(status, leads);
+        }
+        self.advance_handover(status, leads);
+        let mut inputs = self.holder_inputs(status, leads, &backend);
+        self.apply_pair_rules(status, &backend, &mut inputs);
+        self.step_holder(status, &inputs);
+        self.publish(status);
+    }
+
+    fn holder_inputs(&mut self, status: &Status, leads: Option<u64>, backend: &VipStatus) -> Inputs {
+        let ready = self.outgoing.machine.ready();
+        if let Some(begun) = self.retiring_since.filter(|_| !self.ineligible) {
+            let drains = self.drains_on_release();
+            self.ineligible =
+                !self.holds() || ready.is_some() && (drains || self.config.backend.may_leave(since(begun)));
+        }
+        let hands_over = ready.is_some_and(|ready| ready.request.cause != Cause::Retirement);
+        let reachable = status.acked.values().filter(|acked| since(**acked) < self.config.election).count();
+        let returned = reachable > std::mem::replace(&mut self.reachable_followers, reachable);
+        let fit = self.may_hold();
+        let other_fit = match self.standing.rank {
+            Rank::Unable => self.better_peer(status).is_some(),
+            own => fit && self.best_peer(status, |peer| peer.report.rank >= own).is_some(),
+        };
+        Inputs {
+            leads,
+            acked: status.quorum_acked.and_then(|acked| acked.checked_duration_since(self.origin)),
+            fit,
+            other_fit: leads.is_some() && other_fit,
+            guarded: backend.guarded,
+            leaving: self.stopping.is_some() || self.ineligible || hands_over,
+            stirred: backend.stirred || returned,
+            now: since(self.origin),
+        }
+    }
+
+    /// Steps the VIP state machine and executes its actions.
+    fn step_holder(&mut self, status: &Status, inputs: &Inputs) {
         let before = self.holder.held_until();
-        let actions = self.holder.step(&inputs);
-        let leaves = |action: &Action| matches!(action, Action::Released(_, Reason::Leaving));
-        let drains = self.may_drain() && actions.iter().any(leaves);
+        let actions = self.holder.step(inputs);
+        let ready = self.outgoing.machine.ready();
+        let leaves = actions.iter().any(|action| matches!(action, Action::Released(_, Reason::Leaving)));
+        let drains = leaves && self.drains_on_release();
         if actions.iter().any(|action| matches!(action, Action::Acquired(_))) {
             // Accept connections again before the guard opens; a client whose SYN is dropped
             // retries only after a second.
             self.cancel_drain();
         }
         for action in actions {
-            if let (Action::Guard(_), Some(before)) = (action, before) {
-                let margin = before.saturating_sub(inputs.now);
-                self.counts.margin.observe(margin);
-                if margin * 2 < Lease::new(self.election).length() {
-                    self.counts.narrow.inc();
+            match action {
+                Action::Rebuild => self.config.backend.rebuild(),
+                Action::Guard(until) => {
+                    before.inspect(|before| self.count_renewal(before.saturating_sub(inputs.now)));
+                    self.config.backend.guard(self.origin + until);
+                }
+                Action::Close if drains => self.extend_drain(),
+                Action::Close => self.config.backend.close(),
+                Action::Address => self.config.backend.address(),
+                Action::Remove if drains => {}
+                Action::Remove => self.config.backend.remove(),
+                Action::Announce => self.config.backend.announce(),
+                Action::Acquired(term) => self.on_acquired(LeaseTerm { node: status.node, term }),
+                Action::Released(term, reason) => {
+                    let cause = ready.map(|ready| ready.request.cause).filter(|_| leaves);
+                    self.on_released(LeaseTerm { node: status.node, term }, reason, cause);
+                    if leaves {
+                        self.start_drain(term, drains);
+                    }
+                }
+                Action::Transfer => {
+                    let successor = ready.and_then(|ready| ready.request.successor);
+                    (self.transfer, self.step_down) = (Some(Transfer::new(status.term, successor)), None);
                 }
             }
-            match action {
-                Action::Close if drains => self.drain(status),
-                Action::Remove if drains => {}
-                _ => self.apply_action(action, status),
-            }
         }
+    }
+
+    fn count_renewal(&self, margin: Duration) {
+        self.config.counts.margin.observe(margin);
+        if margin * 2 < Lease::new(self.config.election).length() {
+            self.config.counts.narrow.inc();
+        }
+    }
+
+    /// Publishes the results of a step to the other nodes and to the observers.
+    fn publish(&mut self, status: &Status) {
+        self.publish_standing();
+        let can_drain = (self.holds() || self.outgoing.machine.is_draining()) && self.config.backend.spares();
+        self.config.flags.keeps_connections.store(can_drain, Ordering::Relaxed);
+        let lingers = self.config.lingers && (self.holds() || self.outgoing.machine.is_accepting());
+        self.config.flags.lingers.store(lingers, Ordering::Relaxed);
         let quorum = self.has_quorum(status);
         self.report(status, quorum);
-        let holder = self.node.holder();
+        // The log lacks this node's lease term if it has no quorum or has reacquired the VIPs.
+        let own = self.holder.held_term().map(|term| LeaseTerm { node: status.node, term });
+        let holder = own.or_else(|| self.node.holder());
         let until = self.holder.held_until().map(|until| self.origin + until);
         let (leader_heard, counted) = (self.node.leader_heard(), self.node.counters().read());
-        self.view_tx.send_modify(|view| {
+        self.config.view_tx.send_modify(|view| {
             // Clone the status, with its member list, only if it has changed.
             let known = view.take().map(|view| view.status).filter(|known| known == status);
             let status = known.unwrap_or_else(|| status.clone());
@@ -377,106 +313,53 @@ impl Driver {
         });
     }
 
-    /// Starts giving up the VIPs permanently, after allowing their connections time to finish.
-    fn retire(&mut self) {
-        if self.retiring_since.is_none() {
-            self.retiring_since = Some(now());
-            self.backend.part();
-            self.ineligible |= self.holder.held_until().is_none();
-        }
-    }
-
-    fn gather_inputs(&mut self, status: &Status) -> Inputs {
-        // A sole voter receives no acknowledgements, so it has no lease that would exclude another
-        // leader.
-        let others = status.seats.iter().any(|seat| seat.voter && seat.node != status.node);
-        let leads = (status.role == Role::Leader && status.settled && others).then_some(status.term);
-        self.yield_to_preferred(status);
-        let stalled = self.node.disk_stalled() > DISK_STALL_LIMIT;
-        let asked = self.stopping.is_some() || self.leaving == leads && leads.is_some();
-        let sense = self.poll_backend();
-        // A leadership transfer bypasses leases, so wait until the guard is closed.
-        let due = self.last_transfer_attempt.is_none_or(|at| since(at) > self.election / 3);
-        if sense.settled && due && self.transfer_term == leads && leads.is_some() {
-            self.last_transfer_attempt = Some(now());
-            self.hand_over(status);
-        }
-        if let Some(begun) = self.retiring_since.filter(|_| !self.ineligible)
-            && self.is_ready_to_leave(status)
-        {
-            let is_free = self.holder.held_until().is_none() || self.may_drain();
-            self.ineligible = is_free || self.backend.may_leave(since(begun));
-        }
-        let fit = !self.ineligible && sense.fit;
-        self.node.set_fit(fit && !stalled && self.stopping.is_none());
-        let reachable = status.acked.values().filter(|acked| since(**acked) < self.election).count();
-        let returned = reachable > std::mem::replace(&mut self.reachable_followers, reachable);
-        Inputs {
-            leads,
-            acked: status.quorum_acked.and_then(|acked| acked.checked_duration_since(self.origin)),
-            fit,
-            other_fit: leads.is_some()
-                && self.eligible_peers(status).any(|seat| self.node.is_peer_healthier(seat.node)),
-            guarded: sense.guarded,
-            leaving: stalled || (self.ineligible || asked) && self.is_ready_to_leave(status),
-            stirred: sense.stirred || returned,
-            now: since(self.origin),
-        }
-    }
-
     /// Polls the VIP backend's status, counting new fences and logging address conflicts.
     fn poll_backend(&mut self) -> VipStatus {
-        let sense = self.backend.sense();
-        let (fenced, claims) = std::mem::replace(&mut self.backend_counters, (sense.fenced, sense.claims));
-        (fenced..sense.fenced).for_each(|_| self.counts.fenced.inc());
-        if sense.claims > claims
-            && self.last_conflict_warning.is_none_or(|at| since(at) > CONFLICT_WARNING_INTERVAL)
-        {
-            self.last_conflict_warning = Some(now());
+        let backend = self.config.backend.sense();
+        let (fenced, claims) =
+            std::mem::replace(&mut self.backend_counters, (backend.fenced, backend.claims));
+        (fenced..backend.fenced).for_each(|_| self.config.counts.fenced.inc());
+        if backend.claims > claims && is_warning_due(&mut self.reported.conflict) {
             let text =
                 "address conflict: another host claims a VIP that this node holds; announcing it again.";
-            self.events.tell(Severity::Warning, text.to_owned());
+            self.config.events.tell(Severity::Warning, text.to_owned());
         }
-        sense
+        backend
     }
 
-    fn apply_action(&mut self, action: Action, status: &Status) {
-        let tenure = |term| LeaseTerm { node: status.node, term };
-        match action {
-            Action::Rebuild => self.backend.rebuild(),
-            Action::Guard(until) => self.backend.guard(self.origin + until),
-            Action::Close => self.backend.close(),
-            Action::Address => self.backend.address(),
-            Action::Remove => self.backend.remove(),
-            Action::Announce => self.backend.announce(),
-            Action::Acquired(term) => {
-                self.counts.acquired.inc();
-                let text = format!("this node holds {}, term {term}.", self.addresses);
-                self.events.tell(Severity::Notice, text);
-                self.notify(true, term);
-                self.propose_in_background(Decision::Acquired(tenure(term)));
-            }
-            Action::Released(term, reason) => {
-                self.counts.released.inc();
-                let why = match reason {
-                    Reason::Lapsed => "the lease expired",
-                    Reason::Unguarded => "the nftables guard was lost",
-                    Reason::Unfit => "this node is unhealthy",
-                    Reason::Leaving => "planned handover",
-                };
-                let text = format!("this node released {} held in term {term}: {why}.", self.addresses);
-                let asked = reason == Reason::Leaving;
-                self.events.tell(if asked { Severity::Notice } else { Severity::Warning }, text);
-                self.notify(false, term);
-                self.propose_in_background(Decision::Released(tenure(term)));
-            }
-            Action::Transfer => (self.transfer_term, self.last_transfer_attempt) = (Some(status.term), None),
-        }
+    fn on_acquired(&mut self, lease: LeaseTerm) {
+        self.config.counts.acquired.inc();
+        let text = format!("this node holds {}, term {}.", self.config.addresses, lease.term);
+        self.config.events.tell(Severity::Notice, text);
+        self.notify(true, lease.term);
+        self.propose_in_background(Decision::Acquired(lease));
     }
 
-    fn notify(&self, acquired: bool, term: u64) {
-        if let Some(sender) = &self.notify {
+    fn on_released(&mut self, lease: LeaseTerm, reason: Reason, cause: Option<Cause>) {
+        self.config.counts.released.inc();
+        let (addresses, term) = (&self.config.addresses, lease.term);
+        let (severity, why) = match (reason, cause) {
+            (Reason::Lapsed, _) => (Severity::Warning, "the lease expired"),
+            (Reason::Unguarded, _) => (Severity::Warning, "the nftables guard was lost"),
+            (Reason::Unfit, _) | (_, Some(Cause::Unhealthy)) => (Severity::Warning, "this node is unhealthy"),
+            (_, Some(Cause::Maintenance)) => (Severity::Notice, "this node is in maintenance"),
+            (Reason::Leaving, _) => (Severity::Notice, "planned handover"),
+        };
+        let text = format!("this node released {addresses} held in term {term}: {why}.");
+        if cause == Some(Cause::Preferred) {
+            let text = format!("a preferred node is healthy and stable: handing over {addresses}.");
+            self.config.events.tell(Severity::Notice, text);
+            self.propose_in_background(Decision::Yielded(lease));
+        }
+        self.config.events.tell(severity, text);
+        self.notify(false, term);
+        self.propose_in_background(Decision::Released(lease));
+    }
+
+    fn notify(&mut self, acquired: bool, term: u64) {
+        if let Some(sender) = &self.config.notify {
             sender.tell(Notice { acquired, term });
+            self.standing.await_notify(acquired.then_some(term));
         }
     }
 
@@ -490,16 +373,13 @@ impl Driver {
             }
         });
     }
+}
 
-    /// Runs a membership change in the background and sends its result to `answer`.
-    fn change_membership(
-        &mut self,
-        answer: MembershipReply,
-        change: impl Future<Output = Result<(), Error>> + Send + 'static,
-    ) {
-        self.tasks.spawn(async move {
-            // The requester may have disconnected.
-            let _ = answer.send(change.await.map_err(|error| error.to_string()));
-        });
+/// Returns whether a recurring warning may be logged again, and records the time if so.
+fn is_warning_due(last: &mut Option<Instant>) -> bool {
+    let is_due = last.is_none_or(|at| since(at) > WARNING_INTERVAL);
+    if is_due {
+        *last = Some(now());
     }
+    is_due
 }

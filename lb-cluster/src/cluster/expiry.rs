@@ -18,14 +18,14 @@ impl Expiry {
         let now = WARNING_DAYS.iter().position(|mark| days < *mark).unwrap_or(WARNING_DAYS.len());
         let before = self.passed.replace(now)?;
         (now < before).then(|| match days {
-            ..0 => "this node's certificate has expired and other nodes will reject it; renew it and reload."
+            ..0 => "this node's certificate or its CA has expired and other nodes will reject it; renew it and reload."
                 .to_owned(),
             0 => {
-                "this node's certificate expires within a day; renew it and reload before its validity ends."
+                "this node's certificate or its CA expires within a day; renew it and reload before its validity ends."
                     .to_owned()
             }
             _ => format!(
-                "this node's certificate expires in {days} days; renew it and reload before its validity \
+                "this node's certificate or its CA expires in {days} days; renew it and reload before its validity \
                  ends."
             ),
         })

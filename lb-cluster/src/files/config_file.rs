@@ -12,8 +12,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-/// Name of the backup in the data directory, and (below) of the install record.
+/// Name of the backup file in the data directory.
 const BACKUP_FILE: &str = "config.before";
+/// Name of the install record in the data directory.
 const INSTALL_RECORD_FILE: &str = "config.mark";
 
 /// Configuration file with its backup and install record.

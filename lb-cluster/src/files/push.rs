@@ -42,8 +42,9 @@ const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which the leader polls the nodes during a trial.
 const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum wait for reachable nodes to roll back, and (below) for unreachable ones.
+/// Maximum wait for reachable nodes to roll back.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum wait for a rollback if only unreachable nodes are left.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An operator's request to push a configuration.

@@ -18,8 +18,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Interval between sweeps over the servers that are failing or not agreed to be up.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of servers per sweep, and (below) the shorter interval used when there are more.
+/// Maximum number of servers per sweep.
 const SWEEP_BATCH_SIZE: usize = 256;
+/// Interval between sweeps while more than [`SWEEP_BATCH_SIZE`] servers need one.
 const FAST_SWEEP_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of servers with fresh updates evaluated per tick.
 const MAX_UPDATES_PER_TICK: usize = 1024;

@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
-/// Tick interval while any server is unsettled, and (below) while all are up.
+/// Tick interval while any server is failing or not agreed to be up.
 const ACTIVE_TICK: Duration = Duration::from_millis(20);
+/// Tick interval while all servers are up.
 const IDLE_TICK: Duration = Duration::from_millis(200);
 /// Delay before retrying an unreachable peer.
 const RETRY_DELAY: Duration = Duration::from_millis(250);

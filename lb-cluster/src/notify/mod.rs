@@ -2,12 +2,15 @@
 //!
 //! Invocations run one at a time, in event order, each with a timeout. The privileged monitor
 //! process runs the command and takes its path from the configuration; the worker only reports the
-//! events.
+//! events. A failed `acquired` call is repeated, because it may be what moves a cloud address.
 
+mod attempts;
 mod queue;
 mod runner;
 
+pub(crate) use attempts::Progress;
 pub use queue::Notice;
+pub(crate) use runner::RunnerEvent;
 pub use runner::{Runner, Sender, pair};
 
 use std::net::IpAddr;
@@ -26,4 +29,12 @@ pub struct Command {
     pub node: String,
     /// VIPs, passed as arguments.
     pub addresses: Vec<IpAddr>,
+}
+
+/// Configuration of the `notify-verify` command, which checks that the VIPs lead to this node.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verification {
+    pub program: String,
+    pub interval: Duration,
 }

@@ -1,7 +1,8 @@
 //! Thread that runs the `notify` command, and the channel that feeds it.
 
+use super::attempts::{Attempts, Job};
 use super::queue::Queue;
-use super::{Command, Notice};
+use super::{Command, Notice, Progress, Verification};
 use lb_core::process::{self, Severity};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -13,7 +14,7 @@ use nix::unistd::Pid;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,16 @@ use std::time::{Duration, Instant};
 const CHILD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum size of a notification packet, in bytes.
 const MAX_PACKET_SIZE: usize = 32;
+
+/// Message from the runner to the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum RunnerEvent {
+    /// Progress of the acquisition in this lease term.
+    Progress(u64, Progress),
+    /// A retry or verification is due. It runs once the node repeats its notification for this
+    /// term, so that a paused node cannot take the address back from its successor.
+    Due(u64),
+}
 
 /// Creates the notification channel. Its two ends may be used in different processes.
 ///
@@ -45,6 +56,13 @@ impl Sender {
     pub fn with(mut self, runner: Runner) -> Self {
         self.runner = Some(runner);
         self
+    }
+
+    /// Returns the runner's next message without blocking.
+    pub(crate) fn event(&self) -> Option<RunnerEvent> {
+        let mut packet = [0; MAX_PACKET_SIZE];
+        let length = recv(self.socket.as_raw_fd(), &mut packet, MsgFlags::empty()).ok()?;
+        postcard::from_bytes(packet.get(..length)?).ok()
     }
 
     /// Sends a notification without blocking.
@@ -75,7 +93,17 @@ impl Runner {
     /// # Errors
     /// Fails if the thread cannot be spawned.
     pub fn start(notices: OwnedFd, command: Command) -> io::Result<Self> {
-        let work = move || run(&notices, &command);
+        Self::start_verified(notices, command, None)
+    }
+
+    /// Like [`Self::start`], with an optional command that verifies each acquisition.
+    #[doc(hidden)]
+    pub fn start_verified(
+        notices: OwnedFd,
+        command: Command,
+        verify: Option<Verification>,
+    ) -> io::Result<Self> {
+        let work = move || run(&notices, &command, verify.as_ref());
         Ok(Self(thread::Builder::new().name("lb-notify".into()).spawn(work)?))
     }
 
@@ -85,34 +113,86 @@ impl Runner {
     }
 }
 
-/// Invocation of the `notify` command in progress.
-struct Running {
-    child: Child,
-    notice: Notice,
-    deadline: Instant,
+/// Runs the commands until the sender has disconnected and the queue is empty.
+fn run(notices: &OwnedFd, command: &Command, verify: Option<&Verification>) {
+    let mut inbox = Inbox { notices, queue: Queue::default(), is_open: true, has_received: false };
+    let report = |event: RunnerEvent| {
+        // This fails only if the node has stopped.
+        let _ = send(
+            notices.as_raw_fd(),
+            &postcard::to_allocvec(&event).unwrap_or_default(),
+            MsgFlags::MSG_NOSIGNAL,
+        );
+    };
+    let mut attempts = Attempts::new(verify.map(|verify| verify.interval));
+    let mut scheduled: Option<(Job, Instant)> = None;
+    loop {
+        let job = match (inbox.queue.pop(), scheduled) {
+            (Some(notice), _) => {
+                attempts.reset();
+                Job::Notify(notice)
+            }
+            (None, _) if !inbox.is_open => return,
+            (None, Some((job, due))) if Instant::now() >= due => {
+                inbox.has_received = false;
+                report(RunnerEvent::Due(job.term()));
+                while inbox.is_open && !inbox.has_received {
+                    inbox.wait(None);
+                }
+                if !inbox.queue.is_empty() {
+                    continue;
+                }
+                job
+            }
+            (None, _) => {
+                inbox.wait(scheduled.map(|(_, due)| due.saturating_duration_since(Instant::now())));
+                continue;
+            }
+        };
+        let (program, event, term) = match (job, verify) {
+            (Job::Notify(notice), _) => (&command.program, notice.name(), notice.term),
+            (Job::Verify(term), verify) => {
+                (verify.map_or(&command.program, |verify| &verify.program), "verify", term)
+            }
+        };
+        let result = execute(program, event, term, command, &mut inbox);
+        if let Err(problem) = &result {
+            process::report(
+                Severity::Warning,
+                &format!("cluster: notify '{program} {event} {term} ...' {problem}."),
+            );
+        }
+        let (progress, next) = attempts.finish(job, result.is_ok());
+        scheduled = next.map(|(job, delay)| (job, Instant::now() + delay));
+        if let Some((term, progress)) = progress {
+            report(RunnerEvent::Progress(term, progress));
+        }
+    }
 }
 
-fn run(notices: &OwnedFd, command: &Command) {
-    let mut queue = Queue::default();
-    let mut running: Option<Running> = None;
-    let mut open = true;
-    loop {
-        running = running.take().and_then(|running| poll_child(running, command));
-        if running.is_none() {
-            match queue.pop() {
-                Some(notice) => running = start(notice, command),
-                None if !open => return,
-                None => {}
-            }
+/// Receiving end of the notification channel.
+struct Inbox<'a> {
+    notices: &'a OwnedFd,
+    queue: Queue,
+    is_open: bool,
+    /// Whether any notification has arrived, including a repeated one, which is not queued.
+    has_received: bool,
+}
+
+impl Inbox<'_> {
+    /// Waits at most `limit` for notifications and queues them.
+    fn wait(&mut self, limit: Option<Duration>) {
+        if !self.is_open {
+            return thread::sleep(limit.unwrap_or_default());
         }
-        let poll_ms = u16::try_from(CHILD_POLL_INTERVAL.as_millis()).unwrap_or(u16::MAX);
-        let timeout = if running.is_some() { PollTimeout::from(poll_ms) } else { PollTimeout::NONE };
-        if !open {
-            thread::sleep(CHILD_POLL_INTERVAL);
-        } else if poll(&mut [PollFd::new(notices.as_fd(), PollFlags::POLLIN)], timeout).is_ok_and(|n| n > 0) {
-            open = receive(notices, &mut queue);
-            if !open {
-                queue.end();
+        let to_timeout =
+            |limit: Duration| PollTimeout::try_from(limit.as_millis() + 1).unwrap_or(PollTimeout::MAX);
+        let mut sources = [PollFd::new(self.notices.as_fd(), PollFlags::POLLIN)];
+        if poll(&mut sources, limit.map_or(PollTimeout::NONE, to_timeout)).is_ok_and(|ready| ready > 0) {
+            self.has_received = true;
+            self.is_open = receive(self.notices, &mut self.queue);
+            if !self.is_open {
+                self.queue.end();
             }
         }
     }
@@ -135,49 +215,38 @@ fn receive(notices: &OwnedFd, queue: &mut Queue) -> bool {
     }
 }
 
-fn start(notice: Notice, command: &Command) -> Option<Running> {
-    let addresses: Vec<_> = command.addresses.iter().map(ToString::to_string).collect();
-    let started = process::program(&command.program)
-        .args([notice.name(), &notice.term.to_string()])
-        .args(&addresses)
+/// Runs `program` to its end, or kills it on timeout. Notifications are queued meanwhile.
+fn execute(
+    program: &str,
+    event: &str,
+    term: u64,
+    command: &Command,
+    inbox: &mut Inbox<'_>,
+) -> Result<(), String> {
+    let mut child = process::program(program)
+        .args([event, &term.to_string()])
+        .args(command.addresses.iter().map(ToString::to_string))
         .env("LB_CLUSTER", &command.cluster)
         .env("LB_NODE", &command.node)
         .stdin(Stdio::null())
         .process_group(0)
-        .spawn();
-    match started {
-        Ok(child) => Some(Running { child, notice, deadline: Instant::now() + command.limit }),
-        Err(error) => {
-            log_failure(command, notice, &format!("could not be started: {error}"));
-            None
+        .spawn()
+        .map_err(|error| format!("could not be started: {error}"))?;
+    let deadline = Instant::now() + command.limit;
+    loop {
+        match child.try_wait().map_err(|error| format!("could not be waited for: {error}"))? {
+            Some(status) if status.success() => return Ok(()),
+            Some(status) => return Err(format!("failed ({status})")),
+            None if Instant::now() < deadline => inbox.wait(Some(CHILD_POLL_INTERVAL)),
+            None => break,
         }
     }
-}
-
-/// Polls the child and kills it on timeout. Returns `None` once it has exited.
-fn poll_child(mut running: Running, command: &Command) -> Option<Running> {
-    match running.child.try_wait() {
-        Ok(None) if Instant::now() < running.deadline => return Some(running),
-        Ok(None) => {
-            // Kill the whole process group, including the command's children.
-            if let Ok(group) = i32::try_from(running.child.id()) {
-                let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-            }
-            let _ = running.child.wait();
-            let text = format!("timed out and was killed after {} ms", command.limit.as_millis());
-            log_failure(command, running.notice, &text);
-        }
-        Ok(Some(status)) if status.success() => {}
-        Ok(Some(status)) => log_failure(command, running.notice, &format!("failed ({status})")),
-        Err(error) => log_failure(command, running.notice, &format!("could not be waited for: {error}")),
+    // Kill the whole process group, including the command's children.
+    if let Ok(group) = i32::try_from(child.id()) {
+        let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
     }
-    None
-}
-
-fn log_failure(command: &Command, notice: Notice, problem: &str) {
-    let (program, name, term) = (&command.program, notice.name(), notice.term);
-    let text = format!("cluster: notify '{program} {name} {term} ...' {problem}.");
-    process::report(Severity::Warning, &text);
+    let _ = child.wait();
+    Err(format!("timed out and was killed after {} ms", command.limit.as_millis()))
 }
 
 #[cfg(test)]
@@ -235,6 +304,24 @@ mod tests {
         });
         claimed.join().unwrap();
         assert_eq!(fs::read_to_string(log).unwrap(), "0 0\n2\n");
+    }
+
+    #[test]
+    fn failed_command_is_repeated_only_while_the_node_confirms_its_lease() {
+        let home = tempfile::tempdir().unwrap();
+        let log = home.path().join("log");
+        let script = format!("echo $1 >> {}; exit 1", log.display());
+        let (sender, socket) = pair().unwrap();
+        let command = command(home.path(), &script, Duration::from_secs(30));
+        let sender = sender.with(Runner::start(socket, command).unwrap());
+        for _ in 0..2 {
+            sender.tell(Notice { acquired: true, term: 3 });
+            while sender.event() != Some(RunnerEvent::Due(3)) {
+                thread::sleep(CHILD_POLL_INTERVAL);
+            }
+        }
+        drop(sender);
+        assert_eq!(fs::read_to_string(log).unwrap(), "acquired\nacquired\nreleased\n");
     }
 
     #[test]

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 /// Interval between membership queries while there is no leader.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
-/// Poll interval while a leader is reachable, and (below) the timeout of a membership query.
+/// Poll interval while a leader is reachable.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Maximum number of nodes admitted because peers list them as members.
@@ -89,11 +89,13 @@ pub(super) async fn discover_members(
             }
             continue;
         }
+        // The former members of a recovered cluster would vouch for each other.
+        let is_recovered = super::recovery::is_recovered(&metrics.borrow_watched());
         let others: BTreeMap<_, _> = status
             .seats
             .into_iter()
             .map(|seat| seat.member)
-            .chain(listed.iter().cloned())
+            .chain(listed.iter().filter(|_| !is_recovered).cloned())
             .filter(|member| member.name != caller.me.name)
             .map(|member| ((member.name.clone(), member.address), member))
             .collect();

@@ -9,6 +9,8 @@ use crate::state::{Member, NodeId};
 use crate::transport::{Caller, Link};
 use lb_core::process::Severity;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Interval between bootstrap attempts.
@@ -71,6 +73,7 @@ pub(super) async fn bootstrap_cluster(
     me: NodeInfo,
     preferred: Vec<String>,
     events: Events,
+    has_found_cluster: Arc<AtomicBool>,
 ) {
     let others = me.listed.iter().filter(|member| member.name != caller.me.name);
     let mut links: Vec<_> =
@@ -88,6 +91,7 @@ pub(super) async fn bootstrap_cluster(
         }
         let complete = answers.len() == links.len() + 1;
         let verdict = check_preconditions(&answers);
+        has_found_cluster.fetch_or(matches!(verdict, BootstrapCheck::Exists(_)), Ordering::Relaxed);
         let why = match &verdict {
             BootstrapCheck::Ready(founders) => {
                 if complete && first(founders, &preferred) == Some(me.node) {

@@ -1,7 +1,7 @@
-//! Tracks which nodes are healthy enough to hold the VIPs. The leader polls, and each node reports
-//! its own health.
+//! Tracks how well each node could serve the VIPs. The leader polls, and each node reports on
+//! itself.
 
-use super::network::{Request, Response, send_request};
+use super::line::Line;
 use super::{Role, Status, Types};
 use crate::runtime::{self, now, since};
 use crate::state::NodeId;
@@ -11,144 +11,169 @@ use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// Interval between the leader's health queries, and (below) the timeout of one query.
+/// Interval between the leader's queries.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between queries while the leader has a decision to make about the VIPs.
+const URGENT_QUERY_INTERVAL: Duration = Duration::from_millis(50);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
-/// Interval between health queries while the leader itself is unhealthy.
-const UNHEALTHY_QUERY_INTERVAL: Duration = Duration::from_millis(50);
-/// Age after which a peer's health report expires.
+/// Age after which a peer's report expires.
 const REPORT_TTL: Duration = Duration::from_millis(2500);
-/// Time within which a frequently polled peer detects a fault that affects all nodes at once.
-const FAULT_DETECTION_TIME: Duration = Duration::from_millis(300);
 
-/// Shared handle to this node's health and its peers' health reports.
-#[derive(Clone, Debug)]
-pub(super) struct Eligibility {
-    /// Time at which this node became unhealthy, or `None` while it is healthy.
-    unhealthy_since: Arc<watch::Sender<Option<Instant>>>,
-    /// Signalled when the leader queries this node's health.
-    queried: Arc<Notify>,
-    /// Per peer: time of its last healthy report.
-    healthy_peers: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+/// Suitability of a node as the VIP holder, worst first. A node holds the VIPs in preference to any
+/// node of a lower rank. Variant order is part of the wire format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Rank {
+    /// The node cannot hold the VIPs: it is a witness, is stopping, or has lost its link.
+    #[default]
+    Unable,
+    /// An operator has put the node into maintenance.
+    Maintenance,
+    /// The node's `notify` command keeps failing.
+    NotifyFailing,
+    /// The node can serve, but one of its own checks fails.
+    Degraded,
+    Healthy,
+}
+
+/// A node's report on itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SelfReport {
+    pub(crate) rank: Rank,
+    /// Whether the node holds the VIPs without a quorum, in pair mode.
+    pub(crate) holds_alone: bool,
+    /// Whether the node holds the VIPs and its `notify` command, if any, has succeeded.
+    pub(crate) serving: bool,
+}
+
+/// A peer's report, with the send time of the query that it answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerReport {
+    pub(crate) report: SelfReport,
+    pub(crate) queried: Instant,
+}
+
+/// Shared handle to this node's report and those of its peers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Eligibility(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    reports: Mutex<Reports>,
+    /// Whether the leader polls at `URGENT_QUERY_INTERVAL`.
+    urgent: watch::Sender<bool>,
+    queried: Notify,
+    updated: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Reports {
+    own: SelfReport,
+    last_query: Option<Instant>,
+    peers: BTreeMap<NodeId, PeerReport>,
 }
 
 impl Eligibility {
-    /// Creates the state of a node that counts as unhealthy until its first self-check.
-    pub(super) fn new() -> Self {
-        Self {
-            unhealthy_since: Arc::new(watch::Sender::new(Some(now()))),
-            queried: Arc::default(),
-            healthy_peers: Arc::default(),
-        }
+    fn lock(&self) -> MutexGuard<'_, Reports> {
+        self.0.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether this node is healthy.
-    pub(super) fn is_healthy(&self) -> bool {
-        self.unhealthy_since.borrow().is_none()
+    /// Sets this node's report. With `urgent`, a leader polls its peers frequently.
+    pub(crate) fn publish(&self, own: SelfReport, urgent: bool) {
+        self.lock().own = own;
+        self.0.urgent.send_if_modified(|before| std::mem::replace(before, urgent) != urgent);
     }
 
-    /// Returns this node's health for a leader's query and triggers a refresh for the next query.
-    pub(super) fn handle_query(&self) -> bool {
-        self.queried.notify_one();
-        self.is_healthy()
+    /// Returns this node's report for a peer's query, and triggers a refresh for the next query.
+    pub(super) fn handle_query(&self) -> SelfReport {
+        self.0.queried.notify_one();
+        let mut reports = self.lock();
+        reports.last_query = Some(now());
+        reports.own
     }
 
-    /// Waits for a health query from the leader.
-    pub(super) async fn queried(&self) {
-        self.queried.notified().await;
+    /// Returns the time at which this node last answered a query.
+    pub(crate) fn last_query(&self) -> Option<Instant> {
+        self.lock().last_query
     }
 
-    /// Sets whether this node is healthy.
-    pub(super) fn set_healthy(&self, fit: bool) {
-        self.unhealthy_since.send_if_modified(|unfit| {
-            let changes = unfit.is_none() != fit;
-            if changes {
-                *unfit = (!fit).then(now);
-            }
-            changes
-        });
+    /// Waits for a query from a peer.
+    pub(crate) async fn queried(&self) {
+        self.0.queried.notified().await;
     }
 
-    /// Returns whether `node` has recently reported itself healthy.
-    pub(super) fn is_peer_healthy(&self, node: NodeId) -> bool {
-        self.healthy_peers().get(&node).is_some_and(|said| since(*said) < REPORT_TTL)
+    /// Waits for a report from a peer.
+    pub(crate) async fn updated(&self) {
+        self.0.updated.notified().await;
     }
 
-    /// Returns whether `node` is healthy and reported so late enough to have detected any fault
-    /// that it shares with this node.
-    pub(super) fn is_peer_healthier(&self, node: NodeId) -> bool {
-        let unfit = *self.unhealthy_since.borrow();
-        let said = self.healthy_peers().get(&node).copied();
-        self.is_peer_healthy(node)
-            && unfit.is_none_or(|unfit| said.is_some_and(|said| said >= unfit + FAULT_DETECTION_TIME))
+    /// Returns the unexpired report of `node`. Only the leader has reports.
+    pub(crate) fn peer(&self, node: NodeId) -> Option<PeerReport> {
+        self.lock().peers.get(&node).copied().filter(|peer| since(peer.queried) < REPORT_TTL)
     }
 
-    fn healthy_peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.healthy_peers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn record(&self, node: NodeId, fit: bool) {
-        if fit {
-            self.healthy_peers().insert(node, now());
-        } else {
-            self.healthy_peers().remove(&node);
-        }
+    fn record(&self, node: NodeId, report: PeerReport) {
+        self.lock().peers.insert(node, report);
+        self.0.updated.notify_one();
     }
 }
 
-/// Polls the health of the other non-witness voters whenever this node is the leader.
-pub(super) async fn poll_peer_health(
+/// Polls the other non-witness voters whenever this node is the leader.
+pub(super) async fn poll_peers(
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
     mut roles: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
     caller: Caller,
-    conditions: Eligibility,
+    eligibility: Eligibility,
+    election: Duration,
 ) {
-    let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
+    let mut lines: BTreeMap<NodeId, Line> = BTreeMap::new();
     let mut tick = runtime::interval(QUERY_INTERVAL);
-    let mut unfit = conditions.unhealthy_since.subscribe();
+    let mut urgent = eligibility.0.urgent.subscribe();
     loop {
         tokio::select! {
             biased;
             () = tick.tick() => {}
-            Ok(()) = unfit.changed() => {}
+            Ok(()) = urgent.changed() => {}
             Ok(()) = roles.changed() => {}
         }
         let status = Status::of(&metrics.borrow_watched());
-        tick.set_period(if status.role == Role::Leader && !conditions.is_healthy() {
-            UNHEALTHY_QUERY_INTERVAL
-        } else {
-            QUERY_INTERVAL
-        });
-        if status.role != Role::Leader {
-            links.clear();
-            conditions.healthy_peers().clear();
+        let leads = status.role == Role::Leader;
+        tick.set_period(if leads && *urgent.borrow() { URGENT_QUERY_INTERVAL } else { QUERY_INTERVAL });
+        if !leads {
+            lines.clear();
+            eligibility.lock().peers.clear();
             continue;
         }
-        let able = status.seats.into_iter().filter(|seat| seat.voter && !seat.member.witness);
-        let queries: Vec<_> = able
-            .filter(|seat| seat.node != status.node)
+        // In pair mode, a query keeps the peer from holding the VIPs alone. A leader that receives
+        // no responses must not do that.
+        if status.settled && status.quorum_acked.is_none_or(|acked| since(acked) > election) {
+            continue;
+        }
+        let peers = status.seats.into_iter();
+        let peers = peers.filter(|seat| seat.voter && !seat.member.witness && seat.node != status.node);
+        let queries: Vec<_> = peers
             .map(|seat| {
-                let new = || Link::new(caller.clone(), seat.member.clone());
-                let mut link = links.remove(&seat.node).unwrap_or_else(new);
-                let conditions = &conditions;
+                let connect = || Line::new(seat.node, Link::new(caller.clone(), seat.member.clone()));
+                let mut line = lines.remove(&seat.node).unwrap_or_else(connect);
+                let eligibility = &eligibility;
                 async move {
-                    let said =
-                        send_request(&mut link, Some(seat.node), Request::Condition, QUERY_TIMEOUT).await;
+                    let queried = now();
                     // Without a response, the previous report stays valid until it expires.
-                    if let Ok(Response::Condition { fit }) = said {
-                        conditions.record(seat.node, fit);
+                    if let Some(report) = line.query_eligibility(QUERY_TIMEOUT.max(election)).await {
+                        eligibility.record(seat.node, PeerReport { report, queried });
                     }
-                    (seat.node, link)
+                    (seat.node, line)
                 }
             })
             .collect();
-        // Rebuilding the map drops the links to removed nodes.
-        links = join_all(queries).await.into_iter().collect();
+        // Rebuilding the map drops the connections to removed nodes.
+        lines = join_all(queries).await.into_iter().collect();
+        eligibility.lock().peers.retain(|node, _| lines.contains_key(node));
     }
 }
 
@@ -157,26 +182,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unhealthy_report_clears_peer_health() {
-        let conditions = Eligibility::new();
-        assert!(!conditions.is_healthy() && !conditions.is_peer_healthy(NodeId(1)));
-        conditions.record(NodeId(1), true);
-        assert!(conditions.is_peer_healthy(NodeId(1)) && !conditions.is_peer_healthy(NodeId(2)));
-        conditions.record(NodeId(1), false);
-        assert!(!conditions.is_peer_healthy(NodeId(1)));
+    fn node_is_unable_until_it_publishes_a_report() {
+        let eligibility = Eligibility::default();
+        assert_eq!((eligibility.last_query(), eligibility.handle_query().rank), (None, Rank::Unable));
+        eligibility.publish(SelfReport { rank: Rank::Degraded, ..SelfReport::default() }, false);
+        assert_eq!(eligibility.handle_query().rank, Rank::Degraded);
+        assert!(eligibility.last_query().is_some());
     }
 
     #[test]
-    fn peer_is_healthier_only_after_fault_detection_time() {
-        let conditions = Eligibility::new();
-        conditions.set_healthy(true);
-        conditions.record(NodeId(1), true);
-        assert!(conditions.is_peer_healthier(NodeId(1)), "both nodes are healthy");
-        conditions.set_healthy(false);
-        conditions.record(NodeId(1), true);
-        assert!(conditions.is_peer_healthy(NodeId(1)) && !conditions.is_peer_healthier(NodeId(1)));
-        conditions.unhealthy_since.send_replace(Some(now() - FAULT_DETECTION_TIME));
-        conditions.record(NodeId(1), true);
-        assert!(conditions.is_peer_healthier(NodeId(1)) && !conditions.is_peer_healthier(NodeId(2)));
+    fn peer_reports_are_replaced_and_expire() {
+        let eligibility = Eligibility::default();
+        let record = |rank, queried| {
+            let report = SelfReport { rank, ..SelfReport::default() };
+            eligibility.record(NodeId(1), PeerReport { report, queried });
+            eligibility.peer(NodeId(1)).map(|peer| peer.report.rank)
+        };
+        assert_eq!(record(Rank::Healthy, now()), Some(Rank::Healthy));
+        assert_eq!(record(Rank::Unable, now()), Some(Rank::Unable));
+        assert_eq!(record(Rank::Healthy, now() - REPORT_TTL), None);
+        assert!(eligibility.peer(NodeId(2)).is_none());
     }
 }

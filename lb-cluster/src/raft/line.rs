@@ -1,9 +1,9 @@
 //! Client for requests to a peer that bypass the Raft log: health, tables, secrets, handovers and
 //! configuration pushes.
 
-use super::Error;
 use super::network::{Request, Response, send_request};
 use super::relay_inbox::HandoverMessage;
+use super::{Error, Rank, SelfReport};
 use crate::files::{ConfigRequest, ConfigResponse};
 use crate::health::Frame;
 use crate::secret_replication::SyncMessage;
@@ -77,12 +77,11 @@ impl Line {
         &mut self,
         message: HandoverMessage,
         limit: Duration,
-    ) -> Result<bool, Error> {
-        let answer = self.request(Request::Depart(message), limit).await;
-        expect_response(
-            answer,
-            |answer| if let Response::Departed(relays) = answer { Some(relays) } else { None },
-        )
+    ) -> Result<bool, transport::Error> {
+        match self.request(Request::Depart(message), limit).await? {
+            Response::Departed(relays) => Ok(relays),
+            _ => Err(transport::Error::Malformed("unexpected response type")),
+        }
     }
 
     /// Exchanges secret replication sync messages with the peer.
@@ -104,6 +103,23 @@ impl Line {
     /// Returns whether the peer responds and still has the expected node ID.
     pub(crate) async fn is_reachable(&mut self, limit: Duration) -> bool {
         matches!(self.request(Request::Members, limit).await, Ok(Response::Members(_)))
+    }
+
+    /// Requests the peer's report on itself. Returns `None` if it does not respond within `limit`.
+    pub(crate) async fn query_eligibility(&mut self, limit: Duration) -> Option<SelfReport> {
+        let response = match self.request(Request::Eligibility, limit).await {
+            // Versions before 0.3 cannot decode the request.
+            Err(transport::Error::Refused(_)) => self.request(Request::Condition, limit).await,
+            response => response,
+        };
+        match response.ok()? {
+            Response::Eligibility(report) => Some(report),
+            Response::Condition { fit } => {
+                let rank = if fit { Rank::Healthy } else { Rank::Unable };
+                Some(SelfReport { rank, holds_alone: false, serving: true })
+            }
+            _ => None,
+        }
     }
 
     async fn request(&mut self, request: Request, limit: Duration) -> Result<Response, transport::Error> {

@@ -90,7 +90,9 @@ impl RaftLogStorage<Types> for Log {
     async fn save_committed(&mut self, committed: Option<LogIdOf<Types>>) -> io::Result<()> {
         self.cache().committed = committed;
         // No flush: a stale commit index only delays recovery after a restart.
-        self.writer.write(vec![Write::Note(Fact::Committed, encode(&committed)?)], Box::new(drop)).await;
+        if !self.writer.is_backlogged() {
+            self.writer.write(vec![Write::Note(Fact::Committed, encode(&committed)?)], Box::new(drop)).await;
+        }
         Ok(())
     }
 
@@ -127,6 +129,10 @@ impl RaftLogStorage<Types> for Log {
             cache.entries = cache.entries.split_off(&(last.index + 1));
             cache.purged = Some(last);
         }
-        self.writer.flush(vec![Write::Purge(last.index), Write::Set(Fact::Purged, encode(&last)?)]).await
+        // Waiting for the disk would block Raft's heartbeats. The queue keeps writes in order, and a
+        // failure also fails the next append.
+        let writes = vec![Write::Purge(last.index), Write::Set(Fact::Purged, encode(&last)?)];
+        self.writer.write(writes, Box::new(drop)).await;
+        Ok(())
     }
 }

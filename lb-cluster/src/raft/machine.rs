@@ -61,6 +61,10 @@ impl Machine {
         self.applied().state.clone()
     }
 
+    pub(super) fn replica(&self) -> Arc<Replica> {
+        Arc::clone(&self.replica)
+    }
+
     /// Returns the recorded VIP holder.
     pub(super) fn holder(&self) -> Option<LeaseTerm> {
         self.applied().state.holder()

@@ -3,7 +3,7 @@
 use super::network::{Request, Response, send_request};
 use super::node::COMMIT_TIMEOUT;
 use super::{Error, Raft, Role, Seat, Status};
-use crate::runtime::timeout;
+use crate::runtime::{since, timeout};
 use crate::state::{Member, NodeId};
 use crate::transport::{self, Caller, Link};
 use openraft::ChangeMembers;
@@ -46,8 +46,28 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
     }
 }
 
-/// Removes a voter. Leader only.
-pub(super) async fn remove(raft: &Raft, node: NodeId) -> Result<(), Error> {
+/// Returns the reason why the cluster could not serve after removing `node`, if there is one.
+fn removal_hazard(status: &Status, node: NodeId, election: Duration) -> Option<String> {
+    let remaining: Vec<&Seat> = status.seats.iter().filter(|seat| seat.voter && seat.node != node).collect();
+    let is_reachable = |seat: &Seat| {
+        seat.node == status.node || status.acked.get(&seat.node).is_some_and(|at| since(*at) < election * 2)
+    };
+    let (reachable, down): (Vec<&Seat>, Vec<&Seat>) = remaining.iter().partition(|seat| is_reachable(seat));
+    let name = status.name(node);
+    if reachable.len() <= down.len() {
+        let down: Vec<&str> = down.iter().map(|seat| seat.member.name.as_str()).collect();
+        return Some(format!("without {name} there would be no quorum; unreachable: {}", down.join(", ")));
+    }
+    let has_server = reachable.iter().any(|seat| !seat.member.witness);
+    (!has_server).then(|| format!("without {name} no reachable node could hold the VIPs"))
+}
+
+/// Removes a voter, unless the remaining ones could not serve. Leader only.
+pub(super) async fn remove(raft: &Raft, node: NodeId, election: Duration) -> Result<(), Error> {
+    let status = Status::of(&raft.metrics().borrow_watched());
+    if let Some(hazard) = removal_hazard(&status, node, election).filter(|_| status.role == Role::Leader) {
+        return Err(failed(hazard));
+    }
     let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
     match timeout(COMMIT_TIMEOUT, raft.change_membership(change, false)).await {
         Ok(result) => result.map(drop).map_err(failed),

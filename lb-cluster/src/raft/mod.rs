@@ -1,8 +1,9 @@
 //! Integration with openraft. This is the only module that uses its types; it implements openraft's
 //! traits on this crate's store and state.
 //!
-//! The openraft version is pinned: the VIP lease needs pre-vote and the time of the last quorum
-//! acknowledgement, which 0.10 provides and 0.9 does not.
+//! The openraft version is pinned, because its types are part of the stored and transmitted formats
+//! and its leases keep the VIPs on one node. 0.9 lacks pre-vote and the time of the last quorum
+//! acknowledgement.
 
 mod admission;
 mod bootstrap;
@@ -10,6 +11,7 @@ mod eligibility;
 mod encoding;
 mod group;
 mod handover;
+mod heartbeat_ack;
 mod heartbeat_schedule;
 mod line;
 mod listing;
@@ -20,18 +22,20 @@ mod network;
 mod node;
 mod prepared;
 mod proposals;
+mod recovery;
 mod relay_inbox;
 mod replica;
 mod service;
 mod status;
 
+pub(crate) use eligibility::{PeerReport, Rank, SelfReport};
 pub use group::Group;
 pub(crate) use group::PreparedGroup;
 pub use line::Line;
 pub use node::{Changes, Error, Node};
 pub use prepared::{MIN_ELECTION, Prepared, Settings};
 pub use proposals::Undecided;
-pub(crate) use relay_inbox::HandoverMessage;
+pub(crate) use relay_inbox::{ConnectionUpdate, HandoverMessage};
 pub use replica::Replica;
 pub(crate) use service::Service;
 pub use status::{Role, Seat, Status};

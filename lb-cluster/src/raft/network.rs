@@ -1,8 +1,10 @@
 //! Wire messages between nodes, and openraft's network traits implemented on the transport.
 
 use super::Types;
+use super::eligibility::SelfReport;
 use super::encoding::{decode, encode};
 use super::heartbeat_schedule::HeartbeatSchedule;
+use super::recovery::Fence;
 use super::relay_inbox::HandoverMessage;
 use crate::counts::Counts;
 use crate::files::{ConfigRequest, ConfigResponse};
@@ -56,7 +58,7 @@ pub(super) enum Request {
     Census,
     /// Proposal forwarded to the leader, without retries.
     Propose(Decision),
-    /// Queries whether the node is healthy enough to hold the VIPs.
+    /// Queries whether the node is healthy. Versions before 0.3 use this instead of `Eligibility`.
     Condition,
     /// Proposal forwarded to the leader, possibly as a retry.
     Agree(Decision),
@@ -80,6 +82,10 @@ pub(super) enum Request {
     AddNode(Member),
     /// `cluster remove-node`, forwarded to the leader.
     RemoveNode(NodeId),
+    /// Requests the node's report on itself.
+    Eligibility,
+    /// Notice that the cluster was recovered without the recipient.
+    Fence(Fence),
 }
 
 /// Response to a `Request`.
@@ -110,6 +116,8 @@ pub(super) enum Response {
     File(ConfigResponse),
     /// The node that a forwarded membership change added or removed.
     MembershipChanged(NodeId),
+    Eligibility(SelfReport),
+    Fenced,
 }
 
 /// Returns whether an encoded request carries a snapshot chunk.

@@ -1,6 +1,6 @@
 //! A running Raft node with its store and background tasks.
 
-use super::eligibility::{Eligibility, poll_peer_health};
+use super::eligibility::{self, Eligibility};
 use super::encoding::encode;
 use super::handover::Handover;
 use super::heartbeat_schedule::{self, HeartbeatSchedule};
@@ -8,23 +8,24 @@ use super::line::Line;
 use super::membership;
 use super::network::{Network, NodeInfo, Request, Response, send_request};
 use super::prepared::NodeSetup;
-use super::proposals::LinkPool;
+use super::proposals::{DISK_STALLED, LinkPool};
 use super::relay_inbox::RelayInbox;
 use super::service::{LeaderContact, Service};
-use super::{Log, Machine, Prepared, Raft, Replica, Role, Status, Types};
-use super::{admission, bootstrap};
+use super::{Log, Machine, Prepared, Raft, Rank, Replica, Role, SelfReport, Status, Types};
+use super::{admission, bootstrap, recovery};
 use crate::runtime::{Tasks, now, sleep, timeout};
 use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
 use crate::store::{Directory, Fact, Write, Writer};
 use crate::transport::{Caller, Counters, Link, Roster, serve_all};
 use futures_util::FutureExt;
 use openraft::RaftMetrics;
-use openraft::alias::WatchReceiverOf;
+use openraft::alias::{LogIdOf, WatchReceiverOf};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
@@ -90,6 +91,8 @@ pub struct Node {
     /// Maximum election timeout.
     pub(super) election: Duration,
     pub(super) started: Instant,
+    /// Whether this node, while it had no log, has found a peer that belongs to a cluster.
+    pub(crate) has_found_cluster: Arc<AtomicBool>,
     tasks: Tasks,
     _directory: Option<Directory>,
 }
@@ -135,7 +138,7 @@ impl Node {
         let NodeSetup { settings, config, raft_identity, node, contents } = basis;
         let election = settings.election.1;
         let log = Log::new(&contents, writer.clone())?;
-        let machine = Machine::with_replica(replica, writer.clone());
+        let machine = Machine::with_replica(Arc::clone(&replica), writer.clone());
         quarantine(longest, &writer, settings.election.1).await?;
         let fingerprint = encode(&(&raft_identity, settings.election, settings.succession))?;
         let caller = Caller { identity: settings.identity, me: settings.me, terms: fingerprint };
@@ -151,14 +154,11 @@ impl Node {
         let census = NodeInfo { node, empty: true, listed: settings.listed.clone() };
         let handover = Arc::new(Handover::new(settings.election.1));
         let last_leader_contact = Arc::new(Mutex::new(None));
-        let eligibility = Eligibility::new();
+        let eligibility = Eligibility::default();
         let relay_inbox = RelayInbox::default();
-        tasks.spawn(poll_peer_health(
-            raft.metrics(),
-            raft.server_metrics(),
-            caller.clone(),
-            eligibility.clone(),
-        ));
+        let (metrics, roles) = (raft.metrics(), raft.server_metrics());
+        tasks.spawn(eligibility::poll_peers(metrics, roles, caller.clone(), eligibility.clone(), election));
+        tasks.spawn(recovery::fence_former_members(raft.clone(), caller.clone(), replica));
         let service = Service {
             caller: caller.clone(),
             eligibility: eligibility.clone(),
@@ -171,6 +171,8 @@ impl Node {
             node,
             listed: settings.listed,
             handover: Arc::clone(&handover),
+            election,
+            heartbeat_ack: Default::default(),
             partial_snapshots: Default::default(),
         };
         let door = ListenerConfig {
@@ -191,12 +193,14 @@ impl Node {
         let events = settings.events.clone();
         let metrics = (raft.metrics(), raft.server_metrics());
         tasks.spawn(admission::follow_membership(metrics, roster, listed, events));
+        let has_found_cluster = Arc::new(AtomicBool::new(false));
         tasks.spawn(bootstrap::bootstrap_cluster(
             raft.clone(),
             caller.clone(),
             census,
             settings.preferred,
             settings.events,
+            Arc::clone(&has_found_cluster),
         ));
         let metrics = raft.metrics();
         Ok(Self {
@@ -214,6 +218,7 @@ impl Node {
             links: LinkPool::default(),
             election,
             started: now(),
+            has_found_cluster,
             tasks,
             _directory: directory,
         })
@@ -249,6 +254,11 @@ impl Node {
         self.raft.runtime_config().tick(!paused);
     }
 
+    /// Forgets the last contact with a leader, which is meaningless once this node leads.
+    pub(crate) fn forget_leader_contact(&self) {
+        *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     /// Sends a heartbeat to all followers, or to the half selected by the heartbeat schedule.
     pub(crate) fn send_heartbeat(&self) {
         self.heartbeat_schedule.start_round(&heartbeat_schedule::others(&self.metrics.borrow_watched()));
@@ -265,24 +275,24 @@ impl Node {
 
     /// Sets whether this node is healthy enough to hold the VIPs, as reported to the leader.
     pub fn set_fit(&self, fit: bool) {
-        self.eligibility.set_healthy(fit);
+        let rank = if fit { Rank::Healthy } else { Rank::Unable };
+        self.eligibility.publish(SelfReport { rank, ..SelfReport::default() }, !fit);
     }
 
-    /// Waits for a health query from the leader.
-    pub(crate) async fn health_queried(&self) {
-        self.eligibility.queried().await;
+    /// Returns this node's and its peers' reports on their ability to hold the VIPs.
+    pub(crate) fn eligibility(&self) -> &Eligibility {
+        &self.eligibility
     }
 
     /// Returns whether `node` recently reported that it can hold the VIPs. Only the leader has this
     /// information.
     pub fn is_fit(&self, node: NodeId) -> bool {
-        self.eligibility.is_peer_healthy(node)
+        self.eligibility.peer(node).is_some_and(|peer| peer.report.rank == Rank::Healthy)
     }
 
-    /// Returns whether `node` is healthy and unaffected by the fault that makes this leader
-    /// unhealthy.
-    pub(crate) fn is_peer_healthier(&self, node: NodeId) -> bool {
-        self.eligibility.is_peer_healthier(node)
+    /// Returns the local copy of the replicated state.
+    pub(crate) fn replica(&self) -> Arc<Replica> {
+        self.machine.replica()
     }
 
     /// Returns the number of VIP handovers to a preferred node.
@@ -341,6 +351,9 @@ impl Node {
     }
 
     async fn write_or_forward(&self, decision: Decision) -> Result<Outcome, Error> {
+        if self.writer.is_backlogged() && self.status().role == Role::Leader {
+            return Err(Error::NotCommitted(DISK_STALLED.to_owned()));
+        }
         let leader = match self.raft.client_write(decision.clone()).await {
             Ok(done) => return Ok(done.data),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
@@ -369,6 +382,39 @@ impl Node {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Error::NotCommitted(error.to_string())),
             Err(_) => Err(Error::NotCommitted(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
+        }
+    }
+
+    /// Waits until `successor` and a quorum have written a log entry that they lacked at the time of
+    /// the call. This proves that their disks work, without which `successor` could not be elected.
+    /// Returns false if this node is not the leader; the caller provides the timeout.
+    pub(crate) async fn confirm_electable(&self, successor: NodeId) -> bool {
+        let has_entry = |metrics: &RaftMetrics<Types>, index: u64| {
+            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&successor)?);
+            let is_at = |id: Option<LogIdOf<Types>>| id.is_some_and(|id| id.index >= index);
+            (is_at(matched), is_at(metrics.cluster_committed))
+        };
+        let mut metrics = self.raft.metrics();
+        let last = metrics.borrow_watched().last_log_index.unwrap_or(0);
+        // Reusing an outstanding entry keeps repeated attempts from filling the write queue.
+        let is_outstanding = has_entry(&metrics.borrow_watched(), last) == (false, false);
+        let write = async {
+            let no_op = Decision::Released(LeaseTerm { node: NodeId::default(), term: 0 });
+            is_outstanding || !self.writer.is_backlogged() && self.raft.client_write(no_op).await.is_ok()
+        };
+        let replicated = async {
+            while has_entry(&metrics.borrow_watched(), last + u64::from(!is_outstanding)) != (true, true) {
+                if metrics.changed().await.is_err() || metrics.borrow_watched().replication.is_none() {
+                    return false;
+                }
+            }
+            true
+        };
+        // The write may also wait for the local disk, which the successor does not need.
+        tokio::select! {
+            biased;
+            false = write => false,
+            confirmed = replicated => confirmed,
         }
     }
 
@@ -407,7 +453,7 @@ impl Node {
             Some(leader) => {
                 membership::forward(&self.caller, leader, Request::RemoveNode(node)).await.map(drop)
             }
-            None => membership::remove(&self.raft, node).await,
+            None => membership::remove(&self.raft, node, self.election).await,
         }
     }
 

@@ -10,17 +10,21 @@ use crate::state::{Member, NodeId};
 use crate::store::{Contents, Directory, Fact, Store};
 use crate::table_replication::TableReplicator;
 use crate::transport::{Identity, ServiceRegistry};
+use lb_core::process::Severity;
 use openraft::{Config, SnapshotPolicy};
+use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+const LISTEN_BACKLOG: i32 = 128;
 /// Maximum number of entries per `AppendEntries` request, chosen so that they fit in one frame.
 const ENTRIES_PER_REQUEST: u64 = 15;
-/// Number of entries between snapshots, and (below) the number retained for lagging followers.
+/// Number of entries between snapshots.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
+/// Number of entries retained for lagging followers.
 const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
 /// Lower limit of the maximum election timeout. With less, a loaded machine would fence itself.
 pub const MIN_ELECTION: Duration = Duration::from_millis(300);
@@ -89,10 +93,7 @@ impl Prepared {
     pub fn new(settings: Settings) -> Result<Self, Error> {
         let config = Arc::new(config(&settings)?);
         let listen = settings.listen;
-        let listener = TcpListener::bind(listen).and_then(|listener| {
-            listener.set_nonblocking(true)?;
-            Ok(listener)
-        });
+        let listener = bind(listen, &settings.events);
         let listener = listener.map_err(|source| Error::Listen { address: listen, source })?;
         let directory = Directory::open(&settings.data_dir)?;
         let (store, contents) = Store::open(&directory)?;
@@ -156,6 +157,29 @@ impl NodeSetup {
     }
 }
 
+/// Binds the cluster port. An address that does not exist yet, as happens early in a boot, is
+/// accepted with a warning.
+fn bind(address: SocketAddr, events: &Events) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    match socket.bind(&address.into()) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+            if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) }?;
+            socket.bind(&address.into())?;
+            let text = format!(
+                "{} is not an address of this machine; this node joins the cluster once it is. Check its \
+                 'node' line, or add a 'bind' line.",
+                address.ip()
+            );
+            events.tell(Severity::Warning, text);
+        }
+        result => result?,
+    }
+    socket.listen(LISTEN_BACKLOG)?;
+    Ok(socket.into())
+}
+
 fn config(settings: &Settings) -> Result<Config, Error> {
     let (min, max) = settings.election;
     if max < MIN_ELECTION || min > max {
@@ -179,6 +203,9 @@ fn config(settings: &Settings) -> Result<Config, Error> {
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         backoff: "20ms 50ms 100ms ...200ms".to_owned(),
+        // A leader that can send but not receive must fall silent from time to time, or its
+        // heartbeats would keep the other nodes from electing a new one.
+        quorum_loss_probe_interval: Some(2 * millis(max)),
         max_payload_entries: ENTRIES_PER_REQUEST,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_INTERVAL_ENTRIES),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT_AFTER_SNAPSHOT,

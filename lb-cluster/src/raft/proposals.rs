@@ -13,6 +13,9 @@ use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+/// Reason for refusing proposals while the leader's write queue is filling up. A full queue would
+/// block Raft, and with it the heartbeats that renew the VIP lease.
+pub(super) const DISK_STALLED: &str = "the disk of the leader's data-dir is stalled";
 /// Delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum number of idle connections to leaders kept for reuse.
@@ -196,7 +199,7 @@ impl Node {
 
     /// Returns whether this node has had no leader or quorum contact for long enough that waiting
     /// is pointless.
-    fn is_isolated(&self) -> bool {
+    pub(super) fn is_isolated(&self) -> bool {
         let status = self.status();
         // A new leader has no quorum acknowledgement yet, so contact with its predecessor counts
         // too.
@@ -209,6 +212,9 @@ impl Node {
 
 /// Appends `decision` to the log and waits for the commit. Leader only.
 async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u64, Outcome)> {
+    if writer.is_backlogged() {
+        return Attempt::Permanent(DISK_STALLED.to_owned());
+    }
     if !writer.has_room() {
         return Attempt::Permanent("the leader's data-dir is out of disk space".to_owned());
     }

@@ -1,4 +1,4 @@
-//! Handover messages from the previous VIP holder to its successor, sent while connections drain.
+//! Messages from a previous VIP holder about the connections that it still serves.
 
 use crate::vip::kernel::{Connection, VipLocation};
 use serde::{Deserialize, Serialize};
@@ -9,17 +9,31 @@ use tokio::sync::Notify;
 /// Maximum number of queued handover messages.
 const MAX_QUEUED_MESSAGES: usize = 1024;
 
-/// Message from the outgoing VIP holder to its successor.
+/// Message from a draining node. Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HandoverMessage {
     /// The sender is about to release these VIPs and requests relaying.
     Leaves(Vec<VipLocation>),
-    /// Batch of connections that the sender continues to serve.
+    /// Batch of connections that the sender continues to serve, in the format of version 0.2.
     Runs(Vec<Connection>),
     /// Keepalive: the connection list is complete and some connections are still open.
     Stays,
     /// All connections have closed, so relaying can stop.
     Over,
+    /// Change to the set of connections that the sender serves. Every node receives these, so that
+    /// any later holder can relay.
+    Update(ConnectionUpdate),
+}
+
+/// Connections that a draining node has started or ceased to serve.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConnectionUpdate {
+    pub(crate) places: Vec<VipLocation>,
+    /// Whether the update starts a new list. Later updates are rejected by a node that has lost the
+    /// list, so that the sender starts again.
+    pub(crate) first: bool,
+    pub(crate) added: Vec<Connection>,
+    pub(crate) ended: Vec<Connection>,
 }
 
 /// Shared inbox for handover messages from previous VIP holders.
@@ -36,6 +50,8 @@ struct Shared {
 struct Inner {
     /// Whether this node can accept a new relay request.
     ready: bool,
+    /// Name of the node whose handover is in progress. It may repeat its request; no other may start.
+    predecessor: Option<String>,
     /// Names of the nodes whose relay requests were accepted.
     from: BTreeSet<String>,
     messages: VecDeque<(String, HandoverMessage)>,
@@ -48,25 +64,32 @@ impl RelayInbox {
 
     /// Queues a handover message. Returns false if this node does not relay to the sender or the
     /// queue is full.
-    pub(super) fn push(&self, senders: &str, message: HandoverMessage) -> bool {
+    pub(super) fn push(&self, sender: &str, message: HandoverMessage) -> bool {
         let mut inner = self.lock();
         if matches!(message, HandoverMessage::Leaves(_)) {
-            if !std::mem::take(&mut inner.ready) {
+            if !inner.ready || inner.predecessor.get_or_insert_with(|| sender.to_owned()) != sender {
                 return false;
             }
-            inner.from.insert(senders.to_owned());
+            inner.from.insert(sender.to_owned());
         }
-        let accepted = inner.from.contains(senders) && inner.messages.len() < MAX_QUEUED_MESSAGES;
+        if matches!(message, HandoverMessage::Update(ConnectionUpdate { first: true, .. })) {
+            inner.from.insert(sender.to_owned());
+        }
+        let accepted = inner.from.contains(sender) && inner.messages.len() < MAX_QUEUED_MESSAGES;
         if accepted {
-            inner.messages.push_back((senders.to_owned(), message));
+            if message == HandoverMessage::Over {
+                inner.from.remove(sender);
+            }
+            inner.messages.push_back((sender.to_owned(), message));
             self.0.received.notify_one();
         }
         accepted
     }
 
-    /// Sets whether this node can accept a new relay request.
-    pub(crate) fn set_ready(&self, ready: bool) {
-        self.lock().ready = ready;
+    /// Sets whether this node can accept a relay request, and whose handover is in progress.
+    pub(crate) fn set_ready(&self, ready: bool, predecessor: Option<&str>) {
+        let mut inner = self.lock();
+        (inner.ready, inner.predecessor) = (ready, predecessor.map(str::to_owned));
     }
 
     /// Waits for a handover message.
@@ -74,14 +97,14 @@ impl RelayInbox {
         self.0.received.notified().await;
     }
 
-    /// Removes and returns the queued messages with their senders' names.
+    /// Removes and returns the queued messages with their sender' names.
     pub(crate) fn take(&self) -> VecDeque<(String, HandoverMessage)> {
         std::mem::take(&mut self.lock().messages)
     }
 
-    /// Stops accepting handover messages from node `senders`.
-    pub(crate) fn end(&self, senders: &str) {
-        self.lock().from.remove(senders);
+    /// Stops accepting handover messages from node `sender`.
+    pub(crate) fn end(&self, sender: &str) {
+        self.lock().from.remove(sender);
     }
 }
 
@@ -90,18 +113,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn updates_are_rejected_until_a_list_starts() {
+        let inbox = RelayInbox::default();
+        let (places, added, ended) = Default::default();
+        let update = ConnectionUpdate { places, first: false, added, ended };
+        let push =
+            |first| inbox.push("lb1", HandoverMessage::Update(ConnectionUpdate { first, ..update.clone() }));
+        assert_eq!([push(false), push(true), push(false)], [false, true, true]);
+    }
+
+    #[test]
     fn messages_are_accepted_only_during_a_handover() {
         let relaying = RelayInbox::default();
         let leaves = || HandoverMessage::Leaves(Vec::new());
         assert!(!relaying.push("lb1", leaves()), "not ready");
-        relaying.set_ready(true);
+        relaying.set_ready(true, None);
         assert!(!relaying.push("lb1", HandoverMessage::Stays), "no handover has started");
         assert!(relaying.push("lb1", leaves()) && relaying.push("lb1", HandoverMessage::Stays));
         assert!(!relaying.push("lb2", leaves()), "only one handover at a time");
-        relaying.set_ready(true);
+        relaying.set_ready(true, None);
         assert!(relaying.push("lb2", leaves()));
         let said = [("lb1", leaves()), ("lb1", HandoverMessage::Stays), ("lb2", leaves())];
-        assert_eq!(relaying.take(), said.map(|(senders, message)| (senders.to_owned(), message)));
+        assert_eq!(relaying.take(), said.map(|(sender, message)| (sender.to_owned(), message)));
         relaying.end("lb1");
         assert!(
             !relaying.push("lb1", HandoverMessage::Stays) && relaying.push("lb2", HandoverMessage::Stays)

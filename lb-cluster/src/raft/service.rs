@@ -3,11 +3,12 @@
 use super::eligibility::Eligibility;
 use super::encoding::{decode, encode};
 use super::handover::Handover;
+use super::heartbeat_ack::HeartbeatAck;
 use super::network::{Envelope, NodeInfo, Request, Response, SNAPSHOT_CHUNK_SIZE, SnapshotChunk};
 use super::node::fits_in_entry;
-use super::proposals::{handle_proposal, handle_read_index};
+use super::proposals::{DISK_STALLED, handle_proposal, handle_read_index};
 use super::relay_inbox::RelayInbox;
-use super::{Raft, Status, Types, membership};
+use super::{Raft, Rank, Status, Types, membership, recovery};
 use crate::files::ConfigResponse;
 use crate::health::Health;
 use crate::runtime::now;
@@ -20,7 +21,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Maximum accepted snapshot size in bytes, far above the bound on the state's size.
 const MAX_SNAPSHOT: usize = 32 << 20;
@@ -41,8 +42,20 @@ pub(crate) struct Service {
     pub(super) node: NodeId,
     pub(super) listed: Vec<Member>,
     pub(super) handover: Arc<Handover>,
+    pub(super) heartbeat_ack: HeartbeatAck,
+    /// Maximum election timeout.
+    pub(super) election: Duration,
     /// Partly received snapshots, by sender name.
     pub(super) partial_snapshots: Mutex<HashMap<String, Vec<u8>>>,
+}
+
+/// Bounds a request that waits for the disk. The peer has long since retried on a new connection,
+/// and abandoned ones must not use up its connection limit.
+async fn unless_stalled<T>(request: impl Future<Output = T>) -> Result<T, String> {
+    const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+    crate::runtime::timeout(DISK_TIMEOUT, request)
+        .await
+        .map_err(|_| "The disk of the data-dir is stalled.".to_owned())
 }
 
 impl Handler for Service {
@@ -66,15 +79,20 @@ impl Service {
         match request {
             Request::Append(request) => {
                 *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(now());
-                raft.append_entries(request).await.map(Response::Append).map_err(text)
+                let append = self.heartbeat_ack.append_entries(raft, &self.writer, request);
+                unless_stalled(append).await?.map(Response::Append).map_err(text)
             }
             Request::Vote(request)
                 if request.leadership_transfer && !self.is_named_successor(&request).await =>
             {
                 Err("The candidate is not the leader's designated successor.".to_owned())
             }
-            Request::Vote(request) => raft.vote(request).await.map(Response::Vote).map_err(text),
-            Request::PreVote(request) => raft.pre_vote(request).await.map(Response::Vote).map_err(text),
+            Request::Vote(request) => {
+                unless_stalled(raft.vote(request)).await?.map(Response::Vote).map_err(text)
+            }
+            Request::PreVote(request) => {
+                unless_stalled(raft.pre_vote(request)).await?.map(Response::Vote).map_err(text)
+            }
             Request::Transfer(request) => {
                 if !self.is_leader(peer) {
                     return Err("Only the leader can transfer leadership.".to_owned());
@@ -87,7 +105,11 @@ impl Service {
                 let empty = !raft.is_initialized().await.map_err(text)?;
                 Ok(Response::NodeInfo(NodeInfo { node: self.node, empty, listed: self.listed.clone() }))
             }
-            Request::Condition => Ok(Response::Condition { fit: self.eligibility.handle_query() }),
+            Request::Condition => {
+                Ok(Response::Condition { fit: self.eligibility.handle_query().rank == Rank::Healthy })
+            }
+            Request::Eligibility => Ok(Response::Eligibility(self.eligibility.handle_query())),
+            Request::Fence(fence) => recovery::handle_fence(raft, fence).await.map(|()| Response::Fenced),
             Request::Agree(decision) => handle_proposal(raft, &self.writer, decision).await,
             Request::Members => {
                 let status = Status::of(&raft.metrics().borrow_watched());
@@ -121,11 +143,12 @@ impl Service {
                 Ok(Response::Vain("the leader cannot be removed; run 'cluster step-down' first".to_owned()))
             }
             Request::RemoveNode(node) => {
-                Ok(membership::response(membership::remove(raft, node).await.map(|()| node)))
+                Ok(membership::response(membership::remove(raft, node, self.election).await.map(|()| node)))
             }
             Request::Propose(decision) if !fits_in_entry(&decision) => {
                 Err("The change is too large.".to_owned())
             }
+            Request::Propose(_) if self.writer.is_backlogged() => Err(DISK_STALLED.to_owned()),
             Request::Propose(decision) => {
                 raft.client_write(decision).await.map(|done| Response::Proposed(done.data)).map_err(text)
             }

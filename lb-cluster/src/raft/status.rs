@@ -88,8 +88,12 @@ impl Status {
         // A removed node receives the joint configuration, but rarely the final one.
         let latest = metrics.membership_config.membership().get_joint_config().last();
         let left_out = latest.is_some_and(|latest| !latest.contains(&metrics.id));
-        let committed = metrics.local_committed.as_ref();
-        let quorum_acked = metrics.last_quorum_acked.and_then(|acked| instant(*acked));
+        let applied = metrics.last_applied.as_ref();
+        let quorum_acked = match role {
+            // A sole voter is its own quorum.
+            Role::Leader if voters == [metrics.id] => Some(runtime::now()),
+            _ => metrics.last_quorum_acked.and_then(|acked| instant(*acked)),
+        };
         #[cfg(test)]
         let quorum_acked = match role {
             Role::Leader if crate::sim::is_rule_disabled(1) => Some(runtime::now()),
@@ -106,7 +110,7 @@ impl Status {
             seats,
             quorum_acked,
             acked: acked(metrics),
-            settled: committed.is_some_and(|id| id.committed_leader_id().term == metrics.current_term),
+            settled: applied.is_some_and(|id| id.committed_leader_id().term == metrics.current_term),
             last: metrics.last_log_index,
             applied: metrics.last_applied.as_ref().map(|id| id.index),
         }

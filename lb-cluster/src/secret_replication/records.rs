@@ -6,11 +6,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Limits on the number of records and (below, in bytes) on total size, record size and name
-/// length. A sync message with the full index and one batch of records must fit in a frame.
+/// Maximum number of records. The limits are chosen so that a sync message with the full index and
+/// one batch of records fits in a frame.
 const MAX_RECORDS: usize = 2000;
+/// Maximum size of all records together, in bytes.
 const MAX_TOTAL_SIZE: usize = 32 << 20;
+/// Maximum size of one record in bytes.
 const MAX_RECORD_SIZE: usize = 256 << 10;
+/// Maximum length of a record's name in bytes.
 const MAX_NAME_LENGTH: usize = 255;
 /// Batch size of a sync message in bytes. The last record may exceed it.
 const BATCH_SIZE: usize = 128 << 10;

@@ -5,6 +5,7 @@ use super::world::MS;
 use super::{base, executor, machine, pause, with};
 use crate::raft::Role;
 use crate::vip::kernel::{Connection, VipLocation};
+use crate::vip::pair::Prober;
 use crate::vip::{DefaultVipBackend, Lease, VipBackend, VipStatus};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 pub(super) struct InstrumentedBackend {
     machine: usize,
     process: usize,
-    grip: DefaultVipBackend,
+    inner: DefaultVipBackend,
     /// Name of the previous backend operation.
     last: &'static str,
     announced: bool,
@@ -23,8 +24,8 @@ pub(super) struct InstrumentedBackend {
 }
 
 impl InstrumentedBackend {
-    pub(super) fn new(machine: usize, process: usize, grip: DefaultVipBackend) -> Self {
-        Self { machine, process, grip, last: "nothing", announced: false, until: None, fenced: 0 }
+    pub(super) fn new(machine: usize, process: usize, inner: DefaultVipBackend) -> Self {
+        Self { machine, process, inner, last: "nothing", announced: false, until: None, fenced: 0 }
     }
 
     /// Fault injection point before each backend operation: may kill or pause the process.
@@ -44,7 +45,8 @@ impl InstrumentedBackend {
                 });
                 return Some(now + time);
             }
-            if sim.world.one_in(30) {
+            // The guard is rarely rebuilt, so that step needs higher odds.
+            if sim.world.one_in(if (last, next) == ("rebuild", "guard") { 4 } else { 30 }) {
                 let between = match (last, next) {
                     ("rebuild", "guard") => "crash between rebuild and guard",
                     ("guard", "address") => "crash between guard and address",
@@ -93,7 +95,7 @@ impl InstrumentedBackend {
 impl VipBackend for InstrumentedBackend {
     fn rebuild(&mut self) {
         self.fault_point("rebuild");
-        self.grip.rebuild();
+        self.inner.rebuild();
         self.wake_agent();
     }
 
@@ -101,7 +103,7 @@ impl VipBackend for InstrumentedBackend {
         self.fault_point("guard");
         with(|sim| sim.check_renewal(self.machine, until, self.until.is_none()));
         self.until = Some(until);
-        self.grip.guard(until);
+        self.inner.guard(until);
         self.wake_agent();
     }
 
@@ -119,20 +121,20 @@ impl VipBackend for InstrumentedBackend {
             }
         });
         // Safety rule 6: release the VIPs before transferring leadership.
-        self.grip.close();
+        self.inner.close();
         self.wake_agent();
         self.announced = false;
     }
 
     fn address(&mut self) {
         self.fault_point("address");
-        self.grip.address();
+        self.inner.address();
         self.wake_agent();
     }
 
     fn remove(&mut self) {
         self.fault_point("remove");
-        self.grip.remove();
+        self.inner.remove();
         self.wake_agent();
     }
 
@@ -141,23 +143,38 @@ impl VipBackend for InstrumentedBackend {
         // Safety rule 4: announcements are repeated. With the rule disabled, only the first is
         // sent.
         if !std::mem::replace(&mut self.announced, true) || !super::is_rule_disabled(4) {
-            self.grip.announce();
+            self.inner.announce();
             self.wake_agent();
         }
     }
 
     fn sense(&mut self) -> VipStatus {
-        let sense = self.grip.sense();
+        let sense = self.inner.sense();
         if sense.fenced > std::mem::replace(&mut self.fenced, sense.fenced) {
             with(|sim| sim.world.coverage.count("guard set too late"));
         }
         // Safety rule 6: wait until the guard is confirmed closed. With the rule disabled, always
         // report that it is.
-        VipStatus { settled: sense.settled || super::is_rule_disabled(6), ..sense }
+        let settled = sense.settled || super::is_rule_disabled(6);
+        let fit = sense.fit && !with(|sim| sim.world.machines[self.machine].script_fails);
+        VipStatus { settled, fit, ..sense }
+    }
+
+    fn is_degraded(&self) -> bool {
+        self.inner.is_degraded()
+    }
+
+    fn prober(&mut self) -> Option<&mut dyn Prober> {
+        self.inner.prober()
+    }
+
+    fn route(&mut self, places: &[VipLocation], added: &[Connection], ended: &[Connection]) {
+        self.inner.route(places, added, ended);
+        self.wake_agent();
     }
 
     fn may_leave(&mut self, since: Duration) -> bool {
-        self.grip.may_leave(since)
+        self.inner.may_leave(since)
     }
 
     fn spares(&self) -> bool {
@@ -173,32 +190,32 @@ impl VipBackend for InstrumentedBackend {
         if self.until.take().is_some() {
             with(|sim| sim.world.coverage.count("connections drained"));
         }
-        self.grip.drain(until);
+        self.inner.drain(until);
         self.wake_agent();
         self.announced = false;
     }
 
     fn refuse(&mut self, refuses: bool) {
-        self.grip.refuse(refuses);
+        self.inner.refuse(refuses);
     }
 
     fn relay(&mut self, places: &[VipLocation]) {
-        self.grip.relay(places);
+        self.inner.relay(places);
         self.wake_agent();
     }
 
     fn name(&mut self, connections: &[Connection]) {
-        self.grip.name(connections);
+        self.inner.name(connections);
         self.wake_agent();
     }
 
     fn settle(&mut self) {
-        self.grip.settle();
+        self.inner.settle();
         self.wake_agent();
     }
 
     fn relay_no_more(&mut self, places: &[VipLocation]) {
-        self.grip.relay_no_more(places);
+        self.inner.relay_no_more(places);
         self.wake_agent();
     }
 }
@@ -215,6 +232,12 @@ impl super::Sim {
         let acked = status.quorum_acked.map(|acked| acked.saturating_duration_since(base()));
         let ends = acked.map(|acked| lease.end(acked));
         let witness = machine.member.witness;
+        if self.world.is_pair {
+            if ends.is_none_or(|ends| until > ends) {
+                self.world.coverage.count("pair holds alone");
+            }
+            return;
+        }
         // Skip this check when a rule is deliberately disabled, so that the run fails on the
         // consequences instead.
         if self.world.options.disabled_rule.is_none() && ends.is_none_or(|ends| until > ends) {

@@ -34,7 +34,7 @@ pub(super) struct KernelState {
 
 /// A VIP agent, its end of the channel to the worker, and its last report.
 pub(super) struct Monitor {
-    keeper: VipAgent<SimKernel>,
+    agent: VipAgent<SimKernel>,
     orders: OwnedFd,
     last: Report,
 }
@@ -112,13 +112,13 @@ impl AgentProcess {
 /// Starts a VIP agent on a machine.
 pub(super) fn start_agent(machine: usize, orders: OwnedFd, lease: Lease) {
     let generation = with(|sim| {
-        let post = &mut sim.world.machines[machine].agent;
-        *post = AgentProcess { generation: post.generation + 1, ..AgentProcess::default() };
-        post.generation
+        let process = &mut sim.world.machines[machine].agent;
+        *process = AgentProcess { generation: process.generation + 1, ..AgentProcess::default() };
+        process.generation
     });
-    let keeper = VipAgent::new(SimKernel { machine, generation }, lease.length());
+    let agent = VipAgent::new(SimKernel { machine, generation }, lease.length());
     with(|sim| {
-        sim.world.machines[machine].agent.monitor = Some(Monitor { keeper, orders, last: Report::default() });
+        sim.world.machines[machine].agent.monitor = Some(Monitor { agent, orders, last: Report::default() });
     });
     wake_agent(machine);
 }
@@ -133,25 +133,25 @@ pub(super) fn wake_agent(machine: usize) {
 }
 
 fn schedule_agent(sim: &mut super::Sim, machine: usize, at: Time) {
-    let post = &mut sim.world.machines[machine].agent;
-    let (number, at) = (post.generation, at.max(post.paused_until));
+    let process = &mut sim.world.machines[machine].agent;
+    let (number, at) = (process.generation, at.max(process.paused_until));
     sim.executor.at(at, move || run_agent(machine, number));
 }
 
 fn run_agent(machine: usize, number: u64) {
     let monitor = with(|sim| {
         let now = sim.executor.now();
-        let post = &mut sim.world.machines[machine].agent;
-        if post.generation != number || post.monitor.is_none() && !post.running {
+        let process = &mut sim.world.machines[machine].agent;
+        if process.generation != number || process.monitor.is_none() && !process.running {
             return None;
         }
-        if post.running {
-            post.rerun = true;
+        if process.running {
+            process.rerun = true;
             return None;
         }
-        if post.paused_until > now {
-            if !std::mem::replace(&mut post.resume_scheduled, true) {
-                let at = post.paused_until;
+        if process.paused_until > now {
+            if !std::mem::replace(&mut process.resume_scheduled, true) {
+                let at = process.paused_until;
                 sim.executor.at(at, move || {
                     with(|sim| sim.world.machines[machine].agent.resume_scheduled = false);
                     run_agent(machine, number);
@@ -159,34 +159,34 @@ fn run_agent(machine: usize, number: u64) {
             }
             return None;
         }
-        post.running = true;
-        let told = std::mem::take(&mut sim.world.machines[machine].kernel.events);
-        sim.world.machines[machine].agent.monitor.take().map(|monitor| (monitor, told))
+        process.running = true;
+        let events = std::mem::take(&mut sim.world.machines[machine].kernel.events);
+        sim.world.machines[machine].agent.monitor.take().map(|monitor| (monitor, events))
     });
-    let Some((mut monitor, told)) = monitor else { return };
-    let Monitor { keeper, orders, last } = &mut monitor;
-    let served = run_iteration(orders, keeper, told).and_then(|()| report(orders, keeper, last));
+    let Some((mut monitor, events)) = monitor else { return };
+    let Monitor { agent, orders, last } = &mut monitor;
+    let served = run_iteration(orders, agent, events).and_then(|()| report(orders, agent, last));
     if served.is_err() {
         // The worker has closed its end of the channel.
-        keeper.end();
+        agent.end();
     }
-    let due = keeper.due();
+    let due = agent.due();
     // If the agent was killed while running, discard it; its operations since then had no effect.
     let old = with(|sim| {
         let now = sim.executor.now();
         let when =
             due.map(|due| sim.world.machines[machine].clock.when(due).max(now) + sim.world.ms(0.1, 1.0));
-        let post = &mut sim.world.machines[machine].agent;
-        if post.generation != number {
+        let process = &mut sim.world.machines[machine].agent;
+        if process.generation != number {
             return Some(monitor);
         }
-        post.running = false;
+        process.running = false;
         if served.is_err() {
-            post.generation += 1;
+            process.generation += 1;
             return Some(monitor);
         }
-        post.monitor = Some(monitor);
-        let again = std::mem::take(&mut post.rerun);
+        process.monitor = Some(monitor);
+        let again = std::mem::take(&mut process.rerun);
         if let Some(when) = when {
             schedule_agent(sim, machine, when);
         }

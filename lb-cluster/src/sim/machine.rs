@@ -6,6 +6,7 @@ use super::disk::{self, Disk};
 use super::executor::Time;
 use super::kernel::{self, AgentProcess, KernelState};
 use super::network::Endpoint;
+use super::prober::SimProber;
 use super::world::{ELECTION, MS};
 use super::{limits, network, with, with_clock};
 use crate::cluster::{DriverCommand, DriverConfig, View, run_node};
@@ -15,10 +16,12 @@ use crate::state::{Member, NodeId};
 use crate::store::Writer;
 use crate::table_replication::TableReplicator;
 use crate::transport::{Credentials, Identity};
+use crate::vip::pair::ProbeEvent;
 use crate::vip::{DefaultVipBackend, Lease, Moment, agent};
 use lb_core::listen::ListenLease;
 use lb_core::table::Tables;
 use openraft::SnapshotPolicy;
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -81,6 +84,13 @@ pub(super) struct Machine {
     pub(super) stopping: bool,
     /// Whether the machine is outside the cluster: not yet added, or removed.
     pub(super) outside: bool,
+    /// Whether all messages to and from the cluster port are dropped.
+    pub(super) is_isolated: bool,
+    /// Whether all connections to and from this node fail their TLS handshake.
+    pub(super) certificate_expired: bool,
+    pub(super) script_fails: bool,
+    /// Observations that the process's prober has yet to read.
+    pub(super) probe_events: VecDeque<ProbeEvent>,
 }
 
 impl Machine {
@@ -104,6 +114,10 @@ impl Machine {
             granted: None,
             stopping: false,
             outside: false,
+            is_isolated: false,
+            certificate_expired: false,
+            script_fails: false,
+            probe_events: VecDeque::new(),
         }
     }
 
@@ -153,6 +167,7 @@ pub(super) fn start(machine: usize) {
         let this = &mut sim.world.machines[machine];
         this.process = Some(life);
         this.tables = tables;
+        this.probe_events.clear();
         let settings = Settings {
             cluster: "edge".into(),
             me: this.member.clone(),
@@ -178,24 +193,25 @@ pub(super) fn start(machine: usize) {
     let Some((life, settings, contents)) = begun else { return };
     let Ok((remote, served)) = agent::pair() else { return };
     kernel::start_agent(machine, served, Lease::new(settings.election.1));
-    let hands =
-        InstrumentedBackend::new(machine, life, DefaultVipBackend::new(ListenLease::default(), Some(remote)));
+    let prober = with(|sim| sim.world.is_pair).then_some(SimProber(machine));
+    let backend = DefaultVipBackend::new(ListenLease::default(), Some(remote)).with_prober(prober);
+    let backend = InstrumentedBackend::new(machine, life, backend);
     let (orders, ordered) = mpsc::channel(8);
     let (shown, view) = watch::channel(None);
     let (writer, work) = Writer::new();
-    let mut beginning = DriverConfig::new(&settings, Box::new(hands), None, shown);
+    let mut driver_config = DriverConfig::new(&settings, Box::new(backend), None, shown);
     // Safety rule 8: a witness never holds VIPs. With the rule disabled, it is treated as a normal
     // node.
-    beginning.witness &= !super::is_rule_disabled(8);
-    let mut basis = NodeSetup::new(settings, contents).unwrap_or_else(|error| unreachable!("{error}"));
-    let config = Arc::make_mut(&mut basis.config);
+    driver_config.witness &= !super::is_rule_disabled(8);
+    let mut setup = NodeSetup::new(settings, contents).unwrap_or_else(|error| unreachable!("{error}"));
+    let config = Arc::make_mut(&mut setup.config);
     // Snapshot after very few entries, so that short runs exercise log compaction.
     config.snapshot_policy = SnapshotPolicy::LogsSinceLast(12);
     config.max_in_snapshot_log_to_keep = 3;
     let run = async move {
         let starting = async {
-            let node = Node::join(basis, writer, None, |door, service| {
-                network::listen(machine, life, door, service)
+            let node = Node::join(setup, writer, None, |listener, service| {
+                network::listen(machine, life, listener, service)
             });
             let node = Arc::new(node.await?);
             with(|sim| {
@@ -204,7 +220,7 @@ pub(super) fn start(machine: usize) {
             });
             Ok(node)
         };
-        run_node(starting, beginning, ordered).await;
+        run_node(starting, driver_config, ordered).await;
         with(|sim| {
             let now = sim.executor.now();
             sim.executor.at(now, move || on_exit(machine, life));

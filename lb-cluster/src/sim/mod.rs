@@ -66,7 +66,13 @@
 //! - I7: A cluster-wide rate limit holds, within the allowance described in `limits`.
 //! - Liveness: 5 E after the last fault, exactly one machine serves the VIP, and its neighbours
 //!   send their traffic to it.
+//! - Availability: during lasting faults, a machine serves the VIP within a bounded time whenever a
+//!   majority can communicate and one of its nodes can serve ([`availability`]). An election also
+//!   needs the disks of that majority; keeping a lease does not.
+//!
+//! One run in six is a pair ([`prober`]), to which I2's lease check and I3 do not apply.
 
+mod availability;
 mod backend;
 mod coverage;
 mod disk;
@@ -80,6 +86,7 @@ mod linear;
 mod machine;
 mod network;
 mod operator;
+mod prober;
 mod runtime;
 mod scenario;
 mod world;

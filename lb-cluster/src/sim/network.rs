@@ -54,7 +54,8 @@ impl Sim {
     fn arrival_time(&mut self, from: usize, to: usize) -> Option<Time> {
         let now = self.executor.now();
         let (loses, delays) = (self.world.network.loss_one_in, self.world.network.delay_one_in);
-        if self.world.network.is_cut(from, to, now) {
+        let is_isolated = self.world.machines[from].is_isolated || self.world.machines[to].is_isolated;
+        if is_isolated || self.world.network.is_cut(from, to, now) {
             return None;
         }
         if loses > 0 && self.world.one_in(loses) {
@@ -87,7 +88,7 @@ impl Sim {
 pub(super) fn listen(
     machine: usize,
     process: usize,
-    door: ListenerConfig,
+    listener: ListenerConfig,
     service: Service,
 ) -> impl Future<Output = ()> + Send + use<> {
     let service = Arc::new(service);
@@ -97,8 +98,12 @@ pub(super) fn listen(
         let service = Arc::clone(&service);
         Box::pin(async move { service.handle(&peer, &request).await })
     };
-    let open =
-        Endpoint { process, roster: door.roster, terms: door.caller.terms, handler: Arc::new(answering) };
+    let open = Endpoint {
+        process,
+        roster: listener.roster,
+        terms: listener.caller.terms,
+        handler: Arc::new(answering),
+    };
     with(|sim| sim.world.machines[machine].endpoint = Some(open));
     std::future::pending()
 }
@@ -155,7 +160,8 @@ fn arrive(from: usize, to: usize, number: u64, caller: &Member, terms: &[u8], re
             let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
             return sim.send_response(to, from, number, Err(refused.into()));
         };
-        let Some(peer) = open.roster.member(&caller.name, caller.address.ip()) else {
+        let is_valid = [from, to].iter().all(|end| !sim.world.machines[*end].certificate_expired);
+        let Some(peer) = open.roster.member(&caller.name, caller.address.ip()).filter(|_| is_valid) else {
             let closed = io::Error::from(io::ErrorKind::ConnectionReset);
             return sim.send_response(to, from, number, Err(closed.into()));
         };

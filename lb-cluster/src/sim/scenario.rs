@@ -3,7 +3,7 @@
 use super::coverage::Coverage;
 use super::machine::{self, Machine};
 use super::world::{ELECTION, MS, RunOptions, new_sim};
-use super::{faults, history, install, limits, operator, run, try_with, with};
+use super::{availability, faults, history, install, limits, operator, run, try_with, with};
 use crate::state::Member;
 
 /// Start of fault injection. Faults last for `FAULTS_DURATION`, and the cluster must then recover within
@@ -63,6 +63,9 @@ pub(super) fn simulate(options: RunOptions) -> RunResult {
         run_until(settled + 12_000 * MS);
         check_preferred_node();
     }
+    if !options.check_linearizability && !options.check_rate_limit && options.disabled_rule.is_none() {
+        availability::check_during_faults();
+    }
     for life in 0..with(|sim| sim.executor.processes()) {
         let gone = try_with(|sim| sim.executor.kill(life));
         drop(gone);
@@ -80,7 +83,7 @@ pub(super) fn simulate(options: RunOptions) -> RunResult {
 }
 
 /// Runs the simulation until the given time or the first invariant violation.
-fn run_until(until: u64) {
+pub(super) fn run_until(until: u64) {
     loop {
         let (now, broken) = with(|sim| {
             if let Some(panicked) = sim.executor.panicked() {
@@ -101,9 +104,17 @@ fn run_until(until: u64) {
 fn create_machines() -> bool {
     let (count, long) = with(|sim| {
         let world = &mut sim.world;
-        let founders = if world.one_in(3) { 5 } else { 3 };
-        let spares = usize::from(world.one_in(3));
-        let witness = world.one_in(4).then(|| world.random.usize(..founders));
+        world.is_pair =
+            world.one_in(6) && world.options.disabled_rule.is_none() && !world.options.check_rate_limit;
+        let founders = if world.is_pair {
+            2
+        } else if world.one_in(3) {
+            5
+        } else {
+            3
+        };
+        let spares = usize::from(world.one_in(3) && !world.is_pair);
+        let witness = (world.one_in(4) && !world.is_pair).then(|| world.random.usize(..founders));
         let long = world.one_in(40) && witness.is_none();
         for index in 0..founders + spares {
             let name = format!("lb{index}");

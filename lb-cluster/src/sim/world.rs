@@ -63,12 +63,16 @@ pub(super) struct World {
     pub(super) removed: Vec<usize>,
     /// Number of nodes that the cluster started with.
     pub(super) founders: usize,
+    /// Whether the cluster has two nodes in pair mode.
+    pub(super) is_pair: bool,
+    /// Whether any node has been put into maintenance.
+    pub(super) used_maintenance: bool,
     pub(super) trace: Vec<String>,
 }
 
 /// Returns whether the simulation has disabled safety rule `rule`.
 pub(crate) fn is_rule_disabled(rule: u8) -> bool {
-    super::CLOCK_SNAPSHOT.get().is_some_and(|hands| hands.disabled_rule == Some(rule))
+    super::CLOCK_SNAPSHOT.get().is_some_and(|clocks| clocks.disabled_rule == Some(rule))
 }
 
 /// Adds a node's log message to the trace. Returns `false` if this thread is not simulating.
@@ -157,6 +161,8 @@ pub(super) fn new_sim(options: RunOptions) -> Sim {
         ids: BTreeMap::new(),
         removed: Vec::new(),
         founders: 0,
+        is_pair: false,
+        used_maintenance: false,
         trace: Vec::new(),
     };
     Sim { executor: Executor::new(options.seed), world }

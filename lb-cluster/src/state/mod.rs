@@ -4,8 +4,10 @@
 //! node.
 
 mod files;
+mod former_members;
 mod health;
 mod journal;
+mod maintenance;
 mod member;
 mod proposal;
 mod requests;

@@ -2,6 +2,7 @@
 
 use super::NodeId;
 use lb_core::admin::{Change, PatternEdit, Requester, ServerState};
+use lb_core::listen::FrontendState;
 use serde::{Deserialize, Serialize};
 
 /// Cluster-wide unique ID of a request, used to deduplicate retries.
@@ -55,7 +56,7 @@ pub fn describe(change: &Change) -> String {
         Change::Weight { weight, .. } => format!("weight of {of} is {weight}"),
         Change::State { state, .. } => match state {
             ServerState::Ready => format!("{of} is ready"),
-            ServerState::Drain => format!("{of} drains"),
+            ServerState::Drain => format!("{of} is draining"),
             ServerState::Maint | ServerState::Disabled => format!("{of} goes into maintenance"),
             ServerState::Enabled => format!("{of} leaves maintenance"),
         },
@@ -64,33 +65,35 @@ pub fn describe(change: &Change) -> String {
         Change::FrontendMaxconn { frontend, maxconn } => format!("maxconn of {frontend} is {maxconn}"),
         Change::GlobalMaxconn { maxconn } => format!("maxconn of the process is {maxconn}"),
         Change::Address { ip, port, .. } => {
-            let ip = ip.map_or_else(|| "the same".to_owned(), |ip| ip.to_string());
-            let port = port.map_or_else(|| "the same".to_owned(), |port| port.to_string());
+            let ip = ip.map_or_else(|| "unchanged".to_owned(), |ip| ip.to_string());
+            let port = port.map_or_else(|| "unchanged".to_owned(), |port| port.to_string());
             format!("address of {of} is {ip}, port {port}")
         }
-        Change::AddServer { .. } => format!("{of} is new"),
+        Change::AddServer { .. } => format!("server {of} is added"),
         Change::DeleteServer { .. } => format!("{of} is deleted"),
         Change::Checks { agent, enabled, .. } => {
             let kind = if *agent { "agent" } else { "health" };
             format!("{kind} checks of {of} are {}", if *enabled { "enabled" } else { "disabled" })
         }
-        Change::Frontend { frontend, entrance } => {
-            format!("frontend {frontend} is {}", format!("{entrance:?}").to_lowercase())
-        }
+        Change::Frontend { frontend, entrance } => match entrance {
+            FrontendState::Open => format!("frontend {frontend} is enabled"),
+            FrontendState::Paused => format!("frontend {frontend} is disabled"),
+            FrontendState::Shut => format!("frontend {frontend} is shut down"),
+        },
         Change::Publish { backend, published } => {
             format!("backend {backend} is {}", if *published { "published" } else { "unpublished" })
         }
         Change::Aim { agent, .. } => {
-            format!("where {} checks of {of} go has changed", if *agent { "agent" } else { "health" })
+            format!("{} check settings of {of} are changed", if *agent { "agent" } else { "health" })
         }
-        Change::Agent { up, .. } => format!("agent of {of} says {}", if *up { "up" } else { "down" }),
+        Change::Agent { up, .. } => format!("agent state of {of} is {}", if *up { "up" } else { "down" }),
         Change::Fqdn { name, .. } => format!("host name of {of} is {name}"),
         Change::Patterns { list, edit } => format!("{list}: {}", describe_edit(edit)),
         Change::RateLimit { sessions, max } => {
             format!("rate-limit of {} is {max}", if *sessions { "sessions" } else { "connections" })
         }
         Change::Variable { name, .. } => format!("variable {name} is set"),
-        Change::AddBackend { backend, .. } => format!("backend {backend} is new"),
+        Change::AddBackend { backend, .. } => format!("backend {backend} is added"),
         Change::DeleteBackend { backend } => format!("backend {backend} is deleted"),
         Change::ClearCounters { .. } | Change::ClearServer { .. } => "counters are cleared".to_owned(),
         Change::Tls(_) => "certificates are changed".to_owned(),

@@ -4,8 +4,9 @@ use super::{NodeId, Outcome, Proposal, RequestId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Maximum number of node incarnations tracked, and (below) of outcomes kept for each.
+/// Maximum number of node incarnations tracked.
 const MAX_INCARNATIONS: usize = 32;
+/// Maximum number of request outcomes kept for each incarnation.
 const MAX_OUTCOMES_PER_INCARNATION: usize = 512;
 
 /// Outcomes of recent requests, kept while the requests may still be retried.

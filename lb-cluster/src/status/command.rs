@@ -1,7 +1,7 @@
 //! The table of cluster runtime API commands, and the handlers of `show cluster`,
 //! `show cluster events` and `cluster step-down`.
 
-use super::{Observer, Report, config, health, membership, push, spread};
+use super::{Observer, Report, config, health, maintenance, membership, push, spread};
 use crate::cluster::DriverCommand;
 use crate::events::Event;
 use lb_core::admin::Level;
@@ -37,6 +37,18 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
             "cluster config push [min-up <percent>] [watch <seconds>] [force] <payload>",
             "load a configuration file on all nodes, and roll back if it fails",
             push::push,
+        ),
+        order(
+            &["cluster", "maintenance"],
+            "cluster maintenance on|off [<node>]",
+            "drain a node (by default this one) and keep the VIPs off it, or put it back into service",
+            maintenance::maintenance,
+        ),
+        order(
+            &["cluster", "recover"],
+            "cluster recover",
+            "make this node the only member, after the other nodes are lost for good",
+            maintenance::recover,
         ),
         order(
             &["cluster", "remove-node"],
@@ -144,6 +156,19 @@ fn text(report: &Report) -> String {
         let held =
             if report.is_spread { format!(", held by {}", or_none(&address.holder)) } else { String::new() };
         let _ = writeln!(out, "address: {} ({}){held}", address.ip, address.guard);
+    }
+    let in_maintenance: Vec<&str> =
+        report.nodes.iter().filter(|node| node.maintenance).map(|node| node.name.as_str()).collect();
+    if !in_maintenance.is_empty() {
+        let _ = writeln!(out, "maintenance: {}", in_maintenance.join(" "));
+    }
+    if let Some(pair) = report.pair {
+        let mode = if pair.alone { "serving alone" } else { "not serving alone" };
+        let tie_breaker = if pair.tie_breaker { "responds" } else { "does not respond" };
+        let _ = writeln!(out, "pair: {mode}, tie-breaker {tie_breaker}");
+    }
+    if report.removed {
+        let _ = writeln!(out, "removed: {}", crate::cluster::HOW_TO_REJOIN);
     }
     let left = report.lease_left.map_or_else(|| "not held".to_owned(), |left| format!("{left} ms left"));
     let _ = writeln!(out, "lease: {} ms, {left}", report.lease);

@@ -2,7 +2,7 @@
 
 use super::command::{ResponseFuture, require_leadership};
 use super::{Observer, Report};
-use crate::cluster::{DriverCommand, MembershipReply};
+use crate::cluster::{CommandReply, DriverCommand};
 use crate::state::{Member, NodeId};
 use tokio::sync::oneshot;
 
@@ -39,14 +39,14 @@ pub(super) fn remove(observer: &Observer, args: &[String]) -> Result<ResponseFut
 }
 
 /// Fails if there is no known leader to forward the change to.
-fn need_leader(report: &Report) -> Result<(), String> {
+pub(super) fn need_leader(report: &Report) -> Result<(), String> {
     if report.leader.is_some() { Ok(()) } else { require_leadership(report) }
 }
 
 /// Submits a command to the driver immediately and returns a future for its result.
-fn submit(
+pub(super) fn submit(
     observer: &Observer,
-    order: impl FnOnce(MembershipReply) -> DriverCommand,
+    order: impl FnOnce(CommandReply) -> DriverCommand,
 ) -> Result<ResponseFuture, String> {
     let (answer, result_rx) = oneshot::channel();
     observer.send_order(order(answer))?;

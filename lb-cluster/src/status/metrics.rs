@@ -35,6 +35,13 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
         .counts()
         .into_iter()
         .map(|(node, count)| (vec![("node", node)], Reading::Number(size(count))));
+    let maintenance = report
+        .nodes
+        .iter()
+        .map(|node| (vec![("node", node.name.clone())], Reading::Number(bool_value(node.maintenance))));
+    let pair = |read: fn(super::report::PairStatus) -> bool| {
+        report.pair.map(|pair| one(bool_value(read(pair)))).unwrap_or_default()
+    };
     let roles = ROLES.map(|role| (role, bool_value(report.role == role)));
     vec![
         gauge("lb_cluster_info", "Cluster and node names; always 1", vec![(info, Reading::Number(1.0))]),
@@ -72,6 +79,17 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
             "lb_cluster_node_heard_seconds",
             "Time since the last contact between the leader and the given node",
             heard.collect(),
+        ),
+        gauge("lb_cluster_node_maintenance", "Whether the node is in maintenance", maintenance.collect()),
+        gauge(
+            "lb_cluster_pair_alone",
+            "Whether this node of a pair holds the VIPs without its peer",
+            pair(|pair| pair.alone),
+        ),
+        gauge(
+            "lb_cluster_pair_tie_breaker_up",
+            "Whether the tie-breaker of a pair responds to this node",
+            pair(|pair| pair.tie_breaker),
         ),
         counter(
             "lb_cluster_leader_changes_total",

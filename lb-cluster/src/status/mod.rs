@@ -4,6 +4,7 @@
 mod command;
 mod config;
 mod health;
+mod maintenance;
 mod membership;
 mod metrics;
 mod panel;
@@ -13,7 +14,7 @@ mod spread;
 
 pub use report::{About, Report};
 
-use crate::cluster::{DriverCommand, View};
+use crate::cluster::{DriverCommand, DriverFlags, View};
 use crate::counts::Counts;
 use crate::events::{Event, Events};
 use crate::files::Files;
@@ -24,6 +25,7 @@ use lb_core::extension::Extension;
 use lb_core::process::Severity;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{mpsc, watch};
 
@@ -40,6 +42,8 @@ pub struct Observer {
     pub(crate) replica: Arc<Replica>,
     pub(crate) health: Health,
     pub(crate) files: Files,
+    /// Flags of the main cluster's driver.
+    pub(crate) flags: Arc<DriverFlags>,
 }
 
 /// A group of VIPs with its own holder.
@@ -54,7 +58,20 @@ impl Observer {
     pub fn report(&self) -> Report {
         let groups: Vec<_> =
             self.groups.iter().map(|group| (&group.addresses[..], group.view.borrow().clone())).collect();
-        Report::new(&self.about, self.view().as_ref(), &groups)
+        let mut report = Report::new(&self.about, self.view().as_ref(), &groups);
+        self.replica.look(|state, _| {
+            report.nodes.iter_mut().for_each(|node| node.maintenance = state.in_maintenance(&node.name));
+        });
+        let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
+        // Operators restart the next node once this one is a follower.
+        if report.role == "follower" && report.quorum && is_set(&self.flags.catching_up) {
+            report.role = "silent";
+        }
+        report.pair = is_set(&self.flags.is_pair).then(|| report::PairStatus {
+            alone: is_set(&self.flags.holds_alone),
+            tie_breaker: !is_set(&self.flags.tie_breaker_down),
+        });
+        report
     }
 
     /// Returns the command channels of the main cluster driver and of each additional VIP group.

@@ -7,7 +7,8 @@ use lb_core::extension::{Panel, RowStatus};
 /// Builds the cluster section: a summary line and one row per node.
 pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
     let holder = match (&report.holder, report.quorum) {
-        (_, false) => "no quorum".to_owned(),
+        (Some(holder), false) => format!("no quorum, {holder} serves the VIPs alone"),
+        (None, false) => "no quorum".to_owned(),
         _ if report.is_spread => "the VIPs are spread across nodes".to_owned(),
         (Some(holder), true) => format!("{holder} holds the VIPs"),
         (None, true) => "no node holds the VIPs".to_owned(),
@@ -44,7 +45,8 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
             Some((_, count)) => format!("{count} sections differ"),
             None => "-".to_owned(),
         };
-        let cells: [&str; 7] = [&node.name, &node.address, node.role, votes, holds, &heard, &config];
+        let role = format!("{}{}", node.role, if node.maintenance { ", in maintenance" } else { "" });
+        let cells: [&str; 7] = [&node.name, &node.address, &role, votes, holds, &heard, &config];
         (look, cells.map(str::to_owned).to_vec())
     });
     Panel {

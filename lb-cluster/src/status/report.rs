@@ -36,7 +36,7 @@ pub struct Report {
     pub cluster: String,
     /// Name of this node.
     pub node: String,
-    /// This node's Raft role, or `silent` during its startup quarantine.
+    /// This node's Raft role, or `silent` until it has started and caught up with the others.
     pub role: &'static str,
     /// Current Raft term.
     pub term: u64,
@@ -70,6 +70,22 @@ pub struct Report {
     pub nodes: Vec<Node>,
     /// Counters of served peer requests and rejected connections.
     pub transport: Transport,
+    /// Whether this node is no longer a member.
+    #[doc(hidden)]
+    pub removed: bool,
+    /// Set in pair mode.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pair: Option<PairStatus>,
+}
+
+/// Status of a node in pair mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct PairStatus {
+    /// Whether the node holds the VIPs without its peer.
+    pub alone: bool,
+    /// Whether the tie-breaker responds.
+    pub tie_breaker: bool,
 }
 
 /// Status of one VIP.
@@ -104,6 +120,8 @@ pub struct Node {
     /// Whether the node was in contact within the election timeout or is the local node; `None` if
     /// unknown.
     pub reachable: Option<bool>,
+    /// Whether the node is in maintenance.
+    pub maintenance: bool,
 }
 
 /// Counters of the peer transport.
@@ -170,6 +188,8 @@ impl Report {
             certificate_days: about.identity.days_left(),
             nodes: nodes(about, view, leader),
             transport: view.map(|view| view.counted.into()).unwrap_or_default(),
+            removed: view.is_some_and(|view| view.status.removed && !view.quorum),
+            pair: None,
         }
     }
 }
@@ -181,7 +201,7 @@ fn remaining(view: &View) -> Option<Duration> {
 
 /// Returns the name of the VIP holder, if it is known and there is a quorum.
 fn holder(view: &View) -> Option<String> {
-    let holder = view.holder.filter(|_| view.quorum)?;
+    let holder = view.holder.filter(|_| view.quorum || view.until.is_some())?;
     let seat = view.status.seats.iter().find(|seat| seat.node == holder.node)?;
     Some(seat.member.name.clone())
 }
@@ -205,6 +225,7 @@ fn nodes(about: &About, view: Option<&View>, leader: Option<NodeId>) -> Vec<Node
         votes: true,
         heard: None,
         reachable: None,
+        maintenance: false,
     };
     let Some(view) = view.filter(|view| !view.status.seats.is_empty()) else {
         return about.listed.iter().map(listed).collect();

@@ -62,6 +62,7 @@ fn observer(view: Option<View>) -> (Observer, mpsc::Receiver<DriverCommand>) {
         replica: Arc::default(),
         health: Health::new(true, Default::default(), Default::default()),
         files: Default::default(),
+        flags: Arc::default(),
     };
     (observer, order_rx)
 }

@@ -235,7 +235,7 @@ async fn votes_can_be_stored_on_a_full_disk() {
     assert!(!writer.has_room());
     fs::remove_file(&filler).unwrap();
     assert!(run(&["mount", "-o", "remount,size=200m", folder]));
-    while !writer.has_room() {
+    while !writer.has_room() || events.list().len() < 2 {
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
     let told: Vec<_> = events.list().iter().map(|event| event.text.clone()).collect();

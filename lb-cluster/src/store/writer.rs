@@ -15,6 +15,8 @@ use tokio::sync::mpsc;
 /// Number of write jobs that can be queued before callers have to wait.
 const QUEUE_CAPACITY: usize = 256;
 
+/// Duration of a write after which a long queue indicates a stall rather than a burst.
+const BACKLOG_DELAY: Duration = Duration::from_millis(100);
 /// Interval between write attempts while the disk is full.
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -114,6 +116,12 @@ impl Writer {
             let _ = self.jobs.try_send(Job { writes: Vec::new(), done: Box::new(drop) });
         }
         !is_low
+    }
+
+    /// Returns whether a stalled disk has let half of the queue fill up. The other half is reserved
+    /// for writes that cannot be refused.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        self.jobs.capacity() < QUEUE_CAPACITY / 2 && self.stalled() > BACKLOG_DELAY
     }
 
     /// Returns how long the current write has been in progress, or zero if idle.

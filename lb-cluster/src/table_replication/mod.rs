@@ -108,6 +108,8 @@ struct PeerState {
     /// Last local batch acknowledged by the peer, or `None` if its version sends no
     /// acknowledgements.
     acked_batch: Option<u64>,
+    /// Messages that return the peer's counts from before its restart to it.
+    restore: Vec<Vec<u8>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -161,6 +163,19 @@ impl TableReplicator {
         self.0.is_some()
     }
 
+    /// Returns whether this node has received the certificates and stick tables of all `peers` since
+    /// its start.
+    pub(crate) fn is_synced_with(&self, mut peers: impl Iterator<Item = NodeId>) -> bool {
+        let Some(inner) = &self.0 else { return true };
+        let is_attached = lock(&inner.stage).is_some();
+        let tables = inner.tables();
+        let nodes = lock(&inner.nodes);
+        let has_tables =
+            |peer| nodes.iter().flatten().any(|known| known.node == peer && known.synced_generation != 0);
+        is_attached
+            && peers.all(|peer| inner.secrets.is_synced_with(peer) && (tables.is_none() || has_tables(peer)))
+    }
+
     /// Attaches the engine once it has started.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
         if let Some(inner) = &self.0 {
@@ -204,7 +219,7 @@ impl TableReplicator {
         let Some(place) = known.or_else(|| free_slot(&mut nodes)) else { return false };
         let Some(slot) = nodes.get_mut(place) else { return false };
         if slot.as_ref().is_none_or(|known| known.incarnation != parcel.life) {
-            tables.forget(place + 1, false);
+            let restore = if slot.is_some() { tables.restart_node(place + 1) } else { Vec::new() };
             let (node, incarnation) = (parcel.from, parcel.life);
             *slot = Some(PeerState {
                 node,
@@ -214,6 +229,7 @@ impl TableReplicator {
                 synced_generation: 0,
                 received_batch: 0,
                 acked_batch: None,
+                restore,
             });
         }
         let Some(known) = slot else { return false };
@@ -229,6 +245,9 @@ impl TableReplicator {
         }
         if parcel.lesson.is_some_and(|(_, last)| last) {
             known.synced_generation = known.sync_generation;
+        }
+        if !known.restore.is_empty() {
+            inner.peer_progress.notify_one();
         }
         known.synced_generation != newest
     }
@@ -291,11 +310,24 @@ impl Inner {
         self.events.tell(severity, text.to_owned());
     }
 
-    /// Drops the state of removed peers and the connection counts of silent ones.
-    fn expire_peers(&self, tables: &Tables, others: &BTreeMap<NodeId, Member>) {
+    /// Calls `access` with the restore messages that are queued for `peer`.
+    fn with_restore<T>(&self, peer: NodeId, access: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
+        lock(&self.nodes)
+            .iter_mut()
+            .flatten()
+            .find(|known| known.node == peer)
+            .map(|known| access(&mut known.restore))
+    }
+
+    /// Drops the state of removed peers and the connection counts of silent ones. The remaining node
+    /// with the lowest ID adopts a removed peer's totals.
+    fn expire_peers(&self, tables: &Tables, me: NodeId, others: &BTreeMap<NodeId, Member>) {
         for (number, slot) in (1..).zip(lock(&self.nodes).iter_mut()) {
             let Some(known) = slot else { continue };
             if !others.contains_key(&known.node) {
+                if others.keys().all(|other| *other > me) {
+                    tables.adopt_totals(number);
+                }
                 tables.forget(number, false);
                 *slot = None;
             } else if known.synced_generation != 0 && since(known.last_received) > PEER_TIMEOUT {
@@ -347,7 +379,9 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 let seats = seats.filter(|seat| seat.voter && !seat.member.witness && seat.node != me);
                 let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member)).collect();
                 peers.retain(|id, talk| others.get(id) == Some(&talk.member));
-                inner.expire_peers(&tables, &others);
+                if is_in {
+                    inner.expire_peers(&tables, me, &others);
+                }
                 // A node that is not a member keeps using the configured node count.
                 if is_in {
                     is_member = true;
@@ -402,6 +436,18 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
 async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
     let mut full_sync = Some((true, FullSync::default()));
     loop {
+        // Each message travels alone, because older versions drop the rest of a batch after it.
+        if let Some(message) = inner.with_restore(line.to(), |queued| queued.last().cloned()).flatten() {
+            let parcel =
+                TableUpdates { from: me, life: inner.life, lesson: None, messages: vec![message.clone()] };
+            let updates = TableUpdatesWithAck { parcel, told: 0, heard: (0, 0) };
+            if line.send_table_updates(updates, REQUEST_TIMEOUT).await.is_ok() {
+                inner.with_restore(line.to(), |queued| queued.pop_if(|last| *last == message));
+            } else {
+                sleep(KEEPALIVE_INTERVAL).await;
+            }
+            continue;
+        }
         if outbox.take_overflow() {
             full_sync = Some((true, FullSync::default()));
         }
@@ -461,6 +507,7 @@ mod tests {
                 synced_generation: 0,
                 received_batch: 0,
                 acked_batch: None,
+                restore: Vec::new(),
             });
         }
         assert_eq!(free_slot(&mut nodes), None);

@@ -13,7 +13,9 @@ use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
 use openssl::x509::{X509, X509Ref, X509StoreContext};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{SystemTime, UNIX_EPOCH};
 
+const SECONDS_PER_DAY: i64 = 86_400;
 /// Minimum length of the shared secret, in bytes.
 const MIN_SECRET_LENGTH: usize = 16;
 /// TLS PSK identity, equal on all nodes. The node name is sent after the TLS handshake.
@@ -36,7 +38,7 @@ impl Credentials {
     /// Returns whether the certificate is signed by a CA in `ca-file`. Always true for a secret.
     pub fn are_signed(&self) -> bool {
         match self {
-            Self::Certificates { crt, ca } => is_signed(crt, ca).unwrap_or(false),
+            Self::Certificates { crt, ca } => verified_chain(crt, ca).is_ok_and(|chain| !chain.is_empty()),
             Self::Secret(_) => true,
         }
     }
@@ -46,7 +48,8 @@ impl Credentials {
 /// clones.
 #[derive(Clone)]
 pub struct Identity {
-    context: Arc<RwLock<SslContext>>,
+    /// The TLS context, and the earliest expiry in the certificate's chain as Unix time.
+    context: Arc<RwLock<(SslContext, Option<i64>)>>,
     uses_certificates: bool,
 }
 
@@ -60,7 +63,13 @@ impl Identity {
         match credentials {
             Credentials::Certificates { crt, ca } => {
                 let context = certificates(crt, ca).map_err(|error| Error::Tls(error.to_string()))?;
-                Ok(Self::of(context, true))
+                let mut chain = verified_chain(crt, ca).unwrap_or_default();
+                chain.extend(context.certificate().map(ToOwned::to_owned));
+                Ok(Self::of(
+                    context,
+                    chain.iter().filter_map(|certificate| expiry(certificate).ok()).min(),
+                    true,
+                ))
             }
             Credentials::Secret(secret) => {
                 let secret = secret.trim_ascii();
@@ -68,16 +77,16 @@ impl Identity {
                     return Err(Error::Tls(format!("the secret is shorter than {MIN_SECRET_LENGTH} bytes")));
                 }
                 let context = pre_shared(sha256(secret)).map_err(|error| Error::Tls(error.to_string()))?;
-                Ok(Self::of(context, false))
+                Ok(Self::of(context, None, false))
             }
         }
     }
 
-    fn of(context: SslContext, uses_certificates: bool) -> Self {
-        Self { context: Arc::new(RwLock::new(context)), uses_certificates }
+    fn of(context: SslContext, expiry: Option<i64>, uses_certificates: bool) -> Self {
+        Self { context: Arc::new(RwLock::new((context, expiry))), uses_certificates }
     }
 
-    fn context(&self) -> SslContext {
+    fn context(&self) -> (SslContext, Option<i64>) {
         self.context.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -95,16 +104,16 @@ impl Identity {
         !self.uses_certificates || self.session().is_ok_and(carried)
     }
 
-    /// Returns the days until the certificate expires (negative if expired), or `None` when using a
-    /// secret.
+    /// Returns the whole days until this node's certificate or one of its CAs expires (negative if
+    /// one has expired), or `None` when using a secret.
     pub fn days_left(&self) -> Option<i32> {
-        let session = self.session().ok().filter(|_| self.uses_certificates)?;
-        days_until(session.certificate()?).ok()
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
+        i32::try_from((self.context().1? - i64::try_from(now).ok()?).div_euclid(SECONDS_PER_DAY)).ok()
     }
 
     /// Creates the TLS session for a new connection.
     pub(super) fn session(&self) -> Result<Ssl, Error> {
-        Ssl::new(&self.context()).map_err(|error| Error::Tls(error.to_string()))
+        Ssl::new(&self.context().0).map_err(|error| Error::Tls(error.to_string()))
     }
 
     /// Returns whether the peer's certificate contains `name`. Always true with a shared secret.
@@ -121,8 +130,9 @@ fn has_dns_name(certificate: &X509Ref, name: &str) -> bool {
     names.is_some_and(|names| names.iter().any(|known| known.dnsname() == Some(name)))
 }
 
-/// Returns whether the certificate chains to a CA in `ca`, ignoring validity periods.
-fn is_signed(crt: &[u8], ca: &[u8]) -> Result<bool, ErrorStack> {
+/// Returns the chain from the certificate to a CA in `ca`, ignoring validity periods. It is empty if
+/// there is none.
+fn verified_chain(crt: &[u8], ca: &[u8]) -> Result<Vec<X509>, ErrorStack> {
     let mut authorities = X509StoreBuilder::new()?;
     for authority in X509::stack_from_pem(ca)? {
         authorities.add_cert(authority)?;
@@ -131,12 +141,15 @@ fn is_signed(crt: &[u8], ca: &[u8]) -> Result<bool, ErrorStack> {
     params.set_flags(X509VerifyFlags::NO_CHECK_TIME)?;
     authorities.set_param(&params)?;
     let mut certificates = X509::stack_from_pem(crt)?.into_iter();
-    let Some(own) = certificates.next() else { return Ok(false) };
+    let Some(own) = certificates.next() else { return Ok(Vec::new()) };
     let mut chain = Stack::new()?;
     for issuer in certificates {
         chain.push(issuer)?;
     }
-    X509StoreContext::new()?.init(&authorities.build(), &own, &chain, |context| context.verify_cert())
+    X509StoreContext::new()?.init(&authorities.build(), &own, &chain, |context| {
+        let chain = if context.verify_cert()? { context.chain() } else { None };
+        Ok(chain.into_iter().flatten().map(ToOwned::to_owned).collect())
+    })
 }
 
 fn certificates(crt: &[u8], ca: &[u8]) -> Result<SslContext, ErrorStack> {
@@ -198,6 +211,8 @@ fn finish(mut builder: SslContextBuilder) -> SslContext {
     builder.build()
 }
 
-fn days_until(certificate: &X509Ref) -> Result<i32, ErrorStack> {
-    Ok(openssl::asn1::Asn1Time::days_from_now(0)?.diff(certificate.not_after())?.days)
+/// Returns the end of the certificate's validity as Unix time.
+fn expiry(certificate: &X509Ref) -> Result<i64, ErrorStack> {
+    let since_epoch = openssl::asn1::Asn1Time::from_unix(0)?.diff(certificate.not_after())?;
+    Ok(i64::from(since_epoch.days) * SECONDS_PER_DAY + i64::from(since_epoch.secs))
 }

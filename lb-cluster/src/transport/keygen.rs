@@ -27,11 +27,20 @@ impl Authority {
     /// # Errors
     /// Fails if OpenSSL reports an error.
     pub fn new() -> Result<Self, ErrorStack> {
+        Self::valid_for(VALIDITY_DAYS)
+    }
+
+    /// Generates a self-signed CA that expires in `days` days.
+    pub(super) fn valid_for(days: i32) -> Result<Self, ErrorStack> {
         let key = key()?;
-        let mut builder = certificate_builder("lb cluster", &key, VALIDITY_DAYS)?;
+        // OpenSSL finds an issuer by name, so two CAs in one `ca-file` need different names.
+        let mut suffix = [0; 4];
+        openssl::rand::rand_bytes(&mut suffix)?;
+        let common_name = format!("lb cluster {:08x}", u32::from_be_bytes(suffix));
+        let mut builder = certificate_builder(&common_name, &key, days)?;
         builder.append_extension(BasicConstraints::new().critical().ca().pathlen(0).build()?)?;
         builder.append_extension(KeyUsage::new().critical().key_cert_sign().crl_sign().build()?)?;
-        let issuer = name("lb cluster")?;
+        let issuer = name(&common_name)?;
         builder.set_issuer_name(&issuer)?;
         builder.sign(&key, MessageDigest::sha256())?;
         Ok(Self { certificate: builder.build(), key })

@@ -93,7 +93,8 @@ impl<H: Handler> ServiceRegistry<H> {
 
 /// State of one listener.
 struct Server<H> {
-    /// Default service, used when a peer's fingerprint matches no other.
+    /// Service passed to [`serve_all`]. It counts rejected connections and is the fallback when no
+    /// registered service has the peer's settings fingerprint.
     front: Arc<ServiceEntry<H>>,
     registry: ServiceRegistry<H>,
     sources: Mutex<HashMap<IpAddr, usize>>,

@@ -395,3 +395,16 @@ fn ca_round_trips_through_pem() {
     identity(&authority, &again.node("lb1").unwrap());
     assert!(Identity::new(&Credentials::Certificates { crt: b"none".to_vec(), ca: vec![] }).is_err());
 }
+
+#[test]
+fn expiry_is_that_of_the_nodes_own_chain() {
+    let (short, long) = (keygen::Authority::valid_for(5).unwrap(), keygen::Authority::new().unwrap());
+    let both = [short.certificate().unwrap(), long.certificate().unwrap()].concat();
+    let days = |ca: &keygen::Authority| {
+        let credentials = Credentials::Certificates { crt: ca.node("lb1").unwrap(), ca: both.clone() };
+        assert!(credentials.are_signed(), "two generated CAs can share a ca-file");
+        Identity::new(&credentials).unwrap().days_left().unwrap()
+    };
+    assert!((4..=5).contains(&days(&short)), "{}", days(&short));
+    assert!(days(&long) > 3600);
+}

@@ -4,7 +4,7 @@
 use super::Moment;
 use std::time::Duration;
 
-/// Number of announcements in a burst, and (below) the interval between them.
+/// Number of announcements in a burst.
 const BURST_LENGTH: u32 = 6;
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
 /// First interval after a burst, which doubles each time up to the maximum below.

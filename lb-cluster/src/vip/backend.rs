@@ -9,6 +9,7 @@
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};
 use super::kernel::{Connection, VipLocation};
+use super::pair::Prober;
 use super::{VipBackend, VipStatus};
 use crate::runtime::now;
 use crate::track::Watch;
@@ -28,6 +29,7 @@ pub struct DefaultVipBackend {
     /// Number of listen leases revoked for being granted too late.
     fenced: u64,
     graceful_drain: GracefulDrain,
+    prober: Option<Box<dyn Prober>>,
 }
 
 impl DefaultVipBackend {
@@ -40,6 +42,7 @@ impl DefaultVipBackend {
             late: false,
             fenced: 0,
             graceful_drain: GracefulDrain::default(),
+            prober: None,
         }
     }
 
@@ -52,6 +55,13 @@ impl DefaultVipBackend {
     /// VIP groups.
     pub fn watching_with(mut self, watch: Option<Arc<Mutex<Watch>>>) -> Self {
         self.scripts = watch;
+        self
+    }
+
+    /// Enables pair mode if `prober` is given.
+    #[doc(hidden)]
+    pub fn with_prober(mut self, prober: Option<impl Prober + 'static>) -> Self {
+        self.prober = prober.map(|prober| Box::new(prober) as _);
         self
     }
 
@@ -70,8 +80,8 @@ impl VipBackend for DefaultVipBackend {
     fn guard(&mut self, until: Instant) {
         // Start listening before the guard admits packets to the VIPs.
         self.listen_lease.grant(until);
-        if let Some(keeper) = &mut self.agent {
-            keeper.guard(until);
+        if let Some(agent) = &mut self.agent {
+            agent.guard(until);
         }
         // If the process was paused, the lease just granted may already have expired.
         if now() >= until {
@@ -131,7 +141,7 @@ impl VipBackend for DefaultVipBackend {
     }
 
     fn drain(&mut self, until: Instant) {
-        self.agent.iter_mut().for_each(|keeper| keeper.drain(until));
+        self.agent.iter_mut().for_each(|agent| agent.drain(until));
         self.listen_lease.part();
         self.listen_lease.grant(until);
     }
@@ -157,11 +167,23 @@ impl VipBackend for DefaultVipBackend {
     }
 
     fn relay(&mut self, places: &[VipLocation]) {
-        self.agent.iter_mut().for_each(|keeper| keeper.relay(places));
+        self.agent.iter_mut().for_each(|agent| agent.relay(places));
     }
 
     fn name(&mut self, connections: &[Connection]) {
-        self.agent.iter_mut().for_each(|keeper| keeper.name(connections));
+        self.agent.iter_mut().for_each(|agent| agent.name(connections));
+    }
+
+    fn route(&mut self, places: &[VipLocation], added: &[Connection], ended: &[Connection]) {
+        self.agent.iter_mut().for_each(|agent| agent.route(places, added, ended));
+    }
+
+    fn is_degraded(&self) -> bool {
+        self.agent.as_ref().is_none_or(VipBackend::is_degraded)
+    }
+
+    fn prober(&mut self) -> Option<&mut dyn Prober> {
+        Some(self.prober.as_mut()?.as_mut())
     }
 
     fn settle(&mut self) {
@@ -169,6 +191,6 @@ impl VipBackend for DefaultVipBackend {
     }
 
     fn relay_no_more(&mut self, places: &[VipLocation]) {
-        self.agent.iter_mut().for_each(|keeper| keeper.relay_no_more(places));
+        self.agent.iter_mut().for_each(|agent| agent.relay_no_more(places));
     }
 }

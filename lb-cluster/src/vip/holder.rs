@@ -130,6 +130,18 @@ impl Holder {
         self.tenure.map(|active| active.until)
     }
 
+    /// Moves the current lease term, if any, to Raft term `term` without releasing the VIPs, and
+    /// allows acquiring them in that term. Pair mode uses this when its lease changes its basis.
+    pub(crate) fn continue_in(&mut self, term: u64) {
+        self.tenure = self.tenure.map(|active| ActiveLease { term, ..active });
+        (self.term, self.handed_over_term) = (term, None);
+    }
+
+    /// Returns the term in which this node holds the VIPs.
+    pub(crate) fn held_term(&self) -> Option<u64> {
+        self.tenure.map(|active| active.term)
+    }
+
     /// Advances the state machine and returns the actions to execute. Call every few milliseconds
     /// and whenever an input changes.
     pub fn step(&mut self, inputs: &Inputs) -> Vec<Action> {

@@ -1,5 +1,5 @@
 //! VIP ownership. At any instant, only the leader holds the VIPs, and only while its lease is
-//! valid.
+//! valid. Pair mode (`pair`) is the one exception.
 //!
 //! A voter that receives a message from the leader promises not to elect another for time E, the
 //! maximum election timeout. A message sent at time A and acknowledged by a quorum therefore
@@ -10,10 +10,14 @@ pub mod agent;
 mod announce;
 mod backend;
 mod drain;
+pub(crate) mod handover;
 mod holder;
 pub mod kernel;
 mod lease;
+pub(crate) mod pair;
 mod preference;
+#[doc(hidden)]
+pub mod tie_breaker;
 
 #[doc(hidden)]
 pub use crate::compat::vip::*;
@@ -24,6 +28,7 @@ pub use lease::Lease;
 pub use preference::{Peer, Preference};
 
 use kernel::{Connection, VipLocation};
+use pair::Prober;
 use std::time::{Duration, Instant};
 
 /// Reading of a node's monotonic clock, as an offset from an arbitrary origin.
@@ -85,6 +90,20 @@ pub trait VipBackend: Send {
     fn settle(&mut self) {}
     /// Stops relaying to the node at `_places`, or to all nodes if the list is empty.
     fn relay_no_more(&mut self, _places: &[VipLocation]) {}
+    /// Starts relaying the connections `added` to the node at `places`, and stops relaying `ended`.
+    #[doc(hidden)]
+    fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
+    /// Returns whether the node could hold the VIPs although the last [`Self::sense`] found it
+    /// unhealthy.
+    #[doc(hidden)]
+    fn is_degraded(&self) -> bool {
+        false
+    }
+    /// Returns the prober if the node is in pair mode.
+    #[doc(hidden)]
+    fn prober(&mut self) -> Option<&mut dyn Prober> {
+        None
+    }
 }
 
 /// Status reported by a VIP backend.

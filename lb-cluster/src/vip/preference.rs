@@ -32,10 +32,11 @@ pub struct Preference {
     order: Vec<String>,
     /// Per peer: start of its current healthy period.
     healthy_since: BTreeMap<NodeId, Moment>,
-    /// Number of moves to preferred nodes, and (below) when it last changed and how many no longer
-    /// count for the backoff.
+    /// Number of moves to preferred nodes.
     moves: u32,
+    /// Time at which `moves` last changed.
     changed: Moment,
+    /// Number of moves that no longer count for the backoff.
     expired_moves: u32,
 }
 

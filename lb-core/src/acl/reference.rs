@@ -313,7 +313,7 @@ mod tests {
         for number in 0..100 {
             list.change(|versions| versions.add(Some(1), &format!("n{number}"), Some("v"), "map")).unwrap();
         }
-        assert_eq!(seen(), (3, 0), "nobody looks at what is prepared");
+        assert_eq!(seen(), (3, 0), "a prepared version does not affect lookups");
         list.change(|versions| versions.commit(1)).unwrap();
         assert_eq!(seen(), (3, 1));
     }

@@ -125,7 +125,7 @@ mod tests {
         let mut health = Health::new(2, 3);
         assert_eq!((health.value(), health.top(), health.is_up()), (2, 4, true));
         assert!(health.fail());
-        assert_eq!((health.value(), health.is_up()), (0, false), "one bad result is enough at the start");
+        assert_eq!((health.value(), health.is_up()), (0, false), "one failure suffices at start-up");
         assert!(!health.fail());
         assert!(health.pass());
         assert_eq!((health.progress(), health.is_up()), ((1, 2), false));
@@ -135,7 +135,7 @@ mod tests {
         assert!(health.fail());
         assert_eq!(health.progress(), (2, 3));
         assert!(health.pass());
-        assert_eq!(health.progress(), (3, 3), "one good result forgets the bad ones");
+        assert_eq!(health.progress(), (3, 3), "one success resets the failure count");
     }
 
     proptest! {

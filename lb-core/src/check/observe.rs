@@ -100,7 +100,7 @@ mod tests {
         };
         assert_eq!(after(Reaction::CheckSoon), (false, 6));
         assert_eq!(after(Reaction::FailCheck), (true, 5));
-        assert_eq!(after(Reaction::SuddenDeath), (true, 2), "the next one turns it down");
+        assert_eq!(after(Reaction::SuddenDeath), (true, 2), "the next failure marks the server down");
         assert_eq!(after(Reaction::MarkDown), (true, 0));
     }
 }

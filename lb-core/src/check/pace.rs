@@ -93,13 +93,13 @@ mod tests {
     fn the_interval_follows_the_health() {
         let pace = Pace { inter: ms(1000), fast: ms(100), down: ms(5000) };
         let mut health = Health::new(2, 3);
-        assert_eq!(pace.interval(&health, false), ms(100), "not sure yet");
+        assert_eq!(pace.interval(&health, false), ms(100), "the initial state uses fastinter");
         health.set(4);
         assert_eq!(pace.interval(&health, false), ms(1000));
         health.set(0);
         assert_eq!((pace.interval(&health, true), pace.interval(&health, false)), (ms(5000), ms(100)));
         health.set(1);
-        assert_eq!(pace.interval(&health, true), ms(100), "on its way up");
+        assert_eq!(pace.interval(&health, true), ms(100), "a rising server uses fastinter");
     }
 
     #[test]
@@ -115,7 +115,7 @@ mod tests {
         fn alignment_moves_checks_by_under_one_percent(due in 0_u64..1_000_000, interval in 0_u64..10_000) {
             let found = align_to_slot(ms(due), ms(interval));
             prop_assert!(found.abs_diff(ms(due)) <= ms(interval) / 100);
-            prop_assert_eq!(align_to_slot(found, ms(interval)), found, "it stays in its place");
+            prop_assert_eq!(align_to_slot(found, ms(interval)), found, "alignment is idempotent");
         }
 
         #[test]

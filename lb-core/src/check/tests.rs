@@ -53,7 +53,7 @@ fn latest_traffic_event_wins() {
     let server = observed_server();
     let probe = server.check.as_deref().unwrap();
     server.observe(Event::GoodResponse);
-    assert_eq!((server.answered(), server.unreached()), (None, None), "nobody asks for it");
+    assert_eq!((server.answered(), server.unreached()), (None, None), "tracked only with shared health");
     probe.set_shared(true);
     server.observe(Event::GoodResponse);
     assert!(
@@ -75,7 +75,7 @@ fn agreed_state_is_adopted_with_its_report() {
     assert!(server.adopt(probe, Operational::Stopped, &Report::new(Status::L4Connect, "refused")));
     assert_eq!((server.state(), probe.last().health.value()), (Operational::Stopped, 0));
     assert_eq!(probe.last().report.status, Status::L4Connect);
-    assert!(!server.adopt(probe, Operational::Stopped, &Report::default()), "it is so already");
+    assert!(!server.adopt(probe, Operational::Stopped, &Report::default()), "the state is unchanged");
     assert!(server.adopt(probe, Operational::Running, &Report::new(Status::L4Ok, "")));
     assert!(server.state() == Operational::Running && probe.last().health.is_full());
 }
@@ -151,12 +151,8 @@ fn early_checks_do_not_count_towards_rise_or_fall() {
     let port = refuses.local_addr().unwrap().as_socket_ipv4().unwrap().port();
     let (server, found) = run_back_to_back(port, 4, 5);
     assert_eq!(found, [(true, 3), (false, 3), (false, 3), (false, 3), (false, 3)]);
-    assert_eq!(
-        server.state(),
-        Operational::Running,
-        "three checks in a row of their own time are its `fall`"
-    );
+    assert_eq!(server.state(), Operational::Running, "only scheduled checks count towards `fall`");
     refuses.listen(9).unwrap();
     let (_, found) = run_back_to_back(port, 0, 3);
-    assert_eq!(found, [(true, 1), (false, 1), (false, 1)], "nor towards `rise`");
+    assert_eq!(found, [(true, 1), (false, 1), (false, 1)], "extra checks do not count towards `rise`");
 }

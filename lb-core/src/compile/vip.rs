@@ -139,9 +139,9 @@ mod tests {
         let needs_lease: Vec<_> = plan.binds.iter().map(|spec| spec.listener.permit.is_some()).collect();
         assert_eq!(needs_lease, [false, true]);
         let covers: Vec<_> = plan.binds.iter().map(|spec| spec.listener.covered.is_some()).collect();
-        assert_eq!(covers, [true, false], "its connections to the address end with it all the same");
+        assert_eq!(covers, [true, false], "a wildcard bind's VIP connections end with the lease");
         let error = compiled_with("global\n stats socket 127.0.9.9:99\nfrontend f\n bind :80", true);
-        assert!(error.is_err(), "its socket would be bound without leave");
+        assert!(error.is_err(), "the stats socket would bind the VIP without a lease");
     }
 
     #[test]

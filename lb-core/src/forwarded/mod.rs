@@ -62,8 +62,8 @@ impl Forwarded {
     /// Writes the header's value for a request.
     pub fn write(&self, exchange: &Exchange, out: &mut Vec<u8>) {
         if self.proto {
-            // Always `http`, even if the client connected over TLS.
-            out.extend_from_slice(b"proto=http");
+            let is_encrypted = exchange.session.tls.is_some();
+            out.extend_from_slice(if is_encrypted { b"proto=https" } else { b"proto=http" });
         }
         if let Some(host) = &self.host {
             begin(out, b"host=");

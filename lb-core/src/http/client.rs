@@ -363,7 +363,8 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
         }
         let is_closing = listener.is_closing();
         let stops = ((is_closing || phase() >= Phase::Draining) && !keeps_idle) || phase() == Phase::Stopped;
-        // A client does not retry its first request, so that one is awaited until `hard-stop-after`.
+        // During a soft stop, keep waiting for a connection's first request until `hard-stop-after`,
+        // because clients retry only on reused connections.
         if (!first && stops) || (is_closing && current::has_ended(generation)) {
             return Poll::Ready(Wake::Stopping);
         }

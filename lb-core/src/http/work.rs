@@ -225,7 +225,7 @@ mod tests {
     fn waiting_exchange_releases_buffers_on_a_busy_thread() {
         let mut few = take(100);
         few.release_idle_buffers(100);
-        assert_eq!(few.client.capacity(), 100, "a thread with few exchanges leaves them their buffers");
+        assert_eq!(few.client.capacity(), 100, "a thread with few exchanges keeps their buffers");
         let many: Vec<_> = (0..MAX_POOLED_SETS).map(|_| take(100)).collect();
         few.client.fill(b"x");
         few.release_idle_buffers(100);

@@ -78,7 +78,7 @@ mod tests {
         });
         assert!(matches!(turned[..], [None, Some(_)]), "{turned:?}");
         assert!(permits.of(ip("10.0.0.2")).is_granted() && !permits.of(ip("10.0.0.1")).is_granted());
-        assert!(!permits.of(ip("10.0.0.9")).is_granted(), "it goes with the first");
+        assert!(!permits.of(ip("10.0.0.9")).is_granted(), "an unknown address uses the first group");
         let (turned, ()) = tokio::join!(permits.terms_changed(&turned), async { second.withdraw() });
         assert_eq!(turned, [None, None]);
     }

@@ -253,7 +253,7 @@ mod tests {
         let port = listening.local_addr().unwrap().port();
         let plan = plan(&format!(" bind 127.0.9.9:{port}"));
         let mut watcher = watcher(&plan);
-        assert!(watcher.is_served().await, "without leave there is nothing to listen for");
+        assert!(watcher.is_served().await, "without a lease, no listener is expected");
         plan.permit.grant(std::time::Instant::now() + Duration::from_secs(600));
         let accepting = async {
             let (stream, source) = listening.accept().await.unwrap();
@@ -264,12 +264,12 @@ mod tests {
         let probe = Arc::clone(&watcher.probe);
         let (stream, source) = tokio::join!(probe.connect(), accepting);
         assert!(watcher.is_accepted(stream.unwrap()).await);
-        assert!(!probe.is_from(source, Some(source)), "the port may be a client's by now");
+        assert!(!probe.is_from(source, Some(source)), "a client may have reused the port");
         drop(listening);
         assert!(!watcher.is_served().await);
         plan.frontends[0].gate.set(crate::listen::FrontendState::Paused);
         plan.permit.withdraw();
-        assert!(!watcher.is_served().await, "it would not be served if it came");
+        assert!(!watcher.is_served().await, "a paused frontend would not serve the VIP");
     }
 
     #[tokio::test(start_paused = true)]
@@ -282,6 +282,9 @@ mod tests {
         let mut watcher = watcher(&plan);
         plan.permit.grant(std::time::Instant::now() + Duration::from_secs(600));
         let _waiting: Vec<_> = (0..2).map(|_| std::net::TcpStream::connect(at).unwrap()).collect();
-        assert!(timeout(PROBE_TIMEOUT * 10, watcher.is_served()).await.unwrap(), "who is busy is fit");
+        assert!(
+            timeout(PROBE_TIMEOUT * 10, watcher.is_served()).await.unwrap(),
+            "a busy listener counts as healthy"
+        );
     }
 }

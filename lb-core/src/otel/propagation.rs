@@ -230,7 +230,7 @@ mod tests {
         plain.remove(&mut headers);
         assert_eq!((count, headers.len()), (7, 4));
         plain.inject(&Context { state: Vec::new(), baggage: Vec::new(), ..context }, &mut headers);
-        assert_eq!(headers.len(), 2, "another trace has another state, and others' baggage goes on");
+        assert_eq!(headers.len(), 2, "the old trace state is removed, but existing baggage is kept");
         headers.append(b"traceparent", PARENT);
         assert_eq!(plain.extract(&headers), None);
     }

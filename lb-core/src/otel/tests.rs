@@ -203,7 +203,7 @@ fn one_of_two_roots_is_enough() {
     traced.exchange.trace_http_request();
     traced.exchange.trace_events(&[Event::HttpResponse]);
     traced.exchange.end_traces();
-    assert_eq!(traced.ended().len(), 0, "without its root there is no trace");
+    assert_eq!(traced.ended().len(), 0, "no span is recorded without a root span");
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn unsupported_keywords_are_rejected_by_name() {
     let scopes = "otel-scope a\n instrument cnt_int n value int(1)\n log-record info str(x)\n span x root\n inject y use-vars\n \
                   otel-event on-http-wait-request\n";
     let wrong = compile(scopes, ("", ""), "nosuch").unwrap_err();
-    for text in ["'instrument'", "'log-record'", "'use-vars'", "otel.yml:4] : unknown exporter type 'nosuch'"]
+    for text in ["'instrument'", "'log-record'", "'use-vars'", "otel.yml:4] : unknown sampler type 'nosuch'"]
     {
         assert!(wrong.iter().any(|finding| finding.message.contains(text)), "{text}: {wrong:#?}");
     }

@@ -30,7 +30,8 @@ impl Place {
         matches!(self, Self::TcpResponse | Self::HttpResponse)
     }
 
-    /// Returns the name of this place for error messages.
+    /// Describes where the expression is evaluated, such as "http-response header rule", for error
+    /// messages.
     pub fn describe(self) -> &'static str {
         match self {
             Self::TcpConnection => "frontend tcp-request connection rule",

@@ -304,7 +304,7 @@ mod tests {
         let (mut vars, parent) = (Vars::default(), VarKey::parse("ptxn.a").unwrap());
         vars.set(parent, Some(Sample::Int(1)));
         vars.set_later(parent, Some(Sample::Int(1)));
-        assert_eq!(vars.get(parent), None, "nobody's parent");
+        assert_eq!(vars.get(parent), None, "there is no parent stream");
         assert_eq!(VarKey::parse("txn.same"), VarKey::parse("txn.same"));
     }
 }

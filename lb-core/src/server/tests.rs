@@ -65,7 +65,7 @@ fn poll(waiting: &mut Waiting) -> Option<Turn> {
 fn granted(waiting: &mut Waiting) -> Option<(Slot, u32)> {
     match poll(waiting)? {
         Turn::Slot(slot, position) => Some((slot, position)),
-        Turn::Again(_) => panic!("sent to choose again"),
+        Turn::Again(_) => panic!("unexpected redispatch"),
     }
 }
 
@@ -306,8 +306,11 @@ fn queue_is_ordered_by_class_then_time() {
     let mut order = Vec::new();
     while !waiting.is_empty() {
         drop(slot.take());
-        let (at, turn) =
-            waiting.iter_mut().enumerate().find_map(|(at, (_, one))| Some((at, poll(one)?))).expect("a turn");
+        let (at, turn) = waiting
+            .iter_mut()
+            .enumerate()
+            .find_map(|(at, (_, one))| Some((at, poll(one)?)))
+            .expect("a queued request gets the slot");
         match turn {
             Turn::Slot(next, position) => {
                 assert_eq!(position as usize, order.len() + 1);

@@ -6,6 +6,10 @@
 //! An entry has one block of words per node: first this node's, then the last values received from
 //! each other node. For values that are not counters (tags, servers), the last write wins.
 //! Overwriting a counter discards all nodes' earlier counts.
+//!
+//! Totals (counters other than rates and `conn_cur`) outlive the node that counted them, because
+//! they include bans: the other nodes return them to a restarted node, and one adopts them from a
+//! removed node.
 
 use super::column::Cell;
 use super::wire::{DICTIONARY_SIZE, Definition, ReceivedValue, put_varint, take_bytes, take_varint};
@@ -17,6 +21,9 @@ use tokio::sync::watch;
 
 /// Size in bytes at which a replication message is considered full.
 const MESSAGE_SIZE: usize = 32 << 10;
+/// First byte of a message that returns a restarted node's totals to it. Other messages start with a
+/// non-zero length, so older versions reject this one as malformed.
+const RESTORE: u8 = 0;
 /// Maximum number of other nodes whose counts are stored.
 pub const MAX_OTHER_NODES: usize = 15;
 
@@ -83,6 +90,8 @@ impl Tables {
     /// Applies a message from another node, identified locally by a number from 1 to [`MAX_OTHER_NODES`].
     /// `lesson` marks the message as part of a full sync. Returns `None` if it is malformed.
     pub fn hear(&self, node: usize, lesson: bool, mut message: &[u8]) -> Option<()> {
+        let restores = message.first() == Some(&RESTORE);
+        message = message.get(usize::from(restores)..)?;
         let rest = &mut message;
         let length = usize::try_from(take_varint(rest)?).ok()?;
         let definition = Definition::parse(take_bytes(rest, length)?)?;
@@ -98,11 +107,54 @@ impl Tables {
             }
             let left = take_varint(rest)?;
             let (key, values) = definition.entry(rest, &mut strings)?;
-            if let Some(key) = table.local_key(&definition, key) {
-                table.apply_update(node.clamp(1, MAX_OTHER_NODES), lesson, &marks, left, &key, &values);
+            match table.local_key(&definition, key) {
+                Some(key) if restores => table.restore(left, &key, &values),
+                Some(key) => {
+                    table.apply_update(node.clamp(1, MAX_OTHER_NODES), lesson, &marks, left, &key, &values)
+                }
+                None => {}
             }
         }
         Some(())
+    }
+
+    /// Handles the restart of a node: discards its rates and `conn_cur`, and returns the messages
+    /// that restore its totals on it.
+    #[doc(hidden)]
+    pub fn restart_node(&self, node: usize) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
+        for table in self.shared() {
+            let header = [vec![RESTORE], table.message(&mut Vec::new(), None)].concat();
+            let mut out = header.clone();
+            table.each(|entry| {
+                if table.keep_totals(entry, node, &mut out) && out.len() >= MESSAGE_SIZE {
+                    messages.push(std::mem::replace(&mut out, header.clone()));
+                }
+            });
+            messages.extend(Some(out).filter(|out| *out != header));
+        }
+        messages
+    }
+
+    /// Adds the totals of a removed node to this node's own.
+    #[doc(hidden)]
+    pub fn adopt_totals(&self, node: usize) {
+        for table in self.shared() {
+            table.each(|entry| {
+                let mut words = entry.words();
+                let mut is_changed = false;
+                for (cell, _) in table.summed_cells().filter(|(_, is_total)| *is_total) {
+                    let total = cell.for_node(node).own(&words, 0);
+                    cell.add(&mut words, 0, total);
+                    cell.for_node(node).set(&mut words, 0, 0);
+                    is_changed |= total != 0;
+                }
+                drop(words);
+                if is_changed {
+                    table.queue_for_cluster(entry);
+                }
+            });
+        }
     }
 
     /// Discards a node's counts, or only its `conn_cur` if `open` is set.
@@ -125,6 +177,56 @@ impl Tables {
 }
 
 impl Table {
+    /// Iterates over the values that are summed over the nodes, each with whether it is a total.
+    fn summed_cells(&self) -> impl Iterator<Item = (Cell, bool)> {
+        let cells = self.layout.columns().flat_map(|column| {
+            (0..column.count).filter_map(|index| Some((column.cell(index)?, is_total(column.data))))
+        });
+        cells.filter(|(cell, _)| cell.is_summed())
+    }
+
+    /// Zeroes all of `node`'s values in `entry` but its totals. Encodes those into `out`, and returns
+    /// true, if any is non-zero.
+    fn keep_totals(&self, entry: &Entry, node: usize, out: &mut Vec<u8>) -> bool {
+        let (mut words, mut has_totals) = (entry.words(), false);
+        for (cell, is_total) in self.summed_cells() {
+            if is_total {
+                has_totals |= cell.for_node(node).own(&words, 0) != 0;
+            } else {
+                cell.for_node(node).set(&mut words, 0, 0);
+            }
+        }
+        if let Some(block) = words.get(self.layout.blocks.begin(node)..).filter(|_| has_totals) {
+            // The number of overwritten values.
+            put_varint(out, 0);
+            put_varint(out, self.left(entry).unwrap_or(0));
+            self.encode_locked_entry(entry, block, out);
+        }
+        has_totals
+    }
+
+    /// Raises this node's totals to those that it had before its restart. Every peer sends them, so
+    /// they are not added.
+    fn restore(&self, left: u64, key: &Key, values: &[ReceivedValue]) {
+        let now = Timestamp::now();
+        let Some(entry) = self.find_or_add(key, now, false) else { return };
+        if self.spec.expire.is_some() {
+            entry.expires_at.fetch_max(now.0.saturating_add(left.saturating_mul(1000)), Relaxed);
+        }
+        let mut words = entry.words();
+        for ReceivedValue { shape, index, value } in values.iter().filter(|value| is_total(value.shape.data))
+        {
+            if let Some(cell) = self.layout.cell(shape.data, *index).filter(|cell| cell.is_summed()) {
+                let current = cell.own(&words, 0);
+                self.store_value(cell, &mut words, now, shape, value);
+                let highest = cell.own(&words, 0).max(current);
+                cell.set(&mut words, 0, highest);
+            }
+        }
+        drop(words);
+        self.queue_for_cluster(&entry);
+    }
+
     /// Encodes one message, popping entries from the end of `entries` until it is full.
     fn message(&self, entries: &mut Vec<Arc<Entry>>, batch: Option<u64>) -> Vec<u8> {
         let (mut out, mut definition) = (Vec::with_capacity(1024), Vec::new());
@@ -192,6 +294,11 @@ impl Table {
             }
         }
     }
+}
+
+/// Returns whether a counter stays meaningful after the node that counted it has gone.
+fn is_total(data: Data) -> bool {
+    data != Data::ConnCur && data.format() != super::column::StorageFormat::Rate
 }
 
 /// Overwrites a value. In a cluster table, also resets the other nodes' counts and marks the
@@ -280,7 +387,7 @@ mod tests {
         nodes.table(0).touch(&entry(0));
         nodes.exchange_updates();
         assert_eq!((nodes.read(b"a", Data::Gpc0), nodes.read(b"a", Data::Gpt0)), (vec![2; 3], vec![9; 3]));
-        assert!(nodes.table(1).clear(&entry(1)), "a command clears it for all");
+        assert!(nodes.table(1).clear(&entry(1)), "a command clears the entry on all nodes");
         nodes.exchange_updates();
         assert_eq!(
             (nodes.read(b"a", Data::Gpc0), nodes.read(b"a", Data::HttpReqCnt)),
@@ -407,6 +514,30 @@ mod tests {
         assert_eq!(all(), [vec![2, 2], vec![1, 0], vec![7, 7]]);
         nodes.0[1].forget(1, false);
         assert_eq!(all(), [vec![2, 0], vec![1, 0], vec![7, 7]]);
+    }
+
+    #[test]
+    fn totals_survive_a_restart_and_a_removal() {
+        let names = ["gpc0", "conn_cur"];
+        let mut nodes = Nodes::new(3, &names);
+        let tracked = Tracker::new(nodes.table(0), b"banned", &[]).unwrap();
+        nodes.table(0).set(&tracked.entry, Data::Gpc0, 0, 5);
+        nodes.exchange_updates();
+        assert_eq!(nodes.read(b"banned", Data::ConnCur), [1, 1, 1]);
+
+        nodes.0[0] = Nodes::new(1, &names).0.remove(0);
+        for peer in [1, 2] {
+            for message in nodes.0[peer].restart_node(1) {
+                nodes.0[0].hear(peer, false, &message).unwrap();
+            }
+        }
+        nodes.exchange_updates();
+        assert_eq!([Data::Gpc0, Data::ConnCur].map(|data| nodes.read(b"banned", data)), [[5; 3], [0; 3]]);
+
+        nodes.0[1].adopt_totals(1);
+        nodes.0[1..].iter().for_each(|tables| tables.forget(1, false));
+        nodes.exchange_updates();
+        assert_eq!(nodes.read(b"banned", Data::Gpc0)[1..], [5, 5]);
     }
 
     #[test]

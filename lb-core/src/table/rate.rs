@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(read(&rate, 1000, 6250), 7);
         add(&mut rate, 1000, 6500, 2);
         assert_eq!(read(&rate, 1000, 6500), 7);
-        assert_eq!(read(&rate, 1000, 7999), 0, "what is left of two events is less than one");
+        assert_eq!(read(&rate, 1000, 7999), 0, "two events have decayed to less than one");
         assert_eq!(read(&rate, 1000, 9000), 0);
     }
 

@@ -67,7 +67,7 @@ fn tracked_entries_stay() {
     let table = table(2, &["conn_cur", "conn_cnt"]);
     let trackers = [b"a", b"b"].map(|key| Tracker::new(&table, key, &[]).unwrap());
     assert!(table.enter(b"c").is_none(), "both are in use");
-    assert!(!table.clear(&trackers[0].entry), "nor does a command take it out");
+    assert!(!table.clear(&trackers[0].entry), "a tracked entry cannot be cleared");
     let [a, b] = trackers;
     assert_eq!(table.read(&a.entry, Data::ConnCur, 0), Some(1));
     assert_eq!(table.read(&a.entry, Data::ConnCnt, 0), Some(1));
@@ -94,9 +94,9 @@ fn entries_expire() {
     let tracked = Tracker::new(&table, b"b", &[]).unwrap();
     std::thread::sleep(Duration::from_millis(40));
     assert!(table.find(b"a").is_none());
-    assert_eq!((keys(&table), table.used()), (vec!["b".to_owned()], 1), "what is tracked stays");
+    assert_eq!((keys(&table), table.used()), (vec!["b".to_owned()], 1), "tracked entries do not expire");
     let entry = table.enter(b"a").unwrap();
-    assert_eq!(table.read(&entry, Data::Gpc0, 0), Some(0), "a new one begins at zero");
+    assert_eq!(table.read(&entry, Data::Gpc0, 0), Some(0), "a new entry starts at zero");
     drop(tracked);
 }
 
@@ -116,7 +116,7 @@ fn changed_table_keeps_compatible_data() {
     let entry = after.find(b"a").unwrap();
     let read = |data| after.read(&entry, data, 0);
     assert_eq!([Data::Gpc0, Data::HttpReqRate, Data::Gpt0].map(read), [Some(7), Some(3), Some(0)]);
-    assert_eq!(read(Data::ConnCur), Some(0), "what is open ends in the table before");
+    assert_eq!(read(Data::ConnCur), Some(0), "open connections stay counted in the old table");
     assert_eq!((after.server(&entry).as_deref(), read(Data::ServerId)), (Some("s2"), Some(2)));
 }
 

@@ -50,7 +50,7 @@ impl Table {
     /// Queues an entry for immediate replication to cluster nodes. Peers only receive it when it is
     /// next touched.
     #[inline]
-    fn queue_for_cluster(&self, entry: &Arc<Entry>) {
+    pub(super) fn queue_for_cluster(&self, entry: &Arc<Entry>) {
         if let Some(journal) = self.journal.as_ref().filter(|_| self.spec.cluster) {
             journal.record(entry);
         }

@@ -388,7 +388,7 @@ mod tests {
         let shapes: Vec<_> =
             definition.columns.iter().map(|shape| (shape.data, shape.count, shape.period)).collect();
         assert_eq!(shapes, [(Data::Gpt, 2, 0), (Data::Gpc, 3, 0), (Data::GpcRate, 2, 10_000)]);
-        assert!(Definition::parse(b"\x03\x03arr\x09\x04\x00\x00").is_none(), "no such type of keys");
+        assert!(Definition::parse(b"\x03\x03arr\x09\x04\x00\x00").is_none(), "unknown key type");
         assert!(Definition::parse(b"\x03\x03arr").is_none());
     }
 }

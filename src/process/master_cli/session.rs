@@ -384,7 +384,7 @@ mod tests {
             [request("show info\n"), request("show stat\n")]
         );
         assert_eq!(worker("@1 add map x <<\na b\n\n")[0], request("add map x <<\na b\n\n"));
-        assert_eq!(worker("@1 add map x <<E\na b\n"), [], "the payload goes on");
+        assert_eq!(worker("@1 add map x <<E\na b\n"), [], "the payload is incomplete");
         assert_eq!(
             worker("@@1 show info;show stat\n")[0],
             Reply::HandOver { level: Level::Operator, request: b"show info;show stat\n".to_vec() }

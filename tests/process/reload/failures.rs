@@ -74,26 +74,23 @@ fn a_failure_at_any_step_changes_nothing() {
     let missing = sandbox.path("nothing");
     let steps = [
         ("no file", None),
-        ("no text", Some(String::new())),
-        ("a word that is none", Some(format!("{changed} nonsense\n"))),
-        ("a line that is cut off", Some(changed.trim_end().to_owned())),
-        ("an expression", Some(changed.replace("path,map", "path,nap"))),
-        ("a regular expression", Some(format!("{changed} http-request deny if {{ path -m reg ( }}\n"))),
+        ("empty file", Some(String::new())),
+        ("unknown keyword", Some(format!("{changed} nonsense\n"))),
+        ("truncated line", Some(changed.trim_end().to_owned())),
+        ("invalid expression", Some(changed.replace("path,map", "path,nap"))),
+        ("invalid regex", Some(format!("{changed} http-request deny if {{ path -m reg ( }}\n"))),
+        ("missing map", Some(changed.replace(&*map.to_string_lossy(), &missing.to_string_lossy()))),
         (
-            "a map that is not there",
-            Some(changed.replace(&*map.to_string_lossy(), &missing.to_string_lossy())),
-        ),
-        (
-            "a map that is a folder",
+            "map is a directory",
             Some(changed.replace(&*map.to_string_lossy(), &sandbox.dir.path().to_string_lossy())),
         ),
-        ("a page that is not there", Some(format!("{changed} errorfile 503 {}\n", missing.display()))),
-        ("a backend that is not there", Some(changed.replace("default_backend b", "default_backend c"))),
-        ("a server that is not there", Some(format!("{changed} server u 127.0.0.1:1 track b/v\n"))),
-        ("a name without an address", Some(format!("{changed} server u nowhere.invalid:1\n"))),
+        ("missing errorfile", Some(format!("{changed} errorfile 503 {}\n", missing.display()))),
+        ("unknown backend", Some(changed.replace("default_backend b", "default_backend c"))),
+        ("unknown tracked server", Some(format!("{changed} server u 127.0.0.1:1 track b/v\n"))),
+        ("unresolvable host name", Some(format!("{changed} server u nowhere.invalid:1\n"))),
         ("no listener", Some("backend b\n server s 127.0.0.1:1\n".to_owned())),
-        ("an address that is taken", Some(format!("{changed}{listening}"))),
-        ("an address that is not ours", Some(format!("{changed}frontend g\n bind 192.0.2.1:80\n"))),
+        ("address in use", Some(format!("{changed}{listening}"))),
+        ("non-local address", Some(format!("{changed}frontend g\n bind 192.0.2.1:80\n"))),
     ];
     for (step, text) in steps {
         match text {

@@ -161,7 +161,7 @@ fn reload_adds_and_removes_listeners() {
     assert_eq!(get(&mut idle, "/").unwrap(), "more");
     sandbox.write("lb.cfg", &config_returning(&sandbox, "three"));
     assert!(reload(&sandbox).starts_with("Success=1"));
-    assert!(eventually(TIMEOUT, || TcpStream::connect(more).is_err()), "it is still there");
+    assert!(eventually(TIMEOUT, || TcpStream::connect(more).is_err()), "the removed listener is still open");
     // The removed listener's idle connection is closed.
     assert_eq!(idle.read(&mut [0; 16]).unwrap(), 0);
     // The listener can be added again.

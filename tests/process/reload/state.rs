@@ -112,8 +112,8 @@ fn reloads_neither_duplicate_checks_nor_keep_removed_ones() {
     let clock = OkServer::start().unwrap();
     reload_with(&sandbox, &text(&format!(" server c {} check inter 30ms\n", clock.address())));
     let checks = count_checks(&stays, &clock);
-    assert!((1..=30).contains(&checks), "{checks} checks beside 20 of a new server");
-    assert_eq!(count_checks(&goes, &clock), 0, "a server that is gone is checked no more");
+    assert!((1..=30).contains(&checks), "{checks} checks while a new server had 20");
+    assert_eq!(count_checks(&goes, &clock), 0, "a removed server is no longer checked");
     // A server that is added back is checked again.
     reload_with(&sandbox, &with);
     let before = goes.accepted();
@@ -188,17 +188,17 @@ fn hard_stop_after_closes_sessions_of_the_old_plan() {
     let mut kept = connect(sandbox.front).unwrap();
     assert_eq!(get(&mut kept, "/").unwrap(), "ok");
     reload_with(&sandbox, &text("", 2));
-    assert_eq!(get(&mut kept, "/").unwrap(), "ok", "a session goes on under its plan");
+    assert_eq!(get(&mut kept, "/").unwrap(), "ok", "a session keeps its configuration");
     reload_with(&sandbox, &text(" hard-stop-after 300ms\n", 3));
     let mut newer = connect(sandbox.front).unwrap();
     assert_eq!(get(&mut newer, "/").unwrap(), "ok");
     // Either a clean close or a reset is acceptable.
     assert!(matches!(kept.read(&mut [0; 16]), Ok(0) | Err(_)));
-    assert_eq!(get(&mut newer, "/").unwrap(), "ok", "those of the new plan stay");
+    assert_eq!(get(&mut newer, "/").unwrap(), "ok", "sessions of the new configuration stay open");
     sandbox.write("lb.cfg", &text("", 4));
     let answer = super::command(&sandbox.path("master.sock"), "hard-reload");
     assert!(answer.starts_with("Success=1\n"), "{answer}");
-    assert!(matches!(newer.read(&mut [0; 16]), Ok(0) | Err(_)), "at once");
+    assert!(matches!(newer.read(&mut [0; 16]), Ok(0) | Err(_)), "the connection is closed immediately");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Checks that need the whole `cluster` section.
 
-use crate::model::{Cluster, Holding, Place, VirtualAddress};
+use crate::model::{Cluster, ClusterOptions, Guard, Holding, Place, VirtualAddress};
 use crate::{Diagnostic, Severity};
 use std::time::Duration;
 
@@ -16,9 +16,14 @@ const MAX_GROUPS: usize = 16;
 const MIN_VOTERS: usize = 3;
 
 /// Validates a complete `cluster` section and returns the diagnostics.
-pub(super) fn check(cluster: &Cluster) -> Vec<Diagnostic> {
-    let mut checker = ClusterChecker { cluster, list: Vec::new() };
+pub(super) fn check(cluster: &Cluster, options: &ClusterOptions) -> Vec<Diagnostic> {
+    let mut checker = ClusterChecker { cluster, options, list: Vec::new() };
     checker.members();
+    checker.shared_machines();
+    checker.pair();
+    if options.verify.is_some() && cluster.notify.is_none() {
+        checker.error("has 'notify-verify' but no 'notify' command to verify.".to_owned(), None);
+    }
     checker.addresses();
     checker.groups();
     checker.timeouts();
@@ -29,6 +34,7 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Diagnostic> {
 
 struct ClusterChecker<'a> {
     cluster: &'a Cluster,
+    options: &'a ClusterOptions,
     list: Vec<Diagnostic>,
 }
 
@@ -54,6 +60,44 @@ impl ClusterChecker<'_> {
         }
     }
 
+    /// Warns about voters that fail together. Loopback addresses are taken to be a test setup.
+    fn shared_machines(&mut self) {
+        let nodes = &self.cluster.nodes;
+        for (index, node) in nodes.iter().enumerate().filter(|(_, node)| !node.address.ip().is_loopback()) {
+            if let Some(other) =
+                nodes.iter().take(index).find(|other| other.address.ip() == node.address.ip())
+            {
+                let text = format!(
+                    "has '{}' and '{}' on one machine, whose failure costs two votes.",
+                    other.name, node.name
+                );
+                self.report(Severity::Warning, &node.place, text, Some("use a third machine, or `pair on`"));
+            }
+        }
+    }
+
+    fn pair(&mut self) {
+        let Cluster { nodes, addresses, guard, .. } = self.cluster;
+        let is_member =
+            |ip| nodes.iter().any(|node| node.address.ip() == ip) || addresses.iter().any(|vip| vip.ip == ip);
+        let problem = match self.options.tie_breaker {
+            Some(_) if !self.options.pair => "has a 'tie-breaker', which requires 'pair on'.",
+            _ if !self.options.pair => return,
+            _ if nodes.len() != 2 || nodes.iter().any(|node| node.witness) => {
+                "has 'pair on', which requires exactly two nodes and no witness."
+            }
+            _ if addresses.is_empty() || addresses.iter().any(|vip| vip.holding == Holding::BindOnly) => {
+                "has 'pair on', which requires VIPs on an interface: the nodes detect each other by ARP or NDP."
+            }
+            _ if *guard == Guard::Weak => "has 'pair on', which requires 'guard kernel'.",
+            Some(ip) if is_member(ip) => {
+                "has a 'tie-breaker' that is one of its own addresses; name a third host."
+            }
+            _ => return,
+        };
+        self.error(problem.to_owned(), None);
+    }
+
     fn members(&mut self) {
         let place = self.cluster.place.clone();
         let voters = self.cluster.nodes.len();
@@ -64,10 +108,16 @@ impl ClusterChecker<'_> {
                 Some("add `data-dir /var/lib/lb`"),
             );
         }
+        if self.options.pair {
+            return;
+        }
         if voters < MIN_VOTERS {
             let text =
                 format!("has {voters} of the {MIN_VOTERS} nodes needed to keep a quorum when one fails.");
-            self.error(text, Some("add a node; it can be a `witness`, which only votes"));
+            self.error(
+                text,
+                Some("add a node, which can be a `witness` that only votes; for two machines, add `pair on`"),
+            );
         } else if voters.is_multiple_of(2) {
             let text =
                 format!("has {voters} nodes: an even number tolerates no more failures than one node fewer.");

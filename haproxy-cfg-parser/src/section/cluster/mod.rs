@@ -2,12 +2,13 @@
 
 mod address;
 mod check;
+mod script;
 
 use crate::context::{Args, Cx};
-use crate::model::{Class, Cluster, Guard, Node, Notify, TrackedScript, Trust};
+use crate::model::{Class, Cluster, ClusterOptions, Guard, Node, Notify, TrackedScript, Trust};
 use crate::section::keywords::cluster as table;
 use crate::suggest;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 pub(crate) use address::virtual_ip;
@@ -19,6 +20,8 @@ const DEFAULT_ELECTION_TIMEOUT: (Duration, Duration) =
 /// Default timeout of the `notify` command.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Default interval between runs of the `notify-verify` command.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(30);
 /// Default interval between runs of a `track-script`.
 const SCRIPT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of `track-script` lines; each script needs its own thread.
@@ -29,6 +32,7 @@ pub(crate) struct Draft {
     cluster: Cluster,
     /// Explicit `heartbeat` interval, if any.
     heartbeat: Option<Duration>,
+    options: ClusterOptions,
 }
 
 /// Opens a `cluster` section. Reports an error and returns `None` if its name is missing or
@@ -68,7 +72,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
         shared_health: true,
         shared_config: false,
     };
-    Some(Draft { cluster, heartbeat: None })
+    Some(Draft { cluster, heartbeat: None, options: ClusterOptions::default() })
 }
 
 /// Parses a line of the `cluster` section.
@@ -90,10 +94,10 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(super) fn close(cx: &mut Cx<'_>, mut draft: Draft) {
     let (shortest, longest) = draft.cluster.election;
     draft.cluster.heartbeat = draft.heartbeat.unwrap_or((longest / 6).min(shortest * 2 / 3));
-    for diagnostic in check::check(&draft.cluster) {
+    for diagnostic in check::check(&draft.cluster, &draft.options) {
         cx.push(diagnostic);
     }
-    cx.config.cluster = Some(draft.cluster);
+    (cx.config.cluster, cx.config.cluster_options) = (Some(draft.cluster), draft.options);
 }
 
 fn invalid_cluster_name_char(name: &str) -> Option<char> {
@@ -262,6 +266,42 @@ pub(crate) fn shared_config(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     draft.cluster.shared_config = on_off(cx, args).unwrap_or(draft.cluster.shared_config);
 }
 
+/// Parses `pair on|off`.
+pub(crate) fn pair(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    draft.options.pair = on_off(cx, args).unwrap_or(draft.options.pair);
+}
+
+/// Parses `tie-breaker IP`.
+pub(crate) fn tie_breaker(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    let Some(text) = single_argument(cx, args, "an IP address") else { return };
+    match text.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+        Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() && !ip.is_loopback() => {
+            draft.options.tie_breaker = Some(ip)
+        }
+        _ => {
+            cx.error(args, 1, format!("'tie-breaker' expects the IP address of another host, not '{text}'."))
+        }
+    }
+}
+
+/// Parses `notify-verify COMMAND [interval TIME]`.
+pub(crate) fn notify_verify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if args.get(1).is_empty() || args.has(2) && (args.get(2) != "interval" || args.get(3).is_empty()) {
+        return cx.error(
+            args,
+            0,
+            "'notify-verify' expects a command, optionally followed by 'interval <time>'.",
+        );
+    }
+    let interval =
+        if args.has(2) { cx.time(args, 3, "ms", "'notify-verify'") } else { Some(VERIFY_INTERVAL) };
+    match interval.filter(|_| !cx.too_many(args, 3)) {
+        Some(Duration::ZERO) => cx.error(args, 3, "'notify-verify' : the interval must be greater than 0."),
+        Some(interval) => draft.options.verify = Some((args.get(1).to_owned(), interval)),
+        None => {}
+    }
+}
+
 /// Parses `spread on|off`.
 pub(crate) fn spread(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.cluster.spread = on_off(cx, args).unwrap_or(draft.cluster.spread);
@@ -323,7 +363,7 @@ pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
 
 /// Parses `track-script COMMAND [interval TIME] [timeout TIME] [rise NUMBER] [fall NUMBER]`.
 pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let words: Vec<_> = args.get(1).split_whitespace().map(str::to_owned).collect();
+    let words = script::split(args.get(1));
     if words.is_empty() {
         cx.error(args, 0, "'track-script' expects a command, in quotes if it has arguments.");
         return;

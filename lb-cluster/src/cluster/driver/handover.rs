@@ -1,275 +1,235 @@
-//! Outgoing side of a planned handover that preserves connections.
-//!
-//! The holder requests relaying from its successor, releases the VIPs and keeps serving its
-//! established connections. The successor forwards their packets (`vip::kernel::relay`).
+//! Executes the actions of the handover state machine (`vip::handover`).
 
-use super::Driver;
-use crate::raft::{HandoverMessage, Line, Status};
-use crate::runtime::{self, now, since, sleep};
+use super::ranking::is_candidate;
+use super::registration::{self, ConnectionList};
+use super::{Driver, is_warning_due};
+use crate::raft::{HandoverMessage, Line, Node, Status};
+use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
-use crate::vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS};
+use crate::vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
+use crate::vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_core::process::Severity;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
 
+/// Timeout for the successor and a quorum to write a log entry.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the successor to confirm that it will relay.
 const RELAY_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
-/// Interval between drain extensions, and (below) the length of each extension.
-const DRAIN_EXTEND_INTERVAL: Duration = Duration::from_millis(300);
+/// Length of each extension of the guard's drain window.
 const DRAIN_EXTENSION: Duration = Duration::from_secs(1);
-/// Time after a handover during which new connections are still accepted, while clients learn the
-/// new holder.
-const ACCEPT_GRACE: Duration = Duration::from_millis(400);
-/// Time allowed for TCP handshakes in progress to complete once new connections are refused.
-const HANDSHAKE_GRACE: Duration = Duration::from_millis(30);
-/// Maximum time to wait for another node to acquire the VIPs.
-const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval between keepalives to the successor while draining, and (below) the timeout per
-/// message.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(300);
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of connections listed in one message.
-const CONNECTIONS_PER_MESSAGE: usize = 1000;
+/// Interval between queries whether the new holder's `notify` command has succeeded.
+const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// State of an outgoing planned handover.
-#[derive(Debug, Default)]
-pub(super) enum Handover {
-    /// No handover is in progress.
-    #[default]
-    None,
-    /// Waiting for the successor to confirm that it will relay.
-    Negotiating(NodeId, Instant, oneshot::Receiver<bool>),
-    /// Negotiation is complete. Contains the node that will relay, if any.
-    Negotiated(Option<NodeId>),
-    /// The VIPs have been released and existing connections are draining.
-    Draining(Drain),
+/// The handover state machine and the I/O in progress for it.
+#[derive(Default)]
+pub(super) struct Outgoing {
+    pub(super) machine: Handover,
+    preparation: Option<oneshot::Receiver<Preparation>>,
+    release: Option<Release>,
 }
 
-/// State of the connections that remain on this node after it has released the VIPs.
-#[derive(Debug)]
-pub(super) struct Drain {
-    to: NodeId,
+/// State of the last planned release, until its drain ends or the VIPs return.
+#[derive(Default)]
+struct Release {
     term: u64,
-    begun: Instant,
-    extended: Instant,
-    /// Time at which another node was observed to hold the VIPs.
-    moved: Option<Instant>,
-    /// Time at which this node stopped accepting new connections.
-    refused: Option<Instant>,
-    relay_flags: Option<Arc<RelayFlags>>,
-}
-
-/// Flags shared between the driver and the task that communicates with the successor.
-#[derive(Debug, Default)]
-struct RelayFlags {
-    /// Set by the driver when the drain has ended.
-    finished: AtomicBool,
-    /// Set when the successor has stopped relaying or is unreachable.
-    lost: AtomicBool,
+    takeover: Takeover,
+    /// Signalled once the new holder's `notify` command has succeeded.
+    serving: Option<oneshot::Receiver<()>>,
+    /// Listing of the local sockets, while one is in progress.
+    listing: Option<oneshot::Receiver<Vec<Connection>>>,
+    /// Latest list of connections. Dropping the sender ends their registration.
+    list: Option<watch::Sender<ConnectionList>>,
+    /// Nodes that receive the list.
+    subscribers: BTreeSet<NodeId>,
 }
 
 impl Driver {
-    /// Advances relay negotiation with the successor and returns whether the VIPs can be released.
-    pub(super) fn is_ready_to_leave(&mut self, status: &Status) -> bool {
-        if self.holder.held_until().is_none() || self.stopping.is_some() {
-            return true;
-        }
-        let is_settling = self.awaits_connection_list();
-        match &mut self.departure {
-            Handover::None if is_settling => false,
-            Handover::None => {
-                let places = if self.backend.spares() { self.backend.places() } else { Vec::new() };
-                let to = self.successor(status).filter(|_| !places.is_empty());
-                let line = to.and_then(|to| Some((to, self.client_for(to, status)?)));
-                let Some((to, mut line)) = line else {
-                    self.departure = Handover::Negotiated(None);
-                    return true;
-                };
-                let (answer, answered) = oneshot::channel();
-                self.tasks.spawn(async move {
-                    let relays =
-                        line.send_handover(HandoverMessage::Leaves(places), RELAY_REQUEST_TIMEOUT).await;
-                    // The driver may have dropped the receiver.
-                    let _ = answer.send(relays.unwrap_or(false));
-                });
-                self.departure = Handover::Negotiating(to, now(), answered);
-                false
+    pub(super) fn advance_handover(&mut self, status: &Status, leads: Option<u64>) {
+        self.collect_listing(status);
+        let inputs = Inputs {
+            now: since(self.origin),
+            request: self.handover_request(status, leads),
+            holds: self.holds(),
+            awaits_predecessor: self.predecessor().is_some(),
+            preparation: self.outgoing.preparation.as_mut().and_then(|result| result.try_recv().ok()),
+            takeover: self.observe_takeover(),
+            remaining: self.remaining_connections(),
+        };
+        for action in self.outgoing.machine.step(&inputs) {
+            match action {
+                Action::Prepare(successor) => self.prepare(status, successor),
+                Action::Abandon(cause, successor) => self.abandon(cause, &status.name(successor)),
+                Action::ExtendDrain => self.extend_drain(),
+                Action::Refuse => self.config.backend.refuse(true),
+                Action::List => self.start_listing(),
+                Action::EndDrain(reason) => self.end_drain(reason),
             }
-            Handover::Negotiating(to, begun, answer) => {
-                let answer = match answer.try_recv() {
-                    Ok(relays) => relays,
-                    Err(oneshot::error::TryRecvError::Empty) if since(*begun) < RELAY_REQUEST_TIMEOUT => {
-                        return false;
-                    }
-                    Err(_) => false,
-                };
-                let to = *to;
-                // Leadership must go to the node that relays, not to the one that acknowledged most
-                // recently.
-                self.chosen_successor = answer.then_some(to).or(self.chosen_successor);
-                self.departure = Handover::Negotiated(answer.then_some(to));
-                true
-            }
-            Handover::Negotiated(_) | Handover::Draining(_) => true,
         }
     }
 
-    fn client_for(&self, to: NodeId, status: &Status) -> Option<Line> {
-        let seat = status.seats.iter().find(|seat| seat.node == to)?;
-        Some(self.node.line(to, seat.member.clone()))
+    fn prepare(&mut self, status: &Status, successor: NodeId) {
+        let Some(seat) = status.seats.iter().find(|seat| seat.node == successor) else { return };
+        let places = if self.holds() { self.relay_places() } else { Vec::new() };
+        let (node, line) = (Arc::clone(&self.node), self.node.line(successor, seat.member.clone()));
+        let (result, receiver) = oneshot::channel();
+        self.outgoing.preparation = Some(receiver);
+        self.tasks.spawn(prepare(node, line, places, result));
     }
 
-    /// Returns whether the successor has agreed to relay.
-    pub(super) fn may_drain(&self) -> bool {
-        matches!(self.departure, Handover::Negotiated(Some(_)))
+    /// Returns the locations to which other nodes relay; none if connections cannot survive.
+    fn relay_places(&mut self) -> Vec<VipLocation> {
+        if self.config.backend.spares() { self.config.backend.places() } else { Vec::new() }
     }
 
-    /// Releases the VIPs while keeping their established connections alive.
-    pub(super) fn drain(&mut self, status: &Status) {
-        let Handover::Negotiated(Some(to)) = self.departure else { return };
-        let begun = now();
-        self.backend.drain(begun + DRAIN_EXTENSION);
-        self.departure = Handover::Draining(Drain {
-            to,
-            term: status.term,
-            begun,
-            extended: begun,
-            moved: None,
-            refused: None,
-            relay_flags: None,
+    fn abandon(&mut self, cause: Cause, successor: &str) {
+        if self.step_down.take().is_some()
+            || cause != Cause::Preferred && is_warning_due(&mut self.reported.abandoned)
+        {
+            let text = format!(
+                "keeping {}: {successor} cannot be elected, because it or a quorum does not write to the log; \
+                 check the disks of the data-dirs.",
+                self.config.addresses
+            );
+            self.config.events.tell(Severity::Warning, text);
+        }
+    }
+
+    /// Returns whether the prepared handover lets connections continue on this node.
+    pub(super) fn drains_on_release(&self) -> bool {
+        let lingers = self.config.lingers && self.stopping.is_none();
+        self.outgoing
+            .machine
+            .ready()
+            .is_some_and(|ready| ready.relays || lingers && ready.request.successor.is_some())
+    }
+
+    /// Records the planned release of the VIPs held in `term`.
+    pub(super) fn start_drain(&mut self, term: u64, drains: bool) {
+        self.outgoing.machine.released(since(self.origin), drains);
+        let serving = (drains && self.config.lingers).then(|| {
+            let (serving, receiver) = oneshot::channel();
+            self.tasks.spawn(await_serving(Arc::clone(&self.node), term, serving));
+            receiver
         });
+        self.outgoing.release = Some(Release { term, serving, ..Release::default() });
+    }
+
+    pub(super) fn extend_drain(&mut self) {
+        self.config.backend.drain(now() + DRAIN_EXTENSION);
     }
 
     /// Cancels any drain because this node has reacquired the VIPs.
     pub(super) fn cancel_drain(&mut self) {
-        if let Handover::Draining(Drain { relay_flags: Some(flags), .. }) = &self.departure {
-            flags.finished.store(true, Ordering::Release);
+        self.outgoing.machine.acquired(since(self.origin));
+        self.outgoing.release = None;
+        self.config.backend.refuse(false);
+    }
+
+    /// Ends the drain and cuts off any remaining connections.
+    fn end_drain(&mut self, reason: &str) {
+        let left = self.config.backend.running();
+        if left > 0 {
+            let text = format!("closed {left} connections to {}: {reason}.", self.config.addresses);
+            self.config.events.tell(Severity::Warning, text);
         }
-        self.backend.refuse(false);
-        self.departure = Handover::None;
+        self.outgoing.release = None;
+        self.config.backend.close();
+        self.config.backend.remove();
+        self.config.backend.refuse(false);
     }
 
-    /// Advances the drain: extends it, stops accepting, reports connections to the successor, and
-    /// ends it.
-    pub(super) fn advance_handover(&mut self, status: &Status) {
-        let is_held = self.holder.held_until().is_some();
-        let leaves = self.leaving == Some(status.term) || self.ineligible || self.retiring_since.is_some();
-        let relays = !self.relays.is_empty();
-        match &mut self.departure {
-            Handover::Negotiated(_) if !is_held || !leaves => self.departure = Handover::None,
-            Handover::Draining(drain) => {
-                let holder = self.node.holder();
-                if drain.moved.is_none() && holder.is_some_and(|holder| holder.term > drain.term) {
-                    drain.moved = Some(now());
-                }
-                if since(drain.extended) >= DRAIN_EXTEND_INTERVAL {
-                    drain.extended = now();
-                    self.backend.drain(drain.extended + DRAIN_EXTENSION);
-                }
-                match (drain.moved, drain.refused, &drain.relay_flags) {
-                    (Some(moved), None, _) if since(moved) >= ACCEPT_GRACE => {
-                        drain.refused = Some(now());
-                        self.backend.refuse(true);
-                    }
-                    (_, Some(refused), None) if since(refused) >= HANDSHAKE_GRACE => {
-                        self.report_connections(status)
-                    }
-                    (_, _, Some(flags)) if flags.lost.load(Ordering::Acquire) => {
-                        self.end_drain("the new VIP holder does not relay their packets");
-                    }
-                    (_, _, Some(_)) if self.backend.running() == 0 && !relays => {
-                        self.end_drain("");
-                    }
-                    (None, ..) if since(drain.begun) >= TAKEOVER_TIMEOUT => {
-                        self.end_drain("no other node has taken over the VIPs");
-                    }
-                    _ => {}
-                }
-            }
-            _ => {}
+    fn observe_takeover(&mut self) -> Takeover {
+        let Some(release) = &mut self.outgoing.release else { return Takeover::None };
+        if release.takeover == Takeover::None
+            && self.node.holder().is_some_and(|holder| holder.term > release.term)
+        {
+            release.takeover = Takeover::Acquired;
         }
-    }
-
-    /// Sends the list of draining connections to the successor and starts the keepalives.
-    fn report_connections(&mut self, status: &Status) {
-        let relayed = self.relayed();
-        let Handover::Draining(drain) = &mut self.departure else { return };
-        let flags = Arc::<RelayFlags>::default();
-        drain.relay_flags = Some(Arc::clone(&flags));
-        let to = drain.to;
-        let Some(line) = self.client_for(to, status) else {
-            flags.lost.store(true, Ordering::Release);
-            return;
-        };
-        let count = self.backend.running();
-        if count > 0 {
-            let text = format!(
-                "draining {count} connections to {} on this node; {} relays their packets here.",
-                self.addresses,
-                status.name(to)
-            );
-            self.events.tell(Severity::Notice, text);
+        if release.takeover == Takeover::Acquired
+            && release.serving.as_mut().is_none_or(|done| done.try_recv().is_ok())
+        {
+            release.takeover = Takeover::Serving;
         }
-        let list = self.backend.lister();
-        self.tasks.spawn(async move {
-            let mut connections = runtime::run_blocking(list).await;
-            connections.extend(relayed);
-            connections.truncate(MAX_RELAYED_CONNECTIONS);
-            if !run_drain_protocol(line, &connections, &flags).await {
-                flags.lost.store(true, Ordering::Release);
-            }
-        });
+        release.takeover
     }
 
-    /// Ends the drain and cuts off any remaining connections, logging `why`.
-    fn end_drain(&mut self, why: &str) {
-        if let Handover::Draining(drain) = std::mem::take(&mut self.departure) {
-            let left = self.backend.running();
-            if left > 0 {
-                let text = format!("closed {left} connections to {}: {why}.", self.addresses);
-                self.events.tell(Severity::Warning, text);
-            }
-            if let Some(flags) = drain.relay_flags {
-                flags.finished.store(true, Ordering::Release);
-            }
-            self.backend.close();
-            self.backend.remove();
-            self.backend.refuse(false);
+    /// Counts sockets as well as sessions, because the kernel may still be sending a response that
+    /// the engine has finished.
+    fn remaining_connections(&self) -> Option<usize> {
+        let release = self.outgoing.release.as_ref().filter(|release| release.listing.is_none())?;
+        Some(release.list.as_ref()?.borrow().len().max(self.config.backend.running()))
+    }
+
+    fn start_listing(&mut self) {
+        let Some(release) = &mut self.outgoing.release else { return };
+        let (list, (result, receiver)) = (self.config.backend.lister(), oneshot::channel());
+        release.listing = Some(receiver);
+        self.tasks.spawn(async move { drop(result.send(runtime::run_blocking(list).await)) });
+    }
+
+    /// Passes a finished listing on to every node that could hold the VIPs.
+    fn collect_listing(&mut self, status: &Status) {
+        let listing = self.outgoing.release.as_mut().and_then(|release| release.listing.as_mut());
+        let Some(local) = listing.and_then(|listing| listing.try_recv().ok()) else { return };
+        let list: HashSet<Connection> =
+            local.into_iter().chain(self.passed_on()).take(MAX_RELAYED_CONNECTIONS).collect();
+        let (places, running) = (self.relay_places(), self.config.backend.running());
+        let Some(release) = &mut self.outgoing.release else { return };
+        release.listing = None;
+        if release.list.is_none() && running > 0 {
+            let text = format!("draining {running} connections to {} on this node.", self.config.addresses);
+            self.config.events.tell(Severity::Notice, text);
         }
-    }
-
-    /// Returns whether connections to released VIPs are still draining.
-    pub(super) fn is_draining(&self) -> bool {
-        matches!(self.departure, Handover::Draining(_))
-    }
-
-    /// Returns whether local VIP connections could survive a planned handover.
-    pub(super) fn can_preserve_connections(&self) -> bool {
-        (self.holder.held_until().is_some() || self.is_draining()) && self.backend.spares()
+        let sender = release.list.get_or_insert_with(watch::Sender::default);
+        // An empty list beside running sessions means that the listing failed.
+        if !list.is_empty() || running == 0 {
+            sender.send_replace(Arc::new(list));
+        }
+        for seat in status.seats.iter().filter(|seat| is_candidate(seat, status) && !places.is_empty()) {
+            if release.subscribers.insert(seat.node) {
+                let line = self.node.line(seat.node, seat.member.clone());
+                self.tasks.spawn(registration::register(line, places.clone(), sender.subscribe()));
+            }
+        }
     }
 }
 
-/// Sends `connections` to the successor, then keepalives until the drain ends. Returns false if the
-/// successor stops relaying.
-async fn run_drain_protocol(mut line: Line, connections: &[Connection], flags: &RelayFlags) -> bool {
-    for some in connections.chunks(CONNECTIONS_PER_MESSAGE) {
-        if !line.send_handover(HandoverMessage::Runs(some.to_vec()), MESSAGE_TIMEOUT).await.unwrap_or(false) {
-            return false;
+/// Confirms that the successor behind `line` can be elected, and requests relaying to `places`.
+async fn prepare(
+    node: Arc<Node>,
+    mut line: Line,
+    places: Vec<VipLocation>,
+    result: oneshot::Sender<Preparation>,
+) {
+    let is_electable =
+        timeout(CONFIRMATION_TIMEOUT, node.confirm_electable(line.to())).await.unwrap_or(false);
+    let relays = is_electable
+        && !places.is_empty()
+        && !result.is_closed()
+        && line.send_handover(HandoverMessage::Leaves(places), RELAY_REQUEST_TIMEOUT).await.unwrap_or(false);
+    // The driver may have called the handover off.
+    let _ = result.send(if is_electable { Preparation::Confirmed { relays } } else { Preparation::Failed });
+}
+
+/// Signals `serving` once a holder of a term after `term` reports that its `notify` command has
+/// succeeded.
+async fn await_serving(node: Arc<Node>, term: u64, serving: oneshot::Sender<()>) {
+    let mut line: Option<Line> = None;
+    while !serving.is_closed() {
+        let holder = node.holder().filter(|holder| holder.term > term);
+        if let Some(seat) =
+            node.status().seats.into_iter().find(|seat| holder.is_some_and(|holder| holder.node == seat.node))
+        {
+            line.take_if(|line| line.to() != seat.node);
+            let line = line.get_or_insert_with(|| node.line(seat.node, seat.member));
+            if line.query_eligibility(RELAY_REQUEST_TIMEOUT).await.is_some_and(|report| report.serving) {
+                let _ = serving.send(());
+                return;
+            }
         }
+        sleep(SERVING_POLL_INTERVAL).await;
     }
-    let mut missed = 0;
-    while !flags.finished.load(Ordering::Acquire) {
-        match line.send_handover(HandoverMessage::Stays, MESSAGE_TIMEOUT).await {
-            Ok(true) => missed = 0,
-            Ok(false) => return false,
-            Err(_) if missed == 3 => return false,
-            Err(_) => missed += 1,
-        }
-        sleep(KEEPALIVE_INTERVAL).await;
-    }
-    // Best effort: without this message, the successor's relay times out.
-    let _ = line.send_handover(HandoverMessage::Over, MESSAGE_TIMEOUT).await;
-    true
 }

@@ -19,81 +19,96 @@ const RELAY_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Relay {
     places: Vec<VipLocation>,
     last_message: Instant,
-    /// Whether the previous holder has finished listing its connections.
-    list_complete: bool,
-    /// Relayed connections. A set, because a node that held the VIPs twice lists some of them
-    /// again.
-    connections: HashSet<Connection>,
+    /// Whether the node is handing over to this one and has yet to list its connections.
+    awaits_list: bool,
+    /// Number of connections that the node has listed.
+    listed: usize,
+    /// Connections of a node of version 0.2, which only its successor knows and must pass on.
+    passed_on: HashSet<Connection>,
+}
+
+impl Relay {
+    fn new() -> Self {
+        Self {
+            places: Vec::new(),
+            last_message: now(),
+            awaits_list: false,
+            listed: 0,
+            passed_on: HashSet::new(),
+        }
+    }
 }
 
 impl Driver {
-    /// Returns whether a previous holder has yet to list its connections. Until it has, the VIPs
-    /// must not move again, or packets could loop.
-    pub(super) fn awaits_connection_list(&self) -> bool {
-        self.relays.values().any(|relay| !relay.list_complete)
+    /// Returns the previous holder if it has yet to list its connections.
+    pub(super) fn predecessor(&self) -> Option<&str> {
+        self.relays.iter().find(|(_, relay)| relay.awaits_list).map(|(name, _)| name.as_str())
     }
 
-    /// Returns all connections whose packets are relayed.
-    pub(super) fn relayed(&self) -> Vec<Connection> {
-        self.relays.values().flat_map(|relay| relay.connections.iter().copied()).collect()
+    /// Returns the relayed connections that this node lists as its own when it hands over.
+    pub(super) fn passed_on(&self) -> impl Iterator<Item = Connection> {
+        self.relays.values().flat_map(|relay| relay.passed_on.iter().copied())
     }
 
     /// Processes messages from previous VIP holders and expires inactive relays.
     pub(super) fn update_relays(&mut self) {
         for (from, message) in self.node.relay_inbox().take() {
-            self.handle_handover_message(from, message);
+            self.handle_handover_message(&from, message);
         }
         let is_silent = |relay: &Relay| {
             since(relay.last_message)
-                >= if relay.list_complete { RELAY_IDLE_TIMEOUT } else { RELAY_SETUP_TIMEOUT }
+                >= if relay.awaits_list { RELAY_SETUP_TIMEOUT } else { RELAY_IDLE_TIMEOUT }
         };
         let silent = self.relays.iter().find(|(_, relay)| is_silent(relay));
         if let Some(name) = silent.map(|(name, _)| name.clone()) {
+            self.node.relay_inbox().end(&name);
             self.stop_relay(&name);
         }
-        let ready =
-            !self.awaits_connection_list() && self.holder.held_until().is_none() && self.backend.spares();
-        self.node.relay_inbox().set_ready(ready);
+        let ready = !self.holds() && self.config.backend.spares();
+        self.node.relay_inbox().set_ready(ready, self.predecessor());
     }
 
-    fn handle_handover_message(&mut self, from: String, message: HandoverMessage) {
+    fn handle_handover_message(&mut self, from: &str, message: HandoverMessage) {
+        let backend = &mut self.config.backend;
+        let relay = self.relays.entry(from.to_owned()).or_insert_with(Relay::new);
+        relay.last_message = now();
         match message {
             HandoverMessage::Leaves(places) => {
-                // Keep the connections from this node's earlier lease term; they may still be open.
-                let connections =
-                    self.relays.remove(&from).map(|relay| relay.connections).unwrap_or_default();
-                self.backend.relay(&places);
-                self.relays
-                    .insert(from, Relay { places, last_message: now(), list_complete: false, connections });
+                backend.relay(&places);
+                (relay.places, relay.awaits_list, relay.listed) = (places, true, 0);
             }
-            HandoverMessage::Over => self.stop_relay(&from),
+            HandoverMessage::Update(update) => {
+                backend.route(&update.places, &update.added, &update.ended);
+                (relay.places, relay.listed) =
+                    (update.places, relay.listed.saturating_add(update.added.len()));
+            }
             HandoverMessage::Runs(connections) => {
-                let Some(relay) = self.relays.get_mut(&from) else { return };
-                relay.last_message = now();
-                if relay.connections.len() + connections.len() <= MAX_RELAYED_CONNECTIONS {
-                    self.backend.name(&connections);
-                    relay.connections.extend(connections);
+                if relay.passed_on.len() + connections.len() <= MAX_RELAYED_CONNECTIONS {
+                    backend.name(&connections);
+                    relay.listed += connections.len();
+                    relay.passed_on.extend(connections);
                 }
             }
-            HandoverMessage::Stays => {
-                let Some(relay) = self.relays.get_mut(&from) else { return };
-                relay.last_message = now();
-                if !std::mem::replace(&mut relay.list_complete, true) {
-                    let count = relay.connections.len();
-                    self.backend.settle();
-                    if count > 0 {
-                        let text = format!("relaying {count} connections to {from}, which is draining them.");
-                        self.events.tell(Severity::Notice, text);
-                    }
+            HandoverMessage::Stays if std::mem::take(&mut relay.awaits_list) => {
+                backend.settle();
+                if relay.listed > 0 {
+                    let text =
+                        format!("relaying {} connections to {from}, which is draining them.", relay.listed);
+                    self.config.events.tell(Severity::Notice, text);
                 }
             }
+            HandoverMessage::Stays => {}
+            HandoverMessage::Over => self.stop_relay(from),
         }
     }
 
     fn stop_relay(&mut self, name: &str) {
-        self.node.relay_inbox().end(name);
-        if let Some(relay) = self.relays.remove(name) {
-            self.backend.relay_no_more(&relay.places);
+        // An empty list of places would stop the relays to all nodes.
+        if let Some(relay) = self.relays.remove(name).filter(|relay| !relay.places.is_empty()) {
+            if relay.awaits_list {
+                self.config.backend.settle();
+            }
+            self.config.backend.relay_no_more(&relay.places);
         }
     }
 }

@@ -7,12 +7,24 @@ use crate::state::NodeId;
 use lb_core::process::Severity;
 use std::time::Instant;
 
-/// Leader and quorum state most recently logged.
+/// Instructions for a node that is no longer a member.
+pub(crate) const HOW_TO_REJOIN: &str = "this node was removed from the cluster, or the cluster was recovered \
+     without it; to rejoin, stop it, empty its data-dir, start it, and run 'cluster add-node' on another node";
+
+/// Number of election timeouts without a quorum after which the loss is logged.
+const QUORUM_LOSS_TIMEOUTS: u32 = 4;
+
+/// State most recently logged.
+#[derive(Default)]
 pub(super) struct ReportedState {
-    pub(super) leader: Option<(NodeId, u64)>,
-    pub(super) quorum: bool,
-    /// Time at which quorum was lost.
-    pub(super) quorum_lost_at: Option<Instant>,
+    leader: Option<(NodeId, u64)>,
+    /// The logged explanation, while there is no quorum.
+    outage: Option<&'static str>,
+    quorum_lost_at: Option<Instant>,
+    /// Time of the last warning about an address conflict.
+    pub(super) conflict: Option<Instant>,
+    /// Time of the last warning about a handover that was called off.
+    pub(super) abandoned: Option<Instant>,
 }
 
 impl Driver {
@@ -20,36 +32,38 @@ impl Driver {
     /// election timeout.
     pub(super) fn has_quorum(&self, status: &Status) -> bool {
         let heard = if status.role == Role::Leader { status.quorum_acked } else { self.node.leader_heard() };
-        heard.is_some_and(|heard| since(heard) < self.election)
+        heard.is_some_and(|heard| since(heard) < self.config.election)
     }
 
-    /// Logs a new leader, a restored quorum or a prolonged loss of quorum.
+    /// Logs a new leader, a restored quorum or a prolonged loss of quorum. Only the main driver does.
     pub(super) fn report(&mut self, status: &Status, quorum: bool) {
-        if self.is_extra_group {
+        let (reported, config) = (&mut self.reported, &self.config);
+        if config.parent.is_some() {
             return;
         }
-        self.told.quorum_lost_at =
-            if quorum { None } else { self.told.quorum_lost_at.or_else(|| Some(now())) };
-        if let Some(leader) = status.leader.filter(|_| quorum).map(|leader| (leader, status.term))
-            && (self.told.leader != Some(leader) || !self.told.quorum)
+        reported.quorum_lost_at = if quorum { None } else { reported.quorum_lost_at.or_else(|| Some(now())) };
+        // A new node has no name for the leader until it has received the membership.
+        let is_named = |leader: &NodeId| status.seats.iter().any(|seat| seat.node == *leader);
+        if let Some(leader) =
+            status.leader.filter(|leader| quorum && is_named(leader)).map(|leader| (leader, status.term))
+            && (reported.leader != Some(leader) || reported.outage.is_some())
         {
             let text = format!("{} is the leader, term {}.", status.name(leader.0), leader.1);
-            self.events.tell(Severity::Notice, text);
-            if self.told.leader != Some(leader) {
-                self.counts.leader_changes.inc();
+            config.events.tell(Severity::Notice, text);
+            if reported.leader != Some(leader) {
+                config.counts.leader_changes.inc();
             }
-            (self.told.leader, self.told.quorum) = (Some(leader), true);
+            (reported.leader, reported.outage) = (Some(leader), None);
         }
-        let lost = self.told.quorum_lost_at.is_some_and(|lost| since(lost) > self.election * 4);
-        if lost && self.told.quorum {
-            let text = if status.removed {
-                "this node was removed from the cluster; to rejoin, empty its data-dir and run 'cluster \
-                 add-node' on another node."
-            } else {
-                "quorum lost: this node cannot hold VIPs, but still serves its own addresses."
-            };
-            self.events.tell(Severity::Warning, text.to_owned());
-            self.told.quorum = false;
+        let outage = match () {
+            () if status.removed => HOW_TO_REJOIN,
+            () if self.pair.is_some() => "quorum lost: the tie-breaker decides whether this node holds VIPs",
+            () => "quorum lost: this node cannot hold VIPs, but still serves its own addresses",
+        };
+        let is_lasting =
+            reported.quorum_lost_at.is_some_and(|at| since(at) > config.election * QUORUM_LOSS_TIMEOUTS);
+        if is_lasting && reported.outage.replace(outage) != Some(outage) {
+            config.events.tell(Severity::Warning, format!("{outage}."));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tick scheduling for the driver. An idle node wakes only to send or receive heartbeats.
 
-use super::{Driver, Handover};
+use super::Driver;
 use crate::raft::{Role, Status};
 use crate::runtime::{Interval, now};
 use std::time::{Duration, Instant};
@@ -16,9 +16,9 @@ const HOLDER_TICK: Duration = Duration::from_millis(50);
 /// Delay from a heartbeat to an idle follower's coarse tick, chosen so that the next heartbeat
 /// triggers the tick.
 const IDLE_TICK_DELAY: Duration = Duration::from_millis(75);
-/// Interval between full steps of an idle follower, and (below) how long it steps on every tick
-/// after a health query from the leader.
+/// Interval between full steps of an idle follower.
 const FULL_STEP_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after a health query from the leader during which a follower steps on every tick.
 const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
 /// Minimum delay before an idle follower's next tick.
 const MIN_TICK_DELAY: Duration = Duration::from_millis(10);
@@ -31,12 +31,16 @@ impl Driver {
     /// Returns the time of the last leader contact if this node is a follower with recent contact.
     pub(super) fn drive_raft_timer(&mut self, status: &Status) -> Option<Instant> {
         let now = now();
-        let heard = self.node.leader_heard().filter(|heard| now < *heard + self.election / 2);
+        let heard = self.node.leader_heard().filter(|heard| now < *heard + self.config.election / 2);
         let heard = heard.filter(|_| status.role == Role::Follower);
         let leads = status.role == Role::Leader;
         self.node.rest(leads || heard.is_some());
-        if leads && now >= self.heartbeat.1 {
-            self.heartbeat.1 = now + self.heartbeat.0;
+        if leads {
+            // Otherwise this node would campaign against its own successor after a step-down.
+            self.node.forget_leader_contact();
+        }
+        if leads && now >= self.next_heartbeat {
+            self.next_heartbeat = now + self.config.heartbeat;
             self.node.send_heartbeat();
         }
         heard
@@ -45,19 +49,20 @@ impl Driver {
     /// Handles the leader's health query: refreshes the backend's status and runs full steps
     /// briefly to pick up the result.
     pub(super) fn on_health_query(&mut self) {
-        self.backend.look();
+        self.config.backend.look();
         self.full_step_times.1 = now() + HEALTH_QUERY_WINDOW;
     }
 
     /// Returns whether an idle follower with recent leader contact can skip the full step.
     pub(super) fn can_skip_step(&mut self, status: &Status, heard: Option<Instant>) -> bool {
         let now = now();
-        let dozes = heard.is_some() && self.is_passive(status) && self.is_handover_idle();
+        let dozes =
+            heard.is_some() && !self.is_catching_up() && self.is_passive(status) && self.is_handover_idle();
         if !dozes || now >= self.full_step_times.0 || now < self.full_step_times.1 {
             self.full_step_times.0 = now + FULL_STEP_INTERVAL;
             return false;
         }
-        self.view_tx.send_modify(|view| view.iter_mut().for_each(|view| view.leader_heard = heard));
+        self.config.view_tx.send_modify(|view| view.iter_mut().for_each(|view| view.leader_heard = heard));
         true
     }
 
@@ -76,7 +81,7 @@ impl Driver {
             }
             Some(_) => tick.reset_coarse(now + IDLE_TICK_DELAY),
             None if self.is_stable_holder(status) => {
-                tick.reset_exact(self.heartbeat.1.min(now + HOLDER_TICK))
+                tick.reset_exact(self.next_heartbeat.min(now + HOLDER_TICK))
             }
             None => {
                 tick.set_period(if waits || !self.is_passive(status) { ACTIVE_TICK } else { PASSIVE_TICK })
@@ -88,21 +93,26 @@ impl Driver {
     /// wakes the loop.
     fn is_passive(&self, status: &Status) -> bool {
         let rests = self.stopping.is_none() && (self.retiring_since.is_none() || self.ineligible);
-        rests && status.role != Role::Leader && self.holder.held_until().is_none()
+        rests && status.role != Role::Leader && !self.holds() && !self.is_probing()
     }
 
     /// Returns whether this node holds the VIPs with no handover pending.
     fn is_stable_holder(&self, status: &Status) -> bool {
-        let is_asked =
-            self.stopping.is_some() || self.retiring_since.is_some() || self.leaving == Some(status.term);
+        let is_asked = self.stopping.is_some() || self.retiring_since.is_some() || self.step_down.is_some();
         status.role == Role::Leader
             && self.holder.held_until().is_some()
             && !is_asked
+            && !self.is_probing()
             && self.is_handover_idle()
     }
 
-    /// Returns whether this node takes no part in a handover, either draining or relaying.
+    /// Returns whether this node, in pair mode, is probing because its peer is silent.
+    fn is_probing(&self) -> bool {
+        self.pair.as_ref().is_some_and(|pair| pair.machine.is_probing())
+    }
+
+    /// Returns whether this node is neither handing over, draining nor taking over.
     fn is_handover_idle(&self) -> bool {
-        matches!(self.departure, Handover::None) && self.relays.is_empty()
+        self.outgoing.machine.is_idle() && self.predecessor().is_none()
     }
 }

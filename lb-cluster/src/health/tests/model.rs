@@ -83,8 +83,9 @@ pub(super) struct World {
     pub(super) traffic: bool,
     /// Maximum number of verdicts per log entry.
     pub(super) max_findings: usize,
-    /// Largest frame in bytes, and (below) the most servers evaluated in one tick.
+    /// Size of the largest frame in bytes.
     pub(super) max_frame_size: usize,
+    /// Highest number of servers evaluated in one tick.
     pub(super) max_tick_work: usize,
     commits: Vec<(Duration, usize, Vec<Finding>)>,
     /// Frames in flight: arrival time, destination, frame, and whether it is a request.

@@ -247,7 +247,10 @@ fn without_quorum_each_node_uses_its_own_checks() {
         world.run(SECOND * 5, |_| ());
         for node in nodes / 2 + 1..nodes {
             assert_eq!(world.nodes[node].state[0], Standing::Down, "seed {seed}");
-            assert!(world.servers[1].checks.iter().any(|(_, by)| *by == node), "seed {seed}: each checks");
+            assert!(
+                world.servers[1].checks.iter().any(|(_, by)| *by == node),
+                "seed {seed}: every node runs its own checks"
+            );
         }
         for node in 0..=nodes / 2 {
             world.set_alive(node, true);

@@ -1,6 +1,7 @@
 //! Random fault injection, biased towards the current VIP holder.
 
 mod hardware;
+pub(super) mod lasting;
 mod network;
 mod operator;
 mod process;
@@ -118,7 +119,7 @@ fn is_exempt(index: usize) -> bool {
 pub(super) fn heal_all() {
     let count = with(|sim| {
         sim.world.faults_ended = true;
-        sim.trace(|| "calm".to_owned());
+        sim.trace(|| "all faults end".to_owned());
         sim.world.network.cut.clear();
         (sim.world.network.loss_one_in, sim.world.network.delay_one_in) = (0, 0);
         sim.world.machines.len()

@@ -47,7 +47,7 @@ pub(super) fn degrade(_: usize) {
         sim.world.network.loss_one_in = [0, 3, 8, 30][sim.world.random.usize(..4)];
         sim.world.network.delay_one_in = [0, 3, 8, 30][sim.world.random.usize(..4)];
         let at = sim.executor.now() + sim.world.ms(100.0, 900.0);
-        sim.trace(|| "weather".to_owned());
+        sim.trace(|| "message loss and delay".to_owned());
         sim.executor.at(at, || {
             with(|sim| {
                 if !sim.world.faults_ended {

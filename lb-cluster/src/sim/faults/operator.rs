@@ -16,8 +16,8 @@ pub(super) fn step_down(index: usize) {
         if sim.world.one_in(3) && !sim.world.machines[index].kernel.is_unguarded() {
             // Pause the VIP agent, so that it is slow to close the guard.
             let until = sim.executor.now() + sim.world.ms(5.0, 150.0);
-            let post = &mut sim.world.machines[index].agent;
-            post.paused_until = post.paused_until.max(until);
+            let agent = &mut sim.world.machines[index].agent;
+            agent.paused_until = agent.paused_until.max(until);
         }
     });
 }
@@ -41,6 +41,7 @@ pub(super) fn wipe_disk(index: usize) {
         let this = &sim.world.machines[index];
         let founder = index < sim.world.founders && !this.outside;
         if sim.world.to_admit.is_some()
+            || sim.world.is_pair
             || !founder
             || this.kernel.is_unguarded()
             || this.node.strong_count() == 0
@@ -90,28 +91,11 @@ pub(super) fn remove(index: usize) {
         let others = (0..count).map(|step| (index + step) % count);
         let is_there = |index: &usize| *index != leader && !sim.world.machines[*index].outside;
         let Some(index) = others.into_iter().find(is_there) else { return };
-        let id = sim.world.machines[index].id();
         let voters = status.seats.iter().filter(|seat| seat.voter).count();
         let all_well =
             sim.world.machines.iter().all(|machine| machine.outside || machine.node.strong_count() > 0);
-        if voters < 4 || sim.world.to_admit.is_some() || !all_well {
-            return;
-        }
-        let (answer, done) = tokio::sync::oneshot::channel();
-        sim.order(leader, DriverCommand::Remove(id, answer));
-        let work = async move {
-            if matches!(done.await, Ok(Ok(()))) {
-                with(|sim| {
-                    sim.record_fault(index, "node removed", None);
-                    sim.world.removed.push(index);
-                    sim.world.machines[index].outside = true;
-                    let now = sim.executor.now();
-                    sim.executor.at(now, move || machine::kill(index));
-                });
-            }
-        };
-        if let Some(life) = sim.world.machines[leader].process {
-            sim.executor.spawn(life, Box::pin(work));
+        if voters >= 4 && sim.world.to_admit.is_none() && all_well {
+            sim.request_removal(leader, index);
         }
     });
 }
@@ -165,6 +149,25 @@ pub(super) fn restore_timeouts(index: usize) {
 }
 
 impl Sim {
+    /// Requests the removal of machine `index`, and shuts it down if that succeeds.
+    pub(super) fn request_removal(&mut self, leader: usize, index: usize) {
+        let (answer, done) = tokio::sync::oneshot::channel();
+        self.order(leader, DriverCommand::Remove(self.world.machines[index].id(), answer));
+        let work = async move {
+            if matches!(done.await, Ok(Ok(()))) {
+                with(|sim| {
+                    sim.record_fault(index, "node removed", None);
+                    sim.world.removed.push(index);
+                    sim.world.machines[index].outside = true;
+                    let now = sim.executor.now();
+                    sim.executor.at(now, move || machine::kill(index));
+                });
+            }
+        };
+        if let Some(life) = self.world.machines[leader].process {
+            self.executor.spawn(life, Box::pin(work));
+        }
+    }
     pub(super) fn order(&mut self, index: usize, order: DriverCommand) {
         if let Some(orders) = &self.world.machines[index].orders {
             let _ = orders.try_send(order);

@@ -74,8 +74,8 @@ pub(super) fn pause_agent(index: usize) {
     with(|sim| {
         let until = sim.executor.now() + sim.world.ms(20.0, 600.0);
         sim.record_fault(index, "VIP agent paused", None);
-        let post = &mut sim.world.machines[index].agent;
-        post.paused_until = post.paused_until.max(until);
+        let agent = &mut sim.world.machines[index].agent;
+        agent.paused_until = agent.paused_until.max(until);
     });
 }
 

@@ -24,7 +24,7 @@ pub(crate) use serve::{report, run_iteration};
 pub use wire::{Order, Report};
 
 use super::Moment;
-use super::kernel::{Kernel, KernelEvents};
+use super::kernel::{Connection, Kernel, KernelEvents, VipLocation};
 use rate_limit::RateLimiter;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -122,6 +122,12 @@ impl<K: Kernel> VipAgent<K> {
         }
     }
 
+    /// Starts or stops relaying `connections` to the node at `places`.
+    fn route(&mut self, places: &[VipLocation], connections: &[Connection], relays: bool) {
+        self.report.done += 1;
+        log_relay_error("update the connection relay", self.kernel.route(places, connections, relays));
+    }
+
     /// Handles kernel events: a lost guard or address, link changes and address conflicts.
     pub fn hear(&mut self, told: KernelEvents) {
         let held = self.until.is_some();
@@ -176,7 +182,8 @@ impl<K: Kernel> VipAgent<K> {
 
     /// Returns the status to send to the client.
     pub fn report(&self) -> Report {
-        Report { guarded: self.built && !self.failed, ..self.report }
+        let able = self.report.able && (self.report.carrier || self.kernel.vip_carrier());
+        Report { guarded: self.built && !self.failed, able, ..self.report }
     }
 
     fn is_open(&self) -> bool {
@@ -239,7 +246,7 @@ impl<K: Kernel> VipAgent<K> {
         }
     }
 
-    /// Releases the VIPs without a command from the client and marks the guard as failed.
+    /// Releases the VIPs on the agent's own initiative, without a command from the worker, and marks the guard as failed.
     fn force_release(&mut self) {
         self.close();
         self.pending.clear();

@@ -1,7 +1,7 @@
 //! Client of the VIP agent. Commands are sent without waiting, and status reports arrive
 //! asynchronously.
 
-use super::wire::{CONNECTIONS_PER_COMMAND, MAX_REPORT_SIZE, encode};
+use super::wire::{CONNECTIONS_PER_COMMAND, Command, MAX_REPORT_SIZE, encode};
 use super::{Order, Report, Service};
 use crate::runtime::{now, since};
 use crate::vip::kernel::{
@@ -11,6 +11,7 @@ use crate::vip::lease::MAX_GUARD_DELAY;
 use crate::vip::{VipBackend, VipStatus};
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, Shutdown, recv, send, shutdown};
+use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,12 @@ use std::time::{Duration, Instant};
 const BUILD_GRACE: Duration = Duration::from_millis(100);
 /// Time within which a healthy agent acknowledges a command.
 const ACK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Maximum number of unacknowledged commands beyond which relay updates wait. They are large, and
+/// must leave room in the socket buffer for lease renewals.
+const RELAY_WINDOW: u64 = 4;
+/// Maximum number of relay updates that wait.
+const MAX_RELAY_BACKLOG: usize = 4 * MAX_RELAYED_CONNECTIONS / CONNECTIONS_PER_COMMAND;
 
 /// Client of a VIP agent. Dropping it stops the agent and joins its thread if it owns it.
 #[derive(Debug)]
@@ -35,6 +42,8 @@ pub struct Remote {
     oldest_unacked: Option<(u64, Instant)>,
     /// Whether the channel to the agent has failed.
     lost: bool,
+    /// Relay commands that have not been sent yet, in order.
+    relay_backlog: VecDeque<Command>,
     service: Option<Service>,
     /// VIPs and their interfaces, if their connections can survive a handover.
     placed: Vec<InterfaceAddress>,
@@ -52,6 +61,7 @@ impl Remote {
             open_until: None,
             oldest_unacked: None,
             lost: false,
+            relay_backlog: VecDeque::new(),
             service: None,
             placed: Vec::new(),
         }
@@ -70,7 +80,36 @@ impl Remote {
     }
 
     fn send_command(&mut self, order: &Order) {
-        match send(self.socket.as_raw_fd(), &encode(order), MsgFlags::MSG_NOSIGNAL) {
+        self.send_now(&Command::Order(order.clone()));
+    }
+
+    /// Sends a relay command after all earlier ones.
+    fn send_relay_command(&mut self, command: Command) {
+        match command {
+            Command::Order(Order::Name(_)) | Command::Route(..) => {
+                if self.relay_backlog.len() >= MAX_RELAY_BACKLOG {
+                    return tracing::warn!(
+                        "cluster: cannot update the connection relay: too many updates are waiting"
+                    );
+                }
+            }
+            Command::Order(_) if self.relay_backlog.is_empty() => return self.send_now(&command),
+            Command::Order(_) => {}
+        }
+        self.relay_backlog.push_back(command);
+        self.flush_relay_backlog();
+    }
+
+    fn flush_relay_backlog(&mut self) {
+        while self.sent.saturating_sub(self.last_report.done) < RELAY_WINDOW
+            && let Some(command) = self.relay_backlog.pop_front()
+        {
+            self.send_now(&command);
+        }
+    }
+
+    fn send_now(&mut self, command: &Command) {
+        match send(self.socket.as_raw_fd(), &encode(command), MsgFlags::MSG_NOSIGNAL) {
             Ok(_) => {
                 self.sent += 1;
                 self.oldest_unacked.get_or_insert_with(|| (self.sent, now()));
@@ -181,25 +220,38 @@ impl VipBackend for Remote {
     }
 
     fn relay(&mut self, places: &[VipLocation]) {
-        self.send_command(&Order::Relay(places.to_vec()));
+        self.send_relay_command(Command::Order(Order::Relay(places.to_vec())));
     }
 
     fn name(&mut self, connections: &[Connection]) {
         connections
             .chunks(CONNECTIONS_PER_COMMAND)
-            .for_each(|some| self.send_command(&Order::Name(some.to_vec())));
+            .for_each(|some| self.send_relay_command(Command::Order(Order::Name(some.to_vec()))));
+    }
+
+    fn route(&mut self, places: &[VipLocation], added: &[Connection], ended: &[Connection]) {
+        for (connections, relays) in [(ended, false), (added, true)] {
+            for chunk in connections.chunks(CONNECTIONS_PER_COMMAND) {
+                self.send_relay_command(Command::Route(places.to_vec(), chunk.to_vec(), relays));
+            }
+        }
+    }
+
+    fn is_degraded(&self) -> bool {
+        !self.lost && !self.is_stalled() && self.last_report.able
     }
 
     fn settle(&mut self) {
-        self.send_command(&Order::Settle);
+        self.send_relay_command(Command::Order(Order::Settle));
     }
 
     fn relay_no_more(&mut self, places: &[VipLocation]) {
-        self.send_command(&Order::RelayNoMore(places.to_vec()));
+        self.send_relay_command(Command::Order(Order::RelayNoMore(places.to_vec())));
     }
 
     fn sense(&mut self) -> VipStatus {
         self.receive_reports();
+        self.flush_relay_backlog();
         let stirred =
             self.last_report.stirred != std::mem::replace(&mut self.stirred, self.last_report.stirred);
         VipStatus {
@@ -280,5 +332,15 @@ mod tests {
         let report = Report { stirred: 2, ..Report::default() };
         send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
         assert!(remote.sense().stirred && !remote.sense().stirred);
+    }
+
+    #[test]
+    fn long_connection_list_leaves_room_for_lease_renewals() -> std::io::Result<()> {
+        let (mut remote, _stalled_agent) = crate::vip::agent::pair()?;
+        let end = std::net::SocketAddr::from(([0xfd00; 8], 443));
+        remote.route(&[], &vec![Connection { client: end, address: end }; 100_000], &[]);
+        remote.guard(now());
+        assert!(!remote.lost && remote.sent == RELAY_WINDOW + 1);
+        Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Event loop of the VIP agent's thread: waits for commands, kernel events and deadlines.
 
-use super::wire::{MAX_COMMAND_SIZE, encode};
-use super::{Order, Remote, Report, VipAgent};
+use super::wire::{Command, MAX_COMMAND_SIZE, encode};
+use super::{Remote, Report, VipAgent};
 use crate::urgency;
 use crate::vip::Moment;
 use crate::vip::kernel::{Kernel, KernelEvents, Linux};
@@ -71,8 +71,11 @@ pub(crate) fn run_iteration<K: Kernel>(
     // Handle kernel events first, since they can invalidate queued commands.
     agent.hear(events);
     agent.tick();
-    while let Some(order) = receive_command(orders)? {
-        agent.obey(order);
+    while let Some(command) = receive_command(orders)? {
+        match command {
+            Command::Order(order) => agent.obey(order),
+            Command::Route(places, connections, relays) => agent.route(&places, &connections, relays),
+        }
     }
     Ok(())
 }
@@ -111,7 +114,7 @@ fn timeout(time: Moment) -> PollTimeout {
 }
 
 /// Receives the next command, or returns `None` if none is queued.
-fn receive_command(orders: &OwnedFd) -> io::Result<Option<Order>> {
+fn receive_command(orders: &OwnedFd) -> io::Result<Option<Command>> {
     let mut packet = [0; MAX_COMMAND_SIZE];
     match recv(orders.as_raw_fd(), &mut packet, MsgFlags::empty()) {
         Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),

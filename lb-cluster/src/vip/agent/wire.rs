@@ -39,6 +39,14 @@ pub enum Order {
     RelayNoMore(Vec<VipLocation>),
 }
 
+/// Packet from the client to the agent.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Command {
+    Order(Order),
+    /// Starts (`true`) or stops relaying these connections to the node at these locations.
+    Route(Vec<VipLocation>, Vec<Connection>, bool),
+}
+
 /// Status report from the VIP agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
@@ -46,7 +54,7 @@ pub struct Report {
     pub done: u64,
     /// Whether the guard is installed and accepted the last command.
     pub guarded: bool,
-    /// Whether the guard can be installed.
+    /// Whether the guard can be installed and the VIPs' own interfaces have carrier.
     pub able: bool,
     /// Whether all interfaces have carrier.
     pub carrier: bool,

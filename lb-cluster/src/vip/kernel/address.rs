@@ -11,7 +11,7 @@ use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::errno::Errno;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 /// Netlink group mask for link, IPv4 address and IPv6 address events.
 pub(super) const EVENT_GROUPS: u32 = 0x1 | 0x10 | 0x100;
@@ -94,6 +94,13 @@ pub(super) fn set_arp_announce(placed: &InterfaceAddress) {
         // become unreachable.
         let _ = std::fs::write(&file, "2");
     }
+}
+
+/// Returns an IPv6 address of `interface` other than the `vips`, preferably a link-local one.
+pub(super) fn own_ipv6(interface: &str, vips: &[IpAddr]) -> Option<Ipv6Addr> {
+    let all = nix::ifaddrs::getifaddrs().ok()?.filter(|entry| entry.interface_name == interface);
+    let ipv6 = all.filter_map(|entry| Some(entry.address?.as_sockaddr_in6()?.ip()));
+    ipv6.filter(|ip| !vips.contains(&IpAddr::V6(*ip))).max_by_key(Ipv6Addr::is_unicast_link_local)
 }
 
 /// Returns the VIP together with its interface's MAC address.

@@ -21,8 +21,24 @@ const STATES: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 1
 /// # Errors
 /// Fails if the netlink request fails.
 pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
-    let mut socket = Socket::open(SockProtocol::NetlinkSockDiag, 0)?;
     let mut found = Vec::new();
+    visit(to, |connection, _| found.extend((found.len() < most).then_some(connection)))?;
+    Ok(found)
+}
+
+/// Returns whether a connection to the local addresses `to` has data that the client has not
+/// acknowledged. The kernel keeps sending it after the application has closed the socket.
+pub(crate) fn has_unacknowledged_data(to: &[IpAddr]) -> io::Result<bool> {
+    /// Position of `idiag_wqueue` in `inet_diag_msg`.
+    const SEND_QUEUE: std::ops::Range<usize> = 60..64;
+    let mut found = false;
+    visit(to, |_, body| found |= body.get(SEND_QUEUE).is_some_and(|length| length != [0; 4]))?;
+    Ok(found)
+}
+
+/// Calls `visitor` with each active connection to `to` and its `inet_diag_msg`.
+fn visit(to: &[IpAddr], mut visitor: impl FnMut(Connection, &[u8])) -> io::Result<()> {
+    let mut socket = Socket::open(SockProtocol::NetlinkSockDiag, 0)?;
     for family in FAMILIES {
         let mut request = MessageBuffer::default();
         request.message(BY_FAMILY, DUMP, |body| {
@@ -35,13 +51,12 @@ pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
             if let Some(connection) =
                 (message.kind == BY_FAMILY).then(|| parse_connection(message.body)).flatten()
                 && to.contains(&connection.address.ip())
-                && found.len() < most
             {
-                found.push(connection);
+                visitor(connection, message.body);
             }
         })?;
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Parses an `inet_diag_msg`: family, state, timer and retransmissions, followed by both endpoints.

@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// An Ethernet address.
 pub(super) type Mac = [u8; 6];
 
-/// EtherTypes of ARP and (below) IPv6.
-pub(super) const ARP: u16 = 0x0806;
-pub(super) const IPV6: u16 = 0x86dd;
+// EtherTypes.
+pub(in crate::vip) const ARP: u16 = 0x0806;
+pub(in crate::vip) const IPV6: u16 = 0x86dd;
 
 const BROADCAST: Mac = [0xff; 6];
 /// MAC address of the IPv6 all-nodes multicast group (RFC 2464, section 7).
@@ -23,6 +23,42 @@ pub(super) fn announcements(mac: Mac, ip: IpAddr) -> Vec<(u16, Vec<u8>)> {
         IpAddr::V4(ip) => vec![(ARP, arp(1, mac, ip)), (ARP, arp(2, mac, ip))],
         IpAddr::V6(ip) => vec![(IPV6, advertisement(mac, ip))],
     }
+}
+
+/// Builds a frame that queries whether any host has `ip`, with its EtherType. It has no sender
+/// address, so it changes no neighbour cache (RFC 5227, section 2.1.1; RFC 4862, section 5.4.2).
+pub(in crate::vip) fn probe(mac: Mac, ip: IpAddr) -> (u16, Vec<u8>) {
+    let ip = match ip {
+        IpAddr::V4(ip) => return (ARP, arp_probe(mac, Mac::default(), ip)),
+        IpAddr::V6(ip) => ip.octets(),
+    };
+    let [.., a, b, c] = ip;
+    let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c];
+    let mut message = [&[SOLICITATION, 0, 0, 0, 0, 0, 0, 0][..], &ip].concat();
+    let sum = checksum(&[&group[..], &[0, 0, 0, 24, 0, 0, 0, ICMPV6], &message].concat());
+    message.splice(2..4, sum.to_be_bytes());
+    let header = [0x60, 0, 0, 0, 0, 24, ICMPV6, 255];
+    let parts: [&[u8]; 7] =
+        [&[0x33, 0x33, 0xff, a, b, c], &mac, &IPV6.to_be_bytes(), &header, &[0; 16], &group, &message];
+    (IPV6, parts.concat())
+}
+
+/// Builds an ARP probe for no address, which hosts ignore. It carries `tag` to the other node of a
+/// pair.
+pub(in crate::vip) fn tagged(mac: Mac, tag: Mac) -> Vec<u8> {
+    arp_probe(mac, tag, Ipv4Addr::UNSPECIFIED)
+}
+
+/// Returns whether `frame` was built by [`tagged`] with this tag.
+pub(in crate::vip) fn has_tag(frame: &[u8], tag: Mac) -> bool {
+    frame.get(28..42) == tagged(Mac::default(), tag).get(28..42)
+        && frame.get(12..14) == Some(&ARP.to_be_bytes())
+}
+
+fn arp_probe(mac: Mac, target_mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
+    let parts: [&[u8]; 7] =
+        [&BROADCAST, &mac, &[8, 6, 0, 1, 8, 0, 6, 4, 0, 1], &mac, &[0; 4], &target_mac, &ip.octets()];
+    parts.concat()
 }
 
 fn arp(operation: u8, mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
@@ -51,12 +87,14 @@ fn advertisement(mac: Mac, ip: Ipv6Addr) -> Vec<u8> {
 }
 
 /// Computes the Internet checksum (RFC 1071) of an even number of bytes.
-fn checksum(bytes: &[u8]) -> u16 {
+pub(in crate::vip) fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.as_chunks::<2>().0.iter().map(|word| u32::from(u16::from_be_bytes(*word)));
     let carried = |sum: u32| (sum & 0xffff) + (sum >> 16);
     !u16::try_from(carried(carried(words.sum()))).unwrap_or_default()
 }
 
+/// ICMPv6 type of a neighbour solicitation.
+const SOLICITATION: u8 = 135;
 /// ICMPv6 type of a neighbour advertisement.
 const ADVERTISEMENT: u8 = 136;
 /// Type and length of the target link-layer address option.
@@ -64,7 +102,7 @@ const TARGET_ADDRESS: [u8; 2] = [2, 1];
 
 /// Returns a classic BPF filter that accepts only neighbour advertisements, so that other IPv6
 /// traffic causes no wake-ups.
-pub(super) fn advertisements_only() -> [SockFilter; 8] {
+pub(in crate::vip) fn advertisements_only() -> [SockFilter; 8] {
     const HALF: u16 = 0x28;
     const BYTE: u16 = 0x30;
     const EQUAL: u16 = 0x15;
@@ -82,7 +120,7 @@ pub(super) fn advertisements_only() -> [SockFilter; 8] {
 }
 
 /// Returns the MAC and IP address that an ARP frame or neighbour advertisement associates.
-pub(super) fn claim(frame: &[u8]) -> Option<(Mac, IpAddr)> {
+pub(in crate::vip) fn claim(frame: &[u8]) -> Option<(Mac, IpAddr)> {
     let arp = || arp_claim(frame).map(|(mac, ip)| (mac, ip.into()));
     arp().or_else(|| advertised(frame).map(|(mac, ip)| (mac, ip.into())))
 }

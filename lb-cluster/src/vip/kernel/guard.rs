@@ -5,13 +5,13 @@
 //! bypass all other hooks. Lease elements have a timeout, which the kernel enforces even if lb
 //! stalls or dies.
 
-use super::netlink::{Message, MessageBuffer, attributes};
+use super::netlink::{Message, MessageBuffer};
 use super::nftables::{
-    ACKNOWLEDGE, CREATE, DROP, IPV4, IPV6, IpFamily, NETDEV, NETWORK_HEADER, PROTOCOL, REGISTER, SUBSYSTEM,
-    Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, batch, differs, equals, lookup, meta, msg_type,
-    payload, verdict,
+    ACCEPT, ACKNOWLEDGE, CREATE, DROP, ICMPV6, IPV4, IPV6, IpFamily, NETWORK_HEADER, PROTOCOL, REGISTER, Set,
+    TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, batch, changes_table, differs, equals, lookup,
+    map_lookup, match_packet_too_big, meta, msg_type, payload, verdict, write_ipv6_source,
 };
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 /// Hook priority of the guard, ahead of other chains on the interface.
@@ -30,7 +30,8 @@ struct PacketMatch {
 }
 
 const ARP: u16 = 0x0806;
-const ICMPV6: u8 = 58;
+/// Name of the map from IPv6 VIPs to the source address of solicitations while they drain.
+const SOLICITATION_SOURCES: &str = "solicitation_sources";
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
@@ -114,6 +115,19 @@ impl Guard {
         self.admit(Duration::ZERO, time)
     }
 
+    /// Returns a batch that sets, for each IPv6 VIP, the address that replaces it as the source of
+    /// neighbour solicitations during a drain. A solicitation from the VIP would redirect the
+    /// neighbour to this node.
+    pub(super) fn solicit_from(&self, sources: &[(Ipv6Addr, Ipv6Addr)]) -> Vec<u8> {
+        let table = self.table();
+        let entries = sources.iter().map(|(vip, own)| (vip.octets().to_vec(), Some(own.octets().to_vec())));
+        batch(|batch| {
+            table.flush_set(batch, SOLICITATION_SOURCES);
+            table.entries(batch, (msg_type::NEW_ELEMENT, CREATE), SOLICITATION_SOURCES, entries, None);
+            table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
+        })
+    }
+
     fn admit(&self, all: Duration, connections: Duration) -> Vec<u8> {
         batch(|batch| {
             for kind in self.families() {
@@ -144,17 +158,7 @@ impl Guard {
     /// Returns whether `event` reports a change to the guard's table by a netlink socket other than
     /// `port`.
     pub(super) fn is_external_change(&self, event: &Message<'_>, port: u32) -> bool {
-        let (subsystem, kind) = (event.kind >> 8, event.kind & 0xff);
-        let family = event.body.first() == Some(&NETDEV);
-        // Element events from port 0 are timeouts, not external changes.
-        let own = event.port == port
-            || event.port == 0 && matches!(kind, msg_type::NEW_ELEMENT | msg_type::DELETE_ELEMENT);
-        if subsystem != SUBSYSTEM || !family || own || kind == msg_type::NEW_GENERATION {
-            return false;
-        }
-        // In every message type, attribute 1 is the table name.
-        let table = attributes(event.body.get(4..).unwrap_or_default()).find(|(kind, _)| *kind == 1);
-        table.is_some_and(|(_, name)| name.strip_suffix(&[0]) == Some(self.table.as_bytes()))
+        changes_table(event, &self.table, port)
     }
 
     fn families(&self) -> impl Iterator<Item = IpFamily> {
@@ -185,10 +189,30 @@ impl Guard {
             }
             table.elements(batch, (msg_type::NEW_ELEMENT, CREATE), &addresses(kind), self.keys(kind), None);
         }
+        let (name, address) = (SOLICITATION_SOURCES, (IpFamily::V6.data_type(), IpFamily::V6.length()));
+        table.set(
+            batch,
+            Set {
+                name,
+                id: ids.start,
+                flags: 0,
+                key: address,
+                value: Some(address),
+                size: 0,
+                lifetime: None,
+            },
+        );
         for (number, interface) in self.interfaces.iter().enumerate() {
             for (hook, name, matchers) in [(0, "in", &INGRESS_MATCHES[..]), (1, "out", &EGRESS_MATCHES)] {
                 let chain = format!("{name}{number}");
                 table.chain(batch, &chain, hook, GUARD_PRIORITY, interface);
+                for family in self.families() {
+                    match (hook, family) {
+                        (0, _) => table.rule(batch, &chain, |list| admit_packet_too_big(list, family)),
+                        (_, IpFamily::V6) => table.rule(batch, &chain, rewrite_solicitation),
+                        (_, IpFamily::V4) => {}
+                    }
+                }
                 for matcher in
                     matchers.iter().filter(|matcher| self.families().any(|kind| kind == matcher.family()))
                 {
@@ -200,6 +224,22 @@ impl Guard {
             }
         }
     }
+}
+
+/// Appends a rule that lets path MTU discovery reach draining connections.
+fn admit_packet_too_big(list: &mut MessageBuffer, family: IpFamily) {
+    match_packet_too_big(list, family);
+    payload(list, REGISTER, NETWORK_HEADER, family.destination_offset(), family.length());
+    lookup(list, REGISTER, &drained(family), true);
+    verdict(list, ACCEPT);
+}
+
+/// Appends a rule that replaces a draining VIP as the source of a neighbour solicitation.
+fn rewrite_solicitation(list: &mut MessageBuffer) {
+    icmp(SOLICITATION, NETWORK_HEADER, 8).load_address(list);
+    lookup(list, REGISTER, &drained(IpFamily::V6), true);
+    map_lookup(list, REGISTER, SOLICITATION_SOURCES);
+    write_ipv6_source(list);
 }
 
 /// Returns the name of the set of guarded VIPs.
@@ -222,9 +262,8 @@ impl PacketMatch {
         if self.protocol == IPV6 { IpFamily::V6 } else { IpFamily::V4 }
     }
 
-    /// Appends the expressions of a rule that drops matching packets of VIPs without a lease.
-    fn write(&self, list: &mut MessageBuffer) {
-        let kind = self.family();
+    /// Appends the expressions that match the packet and load its address into the register.
+    fn load_address(&self, list: &mut MessageBuffer) {
         meta(list, PROTOCOL);
         equals(list, &self.protocol.to_be_bytes());
         if let Some(message) = self.icmp {
@@ -233,7 +272,13 @@ impl PacketMatch {
             payload(list, REGISTER, TRANSPORT_HEADER, 0, 1);
             equals(list, &[message]);
         }
-        payload(list, REGISTER, self.base, self.offset, kind.length());
+        payload(list, REGISTER, self.base, self.offset, self.family().length());
+    }
+
+    /// Appends the expressions of a rule that drops matching packets of VIPs without a lease.
+    fn write(&self, list: &mut MessageBuffer) {
+        let kind = self.family();
+        self.load_address(list);
         lookup(list, REGISTER, &addresses(kind), true);
         lookup(list, REGISTER, &leases(kind), false);
         if self.allows_drain {
@@ -256,6 +301,7 @@ impl PacketMatch {
 
 #[cfg(test)]
 mod tests {
+    use super::super::nftables::{NETDEV, SUBSYSTEM};
     use super::*;
 
     fn event(kind: u16, port: u32, table: &str) -> (u16, u32, Vec<u8>) {

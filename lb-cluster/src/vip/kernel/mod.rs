@@ -3,7 +3,7 @@
 
 mod address;
 mod connections;
-mod frames;
+pub(super) mod frames;
 mod guard;
 mod netlink;
 mod nftables;
@@ -13,6 +13,7 @@ mod relay;
 pub use crate::compat::vip_kernel::*;
 pub use address::InterfaceAddress;
 pub use connections::connections;
+pub(crate) use connections::has_unacknowledged_data;
 pub use relay::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 
 use super::Moment;
@@ -143,6 +144,24 @@ pub trait Kernel {
     fn announce(&mut self, frame: usize);
     /// Returns whether all interfaces have carrier.
     fn carrier(&self) -> bool;
+    /// Returns whether the interfaces of the VIPs have carrier, ignoring other monitored ones.
+    #[doc(hidden)]
+    fn vip_carrier(&self) -> bool {
+        self.carrier()
+    }
+    /// Starts (`relays`) or stops relaying `connections` to the node at `places`.
+    ///
+    /// # Errors
+    /// On failure, their packets may be delivered locally.
+    #[doc(hidden)]
+    fn route(
+        &mut self,
+        _places: &[VipLocation],
+        _connections: &[Connection],
+        _relays: bool,
+    ) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Kernel events observed since the last poll.
@@ -182,6 +201,8 @@ pub struct Linux {
     filter_events: Socket,
     /// Packet socket for sending announcements.
     announce_socket: OwnedFd,
+    /// Whether the guard has not been opened since it was last set to drain.
+    draining: bool,
 }
 
 impl Linux {
@@ -221,6 +242,7 @@ impl Linux {
         // Subscribe before installing anything, so that no event is missed.
         let filter_events = open(SockProtocol::NetlinkNetFilter, NFTABLES_EVENT_GROUP)
             .map_err(failed("cannot subscribe to nftables events"))?;
+        filter_events.ignore_events_from(filter_port).map_err(failed("cannot filter nftables events"))?;
         let route_events = open(SockProtocol::NetlinkRoute, address::EVENT_GROUPS)
             .map_err(failed("cannot subscribe to interface events"))?;
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -253,6 +275,7 @@ impl Linux {
             route_events,
             filter_events,
             announce_socket,
+            draining: false,
         };
         linux.told();
         Ok(linux)
@@ -287,10 +310,19 @@ impl Linux {
 
     fn read_nftables_events(&mut self, changes: &mut KernelEvents) {
         let guarded = self.kind == GuardKind::Kernel;
-        let (guard, port) = (&self.guard, self.filter_port);
-        let mut touched = false;
-        let lost = self.filter_events.drain(|event| touched |= guard.is_external_change(event, port));
+        let (guard, relay, port) = (&self.guard, &self.relay, self.filter_port);
+        let (mut touched, mut relay_touched) = (false, false);
+        let lost = self.filter_events.drain(|event| {
+            touched |= guard.is_external_change(event, port);
+            relay_touched |= nftables::changes_table(event, relay.table(), port);
+        });
         changes.guard_lost |= (touched || lost) && guarded;
+        if relay_touched || lost {
+            let batches = self.relay.reinstall(&self.relay_interfaces());
+            if let Err(error) = self.send_batches(&batches) {
+                tracing::warn!("cluster: cannot restore the connection relay: {error}");
+            }
+        }
     }
 
     fn read_route_events(&mut self, changes: &mut KernelEvents) {
@@ -344,6 +376,34 @@ impl Linux {
         }
     }
 
+    /// Returns the interfaces that carry VIPs.
+    fn relay_interfaces(&self) -> Vec<relay::RelayInterface> {
+        let with_vips = self.interfaces.iter().filter(|interface| self.carries_vips(interface));
+        let describe = |Interface { name, link, .. }: &Interface| {
+            Some(relay::RelayInterface { interface: name.clone(), index: (*link)?.index, mac: (*link)?.mac? })
+        };
+        with_vips.filter_map(describe).collect()
+    }
+
+    fn carries_vips(&self, interface: &Interface) -> bool {
+        self.addresses.iter().any(|placed| placed.interface == interface.name)
+    }
+
+    /// Makes neighbour solicitations for draining connections use the interface's own address.
+    fn redirect_solicitations(&mut self) {
+        let vips: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
+        let source = |placed: &InterfaceAddress| match placed.ip {
+            IpAddr::V6(vip) => Some((vip, address::own_ipv6(&placed.interface, &vips)?)),
+            IpAddr::V4(_) => None,
+        };
+        let sources: Vec<_> = self.addresses.iter().filter_map(source).collect();
+        if !sources.is_empty()
+            && let Err(error) = self.filter.execute(&self.guard.solicit_from(&sources))
+        {
+            tracing::warn!("cluster: IPv6 connections may stall while they drain: {error}");
+        }
+    }
+
     /// Sends the nftables batches in order, stopping at the first error.
     fn send_batches(&mut self, batches: &[Vec<u8>]) -> io::Result<()> {
         batches.iter().try_for_each(|batch| self.filter.execute(batch))
@@ -391,6 +451,7 @@ impl Kernel for Linux {
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
+        self.draining = false;
         match self.kind {
             GuardKind::Kernel => self.filter.execute(&self.guard.open(time)),
             GuardKind::Weak => Ok(()),
@@ -409,30 +470,37 @@ impl Kernel for Linux {
         if self.kind == GuardKind::Weak {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        self.addresses.iter().for_each(address::set_arp_announce);
+        if !std::mem::replace(&mut self.draining, true) {
+            self.addresses.iter().for_each(address::set_arp_announce);
+            self.redirect_solicitations();
+        }
         self.filter.execute(&self.guard.drain(time))
     }
 
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()> {
-        let way = |interface: &Interface| {
-            let link = interface.link?;
-            self.addresses.iter().find(|placed| placed.interface == interface.name)?;
-            Some(relay::RelayInterface {
-                interface: interface.name.clone(),
-                index: link.index,
-                mac: link.mac?,
-            })
-        };
-        let ways: Vec<_> = self.interfaces.iter().filter_map(way).collect();
         let addresses: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
         let own = connections(&addresses, MAX_RELAYED_CONNECTIONS)?;
-        let batches = self.relay.begin(&ways, places, own);
+        let batches = self.relay.begin(&self.relay_interfaces(), places, own);
         self.send_batches(&batches)
     }
 
     fn name(&mut self, connections: &[Connection]) -> io::Result<()> {
         let batches = self.relay.add_connections(connections);
         self.send_batches(&batches)
+    }
+
+    fn route(&mut self, places: &[VipLocation], connections: &[Connection], relays: bool) -> io::Result<()> {
+        let batches = match self.kind {
+            GuardKind::Kernel if relays => self.relay.assign(&self.relay_interfaces(), places, connections),
+            GuardKind::Kernel => self.relay.unassign(places, connections),
+            GuardKind::Weak => Vec::new(),
+        };
+        self.send_batches(&batches)
+    }
+
+    fn vip_carrier(&self) -> bool {
+        let mut with_vips = self.interfaces.iter().filter(|interface| self.carries_vips(interface));
+        with_vips.all(|interface| interface.link.is_some_and(|link| link.carrier))
     }
 
     fn settle(&mut self) {

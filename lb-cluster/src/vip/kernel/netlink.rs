@@ -6,6 +6,7 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, getsockname, recv, sendto,
     setsockopt, socket, sockopt::RcvBufForce,
 };
+use socket2::{SockFilter, SockRef};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
@@ -45,6 +46,22 @@ impl Socket {
     /// cause.
     pub(super) fn port(&self) -> io::Result<u32> {
         Ok(getsockname::<NetlinkAddr>(self.fd.as_raw_fd())?.pid())
+    }
+
+    /// Drops the events caused by requests from `port` in the kernel, so that a large update cannot
+    /// overflow this socket.
+    pub(super) fn ignore_events_from(&self, port: u32) -> io::Result<()> {
+        const LOAD_WORD: u16 = 0x20;
+        const EQUAL: u16 = 0x15;
+        const RETURN: u16 = 0x06;
+        const PORT_OFFSET: u32 = 12;
+        SockRef::from(&self.fd).attach_filter(&[
+            SockFilter::new(LOAD_WORD, 0, 0, PORT_OFFSET),
+            // BPF loads are big-endian, but netlink headers are in host order.
+            SockFilter::new(EQUAL, 0, 1, port.to_be()),
+            SockFilter::new(RETURN, 0, 0, 0),
+            SockFilter::new(RETURN, 0, 0, u32::MAX),
+        ])
     }
 
     /// Sends a request and checks the acknowledgement. The kernel executes it synchronously.

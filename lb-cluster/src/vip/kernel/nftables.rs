@@ -1,6 +1,6 @@
 //! Encodes netlink batches for nftables tables of the `netdev` family.
 
-use super::netlink::MessageBuffer;
+use super::netlink::{Message, MessageBuffer, attributes};
 
 /// nfnetlink subsystem ID of nftables (`NFNL_SUBSYS_NFTABLES`).
 pub(super) const SUBSYSTEM: u16 = 10;
@@ -50,11 +50,13 @@ pub(super) const LINK_HEADER: u32 = 0;
 pub(super) const NETWORK_HEADER: u32 = 1;
 pub(super) const TRANSPORT_HEADER: u32 = 2;
 
-/// Meta keys for the packet's EtherType and (below) its transport protocol.
+/// Meta key for the packet's EtherType.
 pub(super) const PROTOCOL: u32 = 1;
+/// Meta key for the packet's transport protocol.
 pub(super) const TRANSPORT: u32 = 16;
 
 pub(super) const TCP: u8 = 6;
+pub(super) const ICMPV6: u8 = 58;
 
 pub(super) const IPV4: u16 = 0x0800;
 pub(super) const IPV6: u16 = 0x86dd;
@@ -83,6 +85,11 @@ impl IpFamily {
 
     pub(super) fn protocol(self) -> u16 {
         if self == Self::V4 { IPV4 } else { IPV6 }
+    }
+
+    /// Returns the offset of the destination address in the IP header. The source precedes it.
+    pub(super) fn destination_offset(self) -> u32 {
+        if self == Self::V4 { 16 } else { 24 }
     }
 
     pub(super) fn version(self) -> u8 {
@@ -153,6 +160,13 @@ impl Table<'_> {
         self.entries(batch, (kind, flags), set, keys.map(|key| (key, None)), millis);
     }
 
+    /// Appends a message that deletes all elements of a set.
+    pub(super) fn flush_set(&self, batch: &mut MessageBuffer, set: &str) {
+        request(batch, msg_type::DELETE_ELEMENT, 0, |body| {
+            body.text(1, self.name).text(2, set);
+        });
+    }
+
     /// Appends a message that adds or deletes elements with optional values.
     pub(super) fn entries(
         &self,
@@ -207,6 +221,21 @@ impl Table<'_> {
             body.text(1, self.name).text(2, chain).nest(4, fill);
         });
     }
+}
+
+/// Returns whether `event` reports a change to `table` by a netlink socket other than `port`.
+pub(super) fn changes_table(event: &Message<'_>, table: &str, port: u32) -> bool {
+    let (subsystem, kind) = (event.kind >> 8, event.kind & 0xff);
+    let family = event.body.first() == Some(&NETDEV);
+    // Element events from port 0 are timeouts, not external changes.
+    let own = event.port == port
+        || event.port == 0 && matches!(kind, msg_type::NEW_ELEMENT | msg_type::DELETE_ELEMENT);
+    if subsystem != SUBSYSTEM || !family || own || kind == msg_type::NEW_GENERATION {
+        return false;
+    }
+    // In every message type, attribute 1 is the table name.
+    let name = attributes(event.body.get(4..).unwrap_or_default()).find(|(kind, _)| *kind == 1);
+    name.is_some_and(|(_, name)| name.strip_suffix(&[0]) == Some(table.as_bytes()))
 }
 
 /// Builds a batch, which the kernel applies atomically.
@@ -282,6 +311,29 @@ pub(super) fn write_link(list: &mut MessageBuffer, register: u32, offset: u32, l
     expression(list, "payload", |data| {
         data.number(2, LINK_HEADER).number(3, offset).number(4, length).number(5, register);
     });
+}
+
+/// Appends an expression that copies [`VALUE_REGISTER`] into the IPv6 source address and corrects
+/// the transport checksum.
+pub(super) fn write_ipv6_source(list: &mut MessageBuffer) {
+    /// `NFT_PAYLOAD_L4CSUM_PSEUDOHDR`.
+    const PSEUDO_HEADER: u32 = 1;
+    expression(list, "payload", |data| {
+        data.number(2, NETWORK_HEADER).number(3, 8).number(4, 16).number(5, VALUE_REGISTER);
+        data.number(8, PSEUDO_HEADER);
+    });
+}
+
+/// Appends matches for the ICMP message that reports a packet as too big for the path.
+pub(super) fn match_packet_too_big(list: &mut MessageBuffer, family: IpFamily) {
+    // "Fragmentation needed" (RFC 1191) and "packet too big" (RFC 4443).
+    let (protocol, type_and_code) = if family == IpFamily::V4 { (1, [3, 4]) } else { (ICMPV6, [2, 0]) };
+    meta(list, PROTOCOL);
+    equals(list, &family.protocol().to_be_bytes());
+    meta(list, TRANSPORT);
+    equals(list, &[protocol]);
+    payload(list, REGISTER, TRANSPORT_HEADER, 0, 2);
+    equals(list, &type_and_code);
 }
 
 /// Appends an expression that loads the constant `value` into the register.

@@ -5,9 +5,8 @@
 //! learned of the move, so all packets are forwarded except those of local connections. Once it has
 //! listed its connections, only their packets are forwarded.
 //!
-//! After several handovers, a packet may traverse several nodes, but it cannot loop. A node
-//! attributes a connection to the first node that listed it, which had it earlier, and no node
-//! hands over the VIPs before its own predecessor's list is complete.
+//! A draining node registers its connections with every other node, so any later holder forwards
+//! straight to it. Nodes of version 0.2 register only with their successor, which passes the list on.
 
 use super::frames::Mac;
 use super::guard::GUARD_PRIORITY;
@@ -15,7 +14,8 @@ use super::netlink::MessageBuffer;
 use super::nftables::{
     ACCEPT, ACKNOWLEDGE, CREATE, DYNAMIC, FIRST_WORD_REGISTER, IpFamily, NETWORK_HEADER, PROTOCOL, REGISTER,
     Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, VALUE_REGISTER, add_to_set, batch, equals,
-    forward, load, lookup, map_lookup, mask, meta, msg_type, payload, verdict, write_link,
+    forward, load, lookup, map_lookup, mask, match_packet_too_big, meta, msg_type, payload, verdict,
+    write_link,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
@@ -72,9 +72,9 @@ pub(super) struct RelayInterface {
 pub(super) struct Relay {
     table: String,
     installed: bool,
-    /// VIP locations on the most recent previous holder, and (below) whether its connection list is
-    /// still incomplete.
+    /// VIP locations on the most recent previous holder.
     places: Vec<VipLocation>,
+    /// Whether that node's connection list is still incomplete.
     awaiting_list: bool,
     /// Local connections to the VIPs that already existed at the handover.
     local: HashSet<Connection>,
@@ -144,7 +144,56 @@ impl Relay {
         self.change(&named, msg_type::NEW_ELEMENT)
     }
 
-    /// Ends the initial phase, once the previous holder has listed all its connections.
+    pub(super) fn table(&self) -> &str {
+        &self.table
+    }
+
+    /// Relays `connections` to the node at `places`, replacing any earlier assignment.
+    pub(super) fn assign(
+        &mut self,
+        interfaces: &[RelayInterface],
+        places: &[VipLocation],
+        connections: &[Connection],
+    ) -> Vec<Vec<u8>> {
+        let (mut replaced, mut added) = (Vec::new(), Vec::new());
+        for connection in connections {
+            let place = places.iter().find(|place| place.ip == connection.address.ip().to_canonical());
+            let Some(place) = place.filter(|_| self.relayed.len() < MAX_RELAYED_CONNECTIONS) else {
+                continue;
+            };
+            let before = self.relayed.insert(*connection, place.mac);
+            if before != Some(place.mac) {
+                replaced.extend(before.map(|mac| (*connection, mac)));
+                added.push((*connection, place.mac));
+            }
+        }
+        let install = (!std::mem::replace(&mut self.installed, true)).then(|| self.build(interfaces));
+        let changes =
+            [self.change(&replaced, msg_type::DELETE_ELEMENT), self.change(&added, msg_type::NEW_ELEMENT)];
+        install.into_iter().chain(changes.into_iter().flatten()).collect()
+    }
+
+    /// Stops relaying those `connections` that are assigned to the node at `places`.
+    pub(super) fn unassign(&mut self, places: &[VipLocation], connections: &[Connection]) -> Vec<Vec<u8>> {
+        let mut ended = Vec::new();
+        for connection in connections {
+            if self.relayed.get(connection).is_some_and(|mac| places.iter().any(|place| place.mac == *mac)) {
+                ended.extend(self.relayed.remove_entry(connection));
+            }
+        }
+        self.change(&ended, msg_type::DELETE_ELEMENT)
+    }
+
+    /// Restores the table and its assignments after another process has changed or deleted it.
+    pub(super) fn reinstall(&self, interfaces: &[RelayInterface]) -> Vec<Vec<u8>> {
+        if !self.installed {
+            return Vec::new();
+        }
+        let relayed: Vec<_> = self.relayed.iter().map(|(connection, mac)| (*connection, *mac)).collect();
+        [vec![self.build(interfaces)], self.change(&relayed, msg_type::NEW_ELEMENT)].concat()
+    }
+
+    /// Stops relaying packets of unknown connections, once the previous holder has listed its own.
     pub(super) fn settle(&mut self) -> Vec<u8> {
         self.local = HashSet::new();
         self.awaiting_list = false;
@@ -274,8 +323,7 @@ fn write(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, kind: IpFami
         equals(list, &[SYN]);
     };
     let load_address = |list: &mut MessageBuffer| {
-        let offset = if kind == IpFamily::V4 { 16 } else { 24 };
-        payload(list, REGISTER, NETWORK_HEADER, offset, kind.length());
+        payload(list, REGISTER, NETWORK_HEADER, kind.destination_offset(), kind.length());
     };
     // Forward the packet to the MAC address returned by the map lookup.
     let relay = |list: &mut MessageBuffer| {
@@ -304,21 +352,32 @@ fn write(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, kind: IpFami
         begins(list);
         verdict(list, ACCEPT);
     });
-    rule(batch, &|list| {
-        load_key(list, kind);
-        lookup(list, FIRST_WORD_REGISTER, &own_set(kind), true);
-        verdict(list, ACCEPT);
-    });
-    rule(batch, &|list| {
-        load_key(list, kind);
-        map_lookup(list, FIRST_WORD_REGISTER, &others(kind));
-        relay(list);
-    });
-    rule(batch, &|list| {
-        load_address(list);
-        map_lookup(list, REGISTER, &settling(kind));
-        relay(list);
-    });
+    // A report that a packet was too big must reach the node that sent the packet.
+    for is_icmp in [false, true] {
+        let rule = |batch: &mut MessageBuffer, fill: &dyn Fn(&mut MessageBuffer)| match is_icmp {
+            false => rule(batch, fill),
+            true => table.rule(batch, chain, |list| {
+                match_packet_too_big(list, kind);
+                fill(list);
+            }),
+        };
+        let load_key = if is_icmp { load_quoted_key } else { load_key };
+        rule(batch, &|list| {
+            load_key(list, kind);
+            lookup(list, FIRST_WORD_REGISTER, &own_set(kind), true);
+            verdict(list, ACCEPT);
+        });
+        rule(batch, &|list| {
+            load_key(list, kind);
+            map_lookup(list, FIRST_WORD_REGISTER, &others(kind));
+            relay(list);
+        });
+        rule(batch, &|list| {
+            load_address(list);
+            map_lookup(list, REGISTER, &settling(kind));
+            relay(list);
+        });
+    }
 }
 
 /// Loads the packet's connection in the layout of [`key`], with each port padded to its own 4-byte
@@ -330,6 +389,19 @@ fn load_key(list: &mut MessageBuffer, kind: IpFamily) {
     payload(list, FIRST_WORD_REGISTER + words, TRANSPORT_HEADER, 0, 2);
     payload(list, FIRST_WORD_REGISTER + words + 1, NETWORK_HEADER, to, kind.length());
     payload(list, FIRST_WORD_REGISTER + 2 * words + 1, TRANSPORT_HEADER, 2, 2);
+}
+
+/// Loads the connection of the outgoing packet that an ICMP error quotes, like [`load_key`]. Linux
+/// sends TCP without IP options or extension headers, so the offsets are fixed.
+fn load_quoted_key(list: &mut MessageBuffer, kind: IpFamily) {
+    const ICMP_HEADER: u32 = 8;
+    let (length, words) = (kind.length(), kind.length() / 4);
+    let destination = ICMP_HEADER + kind.destination_offset();
+    let ports = destination + length;
+    payload(list, FIRST_WORD_REGISTER, TRANSPORT_HEADER, destination, length);
+    payload(list, FIRST_WORD_REGISTER + words, TRANSPORT_HEADER, ports + 2, 2);
+    payload(list, FIRST_WORD_REGISTER + words + 1, TRANSPORT_HEADER, destination - length, length);
+    payload(list, FIRST_WORD_REGISTER + 2 * words + 1, TRANSPORT_HEADER, ports, 2);
 }
 
 /// Encodes a connection as a set key, or returns `None` if it is not of family `kind`.

@@ -75,6 +75,8 @@ fn clear_counters(counters: &PerThread<ProxyCounters>, all: bool) {
             &c.conn_tot,
             &c.sess_tot,
             &c.req_tot,
+            &c.h2sess,
+            &c.h2req,
             &c.bin,
             &c.bout,
             &c.dreq,

@@ -125,7 +125,7 @@ pub fn added_servers(plan: &Plan) -> Vec<(String, String)> {
     plan.backends.load().iter().flat_map(of).collect()
 }
 
-/// Applies several edits to one list idempotently, rebuilding the list only once. Returns the
+/// Applies several edits to one map or ACL idempotently, rebuilding it only once. Returns the
 /// result of each edit.
 pub fn settle_patterns<'a>(
     plan: &Plan,
@@ -143,7 +143,8 @@ pub fn settle_patterns<'a>(
     made.unwrap_or_default()
 }
 
-/// Sets a list's version numbers to match those on the other nodes.
+/// Sets the current and latest version numbers of a map or ACL (see `prepare map`), so that they
+/// match those on the other cluster nodes.
 pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
     if let Ok(reference) = find_list(plan, list) {
         let _ = reference.change(|versions| {
@@ -153,7 +154,7 @@ pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
     }
 }
 
-/// Returns the names of the lists that no command has modified since they were loaded.
+/// Returns the names of the maps and ACLs that no command has modified since they were loaded.
 pub fn pristine_lists(plan: &Plan) -> Vec<String> {
     let pristine = plan.references.iter().filter(|reference| !reference.is_edited());
     pristine.map(|reference| reference.name()).collect()

@@ -60,7 +60,7 @@ fn changed_settings_override_runtime_state() {
     let (old, new) = reload(TWO, touch, &weight);
     assert!(find(&old, "s").retired.load(Relaxed));
     let server = find(&new, "s");
-    assert_eq!(numbers(&server), (6, 0, Operational::Stopped, 0), "its health goes on");
+    assert_eq!(numbers(&server), (6, 0, Operational::Stopped, 0), "the health state is preserved");
     assert_eq!(server.check.as_ref().unwrap().failures.load(Relaxed), 3);
     assert_eq!(server.counters.mine().sess_tot.get(), 1);
     let backup = TWO.replace("weight 5", "weight 5 backup");
@@ -72,8 +72,12 @@ fn changed_settings_override_runtime_state() {
 fn check_fingerprints_are_stable_across_builds() {
     assert_eq!(crate::plan::fingerprint(&"a"), 0x06c8_8f6f_46b0_473b);
     let definition = |text: &str| compile(text, None).backends.load()[0].watches.load()[0].definition();
-    assert_eq!(definition(TWO), definition(&format!("\n{TWO}")), "elsewhere in the file");
-    assert_eq!(definition(TWO), definition(&TWO.replace("127.0.0.1:1", "127.0.0.1:9")), "wherever they go");
+    assert_eq!(definition(TWO), definition(&format!("\n{TWO}")), "line numbers are excluded");
+    assert_eq!(
+        definition(TWO),
+        definition(&TWO.replace("127.0.0.1:1", "127.0.0.1:9")),
+        "the server address is excluded"
+    );
     assert_ne!(definition(TWO), definition(&TWO.replace("weight 5 check", "check inter 9s")));
     assert_ne!(definition(TWO), definition(&TWO.replace("backend b", "backend b\n option httpchk")));
 }
@@ -150,7 +154,7 @@ fn trackers_follow_servers_of_the_new_plan() {
     leader.set_operational(Operational::Running);
     assert_eq!(follower.state(), Operational::Running);
     find(&old, "s").set_operational(Operational::Stopped);
-    assert_eq!(follower.state(), Operational::Running, "the one that is gone has no followers");
+    assert_eq!(follower.state(), Operational::Running, "the retired server is no longer tracked");
     // A server that starts tracking takes on the tracked server's state.
     let (_, new) = reload(TWO, down, &text(5));
     assert_eq!(find(&new, "u").state(), Operational::Stopped);
@@ -198,14 +202,14 @@ fn list_edits_persist_until_the_file_changes() {
     let old = compile(&text, None);
     add(&old);
     let new = compile(&text, Some(&old));
-    assert_eq!(keys(&new), [vec!["/a"], vec!["/q"]], "nothing is taken over before it is sure");
+    assert_eq!(keys(&new), [vec!["/a"], vec!["/q"]], "edits carry over only when the reload succeeds");
     succeed(&old, &new);
     assert_eq!(keys(&new), [vec!["/a", "/new"], vec!["/q", "/new"]]);
     let map = new.references.iter().find(|list| list.is_map()).unwrap();
-    assert!(map.find("/new")[0].contains("value=\"v\""), "the expression sees it");
+    assert!(map.find("/new")[0].contains("value=\"v\""), "lookups find the added entry");
     let newer = compile(&text, Some(&new));
     succeed(&new, &newer);
-    assert_eq!(keys(&newer), keys(&new), "once more");
+    assert_eq!(keys(&newer), keys(&new), "edits survive a second reload");
     fs::write(&file, "/b 1\n").unwrap();
     let newest = compile(&text, Some(&newer));
     succeed(&newer, &newest);

@@ -74,7 +74,7 @@ async fn chunks_are_re_encoded() {
                 at += n;
             }
             Progress::End(lines, blank) => break assert_eq!(at + lines + blank, coded.len()),
-            Progress::More => unreachable!("the body is whole"),
+            Progress::More => unreachable!("the body is complete"),
         }
     }
     assert!(seen == data);

@@ -62,7 +62,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("stopping", Type::Bool, Nothing, |_, _| {
         plain(|_| Some(Sample::Bool(process::live().stopping.load(Ordering::Relaxed))))
     }),
-    fetch("uptime", Type::Int, Nothing, |_, _| plain(|_| Some(Sample::int(process::uptime_millis())))),
+    fetch("uptime", Type::Int, Nothing, |_, _| plain(|_| Some(Sample::int(process::uptime_millis() / 1000)))),
 ];
 
 /// Decodes pairs of hexadecimal digits into bytes.

@@ -59,7 +59,7 @@ fn names_and_types_match_haproxy() {
         known.insert(full);
     }
     for name in ours.keys().filter(|name| !name.starts_with("lb_")) {
-        assert!(known.contains(*name), "{name} is none of HAProxy's");
+        assert!(known.contains(*name), "{name} is not a HAProxy metric");
     }
 }
 

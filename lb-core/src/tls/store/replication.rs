@@ -230,7 +230,8 @@ impl Store {
 
     fn take_list(&self, path: &str, lines: &[(usize, String)], count: usize) -> Result<(), String> {
         let mut files = self.files().clone();
-        // Commands cannot create crt-lists, so an unknown list is not used on this node.
+        // Ignore a crt-list that this node's configuration does not load: the runtime API cannot
+        // create one, so nothing here can use it.
         let Some(known) = files.lists.get(path).cloned() else { return Ok(()) };
         let mut items = Vec::with_capacity(lines.len());
         for (number, text) in lines {

@@ -3,7 +3,8 @@
 use foreign_types::ForeignTypeRef;
 use openssl::ssl::{Error, SslRef, SslSessionRef};
 
-/// Returns whether the server rejected early data. [`take_back`] then lets the handshake continue.
+/// Returns whether the server rejected early data. [`reset_after_reject`] then lets the handshake
+/// continue.
 pub(crate) fn is_rejected(error: &Error) -> bool {
     error.code().as_raw() == openssl_sys::SSL_ERROR_EARLY_DATA_REJECTED
 }
@@ -27,7 +28,7 @@ pub(crate) fn offer(session: &SslRef) {
     unsafe { openssl_sys::SSL_set_early_data_enabled(session.as_ptr(), 1) };
 }
 
-/// Resumes a handshake after early data was rejected ([`is_refused`]). In any other state, AWS-LC
+/// Resumes a handshake after early data was rejected ([`is_rejected`]). In any other state, AWS-LC
 /// aborts the process.
 pub(crate) fn reset_after_reject(session: &SslRef) {
     // SAFETY: the session is borrowed from the stream that exclusively owns it.

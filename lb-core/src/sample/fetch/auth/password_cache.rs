@@ -69,8 +69,8 @@ mod tests {
         assert!(!verify_cached("h", b"wrong", || false));
         assert!(!verify_cached("h", b"wrong", || false));
         assert!(verify_cached("h", b"right", || true));
-        assert!(verify_cached("h", b"right", || false), "not asked again");
-        assert!(!verify_cached("other", b"right", || false), "of one hash only");
+        assert!(verify_cached("h", b"right", || false), "the cached result is used");
+        assert!(!verify_cached("other", b"right", || false), "the cache is keyed by hash");
         for number in 0..2 * MAX_ENTRIES {
             verify_cached("h", &number.to_be_bytes(), || true);
         }

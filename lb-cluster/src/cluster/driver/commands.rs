@@ -1,0 +1,79 @@
+//! Executes operators' commands on the cluster thread.
+
+use super::Driver;
+use crate::cluster::{CommandReply, DriverCommand};
+use crate::raft::{Error, Node, Role};
+use crate::runtime::{now, timeout};
+use crate::state::{Decision, State};
+use lb_core::process::Severity;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum wait for the local replica to apply a committed command.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Driver {
+    pub(super) fn execute(&mut self, command: DriverCommand) {
+        let node = Arc::clone(&self.node);
+        match command {
+            DriverCommand::StepDown => self.request_step_down(),
+            DriverCommand::Retire => self.retire(),
+            DriverCommand::Stop => self.stopping = Some(now()),
+            DriverCommand::Admit(member, reply) => {
+                self.reply_with(reply, async move { node.admit(member).await.map(drop) });
+            }
+            DriverCommand::Remove(id, reply) => self.reply_with(reply, async move { node.remove(id).await }),
+            DriverCommand::Maintenance(name, on, reply) => {
+                self.reply_with(reply, async move { set_maintenance(&node, &name, on).await });
+            }
+            DriverCommand::Recover(reply) => self.reply_with(reply, async move { node.recover().await }),
+        }
+    }
+
+    /// Requests a step-down, unless this node is the leader and no successor is reachable.
+    fn request_step_down(&mut self) {
+        let status = self.node.status();
+        if status.role == Role::Leader && self.reachable_peers(&status).next().is_none() {
+            let text = "cannot step down: no other node that can hold the VIPs is reachable.";
+            return self.config.events.tell(Severity::Warning, text.to_owned());
+        }
+        self.step_down = (status.role == Role::Leader).then(|| (status.term, now()));
+    }
+
+    /// Starts giving up the VIPs permanently, after allowing their connections time to finish.
+    fn retire(&mut self) {
+        if self.retiring_since.is_none() {
+            self.retiring_since = Some(now());
+            self.config.backend.part();
+        }
+    }
+
+    /// Runs `work` in the background and sends its result to `reply`.
+    fn reply_with(
+        &mut self,
+        reply: CommandReply,
+        work: impl Future<Output = Result<(), Error>> + Send + 'static,
+    ) {
+        self.tasks.spawn(async move {
+            // The requester may have disconnected.
+            let _ = reply.send(work.await.map_err(|error| error.to_string()));
+        });
+    }
+}
+
+/// Commits the maintenance flag of node `name`, and waits until this node has applied it.
+async fn set_maintenance(node: &Node, name: &str, on: bool) -> Result<(), Error> {
+    let (replica, seats) = (node.replica(), node.status().seats);
+    let mut others =
+        seats.iter().filter(|seat| seat.voter && !seat.member.witness && seat.member.name != name);
+    if on && replica.look(|state, _| others.all(|seat| state.in_maintenance(&seat.member.name))) {
+        return Err(Error::Settings(format!("{name} is the last node in service. Nothing was changed.")));
+    }
+    node.propose(Decision::maintenance(name, on)).await?;
+    let is_applied = |state: &State, _| state.in_maintenance(name) == on;
+    let mut applied = replica.places();
+    let wait = async { while !replica.look(is_applied) && applied.changed().await.is_ok() {} };
+    // The command has taken effect even if this node lags.
+    let _ = timeout(APPLY_TIMEOUT, wait).await;
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! Settings and shared flags of a `Driver`.
+
+use super::super::View;
+use super::super::members::MainNode;
+use crate::command_replication::RequestQueue;
+use crate::counts::Counts;
+use crate::events::Events;
+use crate::health::Health;
+use crate::notify::Sender;
+use crate::raft::{Replica, Settings};
+use crate::table_replication::TableReplicator;
+use crate::transport::Identity;
+use crate::vip::{Preference, VipBackend};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// State that a driver publishes in addition to its [`View`].
+#[derive(Debug, Default)]
+pub(crate) struct DriverFlags {
+    /// Whether VIP connections could survive a handover.
+    pub(crate) keeps_connections: AtomicBool,
+    /// Whether clients may depend on this node until a successor's `notify` command has succeeded.
+    pub(crate) lingers: AtomicBool,
+    /// Whether the node has yet to receive the cluster's state after its start.
+    pub(crate) catching_up: AtomicBool,
+    pub(crate) is_pair: AtomicBool,
+    /// Whether the node holds the VIPs without a quorum, in pair mode.
+    pub(crate) holds_alone: AtomicBool,
+    pub(crate) tie_breaker_down: AtomicBool,
+}
+
+/// The main cluster, as seen by the driver of an additional VIP group.
+#[derive(Clone)]
+pub(in crate::cluster) struct Parent {
+    pub(in crate::cluster) node: MainNode,
+    pub(in crate::cluster) replica: Arc<Replica>,
+    pub(in crate::cluster) flags: Arc<DriverFlags>,
+}
+
+/// Settings and handles needed to construct a `Driver`.
+pub(crate) struct DriverConfig {
+    /// Whether this node is a witness, which votes but never holds the VIPs.
+    pub(crate) witness: bool,
+    pub(super) name: String,
+    /// Whether this node comes first when both nodes of a pair could acquire the VIPs.
+    pub(super) is_senior: bool,
+    /// Maximum election timeout.
+    pub(super) election: Duration,
+    /// Interval between leader heartbeats.
+    pub(super) heartbeat: Duration,
+    /// Delay before a new leader may acquire the VIPs.
+    pub(super) succession: Duration,
+    pub(super) identity: Identity,
+    pub(super) backend: Box<dyn VipBackend>,
+    pub(super) notify: Option<Sender>,
+    /// Whether the node keeps serving after a handover even if no node relays to it, because
+    /// clients reach it until the next holder's `notify` command has moved the address.
+    pub(super) lingers: bool,
+    pub(super) preference: Preference,
+    pub(super) view_tx: watch::Sender<Option<View>>,
+    pub(super) events: Events,
+    pub(super) counts: Arc<Counts>,
+    /// Queue of requests from runtime API sessions.
+    pub(super) requests: Option<RequestQueue>,
+    pub(super) health: Health,
+    pub(super) shares: TableReplicator,
+    pub(super) flags: Arc<DriverFlags>,
+    /// Description of the VIPs for log messages.
+    pub(super) addresses: String,
+    /// Set if this driver serves an additional VIP group with its own Raft log.
+    pub(super) parent: Option<Parent>,
+}
+
+impl DriverConfig {
+    /// Creates a driver configuration from the node's settings and its VIP backend.
+    pub(crate) fn new(
+        settings: &Settings,
+        mut backend: Box<dyn VipBackend>,
+        notify: Option<Sender>,
+        view_tx: watch::Sender<Option<View>>,
+    ) -> Self {
+        let preference = Preference::new(settings.preferred.clone());
+        // `prefer` could differ between the nodes while it is being changed.
+        let senior = settings.listed.iter().min_by_key(|member| &member.name);
+        let is_pair = backend.prober().is_some().into();
+        Self {
+            witness: settings.me.witness,
+            name: settings.me.name.clone(),
+            is_senior: senior == Some(&settings.me),
+            election: settings.election.1,
+            heartbeat: settings.heartbeat,
+            succession: settings.succession,
+            identity: settings.identity.clone(),
+            backend,
+            notify,
+            lingers: false,
+            preference,
+            view_tx,
+            events: settings.events.clone(),
+            counts: Arc::clone(&settings.counts),
+            requests: None,
+            health: settings.health.clone(),
+            shares: settings.shares.clone(),
+            flags: Arc::new(DriverFlags { catching_up: true.into(), is_pair, ..DriverFlags::default() }),
+            addresses: "the VIPs".to_owned(),
+            parent: None,
+        }
+    }
+
+    /// Makes the driver serve requests from runtime API sessions.
+    pub(in crate::cluster) fn with_requests(self, requests: RequestQueue) -> Self {
+        Self { requests: Some(requests), ..self }
+    }
+
+    /// Sets the VIP group's name for log messages, for clusters with several groups.
+    pub(in crate::cluster) fn with_group_name(self, addresses: String) -> Self {
+        Self { addresses, ..self }
+    }
+
+    /// Marks the driver as serving an additional VIP group of `parent`.
+    pub(in crate::cluster) fn with_parent(self, events: Events, parent: Parent) -> Self {
+        Self { events, parent: Some(parent), ..self }
+    }
+
+    /// Makes a node with a `notify` command linger after a handover, if its VIPs allow that.
+    pub(in crate::cluster) fn with_lingering(self, is_allowed: bool) -> Self {
+        Self { lingers: self.notify.is_some() && is_allowed, ..self }
+    }
+
+    pub(in crate::cluster) fn flags(&self) -> Arc<DriverFlags> {
+        Arc::clone(&self.flags)
+    }
+
+    /// Removes relay rules and VIPs left over from a previous run, and rebuilds the guard in the
+    /// closed state.
+    pub(in crate::cluster) fn clean_up(&mut self) {
+        self.backend.relay_no_more(&[]);
+        self.backend.rebuild();
+        self.backend.close();
+        self.backend.remove();
+    }
+
+    pub(in crate::cluster) fn events(&self) -> Events {
+        self.events.clone()
+    }
+}

@@ -1,0 +1,279 @@
+//! Ranks this node against its peers, to decide whether it holds the VIPs or hands them over.
+//!
+//! A failing check never takes the VIPs down: it only lowers the node's [`Rank`], and the VIPs go
+//! to the best node that can be elected.
+
+use super::Driver;
+use crate::notify::{Notice, Progress, RunnerEvent};
+use crate::raft::{PeerReport, Rank, Replica, Seat, SelfReport, Status};
+use crate::runtime::{now, since};
+use crate::state::NodeId;
+use crate::vip::handover::{Cause, Request};
+use crate::vip::{Peer, VipStatus};
+use lb_core::process::Severity;
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// Duration of a disk write after which the disk counts as stalled.
+const DISK_STALL_LIMIT: Duration = Duration::from_secs(1);
+/// Time within which a frequently polled peer detects a fault that affects all nodes at once.
+const FAULT_DETECTION_TIME: Duration = Duration::from_millis(300);
+/// Time for which a new leader that is not healthy looks for a better node before it acquires the
+/// VIPs.
+const SEARCH_TIME: Duration = Duration::from_millis(300);
+/// `SEARCH_TIME` of a node in maintenance. It allows other nodes to finish starting.
+const MAINTENANCE_SEARCH_TIME: Duration = Duration::from_secs(3);
+/// Maximum time for which a started node waits for its peers' certificates and stick tables.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time for which a step-down waits for a suitable successor.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// Initial and maximum time for which a failing `notify` command lowers the node's rank.
+const NOTIFY_PENALTY: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(3600));
+
+/// This node's ability to hold the VIPs.
+pub(super) struct Standing {
+    pub(super) rank: Rank,
+    /// Time at which the rank last fell.
+    lowered: Instant,
+    is_stalled: bool,
+    /// Term and start of this node's leadership.
+    leadership: Option<(u64, Instant)>,
+    /// Time of the first contact with a leader.
+    joined: Option<Instant>,
+    /// Replica that has the maintenance flags.
+    replica: Arc<Replica>,
+    in_maintenance: bool,
+    /// Lease term and progress of the `notify` command, while this node holds the VIPs.
+    notify: Option<(u64, Progress)>,
+    /// End and length of the penalty for a failing `notify` command.
+    notify_penalty: Option<(Instant, Duration)>,
+}
+
+impl Standing {
+    pub(super) fn new(replica: Arc<Replica>) -> Self {
+        Self {
+            rank: Rank::Unable,
+            lowered: now(),
+            is_stalled: false,
+            leadership: None,
+            joined: None,
+            replica,
+            in_maintenance: false,
+            notify: None,
+            notify_penalty: None,
+        }
+    }
+
+    /// Records that the `notify` command runs for lease term `term`, or for none.
+    pub(super) fn await_notify(&mut self, term: Option<u64>) {
+        self.notify = term.map(|term| (term, Progress::Pending));
+    }
+
+    fn record_notify(&mut self, term: u64, progress: Progress) {
+        let Some((_, known)) = self.notify.as_mut().filter(|(current, _)| *current == term) else { return };
+        let before = std::mem::replace(known, progress);
+        let length = self.notify_penalty.map_or(Duration::ZERO, |(_, length)| length);
+        match progress {
+            Progress::Succeeded => self.notify_penalty = None,
+            Progress::Failing => {
+                let length = if before == progress { length } else { length * 2 };
+                let length = length.clamp(NOTIFY_PENALTY.0, NOTIFY_PENALTY.1);
+                self.notify_penalty = Some((now() + length, length));
+            }
+            Progress::Pending => {}
+        }
+    }
+}
+
+impl Driver {
+    pub(super) fn update_standing(&mut self, status: &Status, leads: Option<u64>, backend: &VipStatus) {
+        self.check_catch_up(status);
+        let (standing, config) = (&mut self.standing, &self.config);
+        let holds = self.holder.held_until().is_some_and(|until| since(self.origin) < until);
+        while let Some((sender, event)) =
+            config.notify.as_ref().and_then(|sender| Some((sender, sender.event()?)))
+        {
+            match event {
+                RunnerEvent::Progress(term, progress) => standing.record_notify(term, progress),
+                RunnerEvent::Due(term) if holds && standing.notify.is_some_and(|(own, _)| own == term) => {
+                    sender.tell(Notice { acquired: true, term });
+                }
+                RunnerEvent::Due(_) => {}
+            }
+        }
+        let in_maintenance = standing.replica.look(|state, _| state.in_maintenance(&config.name));
+        let has_changed = std::mem::replace(&mut standing.in_maintenance, in_maintenance) != in_maintenance;
+        if has_changed {
+            self.outgoing.machine.reset_backoff();
+        }
+        if has_changed && config.parent.is_none() {
+            let text =
+                if in_maintenance { "this node is in maintenance." } else { "this node is in service." };
+            config.events.tell(Severity::Notice, text.to_owned());
+        }
+        standing.is_stalled = self.node.disk_stalled() > DISK_STALL_LIMIT;
+        let is_able =
+            !self.ineligible && self.stopping.is_none() && (backend.fit || config.backend.is_degraded());
+        let rank = match () {
+            () if !is_able => Rank::Unable,
+            () if in_maintenance => Rank::Maintenance,
+            () if standing.notify_penalty.is_some_and(|(until, _)| now() < until) => Rank::NotifyFailing,
+            () if !backend.fit || standing.is_stalled => Rank::Degraded,
+            () => Rank::Healthy,
+        };
+        if rank < std::mem::replace(&mut standing.rank, rank) {
+            standing.lowered = now();
+        }
+        let current = standing.leadership.filter(|(term, _)| Some(*term) == leads);
+        standing.leadership = current.or(leads.map(|term| (term, now())));
+    }
+
+    /// Clears the `catching_up` flag once this node has the log, certificates and stick tables.
+    fn check_catch_up(&mut self, status: &Status) {
+        if self.config.parent.is_some()
+            || !self.is_catching_up()
+            || !status.settled
+            || !self.has_quorum(status)
+        {
+            return;
+        }
+        let peers = status.seats.iter().filter(|seat| is_candidate(seat, status)).map(|seat| seat.node);
+        let joined = *self.standing.joined.get_or_insert_with(now);
+        if self.config.shares.is_synced_with(peers) || since(joined) > CATCH_UP_TIMEOUT {
+            self.config.flags.catching_up.store(false, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn is_catching_up(&self) -> bool {
+        let flags = self.config.parent.as_ref().map_or(&self.config.flags, |parent| &parent.flags);
+        flags.catching_up.load(Ordering::Relaxed)
+    }
+
+    /// Makes this node's report available to the leader.
+    pub(super) fn publish_standing(&self) {
+        let standing = &self.standing;
+        let rank = match standing.rank {
+            // Such a node could not be elected, or would hand over again.
+            _ if standing.is_stalled || self.retiring_since.is_some() => Rank::Unable,
+            Rank::Healthy if self.is_catching_up() => Rank::Degraded,
+            rank => rank,
+        };
+        let holds_alone = self.pair.as_ref().is_some_and(|pair| pair.holds_alone);
+        let serving =
+            self.holds() && standing.notify.is_none_or(|(_, progress)| progress == Progress::Succeeded);
+        let urgent = rank != Rank::Healthy || !self.holds() || holds_alone || self.step_down.is_some();
+        self.node.eligibility().publish(SelfReport { rank, holds_alone, serving }, urgent);
+    }
+
+    /// Returns whether this node, as the leader, should acquire or keep the VIPs.
+    pub(super) fn may_hold(&self) -> bool {
+        let search_time = match self.standing.rank {
+            Rank::Unable => return false,
+            Rank::Healthy if !self.is_catching_up() => return true,
+            Rank::Maintenance => MAINTENANCE_SEARCH_TIME,
+            _ => SEARCH_TIME,
+        };
+        self.holds() || self.standing.leadership.is_some_and(|(_, begun)| since(begun) >= search_time)
+    }
+
+    /// Returns the other non-witness voters that acknowledged this leader recently, with their
+    /// reports. A missing report counts as `Unable`.
+    pub(super) fn reachable_peers<'a>(
+        &'a self,
+        status: &'a Status,
+    ) -> impl Iterator<Item = (&'a Seat, PeerReport)> {
+        status.seats.iter().filter(|seat| is_candidate(seat, status)).filter_map(|seat| {
+            let acked = *status.acked.get(&seat.node).filter(|at| since(**at) < self.config.election)?;
+            let unknown = PeerReport { report: SelfReport::default(), queried: acked };
+            let mut peer = self.node.eligibility().peer(seat.node).unwrap_or(unknown);
+            // The peer may not have applied its flag yet, or may be too old to know it.
+            if self.standing.replica.look(|state, _| state.in_maintenance(&seat.member.name)) {
+                peer.report.rank = peer.report.rank.min(Rank::Maintenance);
+            }
+            Some((seat, peer))
+        })
+    }
+
+    /// Returns the best reachable peer that `qualifies`: by rank, then preference, then most recent
+    /// acknowledgement.
+    pub(super) fn best_peer(
+        &self,
+        status: &Status,
+        qualifies: impl Fn(&PeerReport) -> bool,
+    ) -> Option<NodeId> {
+        let best =
+            self.reachable_peers(status).filter(|(_, peer)| qualifies(peer)).max_by_key(|(seat, peer)| {
+                let preference = Reverse(self.config.preference.rank(&seat.member.name));
+                (peer.report.rank, preference, status.acked.get(&seat.node))
+            });
+        best.map(|(seat, _)| seat.node)
+    }
+
+    /// Returns the best peer of a higher rank, whose report is recent enough to show a fault that it
+    /// shares with this node.
+    pub(super) fn better_peer(&self, status: &Status) -> Option<NodeId> {
+        let Standing { rank, lowered, .. } = self.standing;
+        let is_informed =
+            |peer: &PeerReport| rank == Rank::Maintenance || peer.queried >= lowered + FAULT_DETECTION_TIME;
+        self.best_peer(status, |peer| peer.report.rank > rank && is_informed(peer))
+    }
+
+    /// Returns the planned handover that this node should make, if any.
+    pub(super) fn handover_request(&mut self, status: &Status, leads: Option<u64>) -> Option<Request> {
+        let preferred = self.preferred_peer(status);
+        let request = |cause, successor| Some(Request { cause, successor, term: status.term });
+        if self.retiring_since.is_some() && self.holds() {
+            let successor = self.best_peer(status, |peer| peer.report.rank > Rank::Unable);
+            return request(Cause::Retirement, successor.or_else(|| self.best_peer(status, |_| true)));
+        }
+        self.step_down = self.step_down.filter(|(term, _)| *term == status.term);
+        if leads.is_none() || self.is_transferring(status) {
+            return None;
+        }
+        let rank = self.standing.rank;
+        if let Some((_, requested)) = self.step_down {
+            let successor = self.best_peer(status, |peer| peer.report.rank >= rank.max(Rank::NotifyFailing));
+            if successor.is_some() || since(requested) < SUCCESSOR_TIMEOUT {
+                return request(Cause::Operator, successor);
+            }
+            self.step_down = None;
+            let text = "cannot step down: every other node is unhealthy or in maintenance.";
+            self.config.events.tell(Severity::Warning, text.to_owned());
+        }
+        match (rank, self.better_peer(status)) {
+            // The holder state machine releases the VIPs without preparation.
+            (Rank::Unable, _) => None,
+            (Rank::Maintenance, better @ Some(_)) => request(Cause::Maintenance, better),
+            (_, better @ Some(_)) => request(Cause::Unhealthy, better),
+            (_, None) => preferred.and_then(|_| request(Cause::Preferred, preferred)),
+        }
+    }
+
+    /// Returns a more preferred node that has been healthy for long enough.
+    fn preferred_peer(&mut self, status: &Status) -> Option<NodeId> {
+        let now = since(self.origin);
+        self.config.preference.remember(now, self.node.yields());
+        if !self.holds() {
+            self.config.preference.rest();
+            return None;
+        }
+        let healthy: Vec<NodeId> = self
+            .reachable_peers(status)
+            .filter(|(_, peer)| peer.report.rank == Rank::Healthy)
+            .map(|(seat, _)| seat.node)
+            .collect();
+        let peers = status.seats.iter().map(|seat| Peer {
+            node: seat.node,
+            name: &seat.member.name,
+            fit: healthy.contains(&seat.node),
+        });
+        self.config.preference.better(now, &self.config.name, peers)
+    }
+}
+
+/// Returns whether `seat` is another node that may hold VIPs.
+pub(super) fn is_candidate(seat: &Seat, status: &Status) -> bool {
+    seat.voter && !seat.member.witness && seat.node != status.node
+}

@@ -1,0 +1,77 @@
+//! Keeps another node informed of the connections that drain on this one.
+//!
+//! Every node that could hold the VIPs has the list in advance, so the connections survive if the
+//! holder changes, restarts or dies.
+
+use crate::raft::{ConnectionUpdate, HandoverMessage, Line};
+use crate::runtime::sleep;
+use crate::transport::Error;
+use crate::vip::kernel::{Connection, VipLocation};
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(300);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of added, and of ended, connections in one message.
+const CONNECTIONS_PER_MESSAGE: usize = 1000;
+
+pub(super) type ConnectionList = Arc<HashSet<Connection>>;
+
+/// Sends `list` and its changes to the peer until the list's sender is dropped.
+pub(super) async fn register(
+    mut line: Line,
+    places: Vec<VipLocation>,
+    mut list: watch::Receiver<ConnectionList>,
+) {
+    let mut known: Option<ConnectionList> = None;
+    loop {
+        let current = Arc::clone(&list.borrow_and_update());
+        match send_changes(&mut line, &places, known.as_deref(), &current).await {
+            Ok(is_accepted) => known = is_accepted.then_some(current),
+            // The changes are sent again. A peer that has lost the list then rejects them.
+            Err(error) => tracing::debug!("cluster: cannot register draining connections: {error}"),
+        }
+        tokio::select! {
+            biased;
+            changed = list.changed() => if changed.is_err() { break },
+            () = sleep(KEEPALIVE_INTERVAL) => {}
+        }
+    }
+    // Best effort: without this message, the peer's relay times out.
+    let _ = line.send_handover(HandoverMessage::Over, MESSAGE_TIMEOUT).await;
+}
+
+/// Sends the difference between `known` and `current`, then a keepalive. Returns false if the peer
+/// has no list from this node.
+async fn send_changes(
+    line: &mut Line,
+    places: &[VipLocation],
+    known: Option<&HashSet<Connection>>,
+    current: &HashSet<Connection>,
+) -> Result<bool, Error> {
+    let empty = HashSet::new();
+    let before = known.unwrap_or(&empty);
+    let (mut added, mut ended) = (current.difference(before).copied(), before.difference(current).copied());
+    let mut first = known.is_none();
+    loop {
+        let added: Vec<_> = added.by_ref().take(CONNECTIONS_PER_MESSAGE).collect();
+        let ended: Vec<_> = ended.by_ref().take(CONNECTIONS_PER_MESSAGE).collect();
+        if !first && added.is_empty() && ended.is_empty() {
+            return line.send_handover(HandoverMessage::Stays, MESSAGE_TIMEOUT).await;
+        }
+        let update = ConnectionUpdate { places: places.to_vec(), first, added: added.clone(), ended };
+        let is_accepted = match line.send_handover(HandoverMessage::Update(update), MESSAGE_TIMEOUT).await {
+            // Version 0.2 cannot decode updates. It accepts a plain list from its predecessor.
+            Err(Error::Refused(_)) => {
+                line.send_handover(HandoverMessage::Runs(added), MESSAGE_TIMEOUT).await?
+            }
+            result => result?,
+        };
+        if !is_accepted {
+            return Ok(false);
+        }
+        first = false;
+    }
+}

@@ -1,0 +1,110 @@
+//! Decides when the `notify` command is repeated or verified. No I/O.
+
+use super::Notice;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Initial and maximum delay before a failed command is repeated.
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
+/// Number of consecutive failures after which another node should take over.
+const MAX_FAILURES: u32 = 3;
+
+/// Progress of moving the VIPs to this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Progress {
+    Pending,
+    /// The command, and the verification if there is one, has succeeded.
+    Succeeded,
+    /// The command or its verification keeps failing.
+    Failing,
+}
+
+/// One run of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Job {
+    Notify(Notice),
+    /// Runs the `notify-verify` command for the acquisition in this term.
+    Verify(u64),
+}
+
+impl Job {
+    pub(super) fn term(self) -> u64 {
+        let (Self::Notify(Notice { term, .. }) | Self::Verify(term)) = self;
+        term
+    }
+}
+
+/// A job and the delay before it runs.
+type NextJob = (Job, Duration);
+
+/// Retry state of the current acquisition.
+#[derive(Debug, Default)]
+pub(super) struct Attempts {
+    /// Interval between verifications, if they are configured.
+    verify: Option<Duration>,
+    failures: u32,
+}
+
+impl Attempts {
+    pub(super) fn new(verify: Option<Duration>) -> Self {
+        Self { verify, failures: 0 }
+    }
+
+    /// Starts over for a new notification.
+    pub(super) fn reset(&mut self) {
+        self.failures = 0;
+    }
+
+    /// Records the result of `job`. Returns the lease term with its progress, if known, and the next
+    /// job with its delay.
+    pub(super) fn finish(&mut self, job: Job, succeeded: bool) -> (Option<(u64, Progress)>, Option<NextJob>) {
+        // Repeating a release could undo the next holder's move.
+        if matches!(job, Job::Notify(Notice { acquired: false, .. })) {
+            return (None, None);
+        }
+        let term = job.term();
+        if !succeeded {
+            let delay = (RETRY_DELAY.0 * (1 << self.failures.min(8))).min(RETRY_DELAY.1);
+            self.failures = self.failures.saturating_add(1);
+            let progress = if self.failures < MAX_FAILURES { Progress::Pending } else { Progress::Failing };
+            return (Some((term, progress)), Some((Job::Notify(Notice { acquired: true, term }), delay)));
+        }
+        if matches!(job, Job::Notify(_)) && self.verify.is_some() {
+            return (None, Some((Job::Verify(term), Duration::ZERO)));
+        }
+        self.failures = 0;
+        (Some((term, Progress::Succeeded)), self.verify.map(|interval| (Job::Verify(term), interval)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ACQUIRE: Job = Job::Notify(Notice { acquired: true, term: 7 });
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn failed_acquisition_is_repeated_with_backoff() {
+        let mut attempts = Attempts::new(None);
+        for (progress, seconds) in [(Progress::Pending, 1), (Progress::Pending, 2), (Progress::Failing, 4)] {
+            assert_eq!(
+                attempts.finish(ACQUIRE, false),
+                (Some((7, progress)), Some((ACQUIRE, SECOND * seconds)))
+            );
+        }
+        assert_eq!(attempts.finish(ACQUIRE, true), (Some((7, Progress::Succeeded)), None));
+        assert_eq!(attempts.finish(Job::Notify(Notice { acquired: false, term: 7 }), false), (None, None));
+    }
+
+    #[test]
+    fn move_succeeds_only_once_it_is_verified() {
+        let mut attempts = Attempts::new(Some(SECOND * 30));
+        for progress in [Progress::Pending, Progress::Pending, Progress::Failing] {
+            assert_eq!(attempts.finish(ACQUIRE, true), (None, Some((Job::Verify(7), Duration::ZERO))));
+            assert_eq!(attempts.finish(Job::Verify(7), false).0, Some((7, progress)));
+        }
+        let verified = (Some((7, Progress::Succeeded)), Some((Job::Verify(7), SECOND * 30)));
+        assert_eq!(attempts.finish(Job::Verify(7), true), verified);
+    }
+}

@@ -1,0 +1,59 @@
+//! Acknowledges heartbeats while the local disk is stalled.
+//!
+//! openraft holds back every `AppendEntries` response until all accepted entries are on disk. One
+//! stalled follower could then end the leader's VIP lease, although a heartbeat promises nothing
+//! about those entries. A *rejected* request is answered at once, so this module submits a request
+//! that cannot match the log: a conflict shows that Raft has accepted the leader's vote and renewed
+//! its promise not to elect another.
+
+use super::{Raft, Types};
+use crate::store::Writer;
+use openraft::LogId;
+use openraft::alias::{LogIdOf, VoteOf};
+use openraft::errors::RaftError;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Duration of a disk write after which heartbeats no longer wait for it.
+const SLOW_WRITE: Duration = Duration::from_millis(10);
+/// Log index that no log reaches.
+const UNREACHABLE_INDEX: u64 = u64::MAX / 2;
+
+/// A leader's vote and the last entry of its log that is known to be on the local disk.
+type Durable = (VoteOf<Types>, Option<LogIdOf<Types>>);
+
+/// Handler of `AppendEntries` requests.
+#[derive(Default)]
+pub(super) struct HeartbeatAck(Mutex<Option<Durable>>);
+
+impl HeartbeatAck {
+    fn durable(&self) -> MutexGuard<'_, Option<Durable>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes `request` to Raft, without waiting for the disk if it refers only to durable entries.
+    pub(super) async fn append_entries(
+        &self,
+        raft: &Raft,
+        writer: &Writer,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<Types>, RaftError<Types>> {
+        let vote = request.vote;
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let is_durable = self.durable().is_some_and(|(leader, durable)| leader == vote && last <= durable);
+        if is_durable && writer.stalled() > SLOW_WRITE {
+            let prev_log_id = Some(LogId::new(*vote.leader_id(), UNREACHABLE_INDEX));
+            let probe = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+            return Ok(match raft.append_entries(probe).await? {
+                AppendEntriesResponse::Conflict => AppendEntriesResponse::Success,
+                response => response,
+            });
+        }
+        let response = raft.append_entries(request).await?;
+        if response.is_success() && !is_durable {
+            *self.durable() = Some((vote, last));
+        }
+        Ok(response)
+    }
+}

@@ -1,0 +1,158 @@
+//! Disaster recovery: a node that has lost its quorum for good becomes a cluster of its own, and
+//! fences the former members when they return.
+//!
+//! Both steps append a membership entry to the local log in the name of a leader that does not
+//! exist, so they need no change to the stored format. Each recovery starts a new *epoch* by raising
+//! the term to the next multiple of `TERMS_PER_EPOCH`. A node whose membership dates from an earlier
+//! epoch than the sender of a [`Fence`] is stale. Once fenced it is no longer a voter, and its log
+//! is ahead of those of the other stale nodes, so it refuses them its vote.
+
+use super::network::{Request, send_request};
+use super::{Error, Node, Raft, Replica, Status, Types};
+use crate::runtime::{now, sleep, sleep_coarse};
+use crate::state::{Decision, Member, NodeId};
+use crate::transport::{Caller, Link};
+use futures_util::future::join_all;
+use openraft::alias::EntryOf;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
+use openraft::{EntryPayload, LogId, Membership, RaftMetrics, Vote};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Number of terms reserved for each epoch. Ten elections per second would use them up in three
+/// years.
+const TERMS_PER_EPOCH: u64 = 1_000_000_000;
+/// ID of the fictitious leader. Real IDs are never zero.
+const FICTITIOUS_LEADER: NodeId = NodeId(0);
+/// Interval between attempts to fence former members. It is shorter than the time that restarted
+/// nodes need to elect a leader.
+const FENCE_INTERVAL: Duration = Duration::from_millis(100);
+const FENCE_TIMEOUT: Duration = Duration::from_millis(250);
+/// Interval at which a node that has nothing to fence rechecks its membership.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of election timeouts for which `recover` waits for the loss of quorum to be certain.
+const CONFIRMATION_TIMEOUTS: u32 = 5;
+
+/// Notice to a former member that the cluster was recovered without it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Fence {
+    /// Term in which the sender's membership was written.
+    term: u64,
+    members: BTreeMap<NodeId, Member>,
+}
+
+fn membership_term(metrics: &RaftMetrics<Types>) -> u64 {
+    metrics.membership_config.log_id().as_ref().map_or(0, |id| id.committed_leader_id().term)
+}
+
+/// Returns whether the node's membership dates from a recovery or later.
+pub(super) fn is_recovered(metrics: &RaftMetrics<Types>) -> bool {
+    membership_term(metrics) >= TERMS_PER_EPOCH
+}
+
+impl Node {
+    /// Makes this node the only voter. Does nothing if it already is.
+    ///
+    /// # Errors
+    /// Fails if the node is a witness, is not a voter, or still has a quorum.
+    pub(crate) async fn recover(&self) -> Result<(), Error> {
+        let refused = |why: &str| Err(Error::Settings(format!("{why} Nothing was changed.")));
+        let status = self.status();
+        let own = status.seats.iter().find(|seat| seat.node == status.node && seat.voter && !status.removed);
+        let Some(own) = own else { return refused("This node is not a member of a cluster.") };
+        if own.member.witness {
+            return refused("A witness cannot hold VIPs; recover from another node.");
+        }
+        if status.seats.len() == 1 {
+            return Ok(());
+        }
+        let deadline = now() + self.election * CONFIRMATION_TIMEOUTS;
+        while !self.is_isolated() {
+            if now() >= deadline {
+                return refused("The cluster has a quorum; use 'cluster remove-node' for failed nodes.");
+            }
+            sleep(FENCE_INTERVAL).await;
+        }
+        let term = (self.status().term / TERMS_PER_EPOCH + 1).saturating_mul(TERMS_PER_EPOCH);
+        let members = BTreeMap::from([(own.node, own.member.clone())]);
+        let dropped =
+            status.seats.iter().filter(|seat| seat.node != own.node).map(|seat| seat.member.clone());
+        let earlier = self.replica().look(|state, _| state.former_members());
+        let former = Decision::former_members(dropped.chain(earlier));
+        force_membership(&self.raft, term, members, Some(former)).await.map_err(Error::NotCommitted)
+    }
+}
+
+/// Applies a fence, unless this node belongs to the sender's epoch or to no cluster at all.
+pub(super) async fn handle_fence(raft: &Raft, fence: Fence) -> Result<(), String> {
+    let metrics = raft.metrics().borrow_watched().clone();
+    let is_stale = membership_term(&metrics) / TERMS_PER_EPOCH < fence.term / TERMS_PER_EPOCH;
+    let is_empty = metrics.membership_config.log_id().is_none();
+    if !is_stale || is_empty || fence.members.contains_key(&metrics.id) {
+        return Ok(());
+    }
+    let term = fence.term.max(metrics.current_term).saturating_add(1);
+    force_membership(raft, term, fence.members, None).await
+}
+
+/// Durably appends an entry of `term` that makes `members` the voters. With `decision`, appends that
+/// first and commits both.
+async fn force_membership(
+    raft: &Raft,
+    term: u64,
+    members: BTreeMap<NodeId, Member>,
+    decision: Option<Decision>,
+) -> Result<(), String> {
+    let vote: openraft::alias::VoteOf<Types> = Vote::new_committed(term, FICTITIOUS_LEADER);
+    let prev_log_id = raft.data_metrics().borrow_watched().last_log;
+    let commits = decision.is_some();
+    let payloads = decision.map(EntryPayload::Normal).into_iter();
+    let entries: Vec<EntryOf<Types>> = payloads
+        .chain([EntryPayload::Membership(Membership::from(members))])
+        .zip(prev_log_id.map_or(0, |last| last.index + 1)..)
+        .map(|(payload, index)| EntryOf::<Types> { log_id: LogId::new(*vote.leader_id(), index), payload })
+        .collect();
+    let leader_commit = entries.last().map(|entry| entry.log_id).filter(|_| commits);
+    let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
+    match raft.append_entries(request).await {
+        Ok(response) if response.is_success() => Ok(()),
+        Ok(_) => Err("the log changed in the meantime; try again".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Keeps sending a fence to every former member that has not been added again.
+pub(super) async fn fence_former_members(raft: Raft, caller: Caller, replica: Arc<Replica>) {
+    let mut links: Vec<(Member, Link)> = Vec::new();
+    loop {
+        let metrics = raft.metrics().borrow_watched().clone();
+        let status = Status::of(&metrics);
+        let is_same = |one: &Member, other: &Member| one.name == other.name && one.address == other.address;
+        let mut former = replica.look(|state, _| state.former_members());
+        former.retain(|former| !status.seats.iter().any(|seat| is_same(&seat.member, former)));
+        if !links.iter().map(|(member, _)| member).eq(&former) {
+            links = former
+                .into_iter()
+                .map(|member| (member.clone(), Link::new(caller.clone(), member)))
+                .collect();
+        }
+        if status.removed || links.is_empty() {
+            // After a restart, the list may not have been applied yet.
+            let is_behind =
+                is_recovered(&metrics) && metrics.last_applied.map(|id| id.index) < metrics.last_log_index;
+            sleep_coarse(if is_behind && !status.removed { FENCE_INTERVAL } else { IDLE_INTERVAL }).await;
+            continue;
+        }
+        let members = status.seats.iter().map(|seat| (seat.node, seat.member.clone())).collect();
+        let fence = Fence { term: membership_term(&metrics), members };
+        let sending: Vec<_> = links
+            .iter_mut()
+            .map(|(_, link)| send_request(link, None, Request::Fence(fence.clone()), FENCE_TIMEOUT))
+            .collect();
+        join_all(sending).await;
+        sleep(FENCE_INTERVAL).await;
+    }
+}

@@ -1,0 +1,85 @@
+//! Checks availability during faults. The faults of this phase accumulate and do not end on their
+//! own, so the cluster has to serve the VIP while they last.
+
+use super::disk::FlushLatency;
+use super::executor::Time;
+use super::faults::lasting;
+use super::scenario::run_until;
+use super::world::MS;
+use super::{Sim, with};
+
+/// Number of lasting faults and repairs per run.
+const EVENTS: usize = 5;
+/// Longest outage allowed while a node could serve. It covers a restart's quarantine and several
+/// elections.
+const MAX_OUTAGE: Time = 2500 * MS;
+/// `MAX_OUTAGE` once a node is in maintenance, since it first waits for better nodes.
+const MAX_MAINTENANCE_OUTAGE: Time = 6000 * MS;
+/// Time for which the VIP must be served before the next event. It exceeds the time after which a
+/// stalled disk or a failing script starts a handover.
+const STABLE_TIME: Time = 1700 * MS;
+/// Time after a fault by which a holder without a quorum has lost its lease.
+const LEASE_END: Time = 400 * MS;
+const SAMPLE_INTERVAL: Time = 10 * MS;
+
+/// Injects lasting faults one by one, and checks after each that the VIP is served if it can be.
+pub(super) fn check_during_faults() {
+    for _ in 0..EVENTS {
+        let was_served = with(|sim| sim.is_served());
+        let breaks_quorum = lasting::inject();
+        let begun = with(|sim| sim.executor.now());
+        // A lease is renewed without any disk, so no other event justifies an outage.
+        let mut has_lease = was_served && !breaks_quorum;
+        let (mut served, mut unserved) = (begun, begun);
+        loop {
+            run_until(with(|sim| sim.executor.now()) + SAMPLE_INTERVAL);
+            let is_over = with(|sim| {
+                let now = sim.executor.now();
+                if sim.is_served() {
+                    served = now;
+                    has_lease |= now >= begun + LEASE_END;
+                } else {
+                    unserved = now;
+                }
+                if !has_lease && !sim.can_elect() {
+                    return now >= begun + STABLE_TIME;
+                }
+                let limit = if sim.world.used_maintenance { MAX_MAINTENANCE_OUTAGE } else { MAX_OUTAGE };
+                if now > served + limit || now > begun + 4 * MAX_MAINTENANCE_OUTAGE {
+                    let outage = (now - served) / MS;
+                    sim.record_violation(format!(
+                        "availability: no stable holder, and none for {outage} ms, although a node could serve"
+                    ));
+                }
+                now >= unserved + STABLE_TIME
+            });
+            if with(|sim| sim.world.violation.is_some()) {
+                return;
+            }
+            if is_over {
+                break;
+            }
+        }
+    }
+}
+
+impl Sim {
+    fn is_served(&self) -> bool {
+        !self.world.serving_machines(self.executor.now()).is_empty()
+    }
+
+    /// Returns whether a majority can communicate and store its votes, and one of its nodes can
+    /// serve. For a pair that cannot communicate, one node that can serve is enough.
+    fn can_elect(&self) -> bool {
+        let members = self.world.machines.iter().filter(|machine| !machine.outside);
+        let running = members.clone().filter(|machine| machine.process.is_some());
+        let can_serve = |machine: &super::machine::Machine| !machine.member.witness && machine.kernel.carrier;
+        let connected =
+            running.clone().filter(|machine| !machine.is_isolated && !machine.certificate_expired);
+        if self.world.is_pair && connected.clone().count() < 2 {
+            return running.clone().any(can_serve);
+        }
+        let voting = connected.filter(|machine| machine.disk.latency == FlushLatency::Normal);
+        voting.clone().count() * 2 > members.count() && voting.clone().any(can_serve)
+    }
+}

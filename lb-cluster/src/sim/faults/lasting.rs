@@ -1,0 +1,110 @@
+//! Faults that last until they are repaired, and operator commands issued during them.
+
+use crate::cluster::DriverCommand;
+use crate::sim::disk::FlushLatency;
+use crate::sim::machine::{self, Machine};
+use crate::sim::{Sim, with};
+use tokio::sync::oneshot;
+
+/// Applies a random fault, repair or command. Returns whether it may cost the holder its lease or
+/// its ability to serve.
+pub(in crate::sim) fn inject() -> bool {
+    let (index, kind) = with(|sim| {
+        let index = std::iter::repeat_with(|| sim.target()).take(100).collect::<Vec<_>>();
+        let index = index.into_iter().find(|index| !sim.world.machines[*index].outside).unwrap_or_default();
+        (index, sim.world.random.u32(..16))
+    });
+    match kind {
+        0 | 1 => {
+            with(|sim| sim.record_fault(index, "lasting crash", None));
+            machine::kill_all(index);
+        }
+        2 => with(|sim| {
+            sim.record_fault(index, "lasting partition", None);
+            sim.world.machines[index].is_isolated = true;
+        }),
+        3 => with(|sim| {
+            sim.record_fault(index, "certificate expired", None);
+            sim.world.machines[index].certificate_expired = true;
+        }),
+        4 => with(|sim| {
+            sim.record_fault(index, "lasting link failure", None);
+            sim.set_carrier(index, false);
+        }),
+        5 => repair(),
+        6 => with(|sim| sim.remove_any(index)),
+        _ => {
+            with(|sim| sim.inject_harmless(index, kind));
+            return false;
+        }
+    }
+    true
+}
+
+/// Repairs all faults of a random machine.
+fn repair() {
+    let index = with(|sim| {
+        let index = sim.world.random.usize(..sim.world.machines.len());
+        sim.record_fault(index, "machine repaired", None);
+        sim.set_carrier(index, true);
+        let this = &mut sim.world.machines[index];
+        (this.is_isolated, this.certificate_expired, this.script_fails) = (false, false, false);
+        this.disk.latency = FlushLatency::Normal;
+        (!this.outside).then_some(index)
+    });
+    index.into_iter().for_each(machine::start);
+}
+
+impl Sim {
+    /// Applies an event that never justifies an outage.
+    fn inject_harmless(&mut self, index: usize, kind: u32) {
+        let stall = |machine: &mut Machine| machine.disk.latency = FlushLatency::Stuck;
+        match kind {
+            7 | 8 => {
+                self.record_fault(index, "lasting disk stall", None);
+                stall(&mut self.world.machines[index]);
+            }
+            9 => {
+                self.record_fault(index, "all disks stall", None);
+                self.world.machines.iter_mut().for_each(stall);
+            }
+            10 => {
+                self.record_fault(index, "track script fails", None);
+                self.world.machines[index].script_fails = true;
+            }
+            11 => {
+                self.record_fault(index, "all track scripts fail", None);
+                self.world.machines.iter_mut().for_each(|machine| machine.script_fails = true);
+            }
+            12 | 13 => {
+                self.record_fault(index, "step-down requested", None);
+                self.order(index, DriverCommand::StepDown);
+            }
+            _ => {
+                self.record_fault(index, "maintenance requested", None);
+                self.world.used_maintenance = true;
+                let name = self.world.machines[index].member.name.clone();
+                self.order(index, DriverCommand::Maintenance(name, true, oneshot::channel().0));
+            }
+        }
+    }
+
+    /// Removes a member through the leader, however few voters remain. The command is issued only
+    /// while the change can complete, so that the check knows the resulting membership.
+    fn remove_any(&mut self, index: usize) {
+        let is_sound = |machine: &Machine| {
+            let is_connected =
+                machine.process.is_some() && !machine.is_isolated && !machine.certificate_expired;
+            machine.outside || is_connected && machine.disk.latency == FlushLatency::Normal
+        };
+        let leader = self.world.machines.iter().position(Machine::leads);
+        let Some(leader) = leader.filter(|_| self.world.machines.iter().all(is_sound)) else { return };
+        let count = self.world.machines.len();
+        let mut others = (0..count).map(|step| (index + step) % count);
+        let Some(index) = others.find(|other| *other != leader && !self.world.machines[*other].outside)
+        else {
+            return;
+        };
+        self.request_removal(leader, index);
+    }
+}

@@ -1,0 +1,45 @@
+//! Simulated probes of pair mode. The VIP's network segment and the tie-breaker are reachable
+//! whenever a machine has carrier; cuts affect only the cluster port.
+
+use super::with;
+use crate::vip::pair::{Probe, ProbeEvent, Prober};
+
+/// One machine's prober.
+#[derive(Debug)]
+pub(super) struct SimProber(pub(super) usize);
+
+impl Prober for SimProber {
+    fn send(&mut self, probe: Probe) {
+        let (index, sent) = (self.0, crate::runtime::now());
+        with(|sim| {
+            if !sim.world.machines[index].kernel.carrier {
+                return;
+            }
+            let at = sim.executor.now() + sim.world.ms(0.1, 1.0);
+            sim.executor.at(at, move || with(|sim| sim.answer_probe(index, probe, sent)));
+        });
+    }
+
+    fn receive(&mut self) -> Option<ProbeEvent> {
+        with(|sim| sim.world.machines[self.0].probe_events.pop_front())
+    }
+}
+
+impl super::Sim {
+    fn answer_probe(&mut self, index: usize, probe: Probe, sent: std::time::Instant) {
+        let is_taken = self.world.serving_machines(self.executor.now()).iter().any(|holder| *holder != index);
+        for (other, machine) in self.world.machines.iter_mut().enumerate() {
+            if !machine.kernel.carrier || machine.process.is_none() {
+                continue;
+            }
+            if other == index {
+                machine.probe_events.extend((probe.vips && is_taken).then_some(ProbeEvent::Conflict));
+                machine.probe_events.push_back(ProbeEvent::Answered(sent));
+            } else if probe.holds {
+                machine.probe_events.push_back(ProbeEvent::Conflict);
+            } else if probe.intent {
+                machine.probe_events.push_back(ProbeEvent::Intent);
+            }
+        }
+    }
+}

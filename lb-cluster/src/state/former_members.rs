@@ -1,0 +1,33 @@
+//! The members that `cluster recover` dropped, which are fenced when they return.
+//!
+//! Like a maintenance flag, the list is stored as a [`Decision::Sections`] under an ID that no real
+//! node has, so that the stored format is unchanged.
+
+use super::{Decision, Member, NodeId, Sections, State};
+use xxhash_rust::xxh3::xxh3_64;
+
+const KEY: &str = "(former members)";
+const MAX_FORMER_MEMBERS: usize = 64;
+
+fn key() -> NodeId {
+    NodeId(xxh3_64(KEY.as_bytes()))
+}
+
+impl Decision {
+    /// Returns the log entry that replaces the list with the first of `members`.
+    pub(crate) fn former_members(members: impl Iterator<Item = Member>) -> Self {
+        let entry = |member: Member| (format!("{} {}", member.address, member.name), 0);
+        let sections = members.take(MAX_FORMER_MEMBERS).map(entry).collect();
+        Self::Sections(Sections { node: key(), name: KEY.to_owned(), sections })
+    }
+}
+
+impl State {
+    pub(crate) fn former_members(&self) -> Vec<Member> {
+        let parse = |entry: &String| {
+            let (address, name) = entry.split_once(' ')?;
+            Some(Member { name: name.to_owned(), address: address.parse().ok()?, witness: false })
+        };
+        self.files.of(key()).iter().flat_map(|list| list.sections.keys()).filter_map(parse).collect()
+    }
+}

@@ -1,0 +1,50 @@
+//! `cluster maintenance` and `cluster recover`.
+
+use super::command::ResponseFuture;
+use super::membership::{need_leader, submit};
+use super::{Observer, send_order};
+use crate::cluster::DriverCommand;
+use lb_core::process::Severity;
+use tokio::sync::oneshot;
+
+/// Handles `cluster maintenance on|off [NODE]`.
+pub(super) fn maintenance(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
+    let (on, name) = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [mode @ ("on" | "off")] => (mode == "on", observer.about.me.name.as_str()),
+        [mode @ ("on" | "off"), name] => (mode == "on", name),
+        _ => return Err("Expects 'on' or 'off', optionally followed by a node name.".to_owned()),
+    };
+    let report = observer.report();
+    need_leader(&report)?;
+    let view = observer.view();
+    match view.iter().flat_map(|view| &view.status.seats).find(|seat| seat.member.name == name) {
+        None => Err(format!("The cluster has no node '{name}'.")),
+        Some(seat) if seat.member.witness => Err(format!("{name} is a witness, which never holds a VIP.")),
+        Some(_) => submit(observer, |reply| DriverCommand::Maintenance(name.to_owned(), on, reply)),
+    }
+}
+
+/// Handles `cluster recover`, for the main cluster and then for each VIP group.
+pub(super) fn recover(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
+    if let Some(word) = args.first() {
+        return Err(format!("Unexpected '{word}': this command takes no arguments."));
+    }
+    let observer = observer.clone();
+    Ok(Box::pin(async move {
+        for commands in observer.command_senders() {
+            let (reply, result) = oneshot::channel();
+            send_order(commands, DriverCommand::Recover(reply))?;
+            result
+                .await
+                .unwrap_or_else(|_| Err("This node is starting or stopping; try again.".to_owned()))?;
+        }
+        let name = &observer.about.me.name;
+        observer
+            .events
+            .tell(Severity::Warning, format!("recovered by an operator: {name} is the only member."));
+        Ok(format!(
+            "{name} is now the only member of the cluster. To add a node, start it with an empty data-dir and run \
+             'cluster add-node' here.\n"
+        ))
+    }))
+}

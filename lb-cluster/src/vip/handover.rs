@@ -1,0 +1,291 @@
+//! State machine of a planned handover, on the side of the outgoing holder. It performs no I/O.
+//!
+//! 1. **Prepare.** The holder confirms that its successor can be elected and, if connections can
+//!    survive, that it will relay their packets. If the successor cannot take over, the holder keeps
+//!    the VIPs.
+//! 2. **Release.** [`Holder`](super::Holder) releases the VIPs and transfers the leadership.
+//! 3. **Drain.** The node accepts connections until the new holder serves, then refuses new ones and
+//!    serves the rest until they end.
+
+use super::Moment;
+use crate::state::NodeId;
+use std::time::Duration;
+
+/// Delay before another attempt after the successor turned out not to be electable.
+const PREPARE_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Initial and maximum delay of automatic handovers after the VIPs came back without another node
+/// having served them. Each such attempt costs a short outage.
+const BOUNCE_BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
+/// Interval between extensions of the guard's drain window.
+const DRAIN_EXTEND_INTERVAL: Duration = Duration::from_millis(300);
+/// Interval between listings of the draining connections, and its value for long lists.
+const LIST_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(2));
+const LONG_LIST: usize = 10_000;
+/// Time for which connections are still accepted once the new holder serves, while clients learn
+/// its address.
+const ACCEPT_GRACE: Duration = Duration::from_millis(400);
+/// Time allowed for TCP handshakes in progress once new connections are refused.
+const HANDSHAKE_GRACE: Duration = Duration::from_millis(30);
+/// Latest time after the release at which connections are first listed. The successor waits five
+/// seconds for the list.
+const FIRST_LIST_DEADLINE: Duration = Duration::from_secs(3);
+/// Maximum time for another node to acquire the VIPs.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for which connections are accepted while the new holder's `notify` command has not
+/// succeeded.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum duration of a drain whose packets no node relays, counted from the refusal of new
+/// connections.
+const UNRELAYED_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Reason for a planned handover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// `cluster step-down`.
+    Operator,
+    /// A preferred node is available.
+    Preferred,
+    /// Another node is healthier.
+    Unhealthy,
+    Maintenance,
+    /// The process is stopping, so it gives up the VIPs even without a successor.
+    Retirement,
+}
+
+/// This node's wish to hand over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Request {
+    pub(crate) cause: Cause,
+    pub(crate) successor: Option<NodeId>,
+    pub(crate) term: u64,
+}
+
+/// Result of [`Action::Prepare`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Preparation {
+    /// The successor cannot be elected at present.
+    Failed,
+    /// The successor can be elected; `relays` if it forwards this node's packets.
+    Confirmed { relays: bool },
+}
+
+/// Progress of the next holder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Takeover {
+    #[default]
+    None,
+    /// Another node holds the VIPs, but its `notify` command has not succeeded yet.
+    Acquired,
+    Serving,
+}
+
+/// Inputs to one step.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Inputs {
+    pub(crate) now: Moment,
+    pub(crate) request: Option<Request>,
+    pub(crate) holds: bool,
+    /// Whether the previous holder has yet to list its connections. The VIPs must not move again
+    /// before it has, or packets could loop.
+    pub(crate) awaits_predecessor: bool,
+    pub(crate) preparation: Option<Preparation>,
+    pub(crate) takeover: Takeover,
+    /// Number of sessions and sockets left, once the latest [`Action::List`] has finished.
+    pub(crate) remaining: Option<usize>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Starts preparing the successor, abandoning any earlier preparation.
+    Prepare(NodeId),
+    /// Reports that the handover to this node was called off.
+    Abandon(Cause, NodeId),
+    /// Keeps the guard open for established connections a little longer.
+    ExtendDrain,
+    /// Stops accepting connections.
+    Refuse,
+    /// Lists the draining connections and sends the changes to the other nodes.
+    List,
+    /// Closes the guard, for this reason if connections are left.
+    EndDrain(&'static str),
+}
+
+/// A prepared handover: the VIPs may be released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ready {
+    pub(crate) request: Request,
+    /// Whether the successor relays this node's connections.
+    pub(crate) relays: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Phase {
+    #[default]
+    Idle,
+    /// The flag records whether this node held the VIPs when the preparation started.
+    Preparing(Request, bool),
+    Ready(Ready),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Drain {
+    relayed: bool,
+    begun: Moment,
+    extended: Moment,
+    /// Time at which the new holder was first seen to serve.
+    served: Option<Moment>,
+    refused: Option<Moment>,
+    listed: Option<Moment>,
+}
+
+/// The outgoing side of planned handovers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Handover {
+    phase: Phase,
+    drain: Option<Drain>,
+    /// Whether the VIPs were released and no other node has been seen to hold them since.
+    awaits_takeover: bool,
+    /// Earliest time of the next automatic handover.
+    not_before: Moment,
+    backoff: Duration,
+}
+
+impl Handover {
+    /// Returns the prepared handover, if the VIPs may be released.
+    pub(crate) fn ready(&self) -> Option<Ready> {
+        if let Phase::Ready(ready) = self.phase { Some(ready) } else { None }
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.drain.is_some()
+    }
+
+    /// Returns whether the node drains and still accepts new connections.
+    pub(crate) fn is_accepting(&self) -> bool {
+        self.drain.is_some_and(|drain| drain.refused.is_none())
+    }
+
+    /// Allows the next automatic handover at once.
+    pub(crate) fn reset_backoff(&mut self) {
+        (self.not_before, self.backoff) = (Moment::ZERO, Duration::ZERO);
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        matches!(self.phase, Phase::Idle) && self.drain.is_none()
+    }
+
+    /// Advances the state machine and returns the actions to execute.
+    pub(crate) fn step(&mut self, inputs: &Inputs) -> Vec<Action> {
+        let mut actions = Vec::new();
+        if inputs.takeover != Takeover::None && std::mem::take(&mut self.awaits_takeover) {
+            self.backoff = Duration::ZERO;
+        }
+        self.phase = self.next_phase(inputs, &mut actions);
+        self.drain = self.drain.and_then(|drain| drain.step(inputs, &mut actions));
+        actions
+    }
+
+    /// Records that the VIPs were released. With `drains`, their connections stay on this node.
+    pub(crate) fn released(&mut self, now: Moment, drains: bool) {
+        let relayed = self.ready().is_some_and(|ready| ready.relays);
+        let drain = Drain { relayed, begun: now, extended: now, served: None, refused: None, listed: None };
+        (self.phase, self.drain, self.awaits_takeover) = (Phase::Idle, drains.then_some(drain), true);
+    }
+
+    /// Records that this node acquired the VIPs, which ends any drain.
+    pub(crate) fn acquired(&mut self, now: Moment) {
+        self.drain = None;
+        if std::mem::take(&mut self.awaits_takeover) {
+            self.backoff = (self.backoff * 2).clamp(BOUNCE_BACKOFF.0, BOUNCE_BACKOFF.1);
+            self.not_before = now + self.backoff;
+        }
+    }
+
+    fn next_phase(&mut self, inputs: &Inputs, actions: &mut Vec<Action>) -> Phase {
+        let Some(request) = inputs.request else { return Phase::Idle };
+        let retires = request.cause == Cause::Retirement;
+        let is_current = |earlier: Request| earlier.term == request.term;
+        match self.phase {
+            Phase::Ready(ready) if is_current(ready.request) => self.phase,
+            Phase::Preparing(started, held) if is_current(started) && held == inputs.holds => {
+                let request = Request { successor: started.successor, ..request };
+                match inputs.preparation {
+                    None => self.phase,
+                    Some(Preparation::Confirmed { relays }) => Phase::Ready(Ready { request, relays }),
+                    Some(Preparation::Failed) if retires => Phase::Ready(Ready { request, relays: false }),
+                    Some(Preparation::Failed) => {
+                        self.not_before = self.not_before.max(inputs.now + PREPARE_RETRY_DELAY);
+                        actions.extend(request.successor.map(|node| Action::Abandon(request.cause, node)));
+                        Phase::Idle
+                    }
+                }
+            }
+            _ if inputs.holds && inputs.awaits_predecessor => Phase::Idle,
+            _ if inputs.now < self.not_before && !retires && request.cause != Cause::Operator => Phase::Idle,
+            _ => match request.successor {
+                Some(successor) => {
+                    actions.push(Action::Prepare(successor));
+                    Phase::Preparing(request, inputs.holds)
+                }
+                None if retires => Phase::Ready(Ready { request, relays: false }),
+                None => Phase::Idle,
+            },
+        }
+    }
+}
+
+impl Drain {
+    /// Advances the drain. Returns `None` once it has ended.
+    fn step(mut self, inputs: &Inputs, actions: &mut Vec<Action>) -> Option<Self> {
+        let now = inputs.now;
+        let has_passed = |since: Option<Moment>, time| since.is_some_and(|since| now >= since + time);
+        if let Some(reason) = self.reason_to_end(inputs) {
+            actions.push(Action::EndDrain(reason));
+            return None;
+        }
+        if now >= self.extended + DRAIN_EXTEND_INTERVAL {
+            self.extended = now;
+            actions.push(Action::ExtendDrain);
+        }
+        if inputs.takeover == Takeover::Serving || now >= self.begun + NOTIFY_TIMEOUT {
+            self.served.get_or_insert(now);
+        }
+        if self.refused.is_none() && has_passed(self.served, ACCEPT_GRACE) {
+            self.refused = Some(now);
+            actions.push(Action::Refuse);
+        }
+        let interval = if inputs.remaining < Some(LONG_LIST) { LIST_INTERVAL.0 } else { LIST_INTERVAL.1 };
+        let is_due = if has_passed(self.refused, HANDSHAKE_GRACE) && !self.has_final_list() {
+            true
+        } else {
+            match self.listed {
+                None => now >= self.begun + FIRST_LIST_DEADLINE,
+                Some(listed) => inputs.remaining.is_some() && now >= listed + interval,
+            }
+        };
+        if is_due {
+            self.listed = Some(now);
+            actions.push(Action::List);
+        }
+        Some(self)
+    }
+
+    /// Returns whether connections were listed after the last one could have been accepted.
+    fn has_final_list(&self) -> bool {
+        self.refused.zip(self.listed).is_some_and(|(refused, listed)| listed >= refused + HANDSHAKE_GRACE)
+    }
+
+    fn reason_to_end(&self, inputs: &Inputs) -> Option<&'static str> {
+        let is_overdue = self.refused.is_some_and(|refused| inputs.now >= refused + UNRELAYED_DRAIN_TIMEOUT);
+        if self.has_final_list() && inputs.remaining == Some(0) {
+            Some("the drain has ended")
+        } else if inputs.takeover == Takeover::None && inputs.now >= self.begun + TAKEOVER_TIMEOUT {
+            Some("no other node has taken over the VIPs")
+        } else {
+            (is_overdue && !self.relayed).then_some("the new VIP holder does not relay their packets")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,255 @@
+//! Pair mode: decides when one of two nodes holds the VIPs without a quorum. It performs no I/O.
+//!
+//! While the peer is silent, a node probes every 50 ms: it sends ARP or NDP queries for the VIPs,
+//! then an ICMP echo request to the tie-breaker. A holder keeps the VIPs while the tie-breaker
+//! responds. A standby acquires them once the tie-breaker has responded, and no host has answered
+//! for a VIP, throughout `QUIET_WINDOW`. That window is longer than `ECHO_VALIDITY`, so a holder that
+//! is cut off from the tie-breaker has stopped before the standby starts.
+//!
+//! If neither node holds the VIPs, the senior one announces its intent with each probe, and the
+//! junior one defers.
+
+use super::Moment;
+use crate::raft::Rank;
+use std::time::{Duration, Instant};
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between echo requests while the peer responds. They only monitor the tie-breaker.
+const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
+/// Time without an echo reply after which the tie-breaker is reported as unreachable.
+const MONITOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which an answered echo request entitles a node to the VIPs.
+const ECHO_VALIDITY: Duration = Duration::from_millis(400);
+/// Time for which no other host may answer for the VIPs before a standby acquires them. It exceeds
+/// `ECHO_VALIDITY` by more than clock drift and the guard's delay.
+const QUIET_WINDOW: Duration = Duration::from_millis(500);
+/// Longest gap between events that still counts as uninterrupted.
+const MAX_GAP: Duration = Duration::from_millis(160);
+/// Additional silence that an unhealthy node waits for, so that a healthy peer comes first.
+const UNHEALTHY_DELAY: Duration = Duration::from_secs(1);
+const MAINTENANCE_DELAY: Duration = Duration::from_secs(3);
+
+/// Packets of one probe, in addition to the echo request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Probe {
+    /// Whether to query ARP or NDP for the VIPs.
+    pub vips: bool,
+    /// Whether to announce the intent to acquire the VIPs.
+    pub intent: bool,
+    /// Whether to announce that this node holds the VIPs, for a peer whose queries do not arrive.
+    pub holds: bool,
+}
+
+/// Observation of a [`Prober`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeEvent {
+    /// The tie-breaker answered the probe sent at this time.
+    Answered(Instant),
+    /// Another host answers for a VIP, or the peer has announced that it holds them.
+    Conflict,
+    /// The peer is about to acquire the VIPs.
+    Intent,
+}
+
+/// Sends the probes of pair mode. Its methods do not block.
+pub trait Prober: Send + std::fmt::Debug {
+    /// Sends one probe.
+    fn send(&mut self, probe: Probe);
+    /// Returns the next observation, in the order of arrival.
+    fn receive(&mut self) -> Option<ProbeEvent>;
+}
+
+/// Inputs to one step.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Inputs {
+    pub(crate) now: Moment,
+    /// Time of the last contact with the peer that could support a Raft lease.
+    pub(crate) contact: Moment,
+    pub(crate) rank: Rank,
+    /// Whether this node's guard is open.
+    pub(crate) holds: bool,
+    /// Whether Raft decides again: this node has a lease, or must yield to the peer as the leader.
+    pub(crate) raft_decides: bool,
+}
+
+/// State of one node in pair mode.
+#[derive(Clone, Debug)]
+pub(crate) struct Pair {
+    origin: Instant,
+    is_senior: bool,
+    /// Silence after which probing starts.
+    probe_after: Duration,
+    /// Maximum election timeout. Any Raft lease of the peer has expired after that much silence.
+    election: Duration,
+    alone: bool,
+    /// Time at which this node started to query the VIPs, while it does.
+    probing_since: Option<Moment>,
+    last_probe: Option<Moment>,
+    /// Send time of the latest answered probe.
+    answered: Option<Moment>,
+    /// Send time of the first probe in the current run of answered, uncontested probes.
+    quiet_since: Option<Moment>,
+    /// Time of the last conflict or announced intent.
+    contested: Moment,
+    /// Times of the first and the latest conflict in the current run.
+    conflict: Option<(Moment, Moment)>,
+}
+
+impl Pair {
+    /// Creates the state of a node whose clock starts at `origin`.
+    pub(crate) fn new(origin: Instant, is_senior: bool, heartbeat: Duration, election: Duration) -> Self {
+        Self {
+            origin,
+            is_senior,
+            probe_after: (heartbeat * 2).min(election / 2),
+            election,
+            alone: false,
+            probing_since: None,
+            last_probe: None,
+            answered: None,
+            quiet_since: None,
+            contested: Moment::ZERO,
+            conflict: None,
+        }
+    }
+
+    /// Returns the time until which this node may hold the VIPs without a quorum, if it may.
+    pub(crate) fn alone_until(&self) -> Option<Moment> {
+        self.answered.filter(|_| self.alone).map(|answered| answered + ECHO_VALIDITY)
+    }
+
+    /// Returns whether the state machine needs frequent steps.
+    pub(crate) fn is_probing(&self) -> bool {
+        self.probing_since.is_some()
+    }
+
+    pub(crate) fn tie_breaker_responds(&self, now: Moment) -> bool {
+        now < self.answered.unwrap_or_default() + MONITOR_TIMEOUT
+    }
+
+    pub(crate) fn observe(&mut self, event: ProbeEvent, now: Moment) {
+        match event {
+            ProbeEvent::Answered(sent) => {
+                let sent = sent.saturating_duration_since(self.origin);
+                let continues = self.answered.is_some_and(|before| sent <= before + MAX_GAP);
+                let counts = sent > self.contested && self.probing_since.is_some_and(|since| sent >= since);
+                self.quiet_since = self.quiet_since.filter(|_| continues).or(counts.then_some(sent));
+                self.answered = self.answered.max(Some(sent));
+            }
+            ProbeEvent::Intent if self.is_senior => {}
+            ProbeEvent::Intent => (self.contested, self.quiet_since) = (now, None),
+            ProbeEvent::Conflict => {
+                let run = self.conflict.filter(|(_, last)| now <= *last + MAX_GAP);
+                self.conflict = Some((run.map_or(now, |(first, _)| first), now));
+                (self.contested, self.quiet_since) = (now, None);
+            }
+        }
+    }
+
+    /// Advances the state machine and returns the probe to send, if one is due.
+    pub(crate) fn step(&mut self, inputs: &Inputs) -> Option<Probe> {
+        let now = inputs.now;
+        let silence = now.saturating_sub(inputs.contact);
+        let delay = match inputs.rank {
+            _ if inputs.holds => Duration::ZERO,
+            Rank::Healthy => Duration::ZERO,
+            Rank::Maintenance => MAINTENANCE_DELAY,
+            _ => UNHEALTHY_DELAY,
+        };
+        let is_silent = silence >= self.probe_after + delay;
+        let needed = is_silent || self.alone && inputs.holds && !inputs.raft_decides;
+        let probes = needed && inputs.rank != Rank::Unable;
+        if probes != self.is_probing() {
+            (self.probing_since, self.quiet_since) = (probes.then_some(now), None);
+            self.last_probe = self.last_probe.filter(|_| !probes);
+        }
+
+        let answered_within = |time| self.answered.is_some_and(|answered| now < answered + time);
+        self.alone = probes
+            && if inputs.holds {
+                answered_within(ECHO_VALIDITY) && !self.must_yield(now)
+            } else {
+                let quiet = self.quiet_since.zip(self.answered);
+                let is_quiet = quiet.is_some_and(|(first, last)| last >= first + QUIET_WINDOW);
+                is_quiet && answered_within(MAX_GAP) && silence >= self.election
+            };
+        if inputs.holds {
+            // A node that loses the VIPs needs a new window, in which it announces its intent.
+            self.quiet_since = None;
+        }
+
+        let interval = if probes { PROBE_INTERVAL } else { MONITOR_INTERVAL };
+        if self.last_probe.is_some_and(|last| now < last + interval) {
+            return None;
+        }
+        let intent = probes && self.is_senior && !inputs.holds && answered_within(MAX_GAP);
+        self.last_probe = Some(now);
+        Some(Probe { vips: probes, intent, holds: probes && inputs.holds })
+    }
+
+    /// Returns whether a holder must release the VIPs because another host answers for them. The
+    /// senior node first gives the junior one time to yield.
+    fn must_yield(&self, now: Moment) -> bool {
+        let patience = if self.is_senior { QUIET_WINDOW } else { Duration::ZERO };
+        self.conflict.is_some_and(|(first, last)| now <= last + MAX_GAP && last >= first + patience)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs a node whose peer falls silent at time 0, and returns the times in milliseconds at which
+    /// it starts or stops holding the VIPs alone. `network` gives the response to each probe.
+    fn run(
+        is_senior: bool,
+        mut holds: bool,
+        network: impl Fn(u64) -> (bool, Option<ProbeEvent>),
+    ) -> Vec<u64> {
+        let origin = Instant::now();
+        let mut pair = Pair::new(origin, is_senior, Duration::from_millis(50), Duration::from_millis(300));
+        let mut changes = Vec::new();
+        for millis in 0..3000 {
+            let (now, before) = (Duration::from_millis(millis), pair.alone);
+            let inputs =
+                Inputs { now, contact: Moment::ZERO, rank: Rank::Healthy, holds, raft_decides: false };
+            if pair.step(&inputs).is_some() {
+                let (echoes, event) = network(millis);
+                let events = event.into_iter().chain(echoes.then_some(ProbeEvent::Answered(origin + now)));
+                events.for_each(|event| pair.observe(event, now));
+            }
+            holds = pair.alone || holds && !before && millis < 225;
+            changes.extend((pair.alone != before).then_some(millis));
+        }
+        changes
+    }
+
+    #[test]
+    fn holder_continues_while_the_tie_breaker_responds() {
+        assert_eq!(run(true, true, |_| (true, None)), [100]);
+        assert_eq!(run(true, true, |millis| (millis <= 1000, None)), [100, 1400]);
+        assert_eq!(run(true, true, |_| (false, None)), [0; 0]);
+    }
+
+    #[test]
+    fn standby_acquires_after_a_quiet_window() {
+        assert_eq!(run(false, false, |_| (true, None)), [601]);
+        assert_eq!(run(false, false, |_| (false, None)), [0; 0]);
+        let until = |end, event| move |millis| (true, (millis <= end).then_some(event));
+        assert_eq!(run(true, false, until(1000, ProbeEvent::Conflict)), [1551]);
+        assert_eq!(run(false, false, until(1000, ProbeEvent::Intent)), [1551]);
+        assert_eq!(run(true, false, until(1000, ProbeEvent::Intent)), [601]);
+    }
+
+    #[test]
+    fn lost_echoes_restart_the_window() {
+        assert_eq!(run(false, false, |millis| (!(300..600).contains(&millis), None)), [1101]);
+    }
+
+    #[test]
+    fn junior_holder_yields_first_in_a_conflict() {
+        let conflict = |millis| (true, (millis >= 1000).then_some(ProbeEvent::Conflict));
+        assert_eq!(run(false, true, conflict), [100, 1001]);
+        assert_eq!(run(true, true, conflict), [100, 1501]);
+    }
+}

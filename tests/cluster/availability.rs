@@ -1,0 +1,111 @@
+//! Some node holds the VIP whenever one can: despite failing scripts, stalled disks and shrinking
+//! membership.
+
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::{eventually, skip};
+use nix::sys::signal::Signal;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+#[test]
+fn vip_fails_over_while_a_track_script_fails_on_all_nodes() {
+    let mut site = Site::new();
+    let flag = site.path("healthy");
+    std::fs::write(&flag, "").unwrap();
+    site.append_config(&format!(" track-script \"test -e {}\" interval 100ms\n", flag.display()));
+    site.start_all();
+    std::fs::remove_file(&flag).unwrap();
+    (0..3).for_each(|index| site.wait_for_log(index, "track-script"));
+    let first = site.holder();
+    site.stop_node(first, Signal::SIGKILL);
+    site.holder_among(|index| index != first);
+}
+
+#[test]
+fn last_voter_keeps_serving() {
+    let mut site = Site::start_with_witness(2);
+    let holder = site.holder();
+    for gone in [2, 1 - holder] {
+        assert_eq!(site.command(holder, &format!("cluster remove-node {}", Site::name(gone))), "\n");
+        site.stop_node(gone, Signal::SIGKILL);
+    }
+    // Any lease that the removed nodes granted has expired after the election timeout.
+    std::thread::sleep(Duration::from_millis(1500));
+    assert_eq!(site.holder(), holder);
+    site.stop_node(holder, Signal::SIGKILL);
+    site.start_node(holder);
+    assert_eq!(site.holder(), holder);
+}
+
+#[test]
+fn removal_that_would_cost_the_quorum_is_refused() {
+    let mut site = Site::start();
+    let holder = site.holder();
+    let (down, up) = ((holder + 1) % 3, (holder + 2) % 3);
+    site.stop_node(down, Signal::SIGKILL);
+    // The leader considers a node unreachable after two election timeouts.
+    std::thread::sleep(Duration::from_millis(2200));
+    let holder = site.holder();
+    let other = if holder == up { (down + 2) % 3 } else { up };
+    let response = site.command(holder, &format!("cluster remove-node {}", Site::name(other)));
+    assert!(response.contains("there would be no quorum"), "{response}");
+}
+
+#[test]
+fn step_down_right_after_an_election_is_not_undone() {
+    let site = Site::start();
+    let mut holder = site.holder();
+    for _ in 0..10 {
+        assert_eq!(site.command(holder, "cluster step-down"), "\n");
+        holder = site.holder_among(|index| index != holder);
+    }
+}
+
+/// A file system on a loop device, which can be frozen to stall all writes.
+struct Disk(PathBuf);
+
+impl Disk {
+    /// Mounts a new file system at `dir`, or skips the test.
+    fn mount(dir: &Path) -> Option<Self> {
+        let disk = skip::unless_root().then(|| Self(dir.to_owned()))?;
+        let script = "mkdir $0 && truncate -s 64M $0.img && mkfs.ext4 -q $0.img && mount -o loop $0.img $0";
+        if !disk.run(script) {
+            skip::because("cannot mount an ext4 file system on a loop device");
+            return None;
+        }
+        Some(disk)
+    }
+
+    fn run(&self, script: &str) -> bool {
+        Command::new("sh").args(["-c", script]).arg(&self.0).output().unwrap().status.success()
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        self.run("mountpoint -q $0 && { fsfreeze -u $0; umount -l $0; }");
+    }
+}
+
+#[test]
+fn stalled_disks_do_not_take_the_vip_down() {
+    let mut site = Site::new();
+    let disks: Option<Vec<Disk>> = (0..3).map(|index| Disk::mount(&site.path(&Site::name(index)))).collect();
+    let Some(disks) = disks else { return };
+    site.witness = Some(2);
+    site.start_all();
+    let holder = site.holder();
+    site.stop_node(1 - holder, Signal::SIGKILL);
+    // The long stall outlasts as many of the leader's retries as a node accepts connections.
+    for (stalled, seconds) in [(vec![holder], 3), (vec![2], 15), (vec![holder, 2], 3)] {
+        assert_eq!(site.holder(), holder);
+        stalled.iter().for_each(|index| assert!(disks[*index].run("mountpoint -q $0 && fsfreeze -f $0")));
+        // The command cannot commit, and its write blocks the log.
+        let _ = lb_harness::command(&site.socket(holder), "disable frontend own", Duration::from_millis(200));
+        std::thread::sleep(Duration::from_secs(seconds));
+        let serves = eventually(TIMEOUT / 10, || site.responder(site.front) == Some(holder));
+        stalled.iter().for_each(|index| assert!(disks[*index].run("fsfreeze -u $0")));
+        assert!(serves, "the disks of {stalled:?} stalled\n{}", site.all_stderr());
+    }
+}

@@ -1,0 +1,64 @@
+//! `cluster maintenance`.
+
+use crate::cluster::site::Site;
+use crate::cluster::watch::Watch;
+use lb_harness::http_request;
+use nix::sys::signal::Signal;
+use std::time::Duration;
+
+fn page(site: &Site, index: usize, path: &str) -> String {
+    http_request(site.own(index), &format!("GET {path}"), &[], "").unwrap().text()
+}
+
+#[test]
+fn preferred_node_stays_idle_across_restarts_until_maintenance_ends() {
+    let mut site = Site::new();
+    site.append_config(" prefer lb1\n");
+    site.start_all();
+    site.holder_among(|index| index == 0);
+    assert_eq!(site.command(1, "cluster maintenance on lb1"), "\n");
+    let second = site.holder_among(|index| index != 0);
+    site.wait_for_log(0, "this node is in maintenance");
+    (0..3).for_each(|index| site.wait_for_output(index, "show cluster", "\nmaintenance: lb1\n"));
+    assert!(page(&site, second, "/stats").contains("in maintenance"));
+    let metrics = page(&site, second, "/metrics");
+    let flag = |name| {
+        let is_flag = |line: &&str| line.starts_with("lb_cluster_node_maintenance") && line.contains(name);
+        metrics.lines().find(is_flag).and_then(|line| line.rsplit(' ').next())
+    };
+    assert_eq!([flag("\"lb1\""), flag("\"lb2\"")], [Some("1"), Some("0")], "{metrics}");
+
+    (0..3).for_each(|index| drop(site.stop_node(index, Signal::SIGKILL)));
+    site.start_all();
+    let watch = Watch::start(site.front);
+    let holder = site.holder();
+    site.step_down(holder);
+    // A preferred node in service would have the VIP back after ten seconds.
+    std::thread::sleep(Duration::from_secs(12));
+    assert!(!watch.stop().holders().contains(&"lb1"), "{}", site.all_stderr());
+
+    assert_eq!(site.command(0, "cluster maintenance off"), "\n");
+    site.holder_among(|index| index == 0);
+    assert!(!site.command(0, "show cluster").contains("maintenance"));
+}
+
+#[test]
+fn node_in_maintenance_serves_as_the_last_resort() {
+    let mut site = Site::start_with_witness(2);
+    assert_eq!(site.command(0, "cluster maintenance on"), "\n");
+    site.holder_among(|index| index == 1);
+    site.wait_for_output(1, "show cluster", "\nmaintenance: lb1\n");
+    for (command, error) in [
+        ("on", "lb2 is the last node in service"),
+        ("on lb3", "lb3 is a witness"),
+        ("on lb9", "no node 'lb9'"),
+        ("maybe", "Expects 'on' or 'off'"),
+    ] {
+        let response = site.command(1, &format!("cluster maintenance {command}"));
+        assert!(response.contains(error), "{response}");
+    }
+    site.stop_node(1, Signal::SIGKILL);
+    site.holder_among(|index| index == 0);
+    site.start_node(1);
+    site.holder_among(|index| index == 1);
+}

@@ -1,0 +1,67 @@
+//! `cluster recover`: the last surviving node forms a new cluster.
+
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::eventually;
+use nix::sys::signal::Signal;
+
+#[test]
+fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
+    let mut site = Site::start();
+    assert!(site.command(0, "cluster recover").contains("The cluster has a quorum"));
+    let limited = || site.command(0, "set maxconn frontend site 77") == "\n";
+    assert!(eventually(TIMEOUT, limited));
+    for lost in [1, 2] {
+        site.stop_node(lost, Signal::SIGKILL);
+    }
+    site.wait_for_output(0, "show cluster", "\nquorum: no\n");
+    let response = site.command(0, "cluster recover");
+    assert!(response.starts_with("lb1 is now the only member"), "{response}");
+    assert_eq!(site.holder(), 0);
+
+    // The new cluster and its state survive a restart, with a file that lists only replacements.
+    for _ in 0..2 {
+        site.allocate_node();
+    }
+    site.omitted = vec![1, 2];
+    site.stop_node(0, Signal::SIGKILL);
+    site.start_node(0);
+    assert_eq!(site.holder(), 0);
+    site.wait_for_output(0, "show stat", ",77,");
+    site.omitted = vec![3, 4];
+
+    for former in [1, 2] {
+        site.start_node(former);
+    }
+    for former in [1, 2] {
+        site.wait_for_log(former, "to rejoin, stop it, empty its data-dir");
+        site.wait_for_output(former, "show cluster", "\nremoved: ");
+    }
+    // They stay out even when the recovered node is down and they restart.
+    for index in 0..3 {
+        let log = site.stop_node(index, Signal::SIGKILL);
+        assert_eq!(log.contains("this node holds"), index == 0, "{log}");
+    }
+    for former in [1, 2] {
+        site.start_node(former);
+    }
+    for former in [1, 2] {
+        site.wait_for_log(former, "to rejoin, stop it, empty its data-dir");
+    }
+    assert_eq!(site.responder(site.front), None);
+
+    site.start_node(0);
+    assert_eq!(site.holder(), 0);
+    for former in [1, 2] {
+        site.stop_node(former, Signal::SIGKILL);
+        std::fs::remove_dir_all(site.path(&Site::name(former))).unwrap();
+        site.start_node(former);
+        site.wait_for_output(former, "show cluster", ", learner, ");
+        let add = format!("cluster add-node {} {}", Site::name(former), site.link(former));
+        assert_eq!(site.command(0, &add), "\n");
+        site.wait_for_output(former, "show cluster", " follower, term ");
+    }
+    let holder = site.holder();
+    site.stop_node(holder, Signal::SIGKILL);
+    let next = site.holder_among(|index| index != holder);
+    site.wait_for_output(next, "show stat", ",77,");
+}

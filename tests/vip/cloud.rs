@@ -1,0 +1,95 @@
+//! An address that the `notify` command moves, as a cloud provider's API would. Here the command
+//! changes the client's route.
+
+use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
+use crate::vip::world::World;
+use lb_harness::eventually;
+use nix::sys::signal::Signal;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+const ROUTED: &str = "10.99.0.1";
+
+/// Starts a cluster whose `notify` command obeys files in the test's directory: `fail-once` and
+/// `fail-NODE` make it fail, `lie-once` makes it succeed without effect, and `wait` blocks it.
+fn start(name: &str) -> Option<Site> {
+    let world = World::new(name, 3)?;
+    let (dir, client) = (world.dir.path().display(), world.client());
+    let via = "via 10.77.0.${LB_NODE#lb}";
+    let notify = format!(
+        "[ $1 = acquired ] || exit 0\ncd {dir}\nrm fail-once 2>/dev/null && exit 1\n[ -e fail-$LB_NODE ] && exit 1\n\
+         rm lie-once 2>/dev/null && exit 0\nwhile [ -e wait ]; do touch waiting; sleep 0.05; done\n\
+         ip -n {client} route replace {ROUTED} {via}\n"
+    );
+    let verify = format!("ip -n {client} route show {ROUTED} | grep -q \"{via} \"\n");
+    for (file, script) in [("notify", notify), ("verify", verify)] {
+        fs::write(world.path(file), format!("#!/bin/sh\n{script}")).unwrap();
+        fs::set_permissions(world.path(file), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    (0..3).for_each(|host| world.sh(&format!("ip -n {} addr add {ROUTED}/32 dev lo", world.host(host))));
+    let more = format!(
+        " virtual-ip {ROUTED} bind-only\n notify {dir}/notify\n notify-verify {dir}/verify interval 1s\n"
+    );
+    let front = " bind 10.99.0.1:80\n";
+    let site =
+        Site::start_in(world, Failover::Lb { long_timeouts: true, arguments: &[], more: more.leak(), front });
+    wait_for_route(&site, |_| true);
+    Some(site)
+}
+
+/// Waits until a host that matches `which` responds on the routed address, and returns it.
+fn wait_for_route(site: &Site, which: impl Fn(usize) -> bool) -> usize {
+    let mut responder = None;
+    let found = eventually(TIMEOUT, || {
+        responder = site.responder(ROUTED).filter(|host| which(*host));
+        responder.is_some()
+    });
+    assert!(found, "no suitable node responds on {ROUTED}\n{}", site.all_logs());
+    responder.unwrap()
+}
+
+#[test]
+fn failed_or_ineffective_move_is_repeated() {
+    let Some(mut site) = start("cr") else { return };
+    for fault in ["fail-once", "lie-once"] {
+        let first = wait_for_route(&site, |_| true);
+        fs::write(site.world.path(fault), "").unwrap();
+        site.signal(first, Signal::SIGKILL);
+        wait_for_route(&site, |host| host != first);
+        assert!(!site.world.path(fault).exists());
+        site.restart(first);
+        site.wait_until_following(first);
+    }
+    // The periodic verification repairs a change made behind lb's back.
+    site.world.sh(&format!("ip -n {} route del {ROUTED}", site.world.client()));
+    wait_for_route(&site, |_| true);
+}
+
+#[test]
+fn node_whose_command_keeps_failing_hands_over() {
+    let Some(site) = start("ch") else { return };
+    let first = wait_for_route(&site, |_| true);
+    fs::write(site.world.path(&format!("fail-{}", Site::name(first))), "").unwrap();
+    site.world.sh(&format!("ip -n {} route del {ROUTED}", site.world.client()));
+    wait_for_route(&site, |host| host != first);
+}
+
+#[test]
+fn old_holder_serves_until_the_address_has_moved() {
+    let Some(site) = start("cl") else { return };
+    let mut holder = wait_for_route(&site, |_| true);
+    for stops in [false, true] {
+        fs::write(site.world.path("wait"), "").unwrap();
+        if stops {
+            site.signal(holder, Signal::SIGTERM);
+        } else {
+            site.step_down(holder);
+        }
+        assert!(eventually(TIMEOUT, || site.world.path("waiting").exists()));
+        std::thread::sleep(4 * OBSERVATION_TIME);
+        assert_eq!(wait_for_route(&site, |_| true), holder);
+        fs::remove_file(site.world.path("wait")).unwrap();
+        holder = wait_for_route(&site, |host| host != holder);
+        fs::remove_file(site.world.path("waiting")).unwrap();
+    }
+}

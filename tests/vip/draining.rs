@@ -1,0 +1,144 @@
+//! Connections that drain on a former holder survive slow clients, small MTUs, expired neighbour
+//! entries and failures of the relaying node.
+
+use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
+use crate::vip::takeover::{
+    has_address, relays, responds, sessions, site_with_local_servers, site_with_sessions,
+};
+use crate::vip::world::{CLIENT6, World};
+use lb_harness::eventually;
+use nix::sys::signal::Signal;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::thread::sleep;
+
+/// Size of a response that fits into the sender's socket buffer but not the client's.
+const RESPONSE_SIZE: usize = 60_000;
+
+/// Starts a cluster whose port 82 responds to any data with `RESPONSE_SIZE` bytes and closes.
+fn site_with_downloads(name: &str) -> Option<Site> {
+    let front = "listen downloads\n mode tcp\n timeout client 1m\n timeout server 1m\n bind 10.77.0.100:82\n \
+                 bind fd77::100:82\n server local 127.0.0.1:84\n";
+    let site =
+        site_with_local_servers(name, Failover::Lb { long_timeouts: true, arguments: &[], more: "", front })?;
+    for host in 0..site.world.hosts {
+        let bind = World::within(&site.world.host(host), || TcpListener::bind("127.0.0.1:84").unwrap());
+        let listener = bind.join().unwrap();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                std::thread::spawn(move || {
+                    stream.write_all(b">")?;
+                    stream.read_exact(&mut [0])?;
+                    stream.write_all(&[b'x'; RESPONSE_SIZE])
+                });
+            }
+        });
+    }
+    Some(site)
+}
+
+/// Connects from `namespace` to both VIPs, and waits for the server's prompt.
+fn connect(namespace: &str) -> [TcpStream; 2] {
+    ["10.77.0.100:82", "[fd77::100]:82"].map(|at| {
+        let at: SocketAddr = at.parse().unwrap();
+        let connect = World::within(namespace, move || TcpStream::connect_timeout(&at, TIMEOUT));
+        let mut stream = connect.join().unwrap().unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.read_exact(&mut [0]).unwrap();
+        stream
+    })
+}
+
+fn assert_downloads(site: &Site, streams: [TcpStream; 2]) {
+    for mut stream in streams {
+        let (peer, mut body) = (stream.peer_addr(), Vec::new());
+        let result = stream.read_to_end(&mut body);
+        assert_eq!(body.len(), RESPONSE_SIZE, "{peer:?}: {result:?}\n{}", site.all_logs());
+    }
+}
+
+#[test]
+fn response_in_the_socket_buffer_is_delivered_after_a_handover() {
+    let Some(site) = site_with_downloads("db") else { return };
+    let set = |namespace: String, name: &str, sizes: &str| {
+        site.world.sh(&format!("ip netns exec {namespace} sh -c 'echo {sizes} >/proc/sys/net/ipv4/{name}'"));
+    };
+    let first = site.holder();
+    set(site.world.client(), "tcp_rmem", "4096 4096 4096");
+    set(site.world.host(first), "tcp_wmem", "1000000 1000000 1000000");
+    let mut streams = connect(&site.world.client());
+    streams.iter_mut().for_each(|stream| stream.write_all(b"?").unwrap());
+    sleep(OBSERVATION_TIME);
+    site.step_down(first);
+    sleep(4 * OBSERVATION_TIME);
+    assert_downloads(&site, streams);
+    assert!(eventually(TIMEOUT, || !has_address(&site, first)));
+}
+
+#[test]
+fn path_mtu_discovery_works_after_a_handover() {
+    let Some(site) = site_with_downloads("dm") else { return };
+    let (router, far) = (site.world.client(), site.world.servers());
+    site.world.sh(&format!(
+        "ip netns add {far}\nip -n {router} link add far type veth peer name eth0 netns {far}
+         ip -n {router} link set far up\nip -n {far} link set eth0 up
+         ip netns exec {router} sh -c 'cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding'
+         ip -n {router} addr add 10.80.0.1/24 dev far\nip -n {router} route add 10.80.0.2 dev far mtu lock 1400
+         ip -n {router} addr add fd80::1/64 dev far nodad\nip -n {router} route add fd80::2 dev far mtu lock 1400
+         ip -n {far} addr add 10.80.0.2/24 dev eth0\nip -n {far} route add default via 10.80.0.1
+         ip -n {far} addr add fd80::2/64 dev eth0 nodad\nip -n {far} route add default via fd80::1"
+    ));
+    site.world.add_default_routes();
+    let mut streams = connect(&far);
+    site.step_down(site.holder());
+    sleep(3 * OBSERVATION_TIME);
+    streams.iter_mut().for_each(|stream| stream.write_all(b"?").unwrap());
+    assert_downloads(&site, streams);
+}
+
+#[test]
+fn former_holder_can_resolve_its_neighbours() {
+    let Some(site) = site_with_sessions("dn") else { return };
+    let first = site.holder();
+    let mut kept = sessions(&site, 2);
+    site.step_down(first);
+    sleep(3 * OBSERVATION_TIME);
+    let host = site.world.host(first);
+    site.world.sh(&format!(
+        "ip -n {host} neigh del {CLIENT6} dev eth0\nip -n {host} neigh del 10.77.0.99 dev eth0"
+    ));
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+}
+
+#[test]
+fn draining_connections_outlive_the_relaying_node() {
+    let Some(site) = site_with_sessions("dr") else { return };
+    let first = site.holder();
+    let mut kept = sessions(&site, 2);
+    // Keep the VIPs from returning to the draining node.
+    assert_eq!(site.command(first, "cluster maintenance on"), "\n");
+    let second = site.holder_among(|host| host != first);
+    let third = 3 - first - second;
+    assert!(eventually(TIMEOUT, || relays(&site, third)));
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+
+    site.world.sh(&format!("ip netns exec {} nft flush ruleset", site.world.host(second)));
+    assert!(eventually(TIMEOUT, || relays(&site, second)));
+    let holder = site.holder_among(|host| host != first);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+
+    site.signal(holder, Signal::SIGKILL);
+    site.holder_among(|host| host != first && host != holder);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+}
+
+#[test]
+fn unhealthy_holder_drains_its_connections() {
+    let Some(site) = site_with_sessions("du") else { return };
+    let first = site.holder();
+    let mut kept = sessions(&site, 2);
+    assert_eq!(site.command(first, "@local disable frontend site"), "\n");
+    site.holder_among(|host| host != first);
+    sleep(3 * OBSERVATION_TIME);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+}

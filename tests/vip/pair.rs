@@ -1,0 +1,139 @@
+//! Pair mode: two nodes, with the client as their default gateway and so their tie-breaker.
+
+use crate::vip::fault::{Fault, cut};
+use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
+use crate::vip::takeover::{addresses, responds, sessions, site_with_local_servers_in};
+use crate::vip::world::World;
+use lb_harness::{debian, eventually};
+use nix::sys::signal::Signal;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// Partitions of holder `H` and standby `S`, as bridge rules, with the number of holders in lb and
+/// in keepalived. `G` is the gateway.
+const PARTITIONS: [(&str, &str, [usize; 2]); 7] = [
+    ("the standby's frames are lost", "iifname { pS, qS } oifname != G drop", [1, 1]),
+    ("the holder's frames are lost", "iifname { pH, qH } oifname != G drop", [1, 2]),
+    ("IP between the nodes", "iifname { pH, qH, pS, qS } oifname != G ether type ip drop", [1, 2]),
+    ("the standby is isolated", "iifname { pS, qS } drop\n oifname { pS, qS } drop", [1, 2]),
+    ("the holder is isolated", "iifname { pH, qH } drop\n oifname { pH, qH } drop", [1, 2]),
+    ("both nodes are isolated", "drop", [0, 2]),
+    ("both reach only the gateway", "iifname != G oifname != G drop", [2, 2]),
+];
+
+fn world(name: &str) -> Option<World> {
+    World::new(name, 2).inspect(World::add_default_routes)
+}
+
+/// Starts a pair that runs without privileges, in a chroot.
+fn start(name: &str) -> Option<Site> {
+    let world = world(name)?;
+    std::fs::create_dir(world.path("root")).unwrap();
+    let more =
+        format!(" pair on\nglobal\n uid 65534\n gid 65534\n chroot {}\n", world.path("root").display());
+    let front = "listen sessions\n mode tcp\n timeout client 2m\n timeout server 2m\n bind 10.77.0.100:82\n bind fd77::100:82\n server s 127.0.0.1:83\n";
+    let failover = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: more.leak(), front };
+    let site = site_with_local_servers_in(world, failover);
+    wait_for_quorum(&site);
+    Some(site)
+}
+
+fn wait_for_quorum(site: &Site) {
+    let is_normal = |host| {
+        let status = site.command(host, "show cluster");
+        status.contains("\nquorum: yes\n")
+            && status.contains("\npair: not serving alone, tie-breaker responds\n")
+    };
+    assert!(eventually(TIMEOUT, || is_normal(0) && is_normal(1)), "{}", site.all_logs());
+}
+
+fn holders(site: &Site) -> Vec<usize> {
+    (0..2).filter(|host| addresses(site, *host).contains("10.77.0.100/32")).collect()
+}
+
+#[test]
+fn survivor_serves_alone_and_refuses_changes() {
+    let Some(mut site) = start("pa") else { return };
+    let first = site.holder();
+    let second = 1 - first;
+    site.signal(first, Signal::SIGKILL);
+    site.holder_among(|host| host == second);
+    assert!(site.command(second, "show cluster").contains("\npair: serving alone"));
+    let own = format!("10.77.0.{}:8080", second + 1).parse().unwrap();
+    let metrics =
+        site.world.on_client(move || lb_harness::http_request(own, "GET /", &[], "").unwrap().text());
+    let metrics = metrics.join().unwrap();
+    for name in ["lb_cluster_pair_alone", "lb_cluster_pair_tie_breaker_up"] {
+        assert!(metrics.contains(&format!("\n{name} 1\n")), "{name}");
+    }
+    let mut kept = sessions(&site, 2);
+    let socket = site.world.path(&format!("{}.sock", Site::name(second)));
+    let response = lb_harness::command(&socket, "set maxconn frontend site 77", TIMEOUT).unwrap();
+    assert!(response.starts_with("Not committed"), "{response}");
+
+    // A reload, the peer's return and the peer's next crash leave the connections alone.
+    site.reload(second);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+    site.restart(first);
+    wait_for_quorum(&site);
+    assert!(eventually(TIMEOUT, || site.command(first, "set maxconn frontend site 78") == "\n"));
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+    site.signal(first, Signal::SIGKILL);
+    assert!(eventually(TIMEOUT, || site.command(second, "show cluster").contains("\npair: serving alone")));
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+
+    // A node that starts while its peer is down also serves.
+    site.restart(second);
+    assert_eq!(site.holder(), second);
+
+    // So does a node that has never been in a cluster, and it keeps its connections when one forms.
+    site.signal(second, Signal::SIGKILL);
+    site.reap(second);
+    site.world.sh(&format!("rm -r {}/*.data", site.world.dir.path().display()));
+    site.start_host(second);
+    assert_eq!(site.holder(), second);
+    let mut kept = sessions(&site, 2);
+    site.restart(first);
+    wait_for_quorum(&site);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+}
+
+#[test]
+fn pair_fails_over_without_two_holders() {
+    let Some(mut site) = start("pf") else { return };
+    for fault in [Fault::Stop, Fault::LinkDown, Fault::DataDown, Fault::Isolation, Fault::Terminate] {
+        let episode = site.run_fault(fault, 0);
+        assert_eq!(episode.seen.claims.overlap(), Duration::ZERO, "{fault:?}\n{}", site.all_logs());
+        wait_for_quorum(&site);
+    }
+}
+
+/// Applies each partition and checks the number of holders, which is in column `column`.
+fn assert_holders_in_partitions(site: &Site, column: usize, settle: impl Fn(&Site)) {
+    for (name, rules, counts) in PARTITIONS {
+        settle(site);
+        assert!(eventually(TIMEOUT, || holders(site).len() == 1), "before: {name}\n{}", site.all_logs());
+        let holder = holders(site)[0];
+        let rules = rules.replace('H', &holder.to_string()).replace('S', &(1 - holder).to_string());
+        cut(site, &rules.replace('G', "client"));
+        // Both products detect the partition within this time on an idle machine.
+        sleep(5 * OBSERVATION_TIME);
+        let is_expected = eventually(TIMEOUT, || holders(site).len() == counts[column]);
+        assert!(is_expected, "{name}: {:?} hold the VIP\n{}", holders(site), site.all_logs());
+        site.world.sh(&format!("ip netns exec {} nft delete table bridge cut", site.world.net()));
+    }
+    assert!(eventually(TIMEOUT, || holders(site).len() == 1), "{}", site.all_logs());
+}
+
+#[test]
+fn only_the_documented_partition_produces_two_holders() {
+    let Some(site) = start("pp") else { return };
+    assert_holders_in_partitions(&site, 0, wait_for_quorum);
+    site.holder();
+}
+
+#[test]
+fn keepalived_has_two_holders_in_more_partitions() {
+    let Some(world) = debian::KEEPALIVED.require().and_then(|_| world("pk")) else { return };
+    assert_holders_in_partitions(&Site::start_in(world, Failover::Keepalived("0.2")), 1, |_| ());
+}
