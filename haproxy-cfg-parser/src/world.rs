@@ -101,7 +101,8 @@ impl World for SystemWorld {
         let mut content = Vec::new();
         if size <= MAX_FILE_SIZE {
             content.reserve(usize::try_from(size).unwrap_or(0));
-            // A device or a pipe reports no size and may never end.
+            // Limit the read as well, because a device or pipe reports no size and may never reach end of
+            // file.
             io::Read::read_to_end(&mut io::Read::take(file, MAX_FILE_SIZE + 1), &mut content)?;
         }
         if size.max(content.len() as u64) > MAX_FILE_SIZE {

@@ -215,8 +215,9 @@ fn min_cpu_time(text: &str, times: usize) -> u64 {
     (0..3).map(|_| time()).min().expect("three measurements")
 }
 
-/// One file with 16 times the lines must take about as long as 16 small files, allowing for cache
-/// misses and clock granularity. A quadratic step would take 16 times as long.
+/// Parsing one large file must take about as long as parsing 16 files a sixteenth of its size, with a
+/// margin for cache misses and clock granularity. With quadratic behaviour, the large file would take 16
+/// times as long.
 #[test]
 fn parse_time_is_linear_in_file_size() {
     type Line = fn(usize) -> String;

@@ -35,7 +35,7 @@ fn has_untyped_option(options: &Options, name: &str) -> bool {
     options.others.iter().any(|other| other.0 == name)
 }
 
-/// Adds a warning for each message whose flag is true.
+/// Adds a warning about `proxy` for each (condition, message) pair whose condition is true.
 fn warn<const N: usize>(proxy: &Proxy, texts: [(bool, String); N], diagnostics: &mut Vec<Diagnostic>) {
     for (_, text) in texts.into_iter().filter(|(met, _)| *met) {
         diagnostics.push(proxy_diagnostic(Severity::Warning, proxy, text, Some("add `mode http`")));

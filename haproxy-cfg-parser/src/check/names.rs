@@ -240,8 +240,8 @@ pub(super) fn tracked(proxy: &Proxy, backends: &Backends<'_>, diagnostics: &mut 
     }
 }
 
-/// Checks the stick tables referenced by rules in `defaults` sections. A rule without a table name
-/// refers to the section's own table, which cannot exist.
+/// Checks the stick tables referenced by rules in `defaults` sections. A rule without a table name is an
+/// error, because a `defaults` section cannot have a table of its own.
 pub(super) fn defaults_tables(cx: &Cx<'_>, diagnostics: &mut Vec<Diagnostic>) {
     for section in &cx.config.defaults {
         let named = Proxy { name: section.name.clone(), ..Proxy::clone(&section.base) };

@@ -30,7 +30,8 @@ fn is_unspecified(address: &Address) -> bool {
 pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Diagnostic>) {
     let check = &server.check;
     let own = check.port.is_some_and(|port| port != 0) || check.addr.as_ref().is_some_and(has_port);
-    // An SRV record supplies the port.
+    // A server named by an SRV record (`_service...`) needs no configured port, because the record supplies
+    // one.
     let service = server.address_text.starts_with('_') && server.resolve.resolvers.is_some();
     if !check.enabled
         || check.track.is_some()
@@ -58,7 +59,8 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Di
     if connects_first && steps.iter().all(knows_port) {
         return;
     }
-    // A rule-based check starts with an implicit `connect` if it has no explicit one.
+    // The error mentions the `connect` rule only for rule-based checks, which start with an implicit
+    // `connect` if they have no explicit one.
     let plain = matches!(proxy.checks.kind, CheckKind::Connect | CheckKind::External);
     let scripted = !plain && (!steps.is_empty() || !matches!(proxy.checks.kind, CheckKind::Tcp));
     let rule = if scripted { " nor tcp_check rule 'connect' with port information" } else { "" };
@@ -109,7 +111,8 @@ pub(super) fn tracking(proxies: &[&Proxy], diagnostics: &mut Vec<Diagnostic>) {
             let (backend, name) = target;
             let check = &tracked.check;
             let mut end = target;
-            // Bound the walk by the number of links, in case of a cycle that excludes this server.
+            // Follow the `track` chain to see whether it leads back to this server. The step limit ends the
+            // walk if the chain enters a cycle of other servers.
             for _ in 0..follows.len() {
                 match follows.get(&end) {
                     Some(next) if end != own => end = *next,

@@ -30,7 +30,8 @@ impl NamedAcls {
         let is_new = !self.0.contains_key(name);
         self.0.entry(name.to_owned()).or_default().extend(names(fetch).map(str::to_owned));
         if is_new {
-            // No earlier ACL can reference a new one, so there is no cycle.
+            // ACLs must be declared before use, so nothing references a newly declared ACL yet and it
+            // cannot be part of a cycle.
             return Ok(());
         }
         let (mut seen, mut ahead) = (HashSet::new(), vec![name]);

@@ -155,7 +155,8 @@ impl<'w> Cx<'w> {
         (self.config, self.diagnostics)
     }
 
-    /// Records `source` as invalid if the error count has grown beyond `errors_before`.
+    /// Adds `source` to the list of files with errors if the error count has grown beyond `errors_before`,
+    /// the count at the start of that file.
     pub(crate) fn end_of_source(&mut self, source: &Source, errors_before: usize) {
         if self.errors > errors_before {
             self.config.wrong_files.push((source.name.clone(), self.diagnostics.len()));
@@ -167,7 +168,8 @@ impl<'w> Cx<'w> {
         self.diagnostics.len()
     }
 
-    /// Moves the diagnostics from index `from` onwards to index `to`, ahead of those in between.
+    /// Reorders the diagnostics: moves those from index `from` to the end of the list so that they start at
+    /// the earlier index `to`.
     pub(crate) fn move_diagnostics(&mut self, from: usize, to: usize) {
         let count = self.diagnostics.len().saturating_sub(from);
         if let Some(findings) = self.diagnostics.get_mut(to..) {
@@ -354,7 +356,8 @@ impl<'w> Cx<'w> {
         self.world.read(&self.config.global.default_directory(&self.place).join(path))
     }
 
-    /// Records the directory that the `default-path` mode selects from the current line on.
+    /// Records the base directory for relative paths from the current line onwards, as selected by the last
+    /// `default-path` line.
     pub(crate) fn apply_default_path(&mut self) {
         let Some((mode, origin)) = &self.default_path else { return };
         let of_file = std::path::Path::new(&*self.place.file).parent().unwrap_or("".as_ref());

@@ -23,8 +23,8 @@ pub(crate) struct Reference {
     pub(crate) place: Place,
 }
 
-/// Returns HAProxy's description of the context of expressions on this line, or an empty string
-/// where HAProxy reports them as ACL expressions.
+/// Returns the phrase by which HAProxy's error messages locate an expression on this line, e.g. `log-format
+/// string`. Empty where HAProxy reports the expression as part of an ACL.
 pub(crate) fn expression_context(keyword: &str, args: &Args<'_>) -> &'static str {
     let words = keyword.split(' ').count();
     let action = args.get(words);
@@ -69,8 +69,8 @@ pub(crate) fn record(
         expression_context.starts_with("http-re") || expression_context.starts_with("tcp-re")
     };
     let in_defaults = !cx.defaults.is_empty();
-    // Of a `defaults` section, only rules are checked here; its other settings are resolved in the
-    // inheriting proxy. `global` has no proxy to resolve against.
+    // Outside a proxy, only record references in the rules of a named `defaults` section. Other `defaults`
+    // settings are resolved in the inheriting proxy, and `global` has no proxy to resolve against.
     if cx.proxy.is_empty() && !(in_defaults && is_rule(cx.expression_context)) {
         return;
     }
@@ -82,8 +82,8 @@ pub(crate) fn record(
         let name = match args.get(index) {
             _ if !named => continue,
             Some(Arg::Str(name)) => name.clone(),
-            // An omitted optional argument is not a reference: `sc0_conn_cnt()` uses the counter's
-            // table.
+            // An omitted optional argument is not a reference: for example, `sc0_conn_cnt()` uses whichever
+            // table `track-sc0` selects.
             _ if index >= signature.required => continue,
             _ => String::new(),
         };

@@ -219,8 +219,8 @@ fn call(name: &str, args: &[&str], closed: bool, context: &EvalContext<'_>) -> R
         let inside = |index: usize| {
             format!("in argument {index} of predicate '{name}' used in conditional expression")
         };
-        // The error points at the premature closing parenthesis, or at the comma before the extra
-        // arguments.
+        // For a wrong argument count, the error position is the closing parenthesis (too few arguments) or
+        // the comma before the first extra one (too many).
         let length = |count: usize| args.iter().take(count).map(|arg| arg.len() + 1).sum::<usize>();
         let (reason, length) = if given < wanted {
             let text =

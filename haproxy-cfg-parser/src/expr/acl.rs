@@ -87,7 +87,8 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
             test.expr.fetch.name
         ));
     }
-    // Any flag suppresses the warning, as it suggests that the empty pattern list is deliberate.
+    // Warn that an ACL without patterns never matches. Any ACL flag, such as `--`, suppresses the warning,
+    // as it suggests that the omission is deliberate.
     if rest.is_empty() && typed.output != Type::Bool && test.matcher != Some("bool") {
         let message = format!(
             "parsing acl keyword '{text}' :\n  no pattern to match against were provided, so this ACL will never match.\n  \

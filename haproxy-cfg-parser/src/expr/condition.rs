@@ -19,7 +19,8 @@ pub(crate) fn condition(
     let mut index = 0;
     let mask = stages.iter().fold(0, |mask, stage| mask | stage.bit());
     let place = stages.first().map_or("", |stage| stage.name());
-    // For `tcp-*` rules, the warning also names the rule set.
+    // For `tcp-*` rules, the warning about an ACL that can never match also names the rule set, which is
+    // extracted here from the stage's name.
     let ruleset =
         place.find("tcp-").and_then(|at| place.get(at..)).and_then(|name| name.strip_suffix(" rule"));
     let within = ruleset.map(|name| format!(" in '{name}'")).unwrap_or_default();

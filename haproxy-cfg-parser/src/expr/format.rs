@@ -44,7 +44,8 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: ExprContext) -> Resu
                 .ok_or_else(|| format!("missing ']' after '{}'", after.get(1..).unwrap_or_default()))?;
             flush(&mut literal, &mut parts, site);
             let typed = sample(cx, body).map_err(|error| {
-                // HAProxy's message includes the rest of the format string.
+                // As in HAProxy, the error quotes the rest of the format string as well as the invalid
+                // expression.
                 format!("failed to parse sample expression <{body}]{tail}> : {}", error.into_text())
             })?;
             check_availability(&typed, site)?;
@@ -68,7 +69,8 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: ExprContext) -> Resu
                     text.len() - after.len()
                 ));
             }
-            // HAProxy drops the percent sign and keeps the character.
+            // This character cannot start an alias. Like HAProxy, drop the preceding `%` and keep the
+            // character as literal text.
             literal.push(c);
             rest = after.get(c.len_utf8()..).unwrap_or_default();
             continue;

@@ -60,8 +60,9 @@ pub(crate) fn sample(cx: &mut Cx<'_>, text: &str) -> Result<TypedExpr, ExprError
     sample_with_alias(cx, text, None, setting)
 }
 
-/// Parses a sample expression in the context `setting` (see [`references::expression_context`]). If `alias` is
-/// set, that fetch is used instead of the one named in `text`.
+/// Parses a sample expression. `setting` describes where the expression appears, for error messages (see
+/// [`references::expression_context`]). If `alias` is set, that fetch is used instead of the one named in
+/// `text`.
 pub(super) fn sample_with_alias(
     cx: &mut Cx<'_>,
     text: &str,
@@ -112,7 +113,7 @@ fn converters(
             )));
         };
         let after = after.trim_start();
-        // Skip empty list entries, except for a trailing one.
+        // Skip repeated commas in the converter list. A trailing comma is not skipped.
         if after.starts_with(',') {
             rest = after;
             continue;
@@ -140,7 +141,8 @@ fn converters(
         variable_conditions(&call).map_err(ExprError::Converter)?;
         map_file(cx, &call).map_err(ExprError::Converter)?;
         expr.converters.push(call);
-        // `debug` is the only converter known to preserve its input type.
+        // Track the sample's type along the converter chain. `debug` leaves the type unchanged; it is the
+        // only converter known to do so.
         if row.name != "debug" {
             current = row.output;
         }

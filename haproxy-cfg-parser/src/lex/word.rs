@@ -100,7 +100,8 @@ pub(crate) struct Words<'a> {
 /// another word follows.
 pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, LexError> {
     let mut words = Vec::new();
-    // Start offset of the current run of skipped empty words.
+    // Offset of the first empty word skipped since the last non-empty word. It is reported as ending the
+    // line if no non-empty word follows.
     let mut open = None;
     let mut rest = line;
     loop {
@@ -359,7 +360,8 @@ mod tests {
             (r#"a "${U-}" b"#, 1, Some(2)),
             (r#"a "${B[*]}" c"#, 1, Some(2)),
             (r#"a "<${B[*]}" c"#, 4, Some(2)),
-            // Unset variables.
+            // `U` is unset. An empty word that ends in an unset variable is skipped if a non-empty word
+            // follows.
             (r#"a "$U" b"#, 2, None),
             (r#"a "$U" "${U[*]}" b"#, 2, None),
             (r#""$U" a"#, 1, None),

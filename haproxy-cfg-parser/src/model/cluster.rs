@@ -45,17 +45,20 @@ pub struct Cluster {
     pub shared_config: bool,
 }
 
-/// Further settings of the `cluster` section. [`Cluster`] cannot gain fields without breaking
-/// programs that construct it.
+/// Settings of the `cluster` section that are kept outside [`Cluster`], because adding fields to that
+/// struct would break programs that construct it.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterOptions {
-    /// `pair`: two nodes, each of which may hold the VIPs while the other is silent.
+    /// `pair`: two-node mode, in which either node may hold the VIPs without a quorum while its peer is
+    /// unreachable.
     pub pair: bool,
-    /// `tie-breaker`: host that a node of a pair must reach; by default the gateway.
+    /// `tie-breaker`: in two-node (`pair`) mode, the host that a node must be able to ping to hold the VIPs
+    /// without its peer. Defaults to the gateway.
     pub tie_breaker: Option<IpAddr>,
-    /// `notify-verify`: command that checks the effect of `notify`, and its interval.
+    /// `notify-verify`: command that periodically checks that the `notify` command took effect after a VIP
+    /// move, and the interval between runs.
     pub verify: Option<(String, Duration)>,
 }
 
@@ -135,7 +138,8 @@ impl Cluster {
 /// Method by which a node takes over a [`VirtualAddress`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holding {
-    /// `interface NAME`: add the VIP to the interface, guard it and announce it there.
+    /// `interface NAME`: add the VIP to this network interface and announce it there. The VIP is fenced
+    /// when its lease expires.
     Interface(String),
     /// `bind-only`: only listen on the VIP, without configuring any interface.
     BindOnly,
@@ -162,8 +166,8 @@ pub enum Guard {
     /// cannot be installed, the node holds no VIP.
     #[default]
     Kernel,
-    /// Only the address lifetime removes the VIP, up to 1.6 s late. For kernels that do not support
-    /// the nftables guard.
+    /// No nftables rule is used: the VIP is only removed when its kernel address lifetime expires, up to
+    /// 1.6 s after the lease. For kernels that lack the required nftables features.
     Weak,
 }
 

@@ -101,8 +101,8 @@ pub struct Global {
     /// Address families listed by `dns-accept-family`.
     #[doc(hidden)]
     pub dns_families: Vec<String>,
-    /// Directories selected by `default-path`, each with the line from which it applies. Every file
-    /// after the first `default-path` line has an entry for its start.
+    /// Base directories for relative paths, set by `default-path`, each with the location from which it
+    /// applies. Once `default-path` is set, every later file also gets an entry at its start.
     #[doc(hidden)]
     pub default_paths: Vec<(Place, std::path::PathBuf)>,
     /// The options of `unix-bind`, as pairs of name and value.

@@ -1,7 +1,7 @@
 //! The typed configuration, with `defaults` sections already applied.
 //!
-//! References to backends, ACLs, servers and userlists are stored by name; the engine's `compile`
-//! resolves them.
+//! References to backends, ACLs, servers and userlists are stored by name; `lb-core` resolves them when it
+//! compiles the configuration.
 
 mod balance;
 mod bind;
@@ -51,8 +51,8 @@ pub use crate::source::Place;
 /// The parsed content of a set of configuration files.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// Files that contain errors, in order: the file name and the total number of diagnostics at
-    /// the end of that file.
+    /// Files that contain errors, in order, as (file name, index just past the file's last diagnostic). The
+    /// index determines where the `Error(s) found` line for that file is printed.
     pub wrong_files: Vec<(Arc<str>, usize)>,
     /// Settings of all `global` sections, merged.
     pub global: Global,

@@ -10,9 +10,10 @@ pub struct Otel {
     pub id: String,
     /// Location of the `filter` line.
     pub place: Place,
-    /// The instrumentation's `config`: a YAML file that configures how spans are exported.
+    /// YAML file that configures how spans are exported, named by `config` in the `otel-instrumentation`
+    /// section.
     pub setup: OtelSetup,
-    /// Log targets of the instrumentation.
+    /// Log targets of the `otel-instrumentation` section.
     pub logs: Vec<LogTarget>,
     /// `option disabled`: start with the filter disabled.
     pub disabled: bool,
@@ -22,9 +23,10 @@ pub struct Otel {
     pub hard_errors: bool,
     /// `rate-limit`: percentage of streams that are traced.
     pub rate_limit: f64,
-    /// `acl` lines of the instrumentation.
+    /// `acl` lines of the `otel-instrumentation` section.
     pub acls: Vec<Acl>,
-    /// Scopes triggered by events, in the order in which the instrumentation lists them.
+    /// `otel-scope` sections triggered by events, in the order in which the `otel-instrumentation` section
+    /// lists them.
     pub scopes: Vec<OtelScope>,
     /// Scope groups that `otel-group` rules can run.
     pub groups: Vec<OtelGroup>,

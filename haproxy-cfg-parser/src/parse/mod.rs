@@ -168,7 +168,8 @@ fn lexing_error(cx: &mut Cx<'_>, text: &str, error: LexError) {
     );
 }
 
-/// Converts an offset in the encoded text of a line to an offset in its original bytes.
+/// Converts an offset in `text`, where invalid UTF-8 bytes are escaped (see the `raw` module), to an offset
+/// in the line's original bytes.
 fn original_offset(text: &str, at: usize) -> usize {
     raw::bytes(text.get(..at).unwrap_or(text)).len()
 }

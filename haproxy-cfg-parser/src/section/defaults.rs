@@ -98,7 +98,8 @@ impl Defaults {
             base.check_inheritance(inheritor, cx, args);
             return Some(&base.draft);
         };
-        // HAProxy labels this an alert but continues, so report it as a warning.
+        // The `defaults` section is inherited both with `from` and implicitly. HAProxy labels that an alert
+        // but still starts, so report it as a warning.
         let text = format!(
             "defaults section '{}' (declared at {}) is explicitly referenced by another proxy and implicitly used here. \
              To avoid any ambiguity don't mix both usage. Add a last defaults section not explicitly used or always use \

@@ -7,7 +7,7 @@ use crate::{Diagnostic, Severity};
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let allowed = cx.config.uses.first(|word| word.name == "expose-deprecated-directives").is_some();
-    // Warn only for the first `program` section.
+    // Warn that `program` sections are deprecated, but only at the first one.
     if !name.is_empty() && !allowed && cx.config.programs.is_empty() {
         let text = format!(
             "{}: The 'program' section is deprecated and will be eventually removed, it can be still allowed by setting \

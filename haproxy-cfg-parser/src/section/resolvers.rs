@@ -77,7 +77,8 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
 pub(super) fn finish(cx: &mut Cx<'_>) {
     if cx.config.resolvers.iter().all(|section| section.name != DEFAULT_SECTION) {
         let mut section = Resolvers::new(DEFAULT_SECTION, cx.place.clone());
-        // The section is implicit, so a system without name servers is not an error.
+        // The user did not declare this `default` section, so it is not an error if the system has no name
+        // servers.
         add_system_nameservers(cx, &mut section);
         if !section.nameservers.is_empty() {
             cx.config.resolvers.push(section);

@@ -72,7 +72,7 @@ pub(crate) fn backing_file(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
 /// Parses `timeout connect|server TIME`.
 pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
-    // HAProxy silently ignores other timeouts.
+    // In a `ring` section, HAProxy silently ignores timeouts other than `connect` and `server`.
     if !matches!(name, "connect" | "server") {
         return;
     }

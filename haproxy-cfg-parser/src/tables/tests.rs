@@ -86,8 +86,8 @@ fn parses_in_a_proxy(line: &str) {
 fn names_are_unique_and_documented() {
     let mut seen = HashSet::new();
     for row in rows() {
-        // Keywords such as `bind` occur in several sections and actions in several rule sets, so
-        // they are exempt from this uniqueness check.
+        // Every entry needs a description. Names must also be unique, except for keywords (`bind` occurs in
+        // several sections) and actions (which occur in several rule sets).
         assert!(!row.doc.is_empty(), "{} has no doc", row.name);
         assert!(row.doc.ends_with('.'), "{}: {}", row.name, row.doc);
         if row.class != Class::Keyword && row.class != Class::Action {
@@ -125,7 +125,7 @@ fn examples_of_keywords_parse() {
     }
     for section in other::SECTIONS {
         for row in section.keywords {
-            // Mandatory lines of each section.
+            // Add the lines that the section requires, so that only the example can cause an error.
             let needs = match section.name {
                 "fcgi-app" => "docroot /srv\n    ",
                 "acme" => "directory https://example.com\n    ",

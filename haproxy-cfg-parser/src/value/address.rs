@@ -61,7 +61,8 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
     }
 }
 
-/// Prefixes of stream address families that were added in later HAProxy versions.
+/// Prefixes of the reverse HTTP, QUIC and MPTCP stream address families, which are parsed as
+/// `Address::Other`.
 const OTHER_STREAM_PREFIXES: [&str; 7] = ["rhttp", "rev", "quic4", "quic6", "mptcp", "mptcp4", "mptcp6"];
 
 /// Returns true for a datagram address, which connection-oriented listeners and servers cannot use.

@@ -46,7 +46,8 @@ fn problem(text: &str, captures: bool) -> Option<(&'static str, usize)> {
                     // `\Q` quotes everything up to `\E`; such patterns are not checked.
                     return None;
                 }
-                // A single digit is always a back-reference; several digits may be an octal escape.
+                // After a backslash, a single digit is always a back-reference; several digits may be an
+                // octal escape.
                 if let Some(digit @ b'1'..=b'9') = bytes.get(index)
                     && !bytes.get(index + 1).is_some_and(u8::is_ascii_digit)
                 {

@@ -124,7 +124,7 @@ fn by_haproxy(program: &Path, folder: &Path, case: &Case) -> String {
     let closing =
         ["Error(s) found in configuration file", "Fatal errors found in", " version is ", "path to exec"];
     let output = String::from_utf8_lossy(&done.stderr).into_owned();
-    // Some of HAProxy's messages end with an empty line.
+    // Drop HAProxy's version and closing lines, and the empty line that ends some of its messages.
     let lines =
         output.lines().filter(|line| !line.is_empty() && !closing.iter().any(|part| line.contains(part)));
     lines.map(|line| without_pid(line) + "\n").collect()
@@ -166,7 +166,8 @@ fn parser_output_matches_the_recording() {
                 None => ("", &case.haproxy),
             };
             let output = by_parser(&case);
-            // Matching HAProxy is also accepted; the next recording then drops the stale reason.
+            // Output identical to HAProxy's passes even if the case records a known difference; the next
+            // re-recording then removes that stale entry.
             let equal = output == *wanted || output == case.haproxy;
             if reason == "?" || !equal {
                 writeln!(wrong, "{}: {}\n{wanted}instead\n{output}", path.display(), case.title).unwrap();

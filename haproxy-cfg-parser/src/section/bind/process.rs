@@ -63,7 +63,8 @@ fn check(set: &str, max: u32) -> Result<(), String> {
 fn edit(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, threads: Option<&str>) {
     let before = at.checked_sub(1).and_then(|before| args.span(before));
     let Some(((_, start), (_, end))) = before.zip(args.span(at + 1)) else { return };
-    // Synthesised words have empty spans; their line is rewritten as a whole.
+    // An empty span means that the parser generated these words while translating obsolete syntax. Such a
+    // line is rewritten as a whole and needs no edit here.
     if start < end {
         let new = threads.map_or_else(String::new, |threads| format!(" thread {threads}"));
         cx.edits.push((cx.place.clone(), Edit::Replace((start, end), new)));

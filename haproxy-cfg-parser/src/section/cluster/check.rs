@@ -4,13 +4,14 @@ use crate::model::{Cluster, ClusterOptions, Guard, Holding, Place, VirtualAddres
 use crate::{Diagnostic, Severity};
 use std::time::Duration;
 
-/// Lower bound on the maximum election timeout. The VIP lease lasts 0.8 of that timeout, minus the
-/// guard's latency, and must survive lost heartbeats.
+/// Lowest allowed `MAX` in `election-timeout MIN MAX`. The VIP lease lasts 0.8 times `MAX`, minus the time
+/// needed to fence the VIP, and must survive lost heartbeats.
 const MIN_ELECTION_TIMEOUT_UPPER: Duration = Duration::from_millis(300);
-/// Upper bound on the maximum election timeout. With a longer one, a leaderless cluster would
+/// Highest allowed `MAX` in `election-timeout MIN MAX`. With a longer timeout, a leaderless cluster would
 /// appear to hang.
 const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum number of independently held VIP groups, each of which runs its own continuous election.
+/// Maximum number of VIP groups (sets of VIPs that move together). Each group continuously runs its own
+/// leader election.
 const MAX_GROUPS: usize = 16;
 /// Minimum number of voters needed to keep a quorum after losing one node.
 const MIN_VOTERS: usize = 3;
@@ -60,7 +61,8 @@ impl ClusterChecker<'_> {
         }
     }
 
-    /// Warns about voters that fail together. Loopback addresses are taken to be a test setup.
+    /// Warns about nodes that share an IP address, because one machine failure would cost several votes.
+    /// Loopback addresses are exempt, as they indicate a test setup.
     fn shared_machines(&mut self) {
         let nodes = &self.cluster.nodes;
         for (index, node) in nodes.iter().enumerate().filter(|(_, node)| !node.address.ip().is_loopback()) {

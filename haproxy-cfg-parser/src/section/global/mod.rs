@@ -64,7 +64,8 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
         return;
     };
     if modifier == Modifier::No {
-        // The other negatable keywords are already off in lb, so `no` has no effect on them.
+        // Only `no strict-limits` changes a setting here; the other global keywords that accept `no` are
+        // off by default in lb.
         if row.name == "strict-limits" {
             cx.config.global.strict_limits = Some(false);
         }
@@ -84,7 +85,8 @@ const SINGLE_USE_KEYWORDS: [(&str, Severity); 19] = [
     ("key-base", Severity::Alert),
     ("chroot", Severity::Warning),
     ("pidfile", Severity::Warning),
-    // HAProxy labels these as alerts but still starts.
+    // HAProxy prints an alert if one of the following keywords is repeated, but still starts, so these are
+    // only notices.
     ("cluster-secret", Severity::Notice),
     ("fd-hard-limit", Severity::Notice),
     ("log-send-hostname", Severity::Notice),

@@ -8,7 +8,8 @@ use crate::value;
 fn number(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<i64> {
     if args.get(1).is_empty() {
         let word = args.get(0);
-        // HAProxy omits the final full stop for these two keywords.
+        // Match HAProxy's error message, which has no final full stop for `tune.bufsize` and
+        // `tune.maxaccept`.
         let end = if matches!(word, "tune.bufsize" | "tune.maxaccept") { "" } else { "." };
         cx.error(args, 0, format!("'{word}' expects an integer argument{end}"));
         return None;

@@ -41,7 +41,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, acls: &mut Acls, args: &Args<'_>) -> Option<
             Some(Acl { name: name.into(), test })
         }
         Err(reason) => {
-            // Register the name anyway, to avoid follow-up errors in conditions that use it.
+            // Register the name of the invalid ACL, to avoid follow-up errors in conditions that use it.
             acls.add(name, "", u32::MAX);
             cx.error(args, 1, format!("error detected while parsing ACL '{name}' : {reason}."));
             None

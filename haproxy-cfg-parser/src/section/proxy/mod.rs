@@ -125,7 +125,8 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
     cx.expression_context = "";
 }
 
-/// Parses an ignored line only to report errors in its arguments, then discards the result.
+/// Parses a line that has no effect in this kind of proxy, only to report errors in its arguments, then
+/// discards the result.
 fn validate_ignored_line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, row: &Keyword<Draft>) {
     let (uses, references, deferred) = (cx.config.uses.len(), cx.references.len(), cx.deferred.len());
     let mut scratch = draft.scratch_copy(cx);

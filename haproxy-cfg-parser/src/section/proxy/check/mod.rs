@@ -152,7 +152,7 @@ fn sample(cx: &mut Cx<'_>, text: &str, what: &str) -> Result<Expr, String> {
 pub(crate) fn httpchk(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match request::of_option(cx, args) {
         Ok(request) => {
-            // Setting the option discards any rules inherited from `defaults`.
+            // `option httpchk` discards any `http-check` rules inherited from `defaults`.
             if !draft.checks.own_http {
                 draft.proxy.checks.http.clear();
             }

@@ -83,9 +83,9 @@ struct FilterParser<'a> {
     instrumentation: Option<Instrumentation>,
     groups: Vec<Group>,
     scopes: Vec<OtelScope>,
-    /// ACLs declared by the proxy and by the instrumentation.
+    /// ACLs declared by the proxy and by the `otel-instrumentation` section.
     acls: Acls,
-    /// ACLs visible in the current scope.
+    /// ACLs visible in the current `otel-scope` section.
     own_acls: Acls,
     others: Vec<(crate::model::OtelOther, Place)>,
 }

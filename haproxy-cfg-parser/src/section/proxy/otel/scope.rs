@@ -25,8 +25,8 @@ const KEYWORDS: &[&str] = &[
     "status",
 ];
 
-/// Stages used to validate scope conditions, chosen so that any fetch is allowed. A fetch that is
-/// unavailable at the event returns no sample.
+/// Processing stages against which `otel-event` conditions are validated, chosen so that any sample fetch
+/// is accepted. At run time, a fetch that is unavailable when the event fires returns no sample.
 const ANYWHERE: &[Stage] =
     &[Stage::Log, Stage::FrontendRequest, Stage::BackendRequest, Stage::BackendResponse];
 

@@ -140,7 +140,8 @@ fn ruleset(word: &str) -> &'static str {
     if word.starts_with("rsp") { "http-response" } else { "http-request" }
 }
 
-/// Parses the line with its first `count` words replaced by `rule`, and warns with the replacement.
+/// Parses the line with its first `count` words (a removed keyword and its arguments) replaced by the
+/// modern `rule`, and reports a warning that shows the new line.
 fn replace_with_rule(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, count: usize, rule: &[&str]) {
     let text = format!("the '{}' directive is not supported anymore since HAProxy 2.1", args.get(0));
     cx.outdated(args, count, text, &line_of(rule.iter().copied()));
@@ -152,7 +153,7 @@ fn replace_with_rule(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, count:
     reread(cx, draft, &words, parse);
 }
 
-/// Parses synthesised `words` in place of the current line.
+/// Parses `words`, the modern translation of an obsolete line, in place of the current line.
 fn reread(cx: &mut Cx<'_>, draft: &mut Draft, words: &[&str], parse: fn(&mut Cx<'_>, &mut Draft, &Args<'_>)) {
     let words: Vec<Word<'_>> = words
         .iter()

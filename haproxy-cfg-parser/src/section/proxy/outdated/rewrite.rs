@@ -26,9 +26,11 @@ fn uri(body: &str, replacement: &str) -> Option<Rewrite> {
     let last = groups(rest);
     let end = rest.strip_suffix('$').unwrap_or(rest);
     let (target, value) = match end.strip_suffix(" (.*)") {
-        // The HTTP version is captured by its own group.
+        // The regex captures the HTTP version in a separate final group. Drop that group, because
+        // `replace-uri` only matches the URI.
         Some(target) => (format!("{target}$"), value.strip_suffix(&format!(" \\{last}"))?.to_owned()),
-        // The last group extends to the end of the line, including the HTTP version.
+        // The regex ends in a `(.*)` that captures the rest of the URI along with the HTTP version, so it
+        // also works on the URI alone.
         None if end.ends_with("(.*)") && value.ends_with(&format!("\\{last}")) => (end.to_owned(), value),
         None => return None,
     };
