@@ -363,7 +363,8 @@ fn run_script(script: &str, root: &Path, outputs: &Path) -> Result<(), String> {
     }
     let status = shell.wait().unwrap();
     let stopped = status.success() && eventually(EXIT_TIMEOUT, || tutorial_processes(outputs).is_empty());
-    // Repeated, because a process can fork between the listing and the signal.
+    // Kill leftover processes in a loop, because a process can fork between being listed and being
+    // signalled.
     let killed = eventually(EXIT_TIMEOUT, || {
         let pids = tutorial_processes(outputs);
         for pid in &pids {
@@ -384,8 +385,8 @@ fn run_script(script: &str, root: &Path, outputs: &Path) -> Result<(), String> {
 
 /// Lists the live processes that inherited [`OUTPUT_VARIABLE`] with the value `outputs`.
 ///
-/// `leftovers::end_all_of` would need a private `TMPDIR`, which would hide these processes from the test
-/// runner's own clean-up after an interrupt.
+/// `leftovers::kill_by_tmpdir` would need a private `TMPDIR`, which would hide these processes from the
+/// test runner's own clean-up after an interrupt.
 fn tutorial_processes(outputs: &Path) -> Vec<Pid> {
     let marker = [OUTPUT_VARIABLE.as_bytes(), "=".as_bytes(), outputs.as_os_str().as_bytes()].concat();
     let mut pids = Vec::new();

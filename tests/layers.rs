@@ -34,10 +34,11 @@ const CRATES: &[(&str, &[&str])] = &[
             "admin extension",
             "compile",
             "stats activity",
-            // Runtime tasks.
+            // Layer of the modules that run as tasks and perform network I/O.
             "http::client http::exchange http::multiplex http::private http::relay tcp arrival \
              check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run ocsp_update",
-            // The configuration language, whose modules are mutually recursive.
+            // Layer of the modules that implement the configuration language. They refer to each other, so
+            // they share one layer.
             "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http tls acme http_client",
             "lease privileged sys task",
         ],

@@ -141,7 +141,8 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Observed>, Box<dyn Error>>
         peers.push(peer);
     }
     let proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // Pauses only wait for lb to become idle: HAProxy busy-polls for the rest of a SOCKS4 reply.
+    // Give the scripted servers the proxy's PID, so that their pause steps wait until it is idle. This
+    // works only for lb: HAProxy busy-polls for the rest of a SOCKS4 reply.
     let _ = pid.set((program == Path::new(crate::lb())).then(|| proxy.pid()));
     let lines = || case::group_by_backend(&syslog.lines(), cases.len());
     let recording = env::var_os("LB_RECORD").is_some();

@@ -39,7 +39,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Starts the server of `case`. Once the proxy has started, `proxy` receives the pid that pauses wait for, if any.
+    /// Starts the scripted server of `case`. The caller sets `proxy` once the proxy has started; if it
+    /// holds a PID, each pause step first waits until that process is idle.
     pub(crate) fn start(case: &Case, proxy: Arc<OnceLock<Option<u32>>>) -> io::Result<Self> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.bind(&SocketAddr::new(loopback::own_address(), 0).into())?;

@@ -97,11 +97,14 @@ fn stalled_disks_do_not_take_the_vip_down() {
     site.start_all();
     let holder = site.holder();
     site.stop_node(1 - holder, Signal::SIGKILL);
-    // The long stall outlasts as many of the leader's retries as a node accepts connections.
+    // Freeze the disk of the VIP holder, of the witness (node 2), and of both. The 15-second stall is long
+    // enough for the leader's retries to reach the witness's connection limit if each left a connection
+    // open.
     for (stalled, seconds) in [(vec![holder], 3), (vec![2], 15), (vec![holder, 2], 3)] {
         assert_eq!(site.holder(), holder);
         stalled.iter().for_each(|index| assert!(disks[*index].run("mountpoint -q $0 && fsfreeze -f $0")));
-        // The command cannot commit, and its write blocks the log.
+        // Send a replicated command, so that a Raft log write blocks on the frozen disk. The command cannot
+        // commit, so its result is ignored.
         let _ = lb_harness::command(&site.socket(holder), "disable frontend own", Duration::from_millis(200));
         std::thread::sleep(Duration::from_secs(seconds));
         let serves = eventually(TIMEOUT / 10, || site.responder(site.front) == Some(holder));

@@ -7,7 +7,8 @@ use nix::sys::signal::Signal;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-/// Starts a site that forwards `/slow` to the returned listener, on which the test plays the server.
+/// Starts a cluster that forwards `/slow` to the returned listener, on which the test acts as the backend
+/// server.
 fn start() -> (Site, TcpListener) {
     let (mut site, server) = (Site::new(), TcpListener::bind(loopback::free_port().unwrap()).unwrap());
     server.set_nonblocking(true).unwrap();

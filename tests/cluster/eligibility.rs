@@ -45,7 +45,8 @@ fn holder_cut_off_from_its_servers_hands_over() {
     let first = site.holder();
     site.wait_for_output(first, "show cluster health", "farm/s up up lb");
     web.cut(Some(site.source(first)));
-    // A node that is not the server's prober detects the failure from failed requests.
+    // Keep sending requests: if another node runs the server's health checks, the VIP holder detects that
+    // it is cut off only through failed requests.
     let second = site.holder_among(|index| {
         let _ = http_request(site.front, "GET /slow", &[], "");
         index != first

@@ -9,7 +9,8 @@ use std::time::Duration;
 /// between. Returns the old and new holder.
 fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
     let first = site.holder();
-    // A soft stop drops SYNs just before it ends, and the client retransmits them after a second.
+    // A soft-stopping node drops SYNs just before it exits, and clients retransmit them after a second, so
+    // use a longer client timeout.
     let patience = if signal == Signal::SIGUSR1 { 3 } else { 1 };
     let watch = Watch::with_timeout(site.front, Duration::from_secs(patience));
     watch.wait_for_responses(&Site::name(first));

@@ -1,5 +1,5 @@
-//! Shared health checks on three nodes: prober assignment, the cost of a server failure, and
-//! servers that only one node cannot reach.
+//! Health checks shared among three nodes: which node checks each server (its prober), the cost of a server
+//! failure, and servers that only one node cannot reach.
 
 use crate::cluster::backend::BackendServer;
 use crate::cluster::site::{Site, TIMEOUT};
@@ -41,7 +41,7 @@ impl Fixture {
         Self { site, servers: webs }
     }
 
-    /// Starts nodes with shared health checks and waits until they agree on each server's prober.
+    /// Starts nodes with shared health checks and waits until they agree on which node checks each server.
     fn shared(count: usize) -> Self {
         let fixture = Self::start(count, "");
         for index in 0..3 {
@@ -71,8 +71,8 @@ impl Fixture {
         );
     }
 
-    /// Returns a server's fields in `show cluster health`: name, cluster verdict, local state and
-    /// prober.
+    /// Returns a server's fields in `show cluster health`: name, cluster-wide state, local state and the
+    /// node that checks it.
     fn server_fields(&self, index: usize, server: usize) -> Vec<String> {
         let (said, name) = (self.health_status(index), format!("farm/s{server} "));
         let line = said.lines().find(|line| line.starts_with(&name)).unwrap_or_default();
@@ -140,11 +140,13 @@ fn each_server_has_one_prober_which_fails_over() {
         let checks = web.checks();
         let prober = fixture.prober(0, server).unwrap();
         let by_prober = checks.get(&fixture.site.source(prober)).copied().unwrap_or_default();
-        // On a busy machine a node can stall long enough for another to take over its checks.
+        // Require only that the assigned node sent some checks: on a busy machine it can stall long enough
+        // for another node to take them over.
         assert!(by_prober > 0, "{checks:?}");
         total += checks.values().sum::<usize>();
     }
-    // One HAProxy would send 20 or 21 checks per server, and three would send three times as many.
+    // In 20 check intervals, one HAProxy would send 20 or 21 checks to each of the six servers, and three
+    // independent ones three times as many. Allow twice the count of one.
     assert!(total < 6 * 21 * 2, "{total}");
     // Pick a node that leaves the first server's checks to another node, so its saved-probes counter is
     // not zero.
@@ -162,7 +164,7 @@ fn each_server_has_one_prober_which_fails_over() {
     let left: Vec<_> = (0..3).filter(|index| *index != killed).collect();
     let moved = || left.iter().all(|index| fixture.prober(*index, 0).is_some_and(|prober| prober != killed));
     assert!(eventually(TIMEOUT, moved));
-    // A server failure is still detected after the prober has changed.
+    // A server failure is still detected after another node has taken over the server's health checks.
     fixture.servers[0].kill();
     for index in &left {
         assert!(
@@ -171,7 +173,7 @@ fn each_server_has_one_prober_which_fails_over() {
             fixture.health_status(*index)
         );
     }
-    // A restarted node learns of the failure from the other nodes.
+    // A restarted node learns from the other nodes that the backend server is down.
     fixture.site.start_node(killed);
     assert!(
         eventually(TIMEOUT, || fixture.has_state(killed, 0, "down", "down")),
@@ -200,7 +202,8 @@ fn sharing_cuts_checks_to_a_third() {
         fixture.servers.iter().map(|web| web.checks().values().sum()).collect()
     };
     let _ = (checks(&shared), checks(&each));
-    // Count both over the same interval, so that machine load does not affect the ratio.
+    // Count the checks of the clusters with and without `shared-health` over the same interval, so that
+    // machine load does not affect the ratio.
     sleep(CHECK_INTERVAL * 40);
     let (one, three) = (checks(&shared), checks(&each));
     for (one, three) in one.iter().zip(&three) {

@@ -1,4 +1,4 @@
-//! `cluster maintenance`.
+//! The `cluster maintenance` command, which keeps a node from holding the VIP.
 
 use crate::cluster::site::Site;
 use crate::cluster::watch::Watch;
@@ -33,7 +33,7 @@ fn preferred_node_stays_idle_across_restarts_until_maintenance_ends() {
     let watch = Watch::start(site.front);
     let holder = site.holder();
     site.step_down(holder);
-    // A preferred node in service would have the VIP back after ten seconds.
+    // lb1 is the preferred node, so without maintenance mode it would take the VIP back after ten seconds.
     std::thread::sleep(Duration::from_secs(12));
     assert!(!watch.stop().holders().contains(&"lb1"), "{}", site.all_stderr());
 

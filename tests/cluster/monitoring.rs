@@ -128,7 +128,7 @@ fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
     used.extend(identifiers(&read(DASHBOARD), METRIC_PREFIX));
     assert!(!used.is_empty());
     let mut in_runbook = documented(METRIC_PREFIX);
-    // Only a pair exports these; `vip::pair` checks them.
+    // Only a two-node cluster (`pair on`) exports these metrics; the `vip::pair` tests check them.
     for name in ["lb_cluster_pair_alone", "lb_cluster_pair_tie_breaker_up"] {
         assert!(used.remove(name) && in_runbook.remove(name), "{name}");
     }

@@ -1,4 +1,4 @@
-//! A holder that is suspended with SIGSTOP for longer than its lease and then resumed.
+//! Tests a VIP holder that is suspended with SIGSTOP for longer than its lease and then resumed.
 
 use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
@@ -30,7 +30,8 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     site.wait_for_log(first, "the lease expired.");
     watch.wait_for_responses(&Site::name(second));
 
-    // The old connection must be reset, with neither a response nor a clean close.
+    // The resumed node has lost the VIP, so it must reset the connection opened before the suspension, with
+    // neither a response nor a clean close.
     let end = kept.read(&mut buffer);
     assert!(end.is_err(), "{end:?} {}", String::from_utf8_lossy(&buffer));
     let seen = watch.stop();

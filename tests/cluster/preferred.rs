@@ -53,7 +53,8 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
         let own: Vec<_> = all.iter().filter(|(node, ..)| *node == Site::name(index)).collect();
         for pair in own.windows(2) {
             let ((_, before, earlier), (_, after, later)) = (pair[0], pair[1]);
-            // A killed node sends no "released" notification.
+            // A killed node sends no "released" notification, so any event may follow in a later term.
+            // Within one term, only "released" may follow "acquired".
             let follows = earlier < later || earlier == later && before == "acquired" && after == "released";
             assert!(follows, "{all:?}");
         }

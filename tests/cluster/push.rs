@@ -224,8 +224,8 @@ fn offline_node_catches_up_and_local_edits_are_kept() {
     fleet.push_ok(0, &four, "--watch 1 --force");
     fleet.assert_runs("four", &four);
 
-    // If the leader dies while a version is on trial, the next leader detects this and rolls the
-    // version back.
+    // If the leader dies while a pushed configuration is still in its `watch` period, the next leader
+    // detects this and rolls the configuration back.
     let leader = fleet.leader();
     let other = (leader + 1) % 3;
     let (socket, five) = (fleet.socket(other), fleet.config("five", ""));
@@ -281,7 +281,8 @@ fn pushed_file_must_allow_a_restart() {
             "{output}"
         );
     }
-    // A new VIP takes effect at the next start, but the file that binds it is accepted now.
+    // A newly added VIP only takes effect when lb next starts, but a pushed configuration that binds it is
+    // accepted now.
     let added = fleet.config("three", " bind 192.0.2.9:8080") + " virtual-ip 192.0.2.9 bind-only\n";
     fleet.push_ok(0, &added, "--watch 1");
     fleet.assert_runs("three", &added);
@@ -292,7 +293,8 @@ fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
     let mut fleet = Fleet::start(&[]);
     let two = fleet.config("two", "");
     fleet.push_ok(0, &two, "--watch 1");
-    // The first check fails only after the crash, because the server accepts but never responds.
+    // This server accepts connections but never responds, so the bad configuration's first health check
+    // stays pending until all nodes have been killed.
     let silent = TcpListener::bind(fleet.spare[0]).unwrap();
     let bad = fleet.config("bad", "").replace(
         &format!(" server s1 {} check inter 100ms", fleet.web.at),

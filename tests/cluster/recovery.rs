@@ -18,7 +18,8 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
     assert!(response.starts_with("lb1 is now the only member"), "{response}");
     assert_eq!(site.holder(), 0);
 
-    // The new cluster and its state survive a restart, with a file that lists only replacements.
+    // The recovered cluster and its state survive a restart, even with a configuration that lists two new
+    // nodes in place of the lost ones.
     for _ in 0..2 {
         site.allocate_node();
     }
@@ -36,7 +37,8 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
         site.wait_for_log(former, "to rejoin, stop it, empty its data-dir");
         site.wait_for_output(former, "show cluster", "\nremoved: ");
     }
-    // They stay out even when the recovered node is down and they restart.
+    // The former members do not form a second cluster, even if they restart while the recovered node is
+    // down.
     for index in 0..3 {
         let log = site.stop_node(index, Signal::SIGKILL);
         assert_eq!(log.contains("this node holds"), index == 0, "{log}");

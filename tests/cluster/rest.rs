@@ -36,7 +36,8 @@ fn rest() {
     site.append_config("election-timeout 75ms 300ms\n heartbeat 50ms\n");
     (0..3).for_each(|index| site.start_node(index));
     let holder = site.holder();
-    // Skip the initial handshakes and configuration comparison.
+    // Keep startup work out of the measurement: the nodes first perform handshakes and compare their
+    // configurations.
     std::thread::sleep(Duration::from_secs(10));
     let processes: Vec<_> = (0..3).map(|index| site.node(index).pid()).collect();
     let mut costs = vec![Vec::new(); 3];

@@ -15,7 +15,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The nodes of a test cluster and their addresses.
 pub(crate) struct Site {
     dir: TempDir,
-    /// Holds the virtual addresses and the nodes' source addresses.
+    /// Loopback network that contains the VIPs and the nodes' source addresses.
     pub(crate) network: Network,
     /// The VIP and its port.
     pub(crate) front: SocketAddr,
@@ -143,13 +143,13 @@ impl Site {
         format!("lb{}", index + 1)
     }
 
-    /// Returns a node's spare address, which replaces `%WORK%` in the extra lines.
+    /// Returns a node's spare address, which replaces `%WORK%` in the configuration lines that a test adds.
     pub(crate) fn work(&self, index: usize) -> SocketAddr {
         self.work[index]
     }
 
     /// Returns the source address of a node's server connections, which replaces `%SOURCE%` in the
-    /// extra lines.
+    /// configuration lines that a test adds.
     pub(crate) fn source(&self, index: usize) -> IpAddr {
         self.network.host(u8::try_from(index + 1).unwrap())
     }

@@ -52,7 +52,7 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     let scraped = http_request(spread.site.own(1), "GET /metrics", &[], "").unwrap().text();
     assert!(scraped.contains(&metric), "{metric} is not in\n{scraped}");
 
-    // Whether or not the killed node was the leader, the other nodes keep their VIPs.
+    // Killing lb1 does not interrupt the VIPs that the other nodes hold, whether or not lb1 was the leader.
     let others = [second, third].map(Watch::start);
     spread.site.stop_node(0, Signal::SIGKILL);
     spread.wait_for_holders([Some(1), Some(1), Some(2)]);
@@ -83,7 +83,7 @@ fn wiped_node_regains_its_vote_for_every_vip() {
     spread
         .site
         .wait_for_log(2, "already belongs to a cluster; waiting for 'cluster add-node' to add this node.");
-    // A follower forwards the command, so any node that has a leader will do.
+    // A follower forwards `cluster add-node` to the leader, so lb1 only needs to have a quorum.
     spread.site.wait_for_output(0, "show cluster", "\nquorum: yes\n");
     let added = format!("cluster add-node lb3 {}", spread.site.link(2));
     assert_eq!(spread.site.command(0, &added), "\n");

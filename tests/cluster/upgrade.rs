@@ -73,7 +73,8 @@ fn reload_renews_certificates_without_closing_links() {
         site.signal(index, Signal::SIGUSR2);
         site.wait_for_log(index, "Loading success.");
     }
-    // A read of the kernel's table can miss a line, but a link that was closed never returns.
+    // The reload must not close any connection between nodes. One read of the kernel's socket table can
+    // miss an entry, so read until each has been seen; a closed connection never reappears.
     let mut missing = before.clone();
     let all_seen = eventually(TIMEOUT, || {
         missing = &missing - &links(&site);
@@ -89,7 +90,8 @@ fn reload_renews_certificates_without_closing_links() {
     site.wait_for_output(other, "show cluster", " follower, term ");
 }
 
-/// Waits until the connections that only serve to form the cluster have closed, and returns the others.
+/// Waits until the temporary connections used to form the cluster have closed, and returns the remaining
+/// connections between nodes.
 fn settled_links(site: &Site) -> BTreeSet<String> {
     let (mut known, mut since) = (links(site), Instant::now());
     let is_settled = eventually(TIMEOUT, || {

@@ -121,7 +121,8 @@ impl History {
         holders
     }
 
-    /// Like [`Self::holders`], but counts requests in flight too.
+    /// Lists the nodes that responded, in order of completion. Unlike [`Self::holders`], includes requests
+    /// that were already in flight when a new holder first responded.
     pub(crate) fn holders_by_completion(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = self.0.iter().filter_map(|probe| probe.by.as_deref()).collect();
         holders.dedup();

@@ -4,7 +4,8 @@
 use crate::conversations::message::{Body, Conversation, Exchange, Frame, Header, Request, Response};
 use lb_harness::Rng;
 
-/// Header names and values for rules and messages. Proxies act on all but the last two.
+/// Header names and values for generated rules and messages. All but the last two have a special meaning to
+/// a proxy.
 const HEADERS: [(&str, &[&str]); 13] = [
     ("Content-Length", &["0", "3", "5", "100"]),
     ("Transfer-Encoding", &["chunked", "gzip, chunked", "identity"]),

@@ -120,7 +120,8 @@ fn random_conversations_match_haproxy() {
                 None => again.push(conversation),
             }
         }
-        // Run them again to rule out differences caused by delays on a busy machine.
+        // Rerun the conversations that differed, to rule out differences caused by delays on a busy
+        // machine.
         for (_, difference) in differences(&programs, &again) {
             kinds.entry(difference.kind()).or_insert((0, difference)).0 += 1;
         }

@@ -8,12 +8,13 @@ use std::os::unix::fs::MetadataExt;
 
 const PEBBLE: Tool = Tool { program: "pebble", package: "pebble" };
 
-/// A frontend that answers challenges on `<1>` and serves `site.pem` on `<0>`.
+/// A frontend that serves `site.pem` over TLS and responds to HTTP-01 challenges. `<0>` and `<1>` are
+/// placeholders for the test's listen addresses.
 pub(crate) const FRONTEND: &str = "frontend f\n bind <0> ssl crt site.pem\n bind <1>\n http-request return content-type text/plain \
     lf-string %[path,field(-1,/)].%[path,field(-1,/),map(virt@acme)] if { path_beg /.well-known/ }\n";
 
-/// A Pebble instance that validates challenges against lb, and a DNS server that resolves
-/// `acme.test` to it.
+/// A Pebble ACME server that validates challenges against lb, and a DNS server that resolves `acme.test` to
+/// Pebble's address.
 pub(crate) struct Pebble {
     process: Proxy,
     pub(crate) dns: NameServer,
@@ -47,7 +48,8 @@ impl Pebble {
         })
     }
 
-    /// Returns the sections that order `site.pem` for `domains` from this server.
+    /// Returns the configuration sections that make lb order `site.pem` for `domains` from this ACME
+    /// server.
     pub(crate) fn sections(&self, domains: &str) -> String {
         format!(
             "global\n httpclient.ssl.ca-file {}/ca.crt\nresolvers default\n nameserver n {}\n\
@@ -170,7 +172,7 @@ fn renewal_information_can_bring_an_order_forward() {
     site.write("site.pem", format!("# acme: http://{at}/dir a.test\n{pem}"));
     site.start(&format!("acme ca\n directory http://{at}/dir\n map virt@acme\ncrt-store\n load crt site.pem acme ca domains a.test\n{FRONTEND}"));
     wait_until("the start of an order", || !server.requests("/nonce").is_empty());
-    // The ARI certificate ID: the key identifier "key" and the serial number with its DER sign
-    // byte.
+    // The ACME Renewal Information (ARI) request identifies the certificate by two base64url values: the
+    // authority key identifier "key", and the serial number 0x87 with its leading DER zero byte.
     assert_eq!(server.requests("/ari")[0].target, "/ari/a2V5.AIc");
 }

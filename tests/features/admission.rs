@@ -57,7 +57,8 @@ fn ticket_from_a_lenient_listener_is_rejected_by_a_strict_one() {
 #[test]
 fn an_ignored_verification_error_does_not_break_the_connection() {
     let (mut site, ..) = site();
-    // The same issuer name with another key makes the signature check fail inside OpenSSL.
+    // Issue a client certificate from a CA with the trusted CA's name but another key, so that the
+    // signature check fails inside OpenSSL.
     let stranger = Ca::new(site.directory(), "other.crt").issue("stranger", 5);
     let origin = Origin::start(|_| {
         (std::thread::sleep(std::time::Duration::from_millis(20)), response(200, "", "")).1
@@ -122,7 +123,8 @@ fn trusted_certificate_pem_blocks_are_accepted_as_cas() {
         .unwrap()
         .to_der()
         .unwrap();
-    // The last byte of the trusted purpose: 2 is clientAuth, 1 is serverAuth.
+    // `purpose` is the last byte of the OID for which the CA is trusted: 2 is `clientAuth`, 1 is
+    // `serverAuth`.
     for (purpose, is_admitted) in [(2, true), (1, false)] {
         let trusted =
             [&der[..], b"\x30\x0c\x30\x0a\x06\x08\x2b\x06\x01\x05\x05\x07\x03", &[purpose]].concat();

@@ -64,7 +64,8 @@ fn refreshing_an_object_frees_the_previous_copy() {
     });
     let rules = " http-request cache-use c\n http-response cache-store c";
     let site = Site::running(&format!("{CACHE}listen l\n bind <0>\n{rules}\n server s {}", origin.address));
-    // Older objects stay ahead of the replaced copies in the eviction order.
+    // Cache 500 small objects first, so that they precede the replaced copies of the large object `/` in
+    // the eviction order.
     for number in 0..500 {
         get(site.at[0], &format!("/{number}"), &[]);
     }

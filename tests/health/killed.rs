@@ -32,7 +32,8 @@ fn killed_server_fails_no_more_requests_than_on_haproxy() -> TestResult {
         assert_eq!(ours.lines, theirs.lines);
     }
     for outcome in theirs.iter().chain([&ours]) {
-        // Slow start begins at 1/16 of the server's weight, which is 1/17 of all requests.
+        // Slow start begins at 1/16 of the restarted server's weight, so that server initially gets 1/17 of
+        // all requests.
         assert!(outcome.back * 6 < outcome.other, "slow start had no effect: {outcome:?}");
     }
     Ok(())

@@ -66,8 +66,8 @@ pub(crate) const TOLERANCE: f64 = 1.25;
 /// Number of connections that the load generator keeps open.
 pub(crate) const CONNECTIONS: u32 = 64;
 
-/// Number of idle connections without and with TLS. A handshake takes about 1 ms on each side, so
-/// TLS uses fewer to keep the first from timing out before the last is open.
+/// Number of idle connections without and with TLS. A handshake takes about 1 ms on each side, so TLS uses
+/// fewer to keep the first connection from timing out before the last is open.
 const IDLE_CONNECTIONS: (u32, u32) = (5000, 1000);
 
 /// Size of the large response body, in bytes.

@@ -169,8 +169,8 @@ fn from_haproxy_to_lb_and_back() {
     let Some(haproxy) = HAPROXY.require() else { return };
     let lb = path();
     assert_handover((&haproxy, 1), (&lb, 2), &["-db"]);
-    // Use one thread: HAProxy takes only one socket per address, so connections queued on the
-    // others could be reset.
+    // Run the old lb process with one thread: HAProxy takes over only one socket per address, so
+    // connections queued on the sockets of further threads could be reset.
     assert_handover((&lb, 1), (&haproxy, 2), &["-db"]);
 }
 

@@ -64,7 +64,8 @@ fn silent_client_allocates_no_buffer() {
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", running.pid())).unwrap().count();
     let clients: Vec<_> = (0..CLIENTS).map(|_| TcpStream::connect(sandbox.front).unwrap()).collect();
     assert!(eventually(TIMEOUT, || descriptors() > clients.len()));
-    // An exchange would allocate two 16 KB buffers. The bound allows for warm-up allocations.
+    // A connection that sends a request allocates two 16 KB buffers; these silent clients must allocate
+    // none. The bound of 16 KB per client allows for warm-up allocations.
     let grown = resident(running.pid()).saturating_sub(before);
     assert!(grown < 16 * CLIENTS as u64, "{grown} KB");
 }

@@ -82,7 +82,7 @@ fn the_worker_does_not_outlive_its_monitor() {
     let worker = running.worker().unwrap();
     running.signal(Signal::SIGKILL);
     running.wait();
-    // The main thread exits before the others, so also wait for the listener to close.
+    // The worker's main thread exits before its other threads, so also wait for the listener to close.
     assert!(eventually(TIMEOUT, || !exists(worker) && !sandbox.listens()));
 }
 
@@ -139,7 +139,7 @@ fn systemd_is_notified_of_ready_reload_and_stop() {
 fn stdout_and_stderr_are_closed_on_exit() {
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1] {
         let sandbox = Sandbox::new();
-        // `stop_with` waits for EOF on stdout and stderr.
+        // `stop_with` waits for EOF on stdout and stderr, so the test fails if any process keeps them open.
         start(&sandbox, "").stop_with(signal);
     }
 }

@@ -40,8 +40,8 @@ fn counters_are_restored_from_the_stats_file() {
     std::fs::write(&file, &dump).unwrap();
     running.stop_with(Signal::SIGTERM);
 
-    // The frontend is renamed, since counters are matched by GUID. On reload, the live counters
-    // take precedence over the file.
+    // Rename the frontend to show that counters are matched by GUID, not by name. On a later reload, the
+    // live counters take precedence over the stats file.
     sandbox.write("lb.cfg", &config("web", &format!(" stats-file {}\n", file.display())));
     let running = sandbox.start(["-db", "-f", "lb.cfg"]);
     assert_eq!(answers("web"), Some(3));

@@ -85,8 +85,8 @@ fn run(options: &Options) -> io::Result<bool> {
             None => applicable.push(name),
         }
     }
-    // Unlisted tests mostly wait for a proxy that rejected its configuration, so run more of them
-    // in parallel.
+    // Tests that are not in `passing.txt` mostly wait for a proxy that rejected its configuration, so run
+    // more of them in parallel.
     let (listed, others): (Vec<_>, Vec<_>) = applicable.into_iter().partition(|name| ratchet.contains(name));
     let jobs = options.jobs.unwrap_or(2);
     for (names, jobs) in [(listed, jobs), (others, jobs * 4)] {

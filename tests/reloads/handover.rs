@@ -99,8 +99,8 @@ fn compare_with_haproxy(rounds: usize, rate: usize) {
             outcome.samples.len(),
             races(&outcome)
         );
-        // When the old process is HAProxy, lb is not responsible for races with its closing of idle
-        // connections.
+        // A request can race with the old process closing its idle connection. Limit these failures only
+        // when the old process is lb, since lb cannot prevent HAProxy's.
         if programs[0] == lb {
             assert!(
                 races(&outcome) <= theirs,

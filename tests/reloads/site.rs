@@ -86,7 +86,7 @@ impl Site {
         std::iter::once(own).chain(children).collect()
     }
 
-    /// Waits until old plans have been freed, then measures the worker's resource usage.
+    /// Waits until the worker has freed all previous configurations, then measures its resource usage.
     pub(crate) fn footprint(&self) -> Footprint {
         let gone = || command(&self.path("cli"), "show dev").contains("\nConfigurations in use: 1\n");
         assert!(eventually(TIMEOUT, gone), "a configuration is still in use");

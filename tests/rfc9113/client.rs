@@ -85,8 +85,9 @@ frontend counts
         let source = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 160, 0, 0)) + self.clients);
         let mut client = Client::new(connect(source, self.front)?);
         client.send(&[PREFACE, &frame(SETTINGS, 0, 0, &[]), bytes].concat());
-        // The PING ack shows that connection-level frames were processed, and the final response
-        // that streams were.
+        // Follow the test's frames with a PING and a final request. The PING ack shows that the proxy has
+        // processed the connection-level frames, and the response that it has processed the earlier
+        // streams.
         client.send(&frame(PING, 0, 0, b"all done"));
         client.read_until(|received| received.pong)?;
         let get = fields(&[(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")]);

@@ -20,7 +20,7 @@ type TestResult = Result<(), Box<dyn Error>>;
 const LB_DIFFERENCES: &[(&str, &str)] = &[
     // Frames of unknown type must be ignored.
     ("4.1 unknown frame on an idle stream", "1 200"),
-    // The frame may have been in flight when the stream was reset.
+    // A frame on a stream that lb has reset is tolerated, because it may already have been in flight.
     ("5.1 DATA after a stream error", "1 reset PROTOCOL_ERROR, glitch 1, error"),
     ("5.1 HEADERS after a stream error", "1 reset PROTOCOL_ERROR, glitch 1, error"),
     ("6.5 SETTINGS ACK with a payload", "end FRAME_SIZE_ERROR, glitch 1"),

@@ -115,6 +115,7 @@ fn one_node_orders_the_acme_certificate_for_all() {
     assert!(eventually(TIMEOUT, all), "{}", ALL.map(|index| trio.stderr(index)).concat());
     let is_stored = |index: &usize| folder.path().join(format!("site{index}.pem")).exists();
     assert!(eventually(TIMEOUT, || ALL.iter().all(is_stored)), "every node writes the certificate");
-    // A leader change on a busy machine can create a second account, but not one per node.
+    // The nodes share one ACME account. A leader change on a busy machine can create a second, but not one
+    // per node.
     assert!(server.state.lock().unwrap().accounts.len() < ALL.len());
 }

@@ -51,7 +51,8 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
         let line = line.replace("MAP", &map);
         send_to_all(&trio, &line, expected);
     }
-    // Only the first command changes the address; the second node already has the change.
+    // Send the same command to two nodes. The first reports the address change; the second has already
+    // received it by replication and reports that nothing changed.
     for (index, said) in
         ["IP changed from '127.0.0.3' to '127.0.0.9' by 'stats socket command'", "nothing changed"]
             .iter()

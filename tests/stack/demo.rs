@@ -152,7 +152,8 @@ impl Demo {
         let server = format!(",{tier},");
         self.balancers().iter().all(|balancer| {
             let answer = self.cli(balancer, "show stat");
-            // The database is not behind a load balancer, so no line may match.
+            // `all` also holds if no line names `tier`. That is intended: the database tier may not be
+            // behind a load balancer.
             !answer.is_empty()
                 && answer.lines().filter(|line| line.contains(&server)).all(|line| line.contains(",UP,"))
         })

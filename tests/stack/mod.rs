@@ -94,8 +94,8 @@ fn vip_fails_over_when_its_holder_is_killed() {
     let socket = demo.file(&format!("{second}.sock"));
     assert_eq!(lb_harness::command(&socket, "set server pages/web1 weight 1", TIMEOUT).unwrap().trim(), "");
     assert!(!demo.try_control("--kill", "nobody").status.success());
-    // The application's database connections were closed with the old VIP holder. Once they are
-    // re-established, no request may fail.
+    // The application's database connections went through the previous VIP holder and were closed with it.
+    // Once they are re-established, no request may fail.
     let api_works = || {
         http_request(demo.address("SITE"), "GET /api/notes", &[], "").is_ok_and(|answer| answer.status == 200)
     };

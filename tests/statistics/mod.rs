@@ -1,5 +1,5 @@
-//! Compares statistics with HAProxy after the same 10,000 mixed requests: each `show stat` column,
-//! each Prometheus metric, and the metrics that the common dashboard uses.
+//! Compares statistics with HAProxy after the same 10,000 mixed requests: each `show stat` column, each
+//! Prometheus metric, and the metrics that the common Grafana dashboard for HAProxy queries.
 
 mod fixture;
 
@@ -206,8 +206,8 @@ fn prometheus_metrics_match_haproxy() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Metrics that the common dashboard uses. A leading `+` marks those that must change under
-/// traffic.
+/// Metrics that the common Grafana dashboard for HAProxy queries. A leading `+` marks those that must
+/// change under traffic.
 const DASHBOARD: &str = include_str!("dashboard.txt");
 
 #[test]

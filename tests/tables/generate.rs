@@ -193,7 +193,7 @@ fn command(rng: &mut Rng) -> String {
     let table = table(rng);
     let key = |rng: &mut Rng| escape_key(&key(rng, table));
     match rng.below(40) {
-        // For binary tables, HAProxy reports an error but adds the key anyway.
+        // Skip `set table` on the binary table, for which HAProxy reports an error but adds the key anyway.
         0..20 if table != "binary" => {
             let mut line = format!("set table {table} key {}", key(rng));
             for _ in 0..rng.below(4) {

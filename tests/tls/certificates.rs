@@ -244,7 +244,8 @@ fn session_resumes_on_a_listener_with_the_same_ticket_keys() -> TestResult {
     let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
     let resumes = || http_request(at, "GET /", &["Connection: close"], "").map(|answer| answer.text() == "1");
     assert!(!resumes()?);
-    // The server issues no new ticket, and the first one remains valid.
+    // A resumed handshake issues no new session ticket, so the first ticket must stay valid for repeated
+    // resumptions.
     assert!(resumes()? && resumes()? && resumes()?);
     let move_to = |to: SocketAddr| {
         command(&socket, &format!("set server l/s addr {} port {}", to.ip(), to.port()), TIMEOUT)

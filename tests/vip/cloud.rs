@@ -60,7 +60,8 @@ fn failed_or_ineffective_move_is_repeated() {
         site.restart(first);
         site.wait_until_following(first);
     }
-    // The periodic verification repairs a change made behind lb's back.
+    // Delete the route outside lb. The periodic `notify-verify` check must detect this, and lb must restore
+    // the route.
     site.world.sh(&format!("ip -n {} route del {ROUTED}", site.world.client()));
     wait_for_route(&site, |_| true);
 }

@@ -115,7 +115,8 @@ fn draining_connections_outlive_the_relaying_node() {
     let Some(site) = site_with_sessions("dr") else { return };
     let first = site.holder();
     let mut kept = sessions(&site, 2);
-    // Keep the VIPs from returning to the draining node.
+    // Move the VIPs with maintenance mode, so that they cannot return to the first holder while it drains
+    // its connections.
     assert_eq!(site.command(first, "cluster maintenance on"), "\n");
     let second = site.holder_among(|host| host != first);
     let third = 3 - first - second;

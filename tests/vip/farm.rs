@@ -1,6 +1,6 @@
-//! Backend servers on a separate network. Measures failed requests through the VIP when a prober is
-//! cut off from its servers, and when a server is killed or blackholed, compared with a standalone
-//! HAProxy.
+//! Backend servers on a separate network. Measures failed requests through the VIP when a node is cut off
+//! from the servers that it health-checks, and when a server is killed or blackholed, compared with a
+//! standalone HAProxy.
 
 use crate::vip::load::{CLIENTS, Load, REQUEST_INTERVAL};
 use crate::vip::outages::env_number;
@@ -119,7 +119,7 @@ enum ServerFault {
     Blackholed,
 }
 
-/// Waits until every node reports `up` servers as up, each with a prober.
+/// Waits until every node reports `up` servers as up, each with a node assigned to check it.
 fn settle(site: &Site, up: usize) {
     for node in 0..site.world.hosts {
         let shown = || site.command(node, "show cluster health");
@@ -131,7 +131,7 @@ fn settle(site: &Site, up: usize) {
     }
 }
 
-/// Returns the number of servers that `node` probes, as reported by another node.
+/// Returns the number of servers that `node` health-checks, as reported by the node `reporter`.
 fn probed_by(site: &Site, node: usize, reporter: usize) -> usize {
     site.command(reporter, "show cluster health").matches(&format!(" up up {}", Site::name(node))).count()
 }
@@ -155,7 +155,8 @@ fn cut_off_prober(name: &str, hosts: usize) {
     for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(1) {
         settle(&site, SERVERS);
         let holder = site.holder();
-        // Nodes that have just started are assigned their servers after a short delay.
+        // Wait until several nodes run health checks: a node that has just started is assigned servers only
+        // after a short delay.
         let probers = || (0..hosts).map(|node| probed_by(&site, node, holder)).collect::<Vec<_>>();
         let shared = || probers().iter().filter(|count| **count > 0).count() > 1;
         assert!(eventually(TIMEOUT, shared), "{}", site.command(holder, "show cluster health"));
@@ -195,8 +196,8 @@ fn lost_server_fails_no_more_requests_than_with_haproxy() {
             let mut lose = |at: ([u8; 4], u16)| failures(&site, &mut pool, fault, round % SERVERS, at.into());
             let (theirs, ours) = (lose(BY_HAPROXY), lose(BY_VIP));
             println!("round {round}, {fault:?}: lb {ours:?}, haproxy {theirs:?} (failed, all requests)");
-            // Allow for the requests in flight, plus those sent to the server during the other
-            // nodes' 200 ms confirmation and the commit.
+            // lb may fail more requests than HAProxy: those in flight, plus those sent to the lost server
+            // while the other nodes confirm the failure (200 ms) and the cluster commits the new state.
             let allowed = theirs.0 + CLIENTS as usize + requests_per_server(Duration::from_millis(300));
             assert!(ours.0 <= allowed, "{allowed} are allowed\n{}", site.all_logs());
         }

@@ -28,7 +28,8 @@ pub(crate) enum Fault {
     Loss,
     /// The node is isolated, then killed and restarted while still isolated.
     RestartIsolated,
-    /// The node's nftables guard is removed by `nft flush ruleset`.
+    /// `nft flush ruleset` deletes the node's guard: the nftables table that blocks VIP traffic unless the
+    /// node holds the lease.
     Flush,
     /// The node receives SIGTERM.
     Terminate,

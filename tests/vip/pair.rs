@@ -9,8 +9,9 @@ use nix::sys::signal::Signal;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// Partitions of holder `H` and standby `S`, as bridge rules, with the number of holders in lb and
-/// in keepalived. `G` is the gateway.
+/// Network partitions, each with a description, nftables bridge rules, and the expected number of VIP
+/// holders with lb and with keepalived. In the rules, `H` stands for the holder, `S` for the standby and
+/// `G` for the gateway.
 const PARTITIONS: [(&str, &str, [usize; 2]); 7] = [
     ("the standby's frames are lost", "iifname { pS, qS } oifname != G drop", [1, 1]),
     ("the holder's frames are lost", "iifname { pH, qH } oifname != G drop", [1, 2]),
@@ -71,7 +72,8 @@ fn survivor_serves_alone_and_refuses_changes() {
     let response = lb_harness::command(&socket, "set maxconn frontend site 77", TIMEOUT).unwrap();
     assert!(response.starts_with("Not committed"), "{response}");
 
-    // A reload, the peer's return and the peer's next crash leave the connections alone.
+    // The surviving node keeps its client connections through a reload, its peer's return and its peer's
+    // next crash.
     site.reload(second);
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     site.restart(first);
@@ -86,7 +88,8 @@ fn survivor_serves_alone_and_refuses_changes() {
     site.restart(second);
     assert_eq!(site.holder(), second);
 
-    // So does a node that has never been in a cluster, and it keeps its connections when one forms.
+    // A node that has never been in a cluster also serves while its peer is down, and keeps its connections
+    // when the cluster forms.
     site.signal(second, Signal::SIGKILL);
     site.reap(second);
     site.world.sh(&format!("rm -r {}/*.data", site.world.dir.path().display()));
@@ -108,7 +111,8 @@ fn pair_fails_over_without_two_holders() {
     }
 }
 
-/// Applies each partition and checks the number of holders, which is in column `column`.
+/// Applies each of `PARTITIONS` and checks the number of VIP holders. `column` selects the expected count:
+/// 0 for lb, 1 for keepalived.
 fn assert_holders_in_partitions(site: &Site, column: usize, settle: impl Fn(&Site)) {
     for (name, rules, counts) in PARTITIONS {
         settle(site);
@@ -116,7 +120,7 @@ fn assert_holders_in_partitions(site: &Site, column: usize, settle: impl Fn(&Sit
         let holder = holders(site)[0];
         let rules = rules.replace('H', &holder.to_string()).replace('S', &(1 - holder).to_string());
         cut(site, &rules.replace('G', "client"));
-        // Both products detect the partition within this time on an idle machine.
+        // Both lb and keepalived detect the partition within this time on an idle machine.
         sleep(5 * OBSERVATION_TIME);
         let is_expected = eventually(TIMEOUT, || holders(site).len() == counts[column]);
         assert!(is_expected, "{name}: {:?} hold the VIP\n{}", holders(site), site.all_logs());

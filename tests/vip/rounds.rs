@@ -1,5 +1,5 @@
-//! Campaign: faults of every kind in each cluster layout. The VIP must be served during each fault,
-//! and never by two nodes.
+//! Long-running test that injects faults of every kind in each cluster layout. The VIP must be served
+//! during each fault, and never by two nodes.
 
 use crate::vip::client::Client;
 use crate::vip::fault::{ALL, Fault};
@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Runs `LB_VIP_ROUNDS` rounds of the faults in `LB_VIP_FAULTS` (default: all that `applies`).
+/// Runs `LB_VIP_ROUNDS` rounds of the faults named in `LB_VIP_FAULTS` (default: all), skipping those for
+/// which `applies` returns false.
 fn run(layout: &str, world: World, more: &'static str, applies: impl Fn(Fault) -> bool) {
     let mut site =
         Site::start_in(world, Failover::Lb { long_timeouts: false, arguments: &[], more, front: "" });
@@ -62,6 +63,7 @@ fn two_nodes_and_a_witness() {
 fn pair() {
     let Some(world) = World::new("rp", 2) else { return };
     world.add_default_routes();
-    // This partition is the documented case with two holders.
+    // Skip `Partition`: if both nodes of a pair reach the gateway but not each other, both hold the VIP,
+    // which is a documented limit.
     run("pair", world, " pair on\n", |fault| fault != Fault::Partition);
 }

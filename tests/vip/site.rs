@@ -303,7 +303,8 @@ impl Site {
         sleep(OBSERVATION_TIME);
         let healed = Instant::now();
         fault.heal(self, first);
-        // Wait out a restarted node's initial quiet period, or the return of a VRRP master.
+        // Let the cluster settle: a restarted lb node first waits for its earlier leases to expire, and
+        // with keepalived the VRRP master returns.
         sleep(OBSERVATION_TIME * if self.is_lb() { 4 } else { 12 });
         Episode { seen: client.stop(), begun: started, healed, first, second }
     }

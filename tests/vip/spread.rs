@@ -49,10 +49,11 @@ fn one_vip_moves_without_dropping_any_connection() {
     assert!(eventually(TIMEOUT, is_back), "{}", site.all_logs());
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
 
-    // When the leader crashes, only connections to its own VIPs are lost.
+    // When lb1 crashes, only connections to its own VIPs are lost. The connection to the third VIP, which
+    // lb2 holds, must survive.
     let mut third = kept.pop().unwrap();
     site.signal(0, Signal::SIGKILL);
-    // Each VIP has its own election.
+    // Each VIP has its own election, so wait for each of lb1's two VIPs to move.
     let is_elsewhere = |address| site.responder(address).is_some_and(|host| host != 0);
     assert!(eventually(TIMEOUT, || is_elsewhere("10.77.0.100") && is_elsewhere(VIP6)), "{}", site.all_logs());
     assert!(responds(&mut third) && site.responder(THIRD) == Some(1), "{}", site.all_logs());

@@ -91,7 +91,8 @@ fn losing_the_vip_closes_its_connections_on_wildcard_binds() {
     assert_eq!(connections(&site, holder), "3");
     let wire = |state: &str| site.world.sh(&format!("ip -n {} link set p{holder} {state}", site.world.net()));
     wire("down");
-    // The connections must be closed without any packet from the client.
+    // The holder loses the VIPs with its link, and must close the two connections to them without any
+    // packet from the client. Only the connection to its own address remains.
     eventually("connections outlive the address", || connections(&site, holder) == "1");
     wire("up");
     assert!(responds(&mut kept[0]));
@@ -170,7 +171,8 @@ fn connections_outlive_a_step_down() {
     let mut kept = sessions(&site, 10);
     let second = site.step_down(first);
     let begun = Instant::now();
-    // Continue past the point at which the new holder learns which node owns each connection.
+    // Keep using the old connections until after the new VIP holder has learnt which node owns each of
+    // them.
     while begun.elapsed() < 4 * OBSERVATION_TIME {
         for stream in &mut kept {
             assert!(responds(stream), "{}", site.all_logs());

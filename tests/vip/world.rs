@@ -46,8 +46,8 @@ impl World {
             skip::because("cannot create a network namespace");
             return None;
         }
-        // Privileges are sufficient at this point, so a failure means a bug in the script or a
-        // missing kernel feature.
+        // Creating a namespace succeeded, so privileges are sufficient. A failure here means a bug in the
+        // setup script or a missing kernel feature.
         if !world.try_sh(&world.script()) {
             skip::missing_tool("cannot create a bridge, a veth pair or a netdev table");
             return None;
@@ -78,7 +78,8 @@ impl World {
                  ip -n {ns} addr add 10.78.0.{number}/24 dev eth1\n"
             );
         }
-        // Probe for the kernel feature that lb's guard needs: netdev ingress and egress hooks.
+        // Probe for the kernel feature that lb needs to fence the VIP with nftables: netdev ingress and
+        // egress hooks.
         script
             + &format!(
                 "ip netns exec {0} nft 'add table netdev probe\n\

@@ -121,8 +121,8 @@ fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
                     at += end.map_or(rest.len(), |end| end + 4);
                 }
                 [quote @ (b'\'' | b'"' | b'`'), ..] => {
-                    // A doubled quote is lexed as two adjacent strings, which end at the same
-                    // position.
+                    // A string with an escaped (doubled) quote, such as `'it''s'`, is lexed as two adjacent
+                    // strings. That is harmless, because the second ends where the whole string does.
                     at += 1 + length_to(rest.get(1..)?, |byte| byte == quote) + 1;
                     at = at.min(bytes.len());
                     return Some(start..at);

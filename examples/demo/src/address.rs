@@ -33,9 +33,11 @@ impl FromStr for Network {
 /// Host part of a listen address.
 #[derive(Clone, Copy)]
 enum Host {
-    /// The VIP, or host 1 if there is a single load balancer.
+    /// The load balancer's address: the VIP, or the `.1` address of the loopback network if there is a
+    /// single load balancer.
     Balancer,
-    /// The given host number. Host 1 also runs all services that are not per node.
+    /// The address of the loopback network that ends in this byte. Services that do not belong to one lb
+    /// node use `.1`.
     Node(u8),
 }
 use Host::{Balancer, Node};

@@ -124,7 +124,8 @@ impl Node {
         }
     }
 
-    /// Starts PostgreSQL as primary or standby, if the roster currently allows either.
+    /// Starts PostgreSQL as primary or standby, if the leader lock and the list of in-sync servers
+    /// currently allow either role.
     async fn try_start(&mut self) -> Outcome {
         match self.roster.claim(&self.settings.name)? {
             Claim::Ours => self.take_over().await,
@@ -164,10 +165,10 @@ impl Node {
         Ok(())
     }
 
-    /// Becomes the primary. Requires the leader lock and every acknowledged transaction.
+    /// Makes this server the primary. It must hold the leader lock and have every acknowledged transaction.
     async fn take_over(&mut self) -> Outcome {
-        // Delist the peer first, because this server is about to acknowledge transactions that the
-        // peer lacks.
+        // Remove the peer from the list of in-sync servers first, because this server is about to
+        // acknowledge transactions that the peer lacks.
         self.roster.write(&[&self.settings.name])?;
         if self.server.is_none() {
             self.start_server().await?;
@@ -211,8 +212,9 @@ impl Node {
                 }
                 SyncAction::List { standby: false } => {
                     self.roster.write(&[&self.settings.name])?;
-                    // Record the state in case the next action fails: commits still wait for the
-                    // standby, which is listed again if it returns.
+                    // Record the state now, in case disabling synchronous replication (the next action)
+                    // fails. Commits then still wait for the standby, which is listed as in sync again if
+                    // it returns.
                     self.state = NodeState::Primary(SyncState::Settling(self.start.elapsed()));
                     eprintln!(
                         "standby {peer} is unavailable: commits will not wait for it, and it cannot be \
@@ -266,7 +268,8 @@ impl Node {
         self.install_data(&part, copied.success(), "cannot clone the primary yet: pg_basebackup failed")
     }
 
-    /// Replaces the data directory with `part` if `good`, and fails with `otherwise` if not.
+    /// Replaces the data directory with the newly built directory `part`. If `good` is false, changes
+    /// nothing and fails with the message `otherwise`.
     fn install_data(&self, part: &Path, good: bool, otherwise: &'static str) -> Outcome {
         if !good {
             return Err(otherwise.into());

@@ -60,7 +60,8 @@ impl SyncState {
                 (Self::InSync(now), &[SyncAction::List { standby: true }])
             }
             (Self::InSync(_), Some(_)) => (Self::InSync(now), &[]),
-            // Delist the standby before acknowledging transactions that it lacks.
+            // Remove the standby from the list of in-sync servers before the primary acknowledges
+            // transactions that the standby lacks.
             (Self::InSync(last), None) if now.saturating_sub(last) >= STANDBY_TIMEOUT => {
                 (Self::Alone, &[SyncAction::List { standby: false }, SyncAction::Await(false)])
             }

@@ -1,4 +1,4 @@
-//! The application behind every site.
+//! The backend application that serves every randomly configured site.
 
 use crate::support::TIMEOUT;
 use crate::support::message::{Message, response};

@@ -121,8 +121,8 @@ fn rules(rng: &mut Rng, member: &str, has_certificates: bool) -> [Vec<String>; 2
         let section = rng.below(2);
         insert(rng, section, line);
     }
-    // A cache hit in the frontend never reaches the backend, so put the cache in the same section
-    // as the access rule or a later one.
+    // A cache hit in the frontend never reaches the backend's rules. Put the cache in the section with the
+    // `/members` access rule or a later one, so that a hit cannot bypass that rule.
     let guard_section = usize::from(!sections[0].iter().any(|line| line.contains("/members")));
     let (section, has_cache, has_compression) =
         (rng.choose(&[guard_section, 1]), !rng.one_in(4), rng.one_in(2));

@@ -55,7 +55,8 @@ fn random_configurations_behave_as_on_haproxy_and_leak_nothing() {
         if suspects.is_empty() {
             continue;
         }
-        // Run them again to rule out differences caused by timing.
+        // Rerun the scripts whose responses differed between HAProxy and lb, to rule out differences caused
+        // by timing.
         let [expected, actual] = play_both(&mut stages, &designs, &suspects);
         for ((script, expected), actual) in suspects.iter().zip(expected).zip(actual) {
             if let Some(text) = expected.difference(&actual) {

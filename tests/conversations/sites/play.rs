@@ -37,8 +37,9 @@ impl Transcript {
 }
 
 impl Stage {
-    /// Runs `scripts`. `is_lb` adds requests that cannot be compared with HAProxy, because only lb
-    /// keeps connections, caches and tables across a reload; those are only checked for leaks.
+    /// Runs `scripts` and returns their transcripts. If `is_lb` is set, also repeats the earlier requests
+    /// after the reload. Only lb keeps connections, caches and tables across a reload, so those responses
+    /// are not compared with HAProxy's, only checked for another user's data.
     pub(super) fn play(
         &mut self,
         designs: &[SiteConfig],
@@ -137,10 +138,12 @@ impl Conversation<'_> {
         }
     }
 
-    /// Returns the response, followed by that of the overlapping long poll if there is one.
+    /// Sends the request of `step`. Returns its response, followed by that of the concurrent long poll if
+    /// the step has one.
     fn send(&mut self, step: &Step, namespace: usize) -> Vec<Option<Message>> {
         let user = USERS.get(step.visitor);
-        // URLs and table keys are unique per conversation and epoch.
+        // Make URLs and stick table keys unique to this conversation and to the phase before or after the
+        // reload.
         let scope = format!("{}-{namespace}", self.id);
         let (key, cookie) = (format!("{scope}-{}", step.visitor), user.map(|user| format!("user={user}")));
         let encode = |user| {

@@ -14,7 +14,7 @@ pub(super) struct Step {
     pub(super) path: String,
     pub(super) sends_password: bool,
     pub(super) extra_header: Option<(&'static str, &'static str)>,
-    /// On HTTP/2, a long poll is open on the same connection during this request.
+    /// Whether a long poll is open on the same HTTP/2 connection during this request.
     pub(super) overlaps: bool,
 }
 

@@ -55,8 +55,8 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // Wake the recorder thread. If it has been joined, the connection is being reset and must
-        // not send a FIN.
+        // Shut the socket down to wake the recorder thread. If `reset` has already joined that thread, skip
+        // the shutdown, because a connection that is being reset must not send a FIN.
         if self.reader_thread.is_some() {
             let _ = self.stream.shutdown(Shutdown::Both);
         }

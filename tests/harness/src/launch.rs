@@ -287,7 +287,8 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> io::Result<Output> {
 
 /// Returns all listening TCP addresses from the kernel's socket tables.
 fn kernel_listeners() -> Vec<SocketAddr> {
-    // Listening sockets come first, so stop there: reading thousands of TIME_WAIT entries is slow.
+    // The kernel lists listening sockets first, so stop at the first other entry: reading thousands of
+    // TIME_WAIT entries is slow.
     ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .filter_map(|path| fs::File::open(path).ok())

@@ -38,8 +38,9 @@ pub fn own_address() -> IpAddr {
 pub fn free_port() -> io::Result<SocketAddr> {
     let (locks, ports) = &mut *RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        // An unrelated program may listen on the wildcard address. The probe must not bind: a child that another
-        // thread forks at that moment would hold the socket until its exec, and the test's own bind would fail.
+        // Skip ports on which an unrelated program listens on the wildcard address. Test by connecting, not
+        // binding: a child that another thread forks at that moment would hold the bound socket until its
+        // exec, and the test's own bind would fail.
         let mut candidates = ports.by_ref().map(|port| SocketAddr::new(own_address(), port));
         if let Some(address) = candidates.find(|address| TcpStream::connect(address).is_err()) {
             return Ok(address);

@@ -73,8 +73,8 @@ impl Requirements {
         let mut found = Requirements::default();
         let fields = test.lines().filter_map(|line| line.strip_prefix('#')?.split_once('='));
         for (name, value) in fields {
-            // In the singular forms, a comma starts a remark; in the plural forms, it separates
-            // list items.
+            // In singular keys such as `REQUIRE_OPTION`, a comma starts a remark; in plural keys such as
+            // `REQUIRE_OPTIONS`, it separates list items.
             let first = value.rsplit_once(',').map_or(value, |(first, _)| first);
             match name {
                 "REQUIRE_VERSION" => found.at_least = Some(value.trim().into()),

@@ -224,8 +224,8 @@ impl Shared {
         let exchanges = &self.script.exchanges;
         let pick = |index: usize| exchanges.get(index).or(exchanges.last());
         let upcoming = self.next.load(Ordering::SeqCst);
-        // The server only speaks first the first time an exchange is used. When the last exchange
-        // repeats, it waits for a request.
+        // An exchange whose first step does not wait for data starts without a request, but only on its
+        // first use. When the script's last exchange is repeated, the server always waits for a request.
         let unasked = exchanges.get(upcoming).is_some_and(|e| !e.waits());
         if !unasked && (!begun() || connection.recorder.snapshot().bytes.len() <= at) {
             return None;

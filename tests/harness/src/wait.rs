@@ -15,7 +15,8 @@ const MAX_INTERVAL: Duration = Duration::from_millis(25);
 pub fn eventually(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
     loop {
-        // Sampled first: a thread that was descheduled past the deadline still gets a last check.
+        // Read the clock before checking the condition, so that a thread that was descheduled past the
+        // deadline still makes one last check.
         let waited = start.elapsed();
         if condition() {
             return true;

@@ -196,8 +196,8 @@ fn reload_works_without_creating_threads() {
     let Some(_crowded) = ThreadLimit::new(running.pid()) else {
         return lb_harness::skip::because("cannot create a cgroup that limits threads");
     };
-    // The configuration is compiled on an existing thread if no new one can be created. The health
-    // check thread already exists.
+    // The reload must succeed although no thread can be created: lb then compiles the configuration on an
+    // existing thread, and the health check thread already exists.
     let checked = format!(
         "backend b\n option tcp-check\n tcp-check send x\n server s {} check inter 20ms\n",
         server.address()

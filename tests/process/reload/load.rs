@@ -87,8 +87,8 @@ fn configs(sandbox: &Sandbox, mode: &str, check: &str, [one, two]: [SocketAddr; 
     .collect()
 }
 
-/// Checks about as frequent as the reloads. `fall` is high because a busy machine can miss the 10
-/// ms timeout several times in a row.
+/// Server options that run health checks about as often as the test reloads. `fall` is high because a busy
+/// machine can miss the 10 ms timeout several times in a row.
 const CHECK: &str = " check inter 10ms fall 100";
 
 fn no_request_fails(mode: &str, check: &str) {

@@ -78,8 +78,8 @@ fn state_file_applies_only_to_new_servers() {
     assert_eq!((server(&sandbox, "t").1, server(&sandbox, "u").1), ("7".to_owned(), "1".to_owned()));
 }
 
-/// Counts the checks that `backend` receives while `clock`, which has the same interval, receives
-/// twenty.
+/// Counts the health checks that `backend` receives while the reference server `clock`, which has the same
+/// check interval, receives twenty.
 fn count_checks(backend: &OkServer, clock: &OkServer) -> usize {
     let (before, end) = (backend.accepted(), clock.accepted() + 20);
     assert!(eventually(TIMEOUT, || clock.accepted() >= end));
@@ -108,7 +108,8 @@ fn reloads_neither_duplicate_checks_nor_keep_removed_ones() {
         reload_with(&sandbox, &text(""));
         reload_with(&sandbox, &with);
     }
-    // A server that is new in the last reload cannot have a duplicate check task.
+    // Add a new server as the reference for the check rate: unlike the older servers, it cannot have gained
+    // duplicate check tasks from the repeated reloads.
     let clock = OkServer::start().unwrap();
     reload_with(&sandbox, &text(&format!(" server c {} check inter 30ms\n", clock.address())));
     let checks = count_checks(&stays, &clock);

@@ -86,7 +86,8 @@ pub fn run(test: &Test, scratch: &Path, limit: Duration) -> Run {
 
 fn try_run(test: &Test, scratch: &Path, limit: Duration) -> io::Result<Run> {
     let directory = public_directory(scratch, "")?;
-    // Unlike a pipe, a file does not make the reader wait for a daemon that inherited it.
+    // Capture the output in a file: reading a pipe to EOF would block for as long as a daemon that
+    // inherited it runs.
     let mut log = tempfile::tempfile_in(scratch)?;
     let start = Instant::now();
     let mut command = test.invocation.command();

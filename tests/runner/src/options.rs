@@ -83,7 +83,7 @@ impl Options {
                 Long("nocapture" | "no-capture") => options.verbose = true,
                 Long("list") => options.list = true,
                 Long("no-run") => options.build_only = true,
-                // A failure never stops the run.
+                // Accept this `cargo test` flag and ignore it, because a failure never stops the run.
                 Long("no-fail-fast") => {}
                 Long(flag @ ("release" | "locked" | "offline" | "timings")) => {
                     options.cargo_flags.push(format!("--{flag}"))

@@ -61,7 +61,8 @@ async fn acknowledged_commits_survive_sigkill() {
             assert!(found.contains(&(id * 2)) && found.contains(&(id * 2 + 1)), "{id} is lost");
         }
         assert!(found.iter().all(|half| found.contains(&(half ^ 1))), "half a transaction");
-        // At most one commit per writer and round can be durable but unacknowledged.
+        // A kill can leave a commit durable but unacknowledged: at most one per writer in each round. Each
+        // commit inserts two rows.
         assert!(found.len() / 2 <= acknowledged.len() + (round + 1) * WRITERS);
     }
 }

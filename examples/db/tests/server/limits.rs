@@ -29,7 +29,8 @@ async fn a_running_query_is_cancelled_by_its_key_only() {
     }
     let (client, error) = query.await.unwrap();
     assert_eq!(code(&error), "57014");
-    // A late cancel request may still be in flight.
+    // One of the repeated cancel requests may still be in flight and cancel the next query, so retry until
+    // a query succeeds.
     while client.query("SELECT 1", &[]).await.is_err() {}
 }
 

@@ -52,7 +52,7 @@ mod tests {
 
     const LAYERS: &[&str] = &["roof", "hall log::outlet", "log ground"];
 
-    /// Returns the violations in a sample crate with this `ground.rs`.
+    /// Returns the layering violations in a sample crate whose `ground.rs` has the contents `ground`.
     fn found(ground: &str) -> Vec<String> {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
