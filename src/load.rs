@@ -152,7 +152,8 @@ pub(crate) fn load_in(
         config.proxies.clear();
     }
     let mut held = node.as_ref().map(cluster::held_vips).unwrap_or_default();
-    // A VIP that a reload adds exists only after a restart, but its `bind` lines must be accepted now.
+    // A VIP added by a reload only takes effect after a restart. Treat it as a VIP already, so that the
+    // `bind` lines that use it are accepted now.
     for added in config.cluster.iter().filter(|_| node.is_some()).flat_map(cluster::held_vips) {
         if held.iter().all(|known| known.ip != added.ip) {
             held.push(added);

@@ -29,7 +29,8 @@ const KINDS: [(Kind, &str, &str); 3] = [
 /// Maximum number of lines listed per reason in the text report. JSON lists all.
 const MAX_LISTED_LINES: usize = 8;
 
-/// Keywords and source lines that share one reason.
+/// One entry of the compatibility report: the keywords and configuration lines that differ from HAProxy for
+/// the same reason.
 #[derive(Default)]
 struct Item<'a> {
     words: BTreeSet<&'a str>,

@@ -205,8 +205,8 @@ pub(crate) fn lower_priority(by: i32) {
 }
 
 fn require_one_thread(operation: &str) -> io::Result<()> {
-    // Without `/proc`, assume one thread and rely on the callers running before the engine spawns
-    // any.
+    // If `/proc` is unavailable, assume a single thread. All callers run before the engine spawns its
+    // threads.
     let threads = std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
     if threads > 1 {
         return Err(io::Error::other(format!("cannot {operation} while multiple threads are running")));

@@ -46,8 +46,8 @@ impl Trace {
     /// Installs the global `tracing` subscriber.
     pub(crate) fn start(self) {
         let plain = tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(self.level);
-        // Silence openraft's warning for each heartbeat that the heartbeat schedule skips on
-        // purpose.
+        // lb skips some Raft heartbeats on purpose, and openraft would log a warning for each, so only let
+        // that module's errors through.
         let filter =
             Targets::new().with_default(self.level).with_target("openraft::core::heartbeat", Level::ERROR);
         // Initialisation only fails if the same subscriber is already installed.

@@ -60,7 +60,8 @@ fn section(text: &str) -> Result<String, String> {
         let preferred = match (known, is_master(group[0]), preempts(group[0])) {
             _ if groups.len() == 1 => None,
             (_, true, _) => Some("lb1"),
-            // With two nodes, a preempting backup implies that the peer is the master.
+            // This file's node (`lb1`) is a VRRP backup with preemption enabled. With two nodes, the other
+            // one (`lb2`) must then be the master, so prefer it.
             (2, false, true) => Some("lb2"),
             _ => None,
         };
@@ -127,7 +128,7 @@ fn is_master(instance: &Entry) -> bool {
 
 /// Tracks the first VIP of a group, which the group's other VIPs reference through `with`.
 struct GroupHead {
-    /// Whether there are several groups that move independently.
+    /// Whether the configuration has several VIP groups, which fail over independently.
     spread: bool,
     first: Option<String>,
     preferred: Option<&'static str>,

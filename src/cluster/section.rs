@@ -36,8 +36,8 @@ pub(crate) struct Membership {
     /// For each group, the VIPs that are added to a network interface.
     placed: Vec<Vec<InterfaceAddress>>,
     guard: GuardKind,
-    /// Whether connections can survive a planned handover, which requires all VIPs to be on
-    /// interfaces with the kernel guard.
+    /// Whether established connections can survive a planned VIP handover. This requires that no VIP is
+    /// `bind-only` and that the VIPs are fenced by nftables rules (`GuardKind::Kernel`).
     preserves_connections: bool,
     notify: Option<Command>,
     options: ClusterOptions,
@@ -47,14 +47,15 @@ pub(crate) struct Membership {
     place: Place,
 }
 
-/// Returns the VIPs, on which this node listens only while it holds them.
+/// Returns the cluster's VIPs. This node listens on each only while it holds that VIP.
 pub(crate) fn held_vips(cluster: &Cluster) -> Vec<Vip> {
     let held =
         |address: &VirtualAddress| Vip { ip: address.ip, guarded: address.holding != Holding::BindOnly };
     cluster.addresses.iter().map(held).collect()
 }
 
-/// Returns each VIP with the name of its guard mechanism.
+/// Returns each VIP with the name of the mechanism that fences it when the lease expires: `kernel`, `weak`
+/// or `bind-only`.
 pub(crate) fn vip_guards(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
     let kind = guard_kind(cluster).name();
     let guard = |address: &VirtualAddress| match address.holding {
@@ -240,8 +241,8 @@ impl Membership {
         })
     }
 
-    /// Returns the nftables table name of a group's guard: the cluster name, plus the lowest VIP
-    /// for every group but the first.
+    /// Returns the name of the nftables table that fences a group's VIPs: the cluster name, plus the lowest
+    /// VIP for every group but the first.
     fn table(&self, group: usize) -> String {
         let cluster = &self.settings.cluster;
         let lowest = self.groups.get(group).and_then(|group| group.addresses.iter().min());
@@ -272,7 +273,8 @@ impl Membership {
         self.options.verify.clone().map(|(program, interval)| Verification { program, interval })
     }
 
-    /// Opens the prober of a group in pair mode. Requires privileges.
+    /// Opens the raw sockets with which a two-node cluster (`pair on`) pings the tie-breaker and sends ARP
+    /// or NDP queries for a group's VIPs. Returns `None` without `pair on`. Requires privileges.
     pub(crate) fn prober(&self, group: usize) -> Result<Option<(RemoteProber, ProbeService)>, String> {
         let Some(vips) = self.placed.get(group).filter(|_| self.options.pair) else { return Ok(None) };
         tie_breaker::open(vips.clone(), self.options.tie_breaker).map(Some).map_err(|error| {
@@ -304,7 +306,8 @@ impl Membership {
         let Self { settings, place, groups, .. } = self;
         let cluster = settings.cluster.clone();
         let prepared = Prepared::new(settings);
-        // A single group always follows the leader, as all VIPs do without `spread`.
+        // Assign VIP groups to different nodes only if there are several. A single group is always held by
+        // the Raft leader, as all VIPs are without the `spread` option.
         let spread =
             |prepared: Prepared| if groups.len() > 1 { prepared.spread(&groups) } else { Ok(prepared) };
         prepared.and_then(spread).map_err(|error| {

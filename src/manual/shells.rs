@@ -92,7 +92,8 @@ pub(super) fn fish() -> String {
     for (flag, doc) in flags() {
         let (kind, name) = match flag.name.strip_prefix('-') {
             Some(long) => ("-l", long),
-            // Use old-style `-o` even for single letters, because flags cannot be combined.
+            // Declare even single letters as fish's old-style options (`-o`), because lb's flags cannot be
+            // combined as in `-abc`.
             None => ("-o", flag.name),
         };
         let next = match ArgumentKind::of(flag) {

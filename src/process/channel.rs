@@ -45,7 +45,8 @@ pub(crate) struct Session {
 const READY: &[u8] = b"ready";
 const RELOADED: &[u8] = b"reloaded";
 const REFUSED: &[u8] = b"refused ";
-/// Marks a non-final packet of a reload's descriptors. The final packet is [`GO`] or [`HARD`].
+/// Marks a packet that carries some of a reload's file descriptors, with more to follow. The final packet
+/// is [`GO`] or [`HARD`].
 const PART: &[u8] = b"part";
 const GO: &[u8] = b"go";
 /// Final packet of a hard reload, which closes existing sessions immediately.

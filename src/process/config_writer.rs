@@ -42,7 +42,8 @@ impl ConfigWriter {
         Ok(Some((ours, Self { socket, file: ConfigFile::new(path, Path::new(&cluster.data_dir)) })))
     }
 
-    /// Records that the configuration was reloaded by something other than a push.
+    /// Records the file's current content as the running configuration, after a reload that was not caused
+    /// by `lb cluster push`.
     pub(super) fn loaded(&mut self) {
         self.file.loaded();
     }
@@ -67,8 +68,8 @@ impl ConfigWriter {
         let noted = if loaded.is_ok() { self.file.settle() } else { self.file.restore() };
         match (loaded, noted) {
             (Ok(warnings), Ok(())) => Ok(warnings),
-            // The new version is running even though recording it failed, so report that as a
-            // warning.
+            // The pushed configuration is running, but marking it as installed failed. Report success, with
+            // that error as a warning.
             (Ok(warnings), Err(why)) => Ok(format!("{warnings}{why}\n")),
             (Err(why), Ok(())) => Err(why),
             (Err(why), Err(other)) => Err(format!("{why}{other}\n")),

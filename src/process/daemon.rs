@@ -54,8 +54,8 @@ impl Starter {
         }
     }
 
-    /// Detaches the worker from the terminal that it shares with the daemon, without notifying the
-    /// parent.
+    /// Redirects the worker's standard streams away from the terminal in daemon mode. Unlike `ready`, this
+    /// does not notify the original process, which is waiting to exit.
     pub(crate) fn detach_worker(&mut self) {
         if self.0.take().is_some() {
             close_standard_streams();

@@ -28,7 +28,8 @@ pub(super) struct PrivilegedHelpers {
 struct GroupHelpers {
     agent: Option<(Remote, OwnedFd, Linux, Duration)>,
     runner: Option<(Sender, OwnedFd, Command, Option<Verification>)>,
-    /// Sender of the probes of pair mode.
+    /// For two-node clusters (`pair on`): the helper that pings the tie-breaker and sends ARP or NDP
+    /// queries for the VIPs, with the node's handle to it.
     prober: Option<(RemoteProber, ProbeService)>,
 }
 
@@ -112,7 +113,8 @@ impl PrivilegedHelpers {
         Ok(HelperHandles { groups: groups.map_err(failed)?, watch: watch.transpose().map_err(failed)? })
     }
 
-    /// Keeps only the node's handles, in a worker whose helpers run in the monitor process.
+    /// Returns the cluster node's ends of the helper sockets and drops the rest. Used in the worker process
+    /// when the helper threads run in the monitor.
     pub(super) fn into_handles(self) -> HelperHandles {
         let ends = |group: GroupHelpers| GroupHandles {
             agent: group.agent.map(|(remote, ..)| remote),

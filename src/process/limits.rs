@@ -151,7 +151,8 @@ pub(crate) fn start_without_reserve() {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
-    // If `exec` fails, the resulting failure to limit memory is reported later.
+    // If `exec` fails, continue with mimalloc's reservation in place. Any resulting failure to apply the
+    // `-m` limit is reported later.
     let _ = command.arg0(name).args(words).env(ARENA_RESERVE_VAR, "0").exec();
 }
 

@@ -81,8 +81,8 @@ struct Layout {
 
 impl Layout {
     fn of(options: &Options, config: &Config, identity: &Identity) -> Self {
-        // `-Ws` overrides `daemon`, because systemd waits for the process it started, and Debian's
-        // configuration and unit use both.
+        // `-Ws` overrides the `daemon` keyword, because systemd waits for the process that it started.
+        // Debian's package combines the two: `daemon` in its configuration and `-Ws` in its unit file.
         let foreground = options.foreground || options.debug || options.notify;
         let background = (options.daemon || config.global.daemon) && !foreground;
         let monitor = match &config.global.master_worker {
@@ -156,8 +156,8 @@ fn prepare(
             "Some protocols failed to start their listeners! Exiting.".to_owned()
         })?;
     if membership.is_some() {
-        // Most cluster nodes are idle standbys and use 18 MB less without transparent huge pages.
-        // Failure is harmless.
+        // Disable transparent huge pages: most cluster nodes are idle standbys, and use 18 MB less without
+        // them. Failure is harmless.
         let _ = prctl::set_thp_disable(true);
         // Huge pages allocated earlier remain and hold about 6 MB of zeros. Failing to release them
         // only costs memory.
@@ -289,8 +289,8 @@ impl Startup {
                 let (ours, _) = self.config_writer.take().unzip();
                 let node = self.prepare_node(ours)?;
                 self.drop_privileges(messages)?;
-                // Set the parent-death signal after changing user, which clears it. The monitor may
-                // have died in between.
+                // Request SIGKILL on the monitor's death only now, because changing user clears that
+                // setting. Then check that the monitor has not already died.
                 let tied = prctl::set_pdeathsig(Signal::SIGKILL);
                 if tied.is_err() || getppid() != monitor {
                     return Ok(1);

@@ -76,7 +76,8 @@ impl Monitor<'_> {
         let mut ready = Some(ready);
         let mut stop_signal = None; // the last stop signal received
         loop {
-            // After `Ready`, the worker only sends responses, so the channel need not be polled.
+            // Poll the worker's channel only until its `Ready` message. After that the worker only sends
+            // replies, which are read where the request is made.
             let channel = ready.as_ref().map(|_| self.channel.as_fd());
             let read = |fd| (fd, PollFlags::POLLIN);
             // Defer config writer requests until the worker is ready.

@@ -1,4 +1,4 @@
-//! Frees the plans replaced by reloads, once no session uses them.
+//! Frees the compiled configurations (plans) that reloads have replaced, once no session uses them.
 
 use super::reload::NICENESS;
 use crate::sys;
@@ -47,7 +47,8 @@ impl PlanReclaimer {
     }
 }
 
-/// Calls `sweep` every `each` while it reports remaining plans, and otherwise only when woken.
+/// Calls `sweep`, which frees unused old configurations and returns whether any remain. Repeats at the
+/// interval `each` while some remain, and otherwise only when woken.
 fn run(sweep: impl Fn() -> bool, woken: &Receiver<()>, each: Duration) {
     loop {
         let some = sweep();
@@ -73,7 +74,8 @@ mod tests {
         let sweep = || {
             sweeps.set(sweeps.get() + 1);
             match sweeps.get() {
-                // No plans remain, and another reload wakes the thread.
+                // On the third sweep, report that nothing is left to free, and simulate another reload by
+                // sending a wake-up.
                 3 => wake.replace(None).is_some_and(|sender| {
                     let _ = sender.try_send(());
                     wake.set(Some(sender));

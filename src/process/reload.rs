@@ -39,7 +39,7 @@ pub(crate) struct Reloader {
     pub(crate) cluster_options: haproxy_cfg_parser::model::ClusterOptions,
     /// The running node's cluster credentials, which a reload renews.
     pub(crate) identity: Option<Identity>,
-    /// In the monitor: performs file operations for the worker.
+    /// Service that accesses files on behalf of the unprivileged worker. Only set in the monitor process.
     pub(crate) broker: Option<Broker>,
 }
 
@@ -166,7 +166,7 @@ impl Reloader {
                     broker.restrict(grants);
                 }
                 let before = std::mem::replace(&mut self.config, Arc::clone(&loaded.config));
-                // Dropping a large plan is slow too, so do it at low priority.
+                // Freeing a large configuration is slow, so do it on a low-priority thread.
                 run_at_low_priority(move || drop((before, loaded)));
                 Ok(())
             }
@@ -309,7 +309,8 @@ mod tests {
             stop.store(true, Relaxed);
             turns
         });
-        // Expect about 100 slices of 0.1 ms, plus some extra preemptions by the kernel.
+        // 10 ms of work in time slices of 0.1 ms should take about 100 context switches. The limit allows
+        // for extra preemptions by the kernel.
         assert!(turns < 700, "{turns} turns");
     }
 

@@ -107,7 +107,8 @@ pub(crate) fn serve(
                 (signal, stopping, &cluster)
                 && cluster.lingers()
             {
-                // Keep accepting connections until the successor's `notify` command has moved the address.
+                // Release the VIPs, but keep accepting connections until the new holder's `notify` command
+                // has moved the address, since clients still reach this node until then.
                 cluster.retire();
                 wait_while(|| cluster.lingers(), &signals, None)?;
             }

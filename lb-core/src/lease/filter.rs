@@ -47,8 +47,8 @@ fn program(to: &[IpAddr]) -> Vec<SockFilter> {
             IpAddr::V6(ip) => {
                 for (offset, part) in (0..4_u8).zip(ip.octets().chunks_exact(4)) {
                     let part = part.iter().fold(0, |word, byte| word << 8 | u32::from(*byte));
-                    // On a mismatch, skip the remaining words of this address and its return
-                    // instruction.
+                    // Number of BPF instructions to skip if this word of the IPv6 address differs: the
+                    // comparisons of the remaining words, and the instruction that drops the packet.
                     let past = 7 - 2 * offset;
                     six.push(step(LOAD_WORD, 0, 0, IP + 24 + 4 * u32::from(offset)));
                     six.push(step(JUMP_IF_EQUAL, 0, past, part));
@@ -73,7 +73,8 @@ mod tests {
     use std::net::{SocketAddr, TcpListener, TcpStream};
     use std::time::Duration;
 
-    /// Returns true if a connection succeeds quickly. Any failure must be a timeout.
+    /// Returns true if a TCP connection to `to` is established within 100 ms. Panics on any error but a
+    /// timeout, because the filter must drop SYNs silently.
     fn connects(to: &str, port: u16) -> bool {
         let to = SocketAddr::new(to.parse().unwrap(), port);
         match TcpStream::connect_timeout(&to, Duration::from_millis(100)) {

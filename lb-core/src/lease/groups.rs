@@ -39,7 +39,8 @@ impl ListenLeases {
         self.0.iter().map(|(_, permit)| permit)
     }
 
-    /// Returns the total amount of active work under all leases.
+    /// Returns the number of live `LeaseTerm` guards, which client connections to VIPs hold, summed over
+    /// all listen leases.
     pub fn running(&self) -> usize {
         self.all().map(|permit| permit.running().1).sum()
     }

@@ -40,26 +40,29 @@ struct Inner {
     origin: Instant,
     /// Expiry time in nanoseconds since `origin`, or 0 if the lease is revoked.
     until: AtomicU64,
-    /// Number of the current lease term, so that consecutive terms differ even if the gap between
-    /// them went unobserved.
+    /// Number of the current lease term (an uninterrupted period in which the lease is granted). It
+    /// increases with each new term, so that a reader detects an interruption that it did not observe.
     number: AtomicU64,
     /// Signals grants and revocations. Expiry is not signalled; waiters use a timer for it.
     changes: watch::Sender<()>,
-    /// Signals a request to run the listener self-test immediately.
+    /// Signals a request to run the listener self-test (a local test connection) immediately.
     probe_requested: Notify,
     /// Sockets that are listening under this lease.
     sockets: Mutex<Vec<Weak<Socket>>>,
     /// Sockets that start listening when the lease is granted, each with its backlog.
     waiting: Mutex<Vec<(Weak<Socket>, i32)>>,
-    /// Wildcard sockets, each with the VIPs of this lease that it covers.
+    /// Sockets bound to a wildcard address, each with those VIPs of this lease on which it accepts
+    /// connections.
     shared: Mutex<Vec<(Weak<SharedSocket>, Vec<IpAddr>)>>,
-    /// Counts of active work under this lease, started before and after draining began.
+    /// Numbers of live `LeaseTerm` guards, which client connections hold: those created before a drain
+    /// began, and those created during it.
     running: [AtomicUsize; 2],
-    /// Whether the lease term is draining, so that active work should finish early.
+    /// Whether the VIPs are being drained for a handover, so that their connections should close early.
     parts: AtomicBool,
     /// Whether new connections are being refused.
     refuses: AtomicBool,
-    /// Number of listeners whose self-test is failing.
+    /// Number of listeners on this lease's VIPs that currently fail their self-test (a local test
+    /// connection).
     probe_failures: AtomicUsize,
 }
 
@@ -108,8 +111,8 @@ impl ListenLease {
         for (socket, backlog) in
             waiting.iter().filter_map(|(socket, backlog)| Some((socket.upgrade()?, *backlog)))
         {
-            // Detaching fails harmlessly if there is no filter. The accept loop reports any
-            // `listen` error.
+            // Remove the SYN-dropping filter of an earlier drain; this fails harmlessly if there is none. A
+            // `listen` error is ignored here because the accept loop reports it.
             let _ = socket.detach_filter();
             if socket.listen(backlog).is_ok() {
                 sockets.push(Arc::downgrade(&socket));
@@ -160,8 +163,8 @@ impl ListenLease {
         Ok(Some(kept))
     }
 
-    /// Starts draining: active work should finish early, and work that starts later is counted
-    /// separately.
+    /// Starts draining the VIPs for a handover: their connections should close early, and connections
+    /// accepted from now on are counted separately.
     pub fn part(&self) {
         self.0.parts.store(true, Ordering::Release);
     }
@@ -189,7 +192,7 @@ impl ListenLease {
         if !self.0.refuses.swap(false, Ordering::AcqRel) {
             return;
         }
-        // Detaching fails harmlessly if the socket has no filter.
+        // Remove the SYN-dropping filters. This fails harmlessly on a socket that has none.
         for socket in sockets.iter().filter_map(Weak::upgrade) {
             let _ = socket.detach_filter();
         }
@@ -218,21 +221,22 @@ impl ListenLease {
         self.is_granted() && !self.0.refuses.load(Ordering::Acquire)
     }
 
-    /// Returns true if the lease term is draining, so that active work should finish early.
+    /// Returns true if the VIPs are being drained for a handover, so that their connections should close
+    /// early.
     #[inline]
     pub fn parts(&self) -> bool {
         self.0.parts.load(Ordering::Acquire)
     }
 
-    /// Returns the amount of active work under this lease: the part started before [`Self::part`],
-    /// and the total.
+    /// Returns how many `LeaseTerm` guards, which client connections hold, are alive: the number created
+    /// before the drain began ([`Self::part`]), and the total.
     pub fn running(&self) -> (usize, usize) {
         let [before, since] = [0, 1].map(|age| self.count(age).load(Ordering::Acquire));
         (before, before + since)
     }
 
-    /// Returns the index of the counter for work that starts at this point: 1 while draining,
-    /// otherwise 0.
+    /// Returns the index of the `running` counter for a new `LeaseTerm` guard: 1 during a drain, otherwise
+    /// 0.
     fn counter_index(&self) -> usize {
         usize::from(self.0.parts.load(Ordering::Acquire))
     }
@@ -247,8 +251,8 @@ impl ListenLease {
         self.0.probe_failures.load(Ordering::Relaxed) == 0
     }
 
-    /// Requests an immediate listener self-test, which otherwise runs rarely while the lease is not
-    /// granted.
+    /// Requests an immediate self-test (a local test connection) of this lease's listeners. Without a
+    /// request, they are tested only rarely while the lease is not granted.
     pub fn ask(&self) {
         self.0.probe_requested.notify_waiters();
     }
@@ -402,7 +406,8 @@ mod tests {
         assert!(listening.is_some() && connects());
         permit.withdraw();
         assert!(!connects());
-        // Stopping a socket twice must not break later connections.
+        // Revoking the lease has already stopped the socket. Stopping it a second time must not break the
+        // connections that it accepts after the next grant.
         permit.rest(&socket);
         permit.grant(Instant::now() + LONG);
         assert!(permit.listen(&socket, 8).unwrap().is_some());

@@ -30,8 +30,9 @@ impl Probe {
         self.at
     }
 
-    /// Returns true if an accepted connection is this probe. No other connection can come from the
-    /// probe's port on the destination IP.
+    /// Returns true if the accepted connection from `source` to `reached` is the self-test probe in flight.
+    /// The probe's socket is bound to its port on the listener's own IP, so no other connection can have
+    /// that source.
     #[inline]
     pub fn is_from(&self, source: SocketAddr, reached: Option<SocketAddr>) -> bool {
         source.port() == self.port.load(Ordering::Acquire)
@@ -52,7 +53,8 @@ impl Probe {
         connected
     }
 
-    /// Stops treating `port` as the probe's, since another connection may reuse it.
+    /// Stops treating connections from source port `port` as self-test probes, since a real client may
+    /// reuse the port.
     pub(crate) fn forget(&self, port: u16) {
         let _ = self.port.compare_exchange(port, 0, Ordering::AcqRel, Ordering::Relaxed);
     }

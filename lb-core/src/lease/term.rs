@@ -7,12 +7,13 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A reference to one lease term. While alive, it counts as active work under the lease.
+/// Guard that ties a client connection to one lease term, an uninterrupted period in which this node holds
+/// a VIP. The lease counts its live guards, so that a drain can wait for them.
 #[derive(Debug)]
 pub struct LeaseTerm {
     permit: ListenLease,
     number: u64,
-    /// Index of the lease's work counter that this reference incremented.
+    /// Index of the lease's guard counter that this guard incremented and must decrement when dropped.
     counter_index: usize,
 }
 
@@ -31,7 +32,8 @@ impl LeaseTerm {
         self.permit.is_over(self.number)
     }
 
-    /// Returns true if the lease term is draining, so that work started in it should finish early.
+    /// Returns true if the VIP is being drained for a handover, so that the connection holding this guard
+    /// should close early.
     #[inline]
     pub fn parts(&self) -> bool {
         self.permit.parts()
@@ -44,7 +46,7 @@ impl Drop for LeaseTerm {
     }
 }
 
-/// The VIPs that a wildcard listener covers.
+/// The VIPs on which a listener bound to a wildcard address receives connections, with their listen leases.
 #[derive(Clone, Debug)]
 pub struct Covered {
     /// Each VIP with its listen lease.
@@ -126,7 +128,8 @@ mod tests {
         permit.grant(Instant::now() + 2 * LONG);
         assert!(!tenure.is_over());
         permit.withdraw();
-        // The term has ended even though the gap before the next grant was never observed.
+        // Grant the lease again at once. The old lease term must count as ended, although nothing checked
+        // it while the lease was revoked.
         permit.grant(Instant::now() + LONG);
         assert!(tenure.is_over() && !LeaseTerm::of(&permit).unwrap().is_over());
     }

@@ -31,8 +31,8 @@ impl Socket {
     fn change(&self, change: impl FnOnce(&mut Vec<IpAddr>)) {
         let mut ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut ignored);
-        // Detaching fails harmlessly if there is no filter. If attaching fails, clients are
-        // admitted until the VIP is removed.
+        // Update the filter that drops SYNs to blocked VIPs. Detaching fails harmlessly if there is none.
+        // If attaching fails, new connections are still accepted until the VIP is removed from this node.
         let _ = match &ignored[..] {
             [] => self.socket.detach_filter(),
             ips => filter::drop_syns(&self.socket, ips),

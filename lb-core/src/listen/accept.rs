@@ -45,8 +45,8 @@ impl Acceptors {
         self.admin.drain(..).for_each(|(_, task)| task.abort());
     }
 
-    /// Spawns an accept loop for each socket and aborts the runtime API loops whose address was
-    /// removed. Other loops exit by themselves.
+    /// Spawns an accept loop for each socket, and aborts the accept loops of stats sockets that a reload
+    /// has removed. The loops of other removed listeners exit by themselves.
     pub fn take(&mut self, admin: &Arc<admin::Context>, sockets: Sockets) {
         self.admin.retain_mut(|(listener, task)| {
             while let Some(next) = listener.successor.load_full() {
@@ -184,11 +184,11 @@ struct LeaseBinding {
     permit: Option<ListenLease>,
     /// The listening socket, registered so that revoking the lease can shut it down.
     listening: Option<Arc<Socket>>,
-    /// The bound socket while only the lease is missing. It starts listening as soon as the lease
-    /// is granted.
+    /// The bound socket, while the only reason for not listening is that this node lacks the VIP's lease.
+    /// It starts listening as soon as the lease is granted.
     awaiting_lease: Option<Arc<Socket>>,
-    /// The lease term in which the socket started listening. A new term requires listening again,
-    /// even if the gap went unnoticed.
+    /// Number of the lease term in which the socket started listening. If it differs from the current term,
+    /// the lease was lost in between and `listen` must be called again.
     tenure: Option<u64>,
 }
 
@@ -207,8 +207,8 @@ impl LeaseBinding {
     fn listen_on_grant(&mut self, socket: &Socket, expects: bool) {
         match &self.permit {
             Some(permit) if expects => {
-                // If the descriptor cannot be duplicated, the socket only listens once its thread
-                // is notified.
+                // Registration fails if the descriptor cannot be duplicated. The socket then starts
+                // listening slightly later, when its accept loop is notified of the grant.
                 self.awaiting_lease = self
                     .awaiting_lease
                     .take()
@@ -236,7 +236,8 @@ impl LeaseBinding {
 
 async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let mut acceptor = acceptor.register(&listener);
-    // If the descriptor cannot be duplicated, new clients are admitted until the VIP is removed.
+    // Register a wildcard socket with its VIPs' leases, so that a handover can block new connections to
+    // those VIPs. If that fails, they are accepted until the VIP is removed from this node.
     let _shared = listener.covered.as_ref().and_then(|covered| covered.share(acceptor.fd()).ok());
     let mut lease =
         LeaseBinding { permit: listener.permit.clone(), listening: None, awaiting_lease: None, tenure: None };
@@ -245,7 +246,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     loop {
         let accepted = poll_fn(|cx| match phase() {
             Phase::Paused | Phase::Stopped => Poll::Ready(None),
-            // Queued connections to a VIP have been reset, so there is nothing to drain.
+            // A VIP listener has no accept queue to drain: its queued connections have already been reset.
             Phase::Draining if listener.permit.is_some() && !listener.outlasts_draining() => {
                 Poll::Ready(None)
             }
@@ -286,7 +287,8 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
         .await;
         match accepted {
             None if is_paused(&mut listener) || is_running(&listener) && !lease.is_valid() => {
-                // Other references exist only briefly, while `listening` duplicates the socket.
+                // Take sole ownership of the acceptor in order to pause it. Other references exist only
+                // briefly, while `listening()` duplicates the socket.
                 let Some(paused) = Arc::into_inner(acceptor) else { return };
                 match paused.pause(&mut lease, || pause_reason(&mut listener)).await {
                     Ok(Some(resumed)) => acceptor = resumed.register(&listener),
@@ -340,7 +342,8 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     }
 }
 
-/// Accepts connections from peers and passes them to their section's task for the handshake.
+/// Accepts connections from stick-table peers and passes them to the task of their `peers` section, which
+/// performs the handshake.
 async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let acceptor = acceptor.register(&listener);
     let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
@@ -349,7 +352,8 @@ async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             while let Some(next) = listener.successor.load_full() {
                 listener = next;
             }
-            // While this process drains, its successor listens on the same address.
+            // Stop accepting peers during a soft stop, since the new process listens on the same address,
+            // or if a reload has removed the listener.
             if phase() >= Phase::Draining || listener.is_retired() {
                 return Poll::Ready(None);
             }

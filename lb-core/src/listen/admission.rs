@@ -9,9 +9,10 @@ use haproxy_cfg_parser::model::Proxy;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The admission checks of one plan.
+/// Fingerprints of the `tcp-request connection|session` rules of one compiled configuration.
 pub(super) struct Admission<'a> {
-    /// Fingerprint per frontend that has connection or session rules.
+    /// Fingerprint of each frontend's `tcp-request connection|session` rules, by name. Frontends without
+    /// such rules have no entry.
     rules: HashMap<&'a str, u64>,
 }
 
@@ -24,7 +25,9 @@ impl<'a> Admission<'a> {
         Self { rules: proxies.map(|proxy| (proxy.name.as_str(), rules(plan, proxy))).collect() }
     }
 
-    /// Returns true if connections that `old` admitted under this plan need no new check for `new` under `next`.
+    /// Returns true if connections accepted by the `bind` line `old` may continue under `new` after a
+    /// reload, because the TLS checks, expected PROXY or NetScaler header and rules are unchanged. `next`
+    /// describes the new configuration.
     pub(super) fn carries_over(&self, old: &BindSpec, next: &Self, new: &BindSpec) -> bool {
         let prelude = |spec: &BindSpec| (spec.listener.accept_proxy, spec.listener.accept_netscaler);
         let same_tls = match (&old.listener.tls, &new.listener.tls) {
@@ -49,7 +52,8 @@ fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
     let mut files: Vec<_> =
         files.filter_map(|(file, _, content)| mentions(&text, file?).then_some((file, content))).collect();
     files.sort_unstable();
-    // Connections track entries of one table object, which a changed `stick-table` line replaces.
+    // Include the memory address of each stick table that the rules may use. A changed `stick-table` line
+    // replaces the table, while existing connections would still track entries of the old one.
     let tables = plan
         .tables
         .all()

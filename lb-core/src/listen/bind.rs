@@ -40,7 +40,7 @@ pub struct BindError {
     pub address: String,
 }
 
-/// The listening sockets of a plan or of one thread, grouped by listener.
+/// The listening sockets of a whole configuration or of one thread, grouped by listener.
 #[derive(Debug, Default)]
 pub struct Sockets {
     pub(super) all: Vec<(Arc<Listener>, Vec<Socket>)>,
@@ -62,8 +62,8 @@ impl Sockets {
         self.all.is_empty()
     }
 
-    /// Returns the file descriptors, for passing to the process that runs the plan
-    /// ([`Self::received`]).
+    /// Returns the file descriptors, for passing to the worker process, which rebuilds the set with
+    /// [`Self::received`].
     pub fn into_fds(self) -> Vec<OwnedFd> {
         self.all.into_iter().flat_map(|(_, sockets)| sockets).map(OwnedFd::from).collect()
     }

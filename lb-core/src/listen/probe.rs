@@ -38,8 +38,8 @@ pub(crate) struct ProbeTarget<'a> {
     pub(crate) permits: Vec<ListenLease>,
 }
 
-/// Selects the listeners to probe: those bound to a VIP, or wildcard listeners for VIP groups that
-/// have none.
+/// Selects the listeners to self-test: those bound to a VIP and, for each VIP group without such a
+/// listener, the wildcard listeners that cover it.
 pub(crate) fn probe_targets(plan: &Plan) -> Vec<ProbeTarget<'_>> {
     let own = |permit: &ListenLease| {
         let probed = plan.binds.iter().filter(|spec| spec.listener.probe.is_some());
@@ -155,7 +155,8 @@ impl ListenerProber {
     async fn is_served(&mut self) -> bool {
         let phase = *self.phase.borrow();
         if phase != Phase::Running {
-            // Only a pause counts as a failure; shutdown has its own handover sequence.
+            // Paused listeners (SIGTTOU) fail the self-test. A stopping process does not, because its
+            // shutdown sequence hands the VIPs over anyway.
             return phase != Phase::Paused;
         }
         let mut current = Arc::clone(&self.listener);
@@ -173,7 +174,8 @@ impl ListenerProber {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 permit.as_ref().map(ListenLease::tenure) != tenure
             }
-            // A timeout means that the accept queue is full.
+            // A connect timeout means that the accept queue is full, which is not a failure as long as the
+            // traffic threads still respond.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => self.threads_respond().await,
             // Other errors give no information about the listener.
             Err(_) => true,
@@ -230,7 +232,8 @@ mod tests {
             ["127.0.0.1:81", "127.0.0.1:83"]
         );
         assert!(places(" bind 127.0.0.1:82").is_empty());
-        // A local connection would not arrive through that interface.
+        // A listener restricted to an interface is not probed, because the local test connection would not
+        // arrive through that interface.
         assert!(places(" bind 127.0.9.9:80 interface eth0").is_empty());
     }
 

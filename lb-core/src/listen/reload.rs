@@ -1,8 +1,8 @@
 //! Matches listening addresses across a reload to find those that are kept, added or removed.
 //!
-//! A kept address passes to the new plan's listener, and existing connections follow once the old
-//! listener has no frontend. For a removed address, the accept queue is emptied before the socket
-//! closes.
+//! The socket of a kept address passes to the new configuration's listener. Existing connections switch to
+//! that listener once the old one's `frontend` is cleared. For a removed address, the accept queue is
+//! emptied before the socket closes.
 
 use super::admission::Admission;
 use crate::compile::{BindSpec, Plan};

@@ -105,7 +105,8 @@ pub(crate) fn set_lifetime(context: &mut SslContextBuilder, seconds: i64) {
     }
 }
 
-/// Sends clients the signed certificate timestamps (SCTs), if there is exactly one list.
+/// Configures the signed certificate timestamps (SCTs) sent to clients. AWS-LC holds one list per context,
+/// so this does nothing unless `lists` has exactly one entry.
 pub(crate) fn set_sct_lists(
     context: &mut SslContextBuilder,
     lists: Vec<(X509, Vec<u8>)>,
@@ -208,8 +209,8 @@ pub(crate) fn early_data_accepted(session: &SslRef) -> bool {
     unsafe { openssl_sys::SSL_early_data_accepted(session.as_ptr()) == 1 }
 }
 
-/// Returns an empty slice: AWS-LC itself sends early data only if the session's ALPN protocol is
-/// offered again.
+/// Always returns an empty slice. The caller need not check a stored session's ALPN protocol, because
+/// AWS-LC sends early data only if that protocol is offered again.
 pub(crate) fn session_alpn(_: &SslSessionRef) -> &[u8] {
     &[]
 }

@@ -1,7 +1,7 @@
 //! Cached monotonic time, and milliseconds since process start for timestamps stored in atomics.
 //!
-//! The clock is read once per task step, which never blocks. Code that compares the time with a
-//! deadline that has only just expired must read the real clock instead.
+//! The clock is read once per task step, a stretch of work that never blocks. Code that compares the time
+//! with a deadline that has only just expired must read the real clock instead.
 
 use std::cell::Cell;
 use std::sync::LazyLock;
@@ -13,7 +13,8 @@ static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 thread_local! {
     /// Cached time of the current task step. `None` between steps.
     static STEP: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// Last argument and result of [`at`]. Within a step, most callers pass the same instant.
+    /// Memoised argument and result of the last call to [`at`]. Consecutive callers usually pass the same
+    /// cached instant.
     static LAST: Cell<(Option<Instant>, u64)> = const { Cell::new((None, 0)) };
 }
 

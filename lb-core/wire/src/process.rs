@@ -157,7 +157,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// Allocates the next exchange number (`%rt`). Starts at 0 and wraps.
+    /// Returns the next value of the request counter that logs show as `%rt`. Starts at 0 and wraps.
     #[inline]
     pub fn next_exchange(&self) -> u32 {
         self.next_exchange.fetch_add(1, Ordering::Relaxed)

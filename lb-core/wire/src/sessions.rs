@@ -128,7 +128,8 @@ enum KillState {
 
 /// Means of waking a session's task.
 enum Wake {
-    /// Key of the connection's phase-change waker.
+    /// Wakes the client connection's task through the waker that it registered for thread phase changes,
+    /// identified by its `PhaseWatch` key.
     Connection(usize),
     Session(Waker),
 }
@@ -154,7 +155,8 @@ impl Default for KillWatch {
 }
 
 impl Entry {
-    /// Registers an exchange or TCP session of a client connection.
+    /// Registers an HTTP request or TCP session of a client connection. If it is killed, its task is woken
+    /// through `woken`.
     #[inline]
     pub fn of(row: SessionSummary, woken: &PhaseWatch) -> Self {
         Self::insert(row, Wake::Connection(woken.key()))

@@ -129,8 +129,8 @@ fn processes(context: &CommandContext<'_>) -> String {
         row("#<PID>", "<type>", "<reloads>", "<uptime>", "<version>"),
         row(&context.monitor.to_string(), "master", &reloads, &uptime, context.version),
         "# workers\n".to_owned(),
-        // One worker serves every configuration, so there are never old workers and its reload
-        // count is 0.
+        // lb reloads inside its single worker process, so `show proc` never lists old workers and the
+        // worker's reload count is always 0.
         row(&context.master.worker().to_string(), "worker", "0", &uptime, context.version),
     ]
     .concat()

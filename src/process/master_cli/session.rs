@@ -38,8 +38,8 @@ pub(super) enum Reply {
     Close,
 }
 
-/// Modes that persist across commands. They are prepended to each one, because each runs in a new
-/// worker session.
+/// CLI modes that stay enabled across commands. Each command forwarded to the worker runs in a new session
+/// there, so it is prefixed with the commands that enable these modes.
 const MODES: [&str; 2] = ["expert-mode", "experimental-mode"];
 
 /// Process that a command is addressed to.
@@ -114,8 +114,8 @@ impl Session {
             Target::WorkerSession => {
                 let mut all = request(rest);
                 for (command, payload) in self.waiting.drain(..) {
-                    // Replace the trailing newline with `;`. Only the last command can have a
-                    // payload, so nothing else is lost.
+                    // Join the remaining commands into one line by replacing each trailing newline with
+                    // `;`. Only the last command can have a payload, so no payload is cut short.
                     all.pop();
                     all.extend(format!(";{command}\n{payload}").into_bytes());
                 }

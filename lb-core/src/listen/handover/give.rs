@@ -44,6 +44,7 @@ async fn send(stream: &mut UnixStream, batch: &[Socket]) -> io::Result<()> {
         Ok(sendmsg::<()>(stream.as_raw_fd(), &bytes, &control, MsgFlags::MSG_NOSIGNAL, None)?)
     };
     let sent = tokio::time::timeout(BATCH_TIMEOUT, stream.async_io(Interest::WRITABLE, send)).await??;
-    // The descriptors travel with the first byte, so the rest is a plain write.
+    // `sendmsg` passed all descriptors along with the first byte, so any unsent metadata needs only a plain
+    // write.
     stream.write_all(labels.get(sent..).unwrap_or_default()).await
 }

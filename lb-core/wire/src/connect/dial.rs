@@ -52,19 +52,20 @@ impl fmt::Display for ConnectError {
 struct DialOptions<'a> {
     /// Data to send as soon as the connection is established.
     first: &'a [u8],
-    /// Whether to delay the final ACK of the handshake, because data follows soon or never.
+    /// Whether to delay the final ACK of the TCP handshake. The ACK then travels with the first data, or a
+    /// connect-only health check closes without waking the server.
     delay_ack: bool,
     /// Whether to defer registration with the event loop, because the connection may finish without
     /// blocking.
     lazy: bool,
 }
 
-/// Connects along `route` before the deadline and sends as much of `first` as possible without
-/// blocking. A connection to a local server is established immediately, so this saves an event loop
-/// iteration. Returns the connection and the number of bytes sent.
+/// Connects along `route` before the deadline and sends as much of `first` as possible without blocking. A
+/// connection to a local server is established immediately, so this saves an event loop iteration. Returns
+/// the connection and the number of bytes sent.
 ///
-/// Uses the runtime's sockets directly, because Pingora's connector adds digests, a boxed stream
-/// and a system call per close, which is costly with one cleartext connection per request.
+/// Uses tokio's sockets directly. Pingora's connector would add connection metadata ("digests"), a boxed
+/// stream and a system call per close, which is costly with one cleartext connection per request.
 pub async fn dial(
     route: &Route<'_>,
     first: &[u8],
@@ -185,7 +186,7 @@ fn check_connected(socket: &Socket, to: SocketAddr) -> io::Result<usize> {
 /// Starts a non-blocking connect. Returns the socket and whether it is already connected.
 fn start(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::Result<(Socket, bool)> {
     let mut result = attempt(to, route, options);
-    // Some ports of a source port range may be in use.
+    // Retry with the next port of the configured source port range while the chosen one is in use.
     for _ in 1..route.from.tries() {
         match &result {
             Err(error) if matches!(error.raw_os_error(), Some(libc::EADDRINUSE | libc::EADDRNOTAVAIL)) => {

@@ -200,9 +200,10 @@ impl Headers {
         id
     }
 
-    /// Fast path that parses header lines until there are `max_headers` headers or one needs special
-    /// handling, and returns that one's ID and size. Returns `None` if the next line needs the slow
-    /// path or ends the head.
+    /// Fast path that parses header lines until there are `max_headers` headers. Stops early after a header
+    /// that the parser must process (`HeaderId::SPECIAL`), and returns its ID and the length of its name
+    /// and value. Returns `None` at the limit, at the end of the head, or if the next line needs the slow
+    /// path.
     #[inline]
     pub(crate) fn parse_lines(
         &mut self,

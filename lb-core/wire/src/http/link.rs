@@ -146,7 +146,8 @@ impl Link {
     pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Own(io) => io.poll_read_ready(cx),
-            // A stream is only created once its request has arrived.
+            // An HTTP/2 stream is always ready, because it is only created once its request head has
+            // arrived.
             Self::Stream(_) => Poll::Ready(Ok(())),
         }
     }

@@ -23,9 +23,11 @@ pub struct Deadline {
     at: Option<Instant>,
     armed: Option<Instant>,
     registered: bool,
-    /// Session table entry whose kill also ends the wait, regardless of the time.
+    /// Handle to the owning session. If an operator kills that session, the deadline fires regardless of
+    /// the time.
     mark: KillWatch,
-    /// Expired deadline for which the event loop was given one more chance to poll sockets.
+    /// Expiry time that has passed and for which the task has already yielded once, to let the event loop
+    /// poll the sockets. The next poll reports the timeout.
     passed: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
 }
@@ -106,8 +108,8 @@ impl Deadline {
 }
 
 impl Deadline {
-    /// Yields so that the event loop polls sockets once more. Returns `true` if the timer fired,
-    /// which means that it just did.
+    /// Yields so that the event loop polls the sockets once more before a timeout is reported. Returns
+    /// `true` without yielding if the timer has fired, because the event loop has then just polled them.
     fn yield_to_event_loop(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
         self.passed = Some(at);
         if self.armed == Some(at) && self.sleep.as_ref().is_some_and(|sleep| sleep.is_elapsed()) {

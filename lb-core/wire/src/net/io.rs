@@ -1,8 +1,8 @@
 //! A stream type for all transports.
 //!
-//! Cleartext connections are tokio's own sockets. Pingora's L4 stream would add a boxed stream,
-//! digests and a buffer that the codecs do not need (about 0.3 µs per request), as well as a system
-//! call per close.
+//! Cleartext connections are tokio's own sockets. Pingora's L4 stream would add a boxed stream, connection
+//! metadata ("digests") and a buffer that the codecs do not need (about 0.3 µs per request), as well as a
+//! system call per close.
 
 use super::{Buffer, Deadline, Lazy, Tls};
 use nix::sys::socket::{MsgFlags, recv, send};
@@ -307,8 +307,8 @@ impl Io {
         self.reset_on_close();
     }
 
-    /// Re-registers the connection with the calling thread's event loop. Returns `None` on failure,
-    /// and for lazy and TLS connections.
+    /// Re-registers the connection with the calling thread's event loop. Returns `None` on failure, and for
+    /// the `Lazy` and `Tls` variants.
     pub fn moved_here(self) -> Option<Self> {
         match self {
             Self::Tcp(stream) => stream.into_std().and_then(TcpStream::from_std).map(Self::Tcp).ok(),
@@ -404,7 +404,8 @@ impl Io {
             return stream.try_read(&mut byte).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
         }
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        // Bypass tokio's budget, whose exhaustion would make a closed connection appear idle.
+        // Bypass tokio's cooperative scheduling budget. If it were exhausted, the read would return
+        // `Pending` and a closed connection would appear idle.
         let mut probe = tokio::task::unconstrained(poll_fn(|cx| self.poll_read(cx, &mut byte)));
         std::future::Future::poll(Pin::new(&mut probe), &mut cx).is_pending()
     }

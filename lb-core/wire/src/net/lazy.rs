@@ -20,8 +20,8 @@ pub struct Lazy {
     /// Registration with the event loop, created on first need.
     watch: Option<AsyncFd<Arc<TcpStream>>>,
     socket: Arc<TcpStream>,
-    /// Whether the single read allowed without the event loop has been used. More would bypass
-    /// tokio's cooperative budget and could starve other tasks.
+    /// Whether a read has already been attempted without the event loop. Only one is allowed, because such
+    /// reads bypass tokio's cooperative budget and could starve other tasks.
     has_read: bool,
 }
 
@@ -49,7 +49,8 @@ impl Lazy {
         })
     }
 
-    /// Calls `act` when the socket is readable. `short` detects a result that drained the socket.
+    /// Calls `act` when the socket is readable. `short` returns whether the result was a short read, which
+    /// means that the receive buffer is now empty.
     #[inline]
     fn poll_in<T>(
         &mut self,
@@ -66,8 +67,8 @@ impl Lazy {
         }
     }
 
-    /// Calls `act` when the socket may be writable. `short` detects a result that filled the
-    /// socket.
+    /// Calls `act` when the socket may be writable. `short` returns whether the result was a short write,
+    /// which means that the send buffer is now full.
     #[inline]
     fn poll_out<T>(
         &mut self,

@@ -70,8 +70,8 @@ impl Tls {
         Ok(Self { stream, drained: false, silent: true.into(), early })
     }
 
-    /// Advances the handshake. Early data is held until it completes, which a replay attack cannot
-    /// achieve.
+    /// Advances the handshake. Early data is buffered until the handshake completes. An attacker who
+    /// replays early data cannot complete it, so replayed data is never delivered.
     pub fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ssl::Error>> {
         let done = match self.poll_early(cx) {
             Poll::Ready(Ok(())) => library::poll_handshake(Pin::new(&mut self.stream), cx),
@@ -192,7 +192,8 @@ impl Tls {
         if self.drained {
             return self.stream.get_mut().poll_read_ready(cx);
         }
-        // The following read reports an EOF or error again.
+        // The peek's result can be discarded, because the caller's next read reports any EOF or error
+        // again.
         self.poll_peek(cx, &mut [0]).map(|_| Ok(()))
     }
 

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 /// 16-bit length.
 const LEGACY_PREFIX_LEN: usize = 8;
 const PREFIX_LEN: usize = 12;
-/// Minimum input length for an IPv4 header. The IPv6 minimum follows.
+/// Minimum number of input bytes if the client used IPv4 (`MIN_LEN_V4`) or IPv6 (`MIN_LEN_V6`).
 const MIN_LEN_V4: usize = 40;
 const MIN_LEN_V6: usize = 60;
 /// IP protocol number of TCP.
@@ -32,7 +32,8 @@ pub(super) fn parse(bytes: &[u8], magic: u32) -> Result<(Header, usize), Refused
     if u32::from_be_bytes(*number) != magic {
         return Err((Refusal::NoHeader, None));
     }
-    // In the legacy format this is the first byte of the IP header, with version 4 or 6.
+    // Detect the format from `form`, the byte after the 8-byte legacy prefix. In the legacy format it
+    // starts the IP header, with version 4 or 6; in the newer format it is 0.
     let (prefix, length) = match form {
         _ if form & 0xD0 == 0x40 => (LEGACY_PREFIX_LEN, bytes.get(4..LEGACY_PREFIX_LEN).unwrap_or_default()),
         0 => (PREFIX_LEN, place.get(2..).unwrap_or_default()),
@@ -127,7 +128,8 @@ mod tests {
             (old(&v4)[..11].to_vec(), Err(Truncated)),
             (old(&v4)[..12].to_vec(), Err(Truncated)),
             (old(&v4)[..39].to_vec(), Err(Truncated)),
-            // The announced length exceeds the data, which is detected when the header is consumed.
+            // The 48-byte header is cut off after 40 bytes. Parsing succeeds; the missing bytes are only
+            // detected when the header is read from the socket.
             (old(&v4)[..40].to_vec(), Ok(48)),
             (old(&v6)[..59].to_vec(), Err(Truncated)),
             (old(&v6)[..60].to_vec(), Ok(68)),
@@ -138,8 +140,8 @@ mod tests {
             (old(&ip6(0x70, TCP)), Err(Unhandled)),
             (new(1, 40, &ip4(0x55, TCP, b"")), Err(Unhandled)),
             (old(&ip4(0x46, TCP, b"\0\0\0\0")), Ok(52)),
-            // The ports would be beyond the received data; HAProxy reads stale buffer contents
-            // there.
+            // The IP header length places the TCP ports beyond the received data. lb rejects this, whereas
+            // HAProxy reads stale buffer contents.
             (old(&ip4(0x4F, TCP, b"")), Err(Truncated)),
             (old_of(0, &v4), Ok(8)),
             (old_of(20, &v4), Ok(28)),

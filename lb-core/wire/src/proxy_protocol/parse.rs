@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 const MAX_LINE_LEN: usize = 108;
 /// Minimum number of bytes needed to classify a version 1 header.
 const MIN_LINE_LEN: usize = 9;
-/// Maximum length of the authority TLV. The limit for the unique ID follows.
+/// Maximum lengths of the authority and unique ID TLVs, in bytes.
 const MAX_AUTHORITY_LEN: usize = 255;
 const MAX_UNIQUE_ID_LEN: usize = 128;
 
@@ -91,7 +91,8 @@ fn version_2(bytes: &[u8]) -> Result<(Header, usize), Refused> {
     let Some(body) = rest.get(..length) else { return Err((Refusal::Truncated, None)) };
     let whole = V2_PREFIX_LEN + length;
     let (addresses, tlvs) = match (command & 0x0F, family) {
-        // LOCAL command: the connection is the proxy's own.
+        // LOCAL command: the sender opened the connection itself, for example for a health check, so there
+        // are no client addresses.
         (0, _) => return Ok((Header::default(), whole)),
         (1, 0x11) => split::<4>(body),
         (1, 0x21) => split::<16>(body),
@@ -198,7 +199,8 @@ mod tests {
             (b"PROXY T", Some(Truncated)),
             (b"PROX", Some(Truncated)),
             (b"GET / HTTP/1.0\r\n\r\n", Some(NoHeader)),
-            // HAProxy accepts these two and lets the numbers overflow.
+            // lb rejects an out-of-range address byte or port. HAProxy accepts both and lets the number
+            // overflow.
             (b"PROXY TCP4 1.2.3.400 5.6.7.8 1111 2222\r\n", Some(Invalid)),
             (b"PROXY TCP4 1.2.3.4 5.6.7.8 1111 99999\r\n", Some(Invalid)),
         ];

@@ -170,7 +170,7 @@ mod tests {
         out
     }
 
-    /// Custom TLVs cannot be compared with HAProxy 2.6, which lacks them.
+    /// The expected bytes were not recorded from HAProxy, because version 2.6 cannot send custom TLVs.
     #[test]
     fn custom_tlvs_follow_the_unique_id() {
         let v4 = Some((([1, 2, 3, 4], 1111).into(), ([5, 6, 7, 8], 2222).into()));

@@ -73,7 +73,8 @@ impl Limit {
         }
     }
 
-    /// Returns `Ready` if the count is below the limit. Otherwise wakes the task when it may be.
+    /// Returns `Ready` if the count is below the limit. Otherwise registers the task to be woken when
+    /// capacity may be available.
     #[inline]
     pub fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         if !self.is_full() {
@@ -85,7 +86,7 @@ impl Limit {
             wakers.push(cx.waker().clone());
         }
         self.waiting.store(true, Ordering::SeqCst);
-        // Check again: the count may have dropped before the flag was set.
+        // Check again: if the count dropped just before `waiting` was set, no wake-up will follow.
         if self.current.load(Ordering::SeqCst) < self.max() { Poll::Ready(()) } else { Poll::Pending }
     }
 }

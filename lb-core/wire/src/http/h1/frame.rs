@@ -24,7 +24,8 @@ impl FramingHeader {
     pub fn of_request(request: &Request) -> Self {
         match request.framing {
             Framing::Length(length) => Self::Length(length),
-            // Only HTTP/2 requests can be close-delimited.
+            // A request body of unknown length (`UntilClose`) can only come from HTTP/2. Send it chunked
+            // too.
             Framing::Chunked | Framing::UntilClose => Self::Chunked,
             // Some servers require an explicit zero length.
             Framing::None if request.headers.first_of(HeaderId::ContentLength).is_some() => Self::Length(0),
@@ -48,7 +49,8 @@ impl FramingHeader {
                 (Self::Length(length), response.framing)
             }
             (_, Framing::Chunked) if has(HeaderId::TransferEncoding) => (Self::Chunked, response.framing),
-            // The end of an HTTP/2 stream should not close the client's connection, so use chunks.
+            // An HTTP/2 server ends a body by ending its stream. Forward the body chunked, so that the
+            // client's connection need not be closed to mark the end.
             _ if response.version == Version::Http2 => (Self::Chunked, Framing::Chunked),
             _ => (Self::Silent, Framing::UntilClose),
         }
@@ -67,8 +69,9 @@ impl FramingHeader {
     }
 }
 
-/// Writes all headers, with `frame` in place of the first framing header or else at the end. If the
-/// framing headers describe an absent body, each is written once.
+/// Writes all headers, with `frame` replacing `Content-Length` and `Transfer-Encoding`: at the position of
+/// the first of them, or else at the end. With `FramingHeader::Described` (HEAD and 304), those two headers
+/// are kept instead and each is written once.
 #[inline]
 pub(super) fn write_lines(headers: &Headers, frame: FramingHeader, out: &mut Vec<u8>) {
     let (mut is_written, mut described) = (frame == FramingHeader::Described, HeaderId::Other);
@@ -172,7 +175,8 @@ mod tests {
             ),
             (200, Framing::Chunked, &[], Method::Get, "", Framing::UntilClose),
             (200, Framing::UntilClose, &[("content-length", "3")], Method::Get, "", Framing::UntilClose),
-            // A 204 or 304 that rules changed to 200.
+            // A bodiless 204 or 304 response whose status a rule changed to 200 must announce a length of
+            // 0.
             (
                 200,
                 Framing::None,

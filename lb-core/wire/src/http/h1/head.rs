@@ -288,8 +288,8 @@ impl HeadScan {
                 Some(length) => Framing::Length(length),
             },
             Coding::Chunked => {
-                // As RFC 9112 6.1 requires: use the transfer coding, drop the length and close the
-                // connection.
+                // If a chunked request also has `Content-Length`, RFC 9112 6.1 requires using the transfer
+                // coding, dropping the length and closing the connection.
                 if self.length.is_some() {
                     request.headers.remove_of(HeaderId::ContentLength);
                 }
@@ -300,7 +300,8 @@ impl HeadScan {
             Coding::OthersThenChunked => return Err(Refusal { status: 422 }),
             Coding::Others => return Err(Refusal::BAD),
         };
-        // An HTTP/1.0 server would parse such a body as the next request.
+        // Reject an HTTP/1.0 GET, HEAD or DELETE with a body, which an HTTP/1.0 server would parse as the
+        // next request.
         if is_http10
             && framing != Framing::None
             && matches!(request.method, Method::Get | Method::Head | Method::Delete)
@@ -367,7 +368,7 @@ impl HeadScan {
     }
 }
 
-/// Removes a header during parsing and subtracts it from the response's counted size.
+/// Removes a header during parsing and subtracts its length from the response size that is logged (`%B`).
 fn remove_uncounted(response: &mut Response, id: HeaderId, name: &str) {
     if let Some(value) = response.headers.first_of(id) {
         response.weight = response.weight.saturating_sub((name.len() + value.len()) as u64);

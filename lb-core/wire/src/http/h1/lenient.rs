@@ -12,7 +12,8 @@ use crate::http::message::{Request, Response, Version};
 pub struct Lenience {
     allowed: bool,
     seen: Option<usize>,
-    /// Offset in the head that violation positions are relative to.
+    /// Offset within the message head of the part being parsed. It is added to the position of a violation
+    /// when that is recorded.
     pub(super) base: usize,
 }
 
@@ -43,8 +44,9 @@ impl Lenience {
     }
 }
 
-/// Parses the protocol of a start line. Returns the version and whether the text must be preserved.
-/// Unknown protocols are treated as HTTP/1.0.
+/// Parses the protocol field of a start line, such as `HTTP/1.1`. Returns the version and whether the
+/// protocol is unknown. An unknown protocol is treated as HTTP/1.0, and its text must be forwarded
+/// unchanged.
 fn protocol(text: &[u8]) -> Option<(Version, bool)> {
     // Reject HTTP/0.9, which lacks HTTP/1 framing, so that message boundaries are never guessed.
     let is_old = text.starts_with(b"HTTP/0");
@@ -239,8 +241,8 @@ mod tests {
         assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
     }
 
-    /// HAProxy drops these headers, so it finds a different message boundary than a parser that
-    /// honours them.
+    /// Malformed headers that could affect framing are rejected even in lenient mode. HAProxy drops them,
+    /// and so finds a different message boundary than a parser that honours them.
     #[test]
     fn violations_that_affect_framing_are_rejected() {
         for header in [

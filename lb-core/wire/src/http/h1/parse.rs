@@ -328,8 +328,8 @@ fn parse_plain_headers(
             (status, start + value_offset(&input[start..]))
         })?;
         if headers.stored() != stored {
-            // Processing the header overwrote the arena space that held the copy of the next lines,
-            // so restart.
+            // Processing the header stored new bytes in the header arena, overwriting the following lines
+            // that `lines` had copied there in advance. Restart the scan at the next line.
             at += lines.taken();
             lines = Lines::of(&input[at..]);
         }
@@ -346,8 +346,8 @@ fn value_offset(line: &[u8]) -> usize {
     memchr::memchr(b':', line).map_or(0, |colon| colon + 1)
 }
 
-/// Processes and counts the most recently added header, whose name and value total `length` bytes.
-/// The error is a status code.
+/// Validates the most recently added header and adds its size to the total that is logged. Its name and
+/// value total `length` bytes. The error is an HTTP status code.
 #[inline]
 fn process_header(
     id: HeaderId,
@@ -357,8 +357,8 @@ fn process_header(
 ) -> Result<(), u16> {
     let before = headers.len();
     scan.on_header(id, headers).map_err(|refusal| refusal.status)?;
-    // HAProxy does not count the data that it removes during parsing, but does count data removed
-    // later.
+    // Count the header towards the logged message size as HAProxy does: data removed during parsing is
+    // excluded, but data removed later is included.
     scan.counted_size += match id {
         HeaderId::Connection | HeaderId::ContentLength if headers.len() < before => 0,
         HeaderId::Connection | HeaderId::ContentLength => {

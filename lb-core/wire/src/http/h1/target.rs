@@ -81,7 +81,8 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
         if strip_userinfo(&plain).eq_ignore_ascii_case(tidy) {
             tidy_host = Some(tidy.to_vec()).filter(|tidy| has_spare_port && tidy.len() != host.len());
         } else if lenience.tolerate(0) {
-            // When HAProxy rewrites the target, its authority overrides `Host`.
+            // Lenient mode accepts a `Host` that differs from the target's authority. As in HAProxy, the
+            // authority replaces `Host` only if the target is also being normalised.
             tidy_host = Some(strip_userinfo(&plain).to_vec()).filter(|_| has_spare_port || lacks_path);
         } else {
             return Err(Refusal::BAD);

@@ -105,7 +105,8 @@ proptest! {
         }
     }
 
-    /// Request-like input built from fragments used in request smuggling.
+    /// Builds random requests from fragments used in request smuggling. Any that the parser accepts must
+    /// parse to the same message after serialisation.
     #[test]
     fn accepted_requests_are_unambiguous(
         pieces in proptest::collection::vec(prop_oneof![

@@ -254,7 +254,8 @@ impl Connection {
     /// Enlarges the connection window once, so that only the stream windows limit the peer.
     pub(super) fn enlarge_window(&mut self) {
         if !std::mem::replace(&mut self.is_window_enlarged, true) {
-            // The streams' own windows bound the memory, even if all their readers stall.
+            // A connection window that covers all stream windows is safe: those still bound the buffered
+            // data, even if every stream's reader stalls.
             let streams = u64::from(self.limits.streams) * u64::from(self.limits.window.max(DEFAULT_WINDOW));
             let more = (streams + u64::from(MAX_WINDOW_GROWTH)).min(u64::from(MAX_STREAM_ID - DEFAULT_WINDOW))
                 as u32;

@@ -76,7 +76,7 @@ pub struct Connection {
     glitches: u32,
     /// Number of times that the connection's task has been polled.
     pub(super) poll_count: u32,
-    /// Number of takeovers by other threads.
+    /// Number of times that another thread has taken over this idle server connection for reuse.
     moves: u32,
     /// Whether a frame has been received only partially.
     pub is_torn: bool,
@@ -193,8 +193,8 @@ impl Connection {
         self.out.len() - self.sent >= OUTPUT_HIGH_WATER
     }
 
-    /// Returns whether more output is pending than streams can have written, meaning that the peer
-    /// provokes replies without reading them.
+    /// Returns whether the pending output far exceeds the limit at which streams stop writing. This means
+    /// that the peer keeps triggering control frames, such as PING replies, without reading them.
     pub fn is_flooded(&self) -> bool {
         self.out.len() - self.sent >= 4 * OUTPUT_HIGH_WATER
     }
@@ -229,7 +229,8 @@ impl Connection {
         std::mem::take(&mut self.malformed)
     }
 
-    /// Returns the number of takeovers by other threads. An I/O task must stop when this changes.
+    /// Returns how often another thread has taken over this connection for reuse. An I/O task must stop
+    /// when this changes, because it no longer owns the connection.
     pub fn moves(&self) -> u32 {
         self.moves
     }
@@ -285,7 +286,8 @@ impl Connection {
 
     /// Handles a connection error: sends GOAWAY with `code` and aborts all streams.
     pub(super) fn fail(&mut self, code: Code) {
-        // ENHANCE_YOUR_CALM results from glitches that were already counted.
+        // Count the connection error as a glitch, except for ENHANCE_YOUR_CALM, which results from glitches
+        // that were already counted.
         self.glitches = self.glitches.saturating_add(u32::from(code != Code::EnhanceYourCalm));
         self.send_goaway(self.last_stream_id, code);
         self.lose();

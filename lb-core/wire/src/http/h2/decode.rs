@@ -16,8 +16,8 @@ pub(super) struct Decoder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HpackError;
 
-/// Maximum expansion of a block, as a multiple of the header size limit. A short block can decode
-/// to megabytes.
+/// Maximum decoded size of a header block, as a multiple of the header size limit. Without it, a short
+/// block could decode to megabytes.
 const MAX_EXPANSION: usize = 16;
 
 /// Cursor over a header block.
@@ -35,7 +35,8 @@ impl Reader<'_> {
             for shift in (0..).step_by(7) {
                 let (byte, more) = rest.split_first().ok_or(HpackError)?;
                 rest = more;
-                // No valid index or length needs more bits.
+                // Limit the integer to four continuation bytes (28 bits), which is enough for any valid
+                // index or string length.
                 if shift > 21 {
                     return Err(HpackError);
                 }

@@ -126,7 +126,8 @@ pub(super) fn response(response: &Response, frame: FramingHeader, out: &mut Vec<
             _ => field(name, value, out),
         }
     }
-    // END_STREAM marks an empty body; gRPC's trailers-only responses must not gain a length.
+    // Add `content-length` if it is known and missing, unless it is 0. END_STREAM already marks an empty
+    // body, and gRPC's trailers-only responses must not gain that header.
     if !length.is_empty() && !length_field && frame != FramingHeader::Length(0) {
         field(b"content-length", length, out);
     }

@@ -11,10 +11,10 @@ use super::stream::StreamState;
 use crate::http::header::Headers;
 use crate::http::message::{Framing, Request};
 
-/// Number of frames that a header block may span without counting as a glitch, or one per kilobyte
-/// if that is more.
+/// Number of frames that any header block may span without counting as a glitch (HAProxy's term for a
+/// protocol anomaly). A large block may span one frame per kilobyte if that is more.
 const MAX_BLOCK_FRAMES: usize = 4;
-/// Number of frames per glitch in an excessively fragmented header block.
+/// An excessively fragmented header block counts as one glitch (protocol anomaly) per this many frames.
 const FRAMES_PER_GLITCH: usize = 16;
 
 /// An incomplete header block, awaiting CONTINUATION frames.
@@ -101,7 +101,8 @@ impl Connection {
             if frame.kind != SETTINGS || frame.has(ACK) {
                 return Err(Code::Protocol);
             }
-            // Upgrade requests wait for the peer's first SETTINGS.
+            // Wake upgrade requests, which wait for the peer's first SETTINGS to find out whether extended
+            // CONNECT is supported.
             self.streams.iter_mut().for_each(|(_, state)| state.wake_reader());
         }
         if self.block.as_ref().is_some_and(|block| frame.kind != CONTINUATION || block.stream != id) {
@@ -207,7 +208,7 @@ impl Connection {
                 return Ok(());
             }
         };
-        // Padding is consumed immediately.
+        // Padding is never read by the stream, so return its length to the connection's receive window now.
         self.consumed(length - data.len());
         if let Err(code) = taken {
             self.consumed(data.len());
@@ -318,7 +319,8 @@ impl Connection {
         let read = self.decoder.decode(block, &mut request.headers, self.limits.head, see);
         let fits = read.map_err(|_| Code::Compression)?;
         if self.goaway_stream_id.is_some_and(|last| id > last) {
-            // GOAWAY already excluded this stream.
+            // Ignore a stream above the last stream ID of the GOAWAY that was sent, and any further frames
+            // for it.
             self.note_reset(id);
             return Ok(None);
         }
@@ -355,7 +357,8 @@ impl Connection {
         let slot = self.streams.insert(state);
         self.ids.push((id, slot));
         if !ends && self.recv_window < i64::from(DEFAULT_WINDOW) && self.streams.len() > 1 {
-            // A stalled upload may hold the whole initial window.
+            // An earlier upload that has stalled may occupy the whole initial connection window, which
+            // would block the new stream's body.
             self.enlarge_window();
         }
         Ok(Some((slot, connection)))

@@ -120,7 +120,8 @@ impl RequestBuilder {
                 let is_plain =
                     content.iter().all(u8::is_ascii_digit) && (content.len() == 1 || content[0] != b'0');
                 if !is_plain {
-                    // Normalise to a single number for rules and servers.
+                    // Rewrite a `content-length` that is a list or has leading zeros as one plain number,
+                    // for rules and servers.
                     let value = headers.store(length.to_string().as_bytes());
                     headers.push_parsed(name, value);
                     return true;

@@ -41,7 +41,8 @@ impl Connection {
         let (start, ends) = (self.out.len(), if ends { END_STREAM } else { 0 });
         self.out.extend_from_slice(&[0; HEADER_LEN]);
         if self.allowed.shrinks_table {
-            // The encoder never uses the dynamic table, so size 0 suits every limit (RFC 7541 4.2).
+            // The peer has reduced its HPACK table, so announce a table size of 0 (RFC 7541 4.2). That
+            // satisfies any limit, and the encoder never uses the dynamic table.
             self.allowed.shrinks_table = false;
             self.out.push(0x20);
         }
@@ -78,8 +79,8 @@ impl Connection {
         };
         let read = state.read(space);
         state.unannounced += read as u32;
-        // Update the window whenever the reader has caught up. Like HAProxy, do so even after a
-        // client's last data.
+        // Send WINDOW_UPDATE once all buffered data, or half a window, has been read. Like HAProxy, send it
+        // even if a client has already ended the stream.
         let least = if state.unread() == 0 { 1 } else { self.limits.window / 2 };
         let is_due = state.unannounced >= least && !(state.sent_request.is_some() && state.remote_ended);
         if read == 0 && !state.remote_ended {
@@ -99,8 +100,8 @@ impl Connection {
         }
     }
 
-    /// Sends a stream WINDOW_UPDATE for the data read. If the reader keeps up, the window is the
-    /// bottleneck and is doubled.
+    /// Sends a stream WINDOW_UPDATE for the data read. If the reader has emptied the buffer after at least
+    /// half a window, flow control is the bottleneck, so the stream's window is also doubled.
     fn send_window_update(&mut self, slot: usize) {
         let growth =
             self.streams.iter().map(|(_, state)| state.window_size.saturating_sub(self.limits.window));

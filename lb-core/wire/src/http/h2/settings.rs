@@ -25,7 +25,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Writes the SETTINGS frame for a client, omitting default values.
+    /// Writes the SETTINGS frame that lb sends to a client, omitting default values.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let standard = [
             (HEADER_TABLE_SIZE, 4096),
@@ -48,7 +48,7 @@ impl Limits {
 }
 
 impl Limits {
-    /// Writes the SETTINGS frame for a server, with push disabled.
+    /// Writes the SETTINGS frame that lb sends to a server, with push disabled.
     pub(super) fn write_for_server(&self, out: &mut Vec<u8>) {
         let own = [(HEADER_TABLE_SIZE, self.table, 4096), (INITIAL_WINDOW_SIZE, self.window, DEFAULT_WINDOW)];
         let non_default = || own.iter().filter(|(_, value, standard)| value != standard);
@@ -104,7 +104,8 @@ impl PeerSettings {
                 }
                 MAX_CONCURRENT_STREAMS => self.streams = value,
                 ENABLE_CONNECT_PROTOCOL => self.extended_connect = value == 1,
-                // Ignore the rest. Frames larger than the default maximum bring no benefit.
+                // Ignore all other settings. That includes a valid `MAX_FRAME_SIZE`, since sending frames
+                // larger than the default brings no benefit.
                 _ => {}
             }
         }

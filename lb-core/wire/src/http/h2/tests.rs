@@ -166,12 +166,13 @@ fn flow_control_limits_both_directions() {
     client.send(&frame(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 9]));
     assert_eq!((client.write(0, b"a"), client.write(1, &[0; 99])), (Poll::Pending, Poll::Ready(Some(9))));
     client.take_output();
-    // Only data that has been read is returned to the window.
+    // Send data without reading it: the stream's window must not be replenished until it is read.
     let piece = frame(DATA, 0, 1, &[0; 16_000]);
     for _ in 0..4 {
         client.send(&piece);
     }
-    // A stalled stream leaves connection window for the others.
+    // The connection window is enlarged to cover all streams, so that one unread stream cannot block the
+    // others.
     let room = LIMITS.streams * LIMITS.window + super::send::MAX_WINDOW_GROWTH;
     assert_eq!(client.take_output(), [(WINDOW_UPDATE, 0, 0, room.to_be_bytes().to_vec())]);
     assert_eq!(client.read(0), Poll::Ready(Some(vec![0; 64_000])));
@@ -280,7 +281,8 @@ fn floods_close_the_connection() {
     let opened: usize = (0..2000).map(|_| client.send(&frame(CONTINUATION, 0, 1, &[]))).sum();
     assert_eq!(opened, 0);
     assert_eq!(client.last_error(), Some((GOAWAY, 0, 11)));
-    // Rapid reset: cancelled streams count against the limit until dropped, and as glitches.
+    // Rapid reset attack: a cancelled stream counts against the concurrency limit until its handle is
+    // dropped, and each one is a glitch, so the connection ends with ENHANCE_YOUR_CALM.
     let mut client = Client::new();
     let opened: usize = (0..50)
         .map(|at| {
@@ -311,7 +313,8 @@ fn streams_that_are_dropped_are_reset() {
     client.streams[1].send_head(&ok(), h1::FramingHeader::Silent, true);
     client.take_output();
     client.streams.clear();
-    // The first stream is refused so that it can be retried; the second had its response.
+    // Stream 1 was dropped without a response and gets REFUSED_STREAM, so that the client can retry. Stream
+    // 3 had a complete response and gets NO_ERROR.
     assert_eq!(client.take_output(), [(RST_STREAM, 0, 1, vec![0, 0, 0, 7]), (RST_STREAM, 0, 3, vec![0; 4])]);
     client.send(&frame(DATA, 0, 1, &[0; 16_000]));
     assert_eq!(client.take_output(), []);

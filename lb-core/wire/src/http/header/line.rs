@@ -16,8 +16,8 @@ const BLOCK: usize = 64;
 /// name.
 pub(super) const OUTPUT_LEN: usize = MAX_SCAN_LEN + 2 * BLOCK;
 
-/// Cursor that copies header lines. The copy has the same offsets as the input, and is only valid
-/// before [`Self::at`].
+/// Cursor that copies header lines to an output buffer as it parses them. Each byte keeps its input offset,
+/// and only the output before [`Self::at`] is valid.
 #[derive(Debug)]
 pub(crate) struct Lines<'a> {
     text: &'a [u8],
@@ -82,7 +82,8 @@ impl<'a> Lines<'a> {
         if first <= b' ' || name >= length {
             return None;
         }
-        // The LF may be the first byte of the next block, which might never be copied.
+        // Write the line's LF explicitly: it may be the first byte of the next 64-byte block, which might
+        // never be copied.
         *out.get_mut(end + 1)? = b'\n';
         self.at = end + 2;
         Some(Line { start, name, value: length - name - 2, id })

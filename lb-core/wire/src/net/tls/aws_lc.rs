@@ -8,12 +8,12 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
-/// Maximum early data that AWS-LC servers accept, in bytes. The library itself enforces a server's
-/// lower limit.
+/// Maximum early data that AWS-LC servers accept, in bytes. If a server announces a lower limit, AWS-LC
+/// enforces that itself.
 const MAX_EARLY_DATA: u32 = 14336;
 
-/// Returns whether the session may receive early data. That is assumed for any server until the
-/// ClientHello arrives.
+/// Returns whether the session may receive early data. This is true for every server-side session, because
+/// the answer is unknown until the ClientHello arrives.
 pub(super) fn accepts_early_data(session: &SslRef) -> bool {
     session.is_server()
 }
@@ -23,8 +23,8 @@ pub(super) fn max_early_data(session: &SslRef) -> u32 {
     if session.session().is_some_and(early::is_capable) { MAX_EARLY_DATA } else { 0 }
 }
 
-/// Drives the handshake to its real end, because AWS-LC reports success as soon as early data is
-/// possible.
+/// Drives the handshake to completion. One successful call is not enough, because AWS-LC reports success as
+/// soon as early data can be exchanged.
 pub(super) fn poll_handshake(
     mut stream: Pin<&mut SslStream<Io>>,
     cx: &mut Context<'_>,

@@ -120,7 +120,8 @@ async fn refused_streams_are_distinguished_from_lost_ones() {
     assert_eq!(poll_response(&first), Poll::Ready(Err(Unanswered::Lost)));
 }
 
-/// A response may be complete before its request is.
+/// A server may finish its response while the request body is still being sent. The response must stay
+/// readable if the stream is then reset or the connection is lost.
 #[tokio::test]
 async fn complete_response_survives_reset_and_connection_loss() {
     let server = Server::new(LIMITS);

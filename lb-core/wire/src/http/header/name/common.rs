@@ -108,8 +108,8 @@ const fn hash_slot(name: u128) -> usize {
 }
 
 impl HeaderId {
-    /// If the text before the first colon is a common header name, lower-cases it and returns its
-    /// length and ID. A control character may be mistaken for a dash.
+    /// If the text before the first colon is a common header name, lower-cases it and returns its length
+    /// and ID. Lower-casing sets bit 0x20, so a control character in `text` may be mistaken for a dash.
     #[inline(always)]
     pub(in crate::http::header) fn match_common(text: &mut [u8; 16]) -> Option<(usize, Self)> {
         let bytes = u8x16::new(*text);
@@ -119,7 +119,8 @@ impl HeaderId {
         }
         let length = colons.trailing_zeros() as usize % 16;
         let within = u8x16::new(PREFIX_MASKS[length]);
-        // Digits and dashes already have bit 0x20, and setting it turns only capitals into letters.
+        // Lower-case the name by setting bit 0x20. Digits and dashes already have that bit, and no byte but
+        // a capital becomes a lower-case letter.
         let name = (bytes | u8x16::splat(0x20)) & within;
         let slot = hash_slot(u128::from_le_bytes(name.to_array())) % SLOTS;
         if !name.cmp_eq(u8x16::new(TABLE.0[slot])).all() {
