@@ -46,7 +46,7 @@ pub struct Session {
     pub ends: (Option<SocketAddr>, Option<SocketAddr>),
     /// Listener that accepted the connection.
     pub listener: Arc<Listener>,
-    /// Socket, for sample fetches that query the kernel. Empty if the frontend has none of those,
+    /// Client socket, for sample fetches that query the kernel. Empty if the frontend uses no such fetch,
     /// and for a Unix socket.
     pub socket: Weak<TcpStream>,
     /// HTTP version forced by a `switch-mode` rule: `true` for HTTP/2, `false` for HTTP/1.
@@ -179,7 +179,8 @@ impl StageTimes {
         &self.0
     }
 
-    /// Updates the latency histograms and, if a server was reached, the sliding sums.
+    /// Updates the latency histograms and, if a server connection was established, the moving averages and
+    /// maxima of the stage times.
     pub(crate) fn count(&self, counters: &ProxyCounters) {
         counters.latency.get_or_init(Box::default).add(self);
         if !self.0[1].is_reached {
@@ -418,8 +419,8 @@ pub struct Exchange {
     pub last_rule: Option<RulePlace>,
     /// Request counter value of this exchange (`%rt`).
     pub number: u32,
-    /// Set if an error page has a different status from its error: the error's status in the upper
-    /// 16 bits, the page's in the lower. Otherwise 0.
+    /// Set if an `errorfile` response carries a different HTTP status from the error that triggered it: the
+    /// error's status in the upper 16 bits, the file's in the lower 16. Otherwise 0.
     pub stand_in: AtomicU32,
 }
 

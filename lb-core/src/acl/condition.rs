@@ -45,8 +45,9 @@ impl Condition {
 }
 
 impl Condition {
-    /// Returns indexable ACLs of which at least one must match for the condition to be true, and
-    /// which no side effect precedes. Returns `None` if there is no such set.
+    /// Returns a set of indexable ACLs, at least one of which must match for the condition to be true. ACLs
+    /// evaluated after one with side effects are excluded, because skipping the condition would lose those
+    /// effects. Returns `None` if there is no such set.
     pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
         let mut tests = Vec::new();
         for terms in self.any_of.iter().filter(|_| self.result_on_match) {

@@ -63,8 +63,8 @@ pub(super) fn parse_versions(patterns: &[&str]) -> Result<Ranges<i64>, String> {
 
 fn parse_range(operator: &str, pattern: &str) -> Result<(i64, i64), String> {
     let number = |text: &str| text.parse::<i64>().map_err(|_| format!("'{pattern}' is not a number"));
-    // HAProxy parses `--` as a range with both bounds missing. Configurations contain it in
-    // positions where it is past the end of the flags.
+    // Existing configurations contain a stray `--` after the flags have ended. HAProxy parses it as a range
+    // with both bounds missing, so accept it too.
     if pattern == "--" && operator == "eq" {
         return Ok((i64::MIN, 0));
     }

@@ -72,7 +72,7 @@ impl Reference {
         self.id.load(Ordering::Relaxed)
     }
 
-    /// Returns the name that identifies the list in changes: its file name, or else `#<id>`.
+    /// Returns the name by which runtime changes refer to the list: its file name, or else `#<id>`.
     pub fn name(&self) -> String {
         self.file.clone().unwrap_or_else(|| format!("#{}", self.id()))
     }
@@ -231,8 +231,8 @@ impl References {
         lock(&self.all).iter().find(|known| known.file.as_deref() == Some(name)).cloned()
     }
 
-    /// Returns the list of an `acl` line's inline patterns. A line is compiled once per evaluation
-    /// place, and all those copies share the list.
+    /// Returns the list of an `acl` line's inline patterns. The line is compiled once for each processing
+    /// stage in which rules use it, and all those copies share the list.
     pub fn line(&self, title: &str, place: &model::Place, patterns: &[String]) -> Arc<Reference> {
         let mut all = lock(&self.all);
         let mut lines = lock(&self.lines);

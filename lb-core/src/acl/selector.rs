@@ -42,8 +42,8 @@ struct Group {
 /// State of an iteration over a list of conditions.
 #[derive(Debug, Default)]
 pub struct Walk {
-    /// Cached candidate positions, ascending. `None` before the first lookup and after samples may
-    /// have changed.
+    /// Cached positions of the conditions that may be true, ascending. `None` before the first lookup and
+    /// after sample values may have changed.
     found: Option<SmallVec<[u32; 16]>>,
 }
 
@@ -143,7 +143,8 @@ impl Group {
         group.index.store(group.build_index());
         let group = Arc::new(group);
         for list in group.tests.iter().flat_map(|(_, test)| test.lists()) {
-            // The runtime API can modify inline patterns too.
+            // Subscribe to every list, inline ones included, because the runtime API can modify any of them
+            // and the index must then be updated.
             list.attach(&group, false);
         }
         group
@@ -159,7 +160,8 @@ impl Group {
                     {
                         return None;
                     }
-                    // The low 32 bits distinguish entries of the same condition.
+                    // The entry ID holds the condition's position in its high 32 bits, and a counter that
+                    // makes it unique in the low 32 bits.
                     index.put(&entry.key, u64::from(*position) << 32 | u64::from(count), ()).ok()?;
                     count += 1;
                 }

@@ -240,7 +240,7 @@ impl View for AclView {
 
     fn rebuild(&self) {
         let _writing = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        // Every entry has already been validated.
+        // `build` is not expected to fail, because every entry was validated when it was added.
         if let Ok(matcher) = build(&self.references, self.matcher, self.options) {
             let old = self.current.swap(Arc::new(matcher));
             if matches!(*old, Matcher::Many(_)) {
@@ -282,8 +282,8 @@ impl View for AclView {
     }
 }
 
-/// Returns the matching entry: the longest prefix or most specific network, otherwise the first.
-/// Scans linearly, so it is only for runtime API commands.
+/// Returns the matching entry. If several match, the longest prefix or most specific network wins; for
+/// other match methods, the first in list order. Scans linearly, so it is only for runtime API commands.
 fn best_match<'a, T>(
     entries: impl Iterator<Item = (&'a str, T)>,
     matcher: &str,

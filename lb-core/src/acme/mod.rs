@@ -57,10 +57,11 @@ pub(crate) struct Certificate {
     /// Name in the certificate store.
     pub(crate) name: String,
     pub(crate) domains: Vec<String>,
-    /// The file's path as written in the configuration; `path` has `default-path` applied.
+    /// The certificate file's path as written in the configuration, before `default-path` is applied.
     pub(crate) written_path: String,
     pub(crate) path: String,
-    /// The separate key file, if the `load` line has one that no other line shares.
+    /// Path of the separate private key file, if the certificate's `load` line has one that no other `load`
+    /// line uses.
     pub(crate) key_path: Option<String>,
     /// The certificate that was last read from the file or written to it.
     pub(crate) on_disk: Mutex<Option<X509>>,
@@ -91,7 +92,7 @@ impl Section {
         action(lock(&self.progress.schedules).entry(name.to_owned()).or_default())
     }
 
-    /// Returns the directory and domains that the configuration specifies for `certificate`.
+    /// Returns the ACME directory URL and the domains that the configuration specifies for `certificate`.
     fn configured_order(&self, certificate: &Certificate) -> Provenance {
         Provenance::new(&self.directory, &certificate.domains)
     }

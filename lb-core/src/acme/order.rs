@@ -33,7 +33,8 @@ pub(super) struct OrderParams<'a> {
     pub(super) challenge: &'a str,
     /// Identifier of the certificate that this order renews (RFC 9773, 5).
     pub(super) replaces: Option<&'a str>,
-    /// Set to the status and the `Retry-After` of the error response that ends the order.
+    /// Output parameter: if an error response with `Retry-After` ends the order, receives its HTTP status
+    /// and the requested delay.
     pub(super) retry_after: &'a Cell<Option<(u16, Duration)>>,
 }
 
@@ -90,7 +91,9 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
     let url = client.directory_url("newOrder")?;
     let mut renewal = None;
     if let Some(id) = wanted.replaces.filter(|_| client.directory.get("renewalInfo").is_some()) {
-        // A server refuses `replaces` for a certificate of another account or one already replaced.
+        // The CA refuses `replaces` if the old certificate belongs to another account or was already
+        // replaced. Unless the CA sent `Retry-After`, a failed order is therefore repeated without the
+        // field.
         let result = client.post(&url, &json!({ "identifiers": names, "replaces": id }).to_string()).await;
         renewal = Some(result).filter(|result| result.is_ok() || wanted.retry_after.get().is_some());
     }

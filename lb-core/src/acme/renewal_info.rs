@@ -16,15 +16,16 @@ const INTERVAL_BOUNDS: (u64, u64) = (60, 86_400);
 /// Builds a certificate's identifier from its authority key identifier and serial number.
 pub(super) fn certificate_id(certificate: &X509Ref) -> Option<String> {
     let mut serial = certificate.serial_number().to_bn().ok()?.to_vec();
-    // The identifier holds the DER integer, whose top bit is the sign.
+    // The identifier contains the serial number as a DER integer, which needs a leading zero byte if its
+    // top (sign) bit is set.
     if serial.first().is_none_or(|byte| byte & 0x80 != 0) {
         serial.insert(0, 0);
     }
     Some(format!("{}.{}", encode(certificate.authority_key_id()?.as_slice()), encode(&serial)))
 }
 
-/// Fetches the suggestion for the certificate `id`. Keeps the `previous` window after a failure,
-/// and the time chosen in it if the window has not moved.
+/// Fetches the CA's suggested renewal window for the certificate `id` and picks a random renewal time in
+/// it. Keeps the `previous` window and time if the request fails or the window is unchanged.
 pub(super) async fn poll(section: &Section, id: String, previous: Option<((i64, i64), i64)>) -> Suggestion {
     let response = fetch(section, &id).await;
     let window = response.as_ref().and_then(|response| window(&response.body));

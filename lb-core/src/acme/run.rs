@@ -47,7 +47,7 @@ const WRITE_RETRY: u64 = 60;
 pub(crate) struct Tasks {
     generation: Option<u64>,
     running: Vec<JoinHandle<()>>,
-    /// The states of the current sections.
+    /// Renewal state of each `acme` section in the current plan.
     states: Vec<Arc<Progress>>,
 }
 
@@ -123,7 +123,8 @@ async fn run_renewals(
 ) {
     let mut file = File::default();
     if let Some(section) = section.upgrade() {
-        // An unusable key is reported with the first order.
+        // Load or generate the account key early. An error is ignored here because the first order reports
+        // it.
         let _ = storage::account(&section).await;
     }
     tokio::time::sleep(delay).await;
@@ -134,7 +135,8 @@ async fn run_renewals(
         file.update(&section, certificate).await;
         let next_poll = poll_renewal_info(&section, certificate).await;
         let due = section.due(certificate).unwrap_or(i64::MAX);
-        // In a cluster the leader orders and replicates; `acme renew` orders on the node that receives it.
+        // In a cluster, only the leader orders certificates, and it replicates them to the other nodes. The
+        // exception is `acme renew`, which orders on the node that receives the command.
         let may_order =
             is_leader() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
         let mut wait = match due <= unix_seconds() {
@@ -163,14 +165,15 @@ async fn run_renewals(
     }
 }
 
-/// The state of a certificate's file.
+/// Tracks whether the last attempt to write a certificate to disk failed.
 #[derive(Default)]
 struct File {
     is_failing: bool,
 }
 
 impl File {
-    /// Writes the current certificate to disk if it was issued through ACME, on any node.
+    /// Writes the current certificate to disk if this node or another cluster node obtained it through ACME
+    /// and the file does not contain it yet.
     async fn update(&mut self, section: &Section, certificate: &Certificate) {
         let Some(pair) = section.store.certificate(&certificate.name) else { return };
         if pair.parts.provenance.is_none() || lock(&certificate.on_disk).as_ref() == Some(&pair.certificate) {
@@ -192,7 +195,8 @@ impl File {
     }
 }
 
-/// Returns the ARI identifier of the current certificate if the section's CA issued it.
+/// Returns the current certificate's identifier for ACME Renewal Information (RFC 9773), if the section's
+/// CA issued the certificate.
 fn renewal_id(section: &Section, certificate: &Certificate) -> Option<String> {
     let pair = section.store.certificate(&certificate.name)?;
     pair.parts.provenance.as_ref().filter(|provenance| provenance.directory == section.directory)?;

@@ -2,12 +2,13 @@
 
 use crate::tls::Provenance;
 
-/// Delay after the first failed order, and the limit of the exponential back-off.
+/// Initial and maximum delay, in seconds, of the exponential back-off after a failed order.
 const RETRY_DELAY: (i64, i64) = (10, 3600);
 /// Limit on the delay that `Retry-After` may impose. Rate limits of public CAs span up to a week.
 const MAX_RETRY_AFTER: i64 = 7 * 86_400;
-/// Initial and maximum interval between successful orders. It grows while every new certificate is
-/// already due, as with a clock that is far ahead.
+/// Initial and maximum value, in seconds, of the delay enforced between successful orders. The delay grows
+/// while each new certificate is due for renewal as soon as it is issued, as happens when the local clock
+/// is far ahead.
 const MIN_INTERVAL: (i64, i64) = (60, 86_400);
 
 /// Properties of the current certificate that determine when it is renewed.
@@ -23,7 +24,8 @@ pub(super) struct Current<'a> {
 #[derive(Debug)]
 pub(super) struct Suggestion {
     pub(super) id: String,
-    /// The suggested window and the time chosen in it; `None` if the CA offers none.
+    /// The CA's suggested renewal window (start, end) and the renewal time picked at random within it.
+    /// `None` if the CA suggests no window.
     pub(super) window: Option<((i64, i64), i64)>,
     pub(super) next_poll: i64,
 }
@@ -31,22 +33,27 @@ pub(super) struct Suggestion {
 /// The order history of one certificate, which survives reloads.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    /// The directory in use when a certificate of unknown origin was first seen.
+    /// The ACME directory URL that was configured when a certificate with no recorded order was first seen.
+    /// Configuring another URL later triggers a new order.
     first_directory: Option<String>,
     /// Set by `acme renew` until an order succeeds.
     is_forced: bool,
-    /// The last order and the earliest time to repeat it.
+    /// The directory URL and domains of the last order, and the earliest time at which an identical order
+    /// may be placed.
     back_off: Option<(Provenance, i64)>,
     failures: u32,
-    /// The interval that followed the last successful order, and its end.
+    /// The delay in seconds enforced after the last successful order, and the time at which that delay
+    /// ends.
     interval: Option<(i64, i64)>,
-    /// A directory that sent `Retry-After`, and the earliest time to order anything from it.
+    /// URL of an ACME directory whose CA sent `Retry-After`, and the earliest time for any new order from
+    /// that CA.
     retry_after: Option<(String, i64)>,
     pub(super) suggestion: Option<Suggestion>,
 }
 
 impl Schedule {
-    /// Returns when `wanted` should be ordered.
+    /// Returns the time at which to order a certificate for the `wanted` directory URL and domains, to
+    /// replace `current`.
     pub(super) fn due(&mut self, current: &Current<'_>, wanted: &Provenance) -> i64 {
         let is_unchanged = match current.provenance {
             Some(provenance) => provenance == wanted,
@@ -77,7 +84,8 @@ impl Schedule {
         self.is_forced
     }
 
-    /// Records a successful order. Returns whether it followed the previous one as early as allowed.
+    /// Records a successful order. Returns true if it repeated the previous order soon after the enforced
+    /// delay ended, which indicates a renewal loop and lengthens the next delay.
     pub(super) fn succeeded(&mut self, order: Provenance, now: i64) -> bool {
         let is_repeat =
             !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| *previous == order);

@@ -49,8 +49,8 @@ pub trait Authority: Send + Sync {
     /// Offers TLS files that commands changed on this node for replication to the other nodes.
     fn spread(&self, _copies: Vec<FileCopy>) {}
 
-    /// Returns true if this node performs the tasks that only one node may run, namely ordering
-    /// certificates.
+    /// Returns true if this node runs the tasks that only one node of a cluster may run. The only such task
+    /// is ordering ACME certificates.
     fn speaks(&self) -> bool {
         true
     }

@@ -493,8 +493,8 @@ impl Session<'_> {
     }
 }
 
-/// Returns true for a mode switch that the master socket injects on behalf of its client. It must
-/// produce no output.
+/// Returns true for `expert-mode` or `experimental-mode` with a trailing `-`, which the master socket sends
+/// on behalf of its client. Such a command must produce no output.
 fn is_silent(words: &[String]) -> bool {
     matches!(words, [mode, _, quiet] if quiet == "-" && matches!(mode.as_str(), "expert-mode" | "experimental-mode"))
 }

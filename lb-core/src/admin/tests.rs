@@ -281,7 +281,7 @@ async fn interactive_sessions_stay_open() {
         assert_eq!(say("prompt i\n").await, "\n");
         assert_eq!(say("show cli level\n").await, "admin\n\n");
         assert_eq!(say("prompt timed\n").await, "\n[0:00:00:00]> ");
-        // The client then stays idle until the session times out.
+        // Set a one-second idle timeout, then send nothing: the session must close after that second.
         assert_eq!(say("set timeout cli 1\n").await, "\n[0:00:00:00]> ");
         let begin = tokio::time::Instant::now();
         assert_eq!(near.read(&mut buffer).await.unwrap(), 0);
@@ -569,7 +569,8 @@ async fn frontends_close_and_open() {
     }
 }
 
-/// The resolver's task does not run here, so the new name must not depend on it.
+/// A name set with `set server ... fqdn` appears in the next command's output without waiting for the
+/// resolver task, which this test does not start.
 #[tokio::test]
 async fn a_new_fqdn_is_visible_to_the_next_command() {
     let config = "resolvers r\n nameserver n 127.0.0.1:53\nbackend b\n server s 127.0.0.1:80 resolvers r\n";

@@ -114,8 +114,8 @@ impl Balance {
         }
     }
 
-    /// Like [`Balance::pick`], but takes the hash as a closure and distinguishes full servers from
-    /// no servers.
+    /// Like [`Balance::pick`], but takes the hash as a closure, and its result distinguishes "all servers
+    /// are full" from "no server is available".
     pub fn choose(
         &self,
         servers: &[Arc<Server>],
@@ -131,8 +131,8 @@ impl Balance {
         if table.members.is_empty() {
             return Choice::Nobody;
         }
-        // With these algorithms a non-empty queue means that all servers are full, so queued
-        // requests go first.
+        // With `roundrobin`, `static-rr` and `first`, a non-empty backend queue means that all servers are
+        // full, so a new request must wait behind the queued ones.
         let in_turn =
             matches!(self.algorithm, Algorithm::RoundRobin | Algorithm::StaticRoundRobin | Algorithm::First);
         if in_turn && farm.waiting() > 0 && !farm.is_fully_queued() {

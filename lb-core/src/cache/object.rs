@@ -72,7 +72,7 @@ impl Object {
             size_of::<(HeaderKey, Vec<u8>)>() + name.name().len() + value.len()
         };
         let head = self.headers.iter().map(header).sum::<usize>() + self.etag.as_ref().map_or(0, Vec::len);
-        // The index holds a second copy of the key.
+        // Count the key twice, because the cache's index holds a second copy.
         let own = size_of::<Self>() + 2 * self.key.len() + self.vary.size();
         (own + head + self.body.len()).div_ceil(BLOCK_SIZE) * BLOCK_SIZE
     }

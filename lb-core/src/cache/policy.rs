@@ -78,7 +78,7 @@ pub(crate) fn may_use(exchange: &Exchange) -> CachePermissions {
     let headers = &request.headers;
     let is_shared = headers.first_of(HeaderId::Authorization).is_none() && request.version > Version::Http10;
     let is_read = matches!(request.method, Method::Get | Method::Head);
-    // As in HAProxy, any constraint on freshness sends the request to the server.
+    // As in HAProxy, a request with any freshness directive in `Cache-Control` bypasses the cache lookup.
     let (bypasses, no_store) = match headers.first_of(HeaderId::CacheControl) {
         Some(_) => (
             has_any(headers, &["no-cache", "max-age", "max-stale", "min-fresh"]),

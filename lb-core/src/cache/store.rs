@@ -12,7 +12,7 @@ use std::time::Instant;
 pub(super) struct Store {
     /// Variants per key; never an empty list.
     variants: HashMap<Key, Vec<Arc<Object>>, RandomState>,
-    /// The objects in `variants` by address, oldest first.
+    /// Eviction order: every cached object, keyed by its memory address, oldest first.
     order: LruCache<usize, Arc<Object>, RandomState>,
     /// Sum of the objects' sizes in bytes.
     used: usize,

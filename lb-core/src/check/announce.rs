@@ -31,7 +31,7 @@ pub struct Announcer {
     pub servers: Weak<ServerList>,
 }
 
-/// Figures reported with a server state change.
+/// Request and server counts included in the log message for a server state change.
 #[derive(Clone, Copy, Debug)]
 pub struct Moved {
     /// Number of queued requests moved to or from this server.

@@ -130,8 +130,8 @@ impl Driver<'_> {
     async fn run(&self, delay: Duration, policy: &dyn ProbePolicy) {
         let (server, probe) = (self.server, self.probe);
         let mut due = probe.due().unwrap_or_else(|| Instant::now() + delay);
-        // Until this time, a check that repeats the previous outcome does not move the health
-        // counter.
+        // A check that finishes before this time and repeats the previous outcome counts towards neither
+        // `rise` nor `fall`.
         let mut counts_from = due;
         loop {
             probe.set_due(due);
@@ -148,13 +148,16 @@ impl Driver<'_> {
                 continue;
             }
             let busy = InProgressGuard::new(probe);
-            // Boxed so that idle tasks stay small and successive checks reuse the same memory.
+            // `early` is set by the callback below. The check's future is boxed so that idle tasks stay
+            // small and successive checks reuse the same memory.
             let mut early = false;
             let report = Box::pin(self.check(&config, watch, |mut report| {
-                // An unscheduled check that finishes after the next one is due replaces that check.
+                // An on-demand check is early only if it repeats the previous outcome and finishes before
+                // the next scheduled check is due. Otherwise it replaces the scheduled check.
                 early = Instant::now() < counts_from && probe.last().outcome == report.status.outcome();
                 report.early = early;
-                // Apply the reply before closing: an agent may take the close as confirmation.
+                // Apply an agent's reply before closing the connection, because the agent may treat the
+                // close as confirmation that the reply took effect.
                 if watch.agent && probe.is_active() {
                     self.apply_agent_reply(&config.backend, report)
                 } else {
@@ -168,8 +171,8 @@ impl Driver<'_> {
                 policy.found(asked, &report);
             }
             if server.state() == Operational::Starting {
-                // Slow start raises the connection limit even if no request finishes, so serve the
-                // queue.
+                // During slow start the server's connection limit rises over time, so dispatch queued
+                // requests now instead of waiting for a request to finish.
                 server.farm.dispatch(server);
             }
             if early {
@@ -248,7 +251,8 @@ impl Driver<'_> {
         let (server, probe) = (self.server, self.probe);
         let line = match report.status {
             Status::Checked => String::from_utf8_lossy(&report.info).into_owned(),
-            // An incomplete line updates only the description.
+            // If the agent's reply line is incomplete, keep the previous status and update only the
+            // description.
             Status::Unknown => return Report { status: probe.last().report.status, ..report },
             _ => return report,
         };
@@ -276,8 +280,8 @@ impl Driver<'_> {
         let new = |status, info: String| Report { duration, ..Report::new(status, info) };
         match (words.health, words.unknown, warning) {
             (Some((word, up)), unknown, warning) => {
-                // A down reply keeps its comment as the reason; an up reply shows any error
-                // instead.
+                // The description shows an unknown word or a warning if there is one, except that the
+                // comment of a "down" reply takes precedence.
                 let odd = unknown.or(warning).filter(|_| up || words.comment.is_empty());
                 let text = odd.unwrap_or(words.comment);
                 let text = if text.is_empty() { String::new() } else { format!(" ({text})") };

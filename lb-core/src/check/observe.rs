@@ -59,8 +59,8 @@ pub enum Reaction {
 }
 
 impl Reaction {
-    /// Adjusts the counter before a simulated failed check. Returns `false` if this reaction
-    /// simulates none.
+    /// Adjusts the rise/fall counter so that the failed check that the caller then simulates has this
+    /// reaction's effect. Returns `false` if the reaction does not involve a simulated failure.
     pub fn prepare(self, health: &mut Health) -> bool {
         match self {
             Self::CheckSoon => return false,

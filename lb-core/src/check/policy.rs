@@ -35,7 +35,8 @@ pub trait ProbePolicy: Send + Sync {
         asked.server.checked(asked.probe, report);
     }
 
-    /// Re-evaluates a server, as requested through [`Probe::ask`].
+    /// Re-evaluates a server's state from the available results, without running a check. Called on request
+    /// through [`Probe::ask`], for example after a connection to the server has failed.
     fn look(&self, _asked: CheckContext<'_>) {}
 
     /// Returns whether other nodes can reach a server that is down on this node.

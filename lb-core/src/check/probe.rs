@@ -280,8 +280,8 @@ impl Server {
         if already_logged { Cause::Unsaid } else { Cause::Check(report) }
     }
 
-    /// Records an event from live traffic (`observe`). Costs two loads if the server is not
-    /// observed.
+    /// Records an event from live traffic (`observe`). On a standalone node, this costs only two memory
+    /// loads for a server without `observe`.
     #[inline]
     pub fn observe(self: &Arc<Self>, event: Event) {
         if let Some(probe) = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed)) {

@@ -6,15 +6,15 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-/// A view of `world` in which relative paths start at `base`. Files keep the names that the
-/// configuration gives them, which the runtime API uses.
+/// A wrapper around the file system (`world`) that resolves relative paths against `base`. Files keep the
+/// names written in the configuration, because the runtime API refers to them by those names.
 pub(super) struct Rebased<'a> {
     world: &'a dyn World,
     base: PathBuf,
 }
 
 impl<'a> Rebased<'a> {
-    /// Returns the view for the section that starts at `place`.
+    /// Wraps `world` with the `default-path` directory in effect for the section that starts at `place`.
     pub(super) fn new(world: &'a dyn World, config: &Config, place: &Place) -> Self {
         Self { world, base: config.global.default_directory(place).to_owned() }
     }

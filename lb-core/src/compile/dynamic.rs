@@ -229,7 +229,8 @@ pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
                     None => {}
                 }
             }
-            // Cannot fail: servers whose names are taken go to `rebuilt`, where the error is reported.
+            // Cannot fail: `kept` contains no server whose name is already in use. Such servers are in
+            // `rebuilt`, and the loop below reports them.
             let _ = insert_servers(plan, new, kept);
             for (found, result) in rebuilt.iter().zip(add_discovered(plan, new, line, &rebuilt)) {
                 if let Err(why) = result {
@@ -336,7 +337,7 @@ pub(crate) fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Serv
         return;
     }
     let uids: HashSet<usize> = servers.iter().map(|server| server.uid).collect();
-    // The edit cannot fail.
+    // The result can be ignored because the closure always returns `Ok`.
     let _ = backend.servers.edit(|list| {
         list.retain(|server| !uids.contains(&server.uid));
         Ok(())

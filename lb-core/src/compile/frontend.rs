@@ -125,8 +125,8 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
     // HTTP rules are dropped from proxies that never see HTTP; the parser has already warned about
     // them.
     let config = context.config;
-    // Test for empty rulesets first: most TCP proxies have none, which avoids searching their
-    // backends.
+    // Check for an empty ruleset first, to avoid the search through backends in `may_serve_http`. Most TCP
+    // proxies have no HTTP rules.
     let http = |rules| if <[_]>::is_empty(rules) || may_serve_http(proxy, config) { rules } else { &[] };
     Rules {
         tcp_request_connection: Ruleset::compile(&proxy.tcp_request_connection, Kind::TcpConnection, context),

@@ -67,8 +67,8 @@ fn peer(
     context: &mut Context<'_>,
 ) -> Option<Peer> {
     let is_own = line.name == local;
-    // The local peer's address is the listening address, where the next process listens after a
-    // reload.
+    // For the local peer, use the `bind` address, because the process that replaces this one on a reload
+    // listens there.
     let address = match is_own {
         true => bind.and_then(|bind| bind.addresses.first()).map(|(address, _)| address),
         false => line.address.as_ref(),

@@ -94,8 +94,9 @@ impl<'a> ConnectParams<'a> {
         deadline: &mut Deadline,
     ) -> Result<(Io, usize), OpenError> {
         let Self { route, header, tls, brief } = self;
-        // The payload cannot go with the connect if it must be encrypted or must follow a header
-        // that is not built yet.
+        // `first` is sent as part of the TCP connect only if it needs no encryption and does not have to
+        // follow a PROXY header that is built after connecting. With TLS, it may be sent as early data
+        // instead.
         let early = if tls.as_ref().is_some_and(|hello| hello.allow_early_data) { first } else { b"" };
         let first = if tls.is_some() || matches!(header, Header::Own(_)) { b"" } else { first };
         let (written, joined);
@@ -124,7 +125,8 @@ impl<'a> ConnectParams<'a> {
         if !rest.is_empty() {
             match io.write_all(&rest, deadline).await {
                 Ok(()) => {}
-                // A health check detects this failure in its next step.
+                // For a health check, ignore a failure to write the PROXY header: the check's next step
+                // detects the broken connection.
                 Err(_) if brief.is_some() => {}
                 Err(Fail::Timeout) => return Err(OpenError::Connection(ConnectError::Timeout)),
                 Err(Fail::Io(error)) => return Err(OpenError::Connection(classify(error))),

@@ -141,8 +141,8 @@ thread_local! {
 /// Maximum number of idle connections per server and thread.
 const MAX_IDLE: usize = 4096;
 
-/// Number of keyed connections kept regardless of demand, because the number in use does not
-/// predict which keys will be requested.
+/// Number of idle connections with a reuse key that are kept regardless of demand, because the number of
+/// connections in use does not predict which keys will be requested.
 const MIN_NAMED_IDLE: usize = 5;
 
 /// Default for `pool-purge-delay`, the time an idle connection is kept.
@@ -411,7 +411,8 @@ mod tests {
         assert!(take_named(&server, Wanted::Proven, b"a").is_none());
         assert!(take_named(&server, Wanted::Proven, b"b").is_some());
         assert_eq!(server.idle.load(Ordering::Relaxed), 1);
-        // With room for only one connection, the most recent key wins.
+        // When the pool has room for only one connection, it keeps the one released last and evicts the one
+        // with the other reuse key.
         let (connection, there) = connected();
         open.push(there);
         let scarce = self::server(" server s 127.0.0.1:81 pool-max-conn 1");
@@ -422,7 +423,7 @@ mod tests {
         assert!(take_named(&scarce, Wanted::Any, b"a").is_none());
         assert!(take_named(&scarce, Wanted::Any, b"b").is_some());
         assert_eq!(scarce.idle.load(Ordering::Relaxed), 0);
-        // The server closes the remaining connection.
+        // Close the server's end of the last pooled connection, which `purge` must then drop.
         open.clear();
         tokio::task::yield_now().await;
         purge(Instant::now() + PURGE_DELAY);

@@ -42,7 +42,8 @@ struct Pooled {
     reuse_key: Box<[u8]>,
     marking: Marking,
     may_use: Sharing,
-    /// The connection's takeover count when this thread acquired it.
+    /// Number of times the connection had moved between threads when this thread acquired it. A different
+    /// count means that another thread has since taken it over.
     takeovers: u32,
 }
 
@@ -103,8 +104,8 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
         pooled.iter().find_map(|pooled| {
             let may = match pooled.may_use {
                 Sharing::Private(number) | Sharing::Unproven(number) => number == own,
-                // The server may be closing an idle connection, and a client's first request could
-                // not be retried.
+                // With `http-reuse safe`, a client's first request must not use an idle connection: the
+                // server may be closing it, and that request could not be retried.
                 Sharing::All => !first || reuse != HttpReuse::Safe || !pooled.connection.lock().is_idle(),
             };
             let suits = may
@@ -215,7 +216,8 @@ struct Driver {
     deadline: Deadline,
     /// Time since which the connection has been idle.
     idle: Option<Instant>,
-    /// The connection's takeover count when this task started.
+    /// Number of times the connection had moved between threads when this task started. A different count
+    /// means that another thread has since taken it over.
     takeovers: u32,
 }
 
@@ -313,7 +315,8 @@ impl Drop for Driver {
         let mut connection = self.wire.connection.lock();
         let is_taken = connection.moves() != self.takeovers;
         if is_taken {
-            // This task may hold the socket's read waker, so wake the new owner.
+            // Another thread has taken the connection over. Wake its task, because the socket's read waker
+            // may still point to this one.
             connection.stir();
         } else {
             connection.lose();

@@ -25,7 +25,8 @@ pub(super) struct Service {
     index: u64,
     /// The last known address of each host name in the current response.
     hosts: HashMap<String, IpAddr>,
-    /// The servers of the last unfiltered response that no filtered response has listed since.
+    /// Servers that the ACL token currently hides: those in the last response not filtered by Consul's
+    /// ACLs, minus any that a filtered response has listed since. They stay in the backend.
     complete: Vec<DiscoveredServer>,
 }
 

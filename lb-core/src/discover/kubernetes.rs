@@ -13,12 +13,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// Duration of one watch in seconds. The next one resumes at the last resource version.
 const WATCH_SECONDS: u64 = 30;
-/// A watch that stays silent for longer than its duration indicates a dead API server.
+/// Time without data after which the API server is considered dead. A working server ends each watch
+/// sooner.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 10);
 /// Initial and maximum interval between the starts of watches that end early.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
-/// A batch of events ends after a pause of the first duration, or on reaching the age of the
-/// second.
+/// Limits for batching watch events: the pause between events that ends a batch, and the maximum age of a
+/// batch.
 const BATCH: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 /// EndpointSlices per page of a list.
 const PAGE_SIZE: usize = 100;

@@ -99,7 +99,8 @@ impl Discovery {
         }
     }
 
-    /// Stages the TLS configuration read by a reload, until [`Self::commit_connector`].
+    /// Stores the TLS configuration read by a reload. It takes effect when [`Self::commit_connector`] is
+    /// called.
     pub(crate) fn stage_connector(&self, connector: Option<Arc<Connector>>) {
         self.staged_connector.store(connector);
     }
@@ -242,7 +243,8 @@ mod tests {
         assert_eq!(take(&one, &[a.clone(), b.clone()], &[]), []);
         let moved = found("a", 3);
         assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [ServerChange::Update(moved.clone())]);
-        // The server still has connections.
+        // Server `b` leaves the source. Its deletion fails, as if it still had connections, and stays
+        // pending.
         let gone = [ServerChange::Drain("b".into()), ServerChange::Delete("b".into())];
         assert_eq!(take(&one, std::slice::from_ref(&moved), &["b"]), gone);
         assert_eq!(one.pending_deletions(), [ServerChange::Delete("b".into())]);

@@ -268,8 +268,9 @@ async fn apply_acme_action(
 struct ResolverTasks(Vec<Weak<Resolvers>>);
 
 impl ResolverTasks {
-    /// Starts the tasks of new `resolvers` sections and gives each section the current backends. A
-    /// removed section gets none and ends with the last plan that references it.
+    /// Starts the tasks of new `resolvers` sections and passes the plan's backends to each section. A
+    /// removed section gets an empty backend list, and its task ends when the last plan that references it
+    /// is dropped.
     fn serve(&mut self, plan: &Plan) {
         let gone = |section: &Arc<Resolvers>| !plan.resolvers.iter().any(|known| Arc::ptr_eq(known, section));
         for section in self.0.iter().filter_map(Weak::upgrade).filter(gone) {

@@ -82,9 +82,9 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChan
     delete_servers(plan, backend, &deletions);
 }
 
-/// Deletes idle servers directly when many leave at once. Putting each into maintenance would count
-/// the whole backend for every log line. The first [`MAX_LOGGED_DEPARTURES`] still take the usual
-/// path.
+/// Deletes idle servers directly when many leave the discovery source at once. The first
+/// [`MAX_LOGGED_DEPARTURES`] are still put into maintenance and logged one by one. Doing that for all would
+/// be slow, because each log line counts all of the backend's servers.
 fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[ServerChange]) {
     let leaving =
         steps.iter().filter_map(|step| if let ServerChange::Drain(name) = step { Some(name) } else { None });

@@ -73,8 +73,8 @@ pub(crate) struct Shared {
     pub(crate) admin: Arc<admin::Context>,
     /// Number of traffic threads still running.
     pub(crate) alive: Arc<AtomicU32>,
-    /// Queue of runtime API sessions that did not arrive on a `stats socket`. The thread that takes
-    /// the receiver serves them.
+    /// Queue of runtime API sessions that were handed to the engine instead of being accepted on a `stats
+    /// socket`. The one traffic thread that takes `session_receiver` serves them.
     pub(crate) sessions: mpsc::Sender<ForwardedSession>,
     pub(crate) session_receiver: Mutex<Option<mpsc::Receiver<ForwardedSession>>>,
     /// The receiving end of each thread's mailbox, taken by that thread at startup.
@@ -151,7 +151,8 @@ impl Engine {
             let shared = Arc::clone(&shared);
             move || serve(shared)
         })?;
-        // Record only the first start, not a reload or a second engine in this process.
+        // Record the process's boot time only once, so that neither a reload nor a second engine changes
+        // it.
         let _ =
             process::live().boot.compare_exchange(0, clock::millis(), Ordering::Relaxed, Ordering::Relaxed);
         Ok(Self { shared, control, server: Mutex::new(Some(server)) })

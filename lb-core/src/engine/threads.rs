@@ -75,11 +75,12 @@ pub(super) fn run_all(shared: &Arc<Shared>) {
             tracing::error!("a traffic thread panicked");
         }
     }
-    // A thread that panicked has not decremented the counter.
+    // Reset the count of running threads, because a thread that panicked has not decremented it.
     shared.alive.store(0, Ordering::Release);
     let handover = shared.handover.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some(handover) = handover.filter(|_| *shared.phase.borrow() >= Phase::Draining) {
-        // No message is ever sent; the channel closes when the state transfer is complete.
+        // Wait until the control thread has pushed the stick tables to the next process. It signals
+        // completion by closing the channel, without sending a message.
         let _ = handover.recv();
     }
 }

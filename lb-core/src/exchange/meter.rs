@@ -4,7 +4,7 @@ use super::Exchange;
 use crate::proxy::ProxyCounters;
 use crate::table::Event;
 
-/// Bytes of an exchange that statistics and stick tables already include.
+/// Numbers of bytes of a running exchange that have already been added to the statistics and stick tables.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Meter {
     bytes_in: u64,
@@ -14,10 +14,12 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Bytes that a transfer may run ahead of the counters without `option contstats`.
+    /// Maximum number of transferred bytes that may be missing from the statistics, unless `option
+    /// contstats` is set.
     const MAX_LAG: u64 = 16 * 1024;
 
-    /// Updates the counters if they lag too far behind these totals.
+    /// Updates the statistics and stick tables if they lag too far behind `bytes_in` and `bytes_out`, the
+    /// exchange's totals so far.
     #[inline]
     pub(crate) fn update(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
         if bytes_in + bytes_out > self.threshold {
@@ -36,7 +38,8 @@ impl Meter {
         self.threshold = self.bytes_in + self.bytes_out + lag;
     }
 
-    /// Returns the part of these totals that the counters do not include yet.
+    /// Returns how many of the exchange's total `bytes_in` and `bytes_out` have not been added to the
+    /// statistics yet.
     #[inline]
     pub(crate) fn uncounted(&self, bytes_in: u64, bytes_out: u64) -> (u64, u64) {
         (bytes_in.saturating_sub(self.bytes_in), bytes_out.saturating_sub(self.bytes_out))

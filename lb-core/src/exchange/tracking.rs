@@ -37,7 +37,8 @@ impl Exchange {
         }
     }
 
-    /// Counts the response in every tracked entry if its status is an error or a failure.
+    /// Counts the response in every tracked stick-table entry if its status is in `http-err-codes` or
+    /// `http-fail-codes`.
     #[inline]
     pub(crate) fn count_fault(&self) {
         if (!self.tracked.is_empty() || self.session.tracked.is_some())

@@ -82,8 +82,8 @@ impl<T: Clone> Index<T> {
         }
     }
 
-    /// Returns the matching entry: the longest prefix or most specific network, otherwise the
-    /// first.
+    /// Returns the entry that matches the sample. If several do, the longest prefix or most specific
+    /// network wins; for other match methods, the first in list order.
     #[inline]
     pub(super) fn find(&self, sample: &Sample<'_>) -> Option<(u64, &T)> {
         match &self.0 {
@@ -125,7 +125,8 @@ impl<T: Clone> Index<T> {
         }
     }
 
-    /// Applies `compose` to the candidate regexes in order and returns the first result.
+    /// Calls `compose` on each regex that may match the sample, in list order, and returns the first `Some`
+    /// result. Returns `None` if this is not a regex index.
     pub(super) fn compose(
         &self,
         sample: &Sample<'_>,

@@ -134,8 +134,9 @@ impl<T: Clone> Family<T> {
         }
     }
 
-    /// Finds the longest matching prefix. The last network that does not sort after the address
-    /// either contains it, or their common prefix bounds the length for the next search.
+    /// Finds the most specific network that contains the address. Each step takes the last network that
+    /// sorts at or before the search key. If that network does not contain the address, the search repeats
+    /// with the prefix that the two have in common.
     fn find(&self, address: u128, bits: u32) -> Option<(u64, &T)> {
         let mut key = (address, bits);
         loop {

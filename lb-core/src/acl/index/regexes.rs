@@ -17,8 +17,9 @@ use std::sync::{Arc, OnceLock};
 const MAX_PRECOMPILED: usize = 256;
 /// Number of cache slots for regexes compiled on demand.
 const CACHE_SLOTS: u64 = 2048;
-/// State count above which a regex is compiled eagerly, because only compilation reveals whether it
-/// exceeds the size limit.
+/// Maximum estimated number of automaton states of a regex that is compiled on demand. A larger regex is
+/// compiled on insertion, because only compilation reveals whether it exceeds the regex engine's size
+/// limit.
 const MAX_LAZY_STATES: usize = 5_000;
 
 #[derive(Clone, Debug)]
@@ -104,7 +105,8 @@ impl<T: Clone> RegexIndex<T> {
         self.remove_entry(&self.required_literals(text).unwrap_or_default(), id);
     }
 
-    /// Returns the regex's required literals, or `None` if it must be compiled to be validated.
+    /// Returns the literals that every match must contain. Returns `None` if parsing alone cannot prove the
+    /// regex valid, in which case the caller must compile it.
     fn required_literals(&self, text: &str) -> Option<Vec<Vec<u8>>> {
         simple_regex::required_literals(text).or_else(|| {
             let parsed = pattern::parse(text, self.ignore_case)

@@ -95,7 +95,8 @@ mod tests {
             if let Some(found) = required_literals(&text) {
                 let expression = pattern::parse(&text, false);
                 prop_assert!(expression.is_some(), "{} is wrong", text);
-                // The full parser merges the literals around a single-letter class.
+                // The full parser merges a single-letter class with the literals around it, so a literal
+                // from the fast path need only be a substring of an expected one.
                 let expected = expression.map(|expression| parsed(&expression)).unwrap_or_default();
                 let known = |piece: &Vec<u8>| expected.iter().any(|all| memmem::find(all, piece).is_some());
                 prop_assert!(found.iter().all(known), "{} {:?} {:?}", text, found, expected);

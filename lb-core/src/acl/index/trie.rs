@@ -208,7 +208,7 @@ mod tests {
             (1..=key.len()).step_by(2).for_each(|length| trie.remove(&key[..length], 1));
             assert!(trie.0.children.is_empty() && copy.get(&key[..1]).is_some());
         };
-        // The small stack overflows if any operation is recursive.
+        // Run on a 64 KiB stack, which overflows if any operation on this deep trie is recursive.
         std::thread::Builder::new().stack_size(64 << 10).spawn(deep).unwrap().join().unwrap();
     }
 }

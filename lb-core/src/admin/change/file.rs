@@ -23,7 +23,7 @@ impl Change {
             Self::Address { .. } | Self::Fqdn { .. } => of(|server| fingerprint(&server.config.address)),
             Self::Checks { agent: false, .. } => of(|server| fingerprint(&server.config.check.enabled)),
             Self::Aim { .. } => of(|server| fingerprint(&server.config.check)),
-            // A server added at runtime is not in the configuration.
+            // A server added at runtime has no configured value to override, so its fingerprint is 0.
             Self::DeleteServer { .. } => {
                 of(|server| if server.dynamic { 0 } else { fingerprint(&server.config) })
             }
@@ -37,8 +37,8 @@ impl Change {
         }
     }
 
-    /// Returns true if the change only sets an initial state that health or agent checks will
-    /// overwrite.
+    /// Returns true if the change is transient: it forces the up or down state of a server whose health or
+    /// agent checks will overwrite that state.
     pub fn is_passing(&self, plan: &Plan) -> bool {
         matches!(self, Self::Health { .. } | Self::Agent { .. })
             && self.server().is_some_and(|(backend, server)| {

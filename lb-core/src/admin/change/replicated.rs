@@ -63,7 +63,8 @@ impl Change {
         match self {
             Self::DeleteServer { backend, server } => {
                 let Ok(found) = find(plan, backend, server) else { return Ok(()) };
-                // The proposing node has already verified that the server is in maintenance.
+                // Deletion requires maintenance mode. The proposing node has already verified it, so force
+                // it here in case this node's state differs.
                 found.set_admin(admin::FORCED_MAINT, 0);
                 compile::delete_server(plan, &*super::backend(plan, backend)?, server)
             }
@@ -164,7 +165,8 @@ impl PatternEdit {
     fn apply_idempotent(&self, versions: &mut Versions, kind: &str) -> Applied {
         match self {
             Self::Add { version, entries } => {
-                // The cluster allocated this version, so it may not exist on this node yet.
+                // The target version of the list may have been prepared only on another node, so prepare it
+                // here too.
                 version.iter().for_each(|version| versions.prepare(*version));
                 for (key, value) in versions.lacking(*version, entries) {
                     versions.add(*version, key, value.as_deref(), kind)?;

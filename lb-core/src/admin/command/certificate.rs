@@ -75,7 +75,7 @@ row!(
     ["commit", "ssl", "crl-file"],
     "commit ssl crl-file <crlfile>",
     "commit a CRL file",
-    // HAProxy also prints `ca-file` in this `crl-file` error.
+    // The error message says `ca-file` instead of `crl-file` on purpose, to match HAProxy.
     |call| edit_named_file(call, "'commit ssl ca-file' expects a filename", |name| Edit::Commit(
         Kind::Revoked,
         name

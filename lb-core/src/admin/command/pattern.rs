@@ -143,7 +143,8 @@ fn show(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let reference = std::sync::Arc::clone(list(call, kind, args.first())?);
     let version = version.unwrap_or_else(|| reference.versions().current());
     let mut first = 0;
-    // Each batch reacquires the lock, so a list of any size is printed in constant memory.
+    // Print in batches, resuming from the next entry ID each time, so that a list of any size needs
+    // constant memory and is locked only briefly.
     let batches = std::iter::from_fn(move || {
         let mut batch = String::new();
         for entry in reference.versions().starting_at(version, first).take(256) {
@@ -241,7 +242,7 @@ fn delete(call: &Call<'_>, kind: ListKind) -> CommandResult {
         let name = if kind == ListKind::Map { "map" } else { "ACL" };
         return Err(format!("This command expects two parameters: {name} identifier and key."));
     }
-    // HAProxy prints the map error for ACLs too.
+    // For an unknown list, HAProxy prints the error message for maps even if the command is `del acl`.
     let reference = list(call, kind, call.args.first()).map_err(|_| ListKind::Map.unknown())?;
     Ok(Outcome::Change(edit(reference, PatternEdit::Delete { key: call.arg(1).to_owned() })))
 }

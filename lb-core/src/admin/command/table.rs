@@ -163,7 +163,8 @@ fn run_on_entry(call: &Call<'_>, act: TableOp, table: &Table, entry: Option<Arc<
         }
         TableOp::Clear => {}
         TableOp::Set => {
-            // Values that precede an invalid argument remain set.
+            // `set` may store some values before it fails on an invalid argument, so mark the entry as
+            // updated before returning the error.
             let result = set(call, table, &entry);
             table.touch(&entry);
             result?;
@@ -192,9 +193,11 @@ fn run_on_table(call: &Call<'_>, act: TableOp, table: &Arc<Table>, filters: Vec<
     }))
 }
 
-/// A pass over a whole table, in steps short enough for a traffic thread.
+/// An incremental `show table` or `clear table`, split into steps short enough not to stall a traffic
+/// thread.
 ///
-/// Each of the first steps filters and sorts one part of the table; the rest merge the parts by key.
+/// Each of the first steps filters one partition of the table, then clears or sorts its entries. The
+/// remaining steps merge the sorted partitions by key and print them.
 struct Scan {
     table: Arc<Table>,
     act: TableOp,
@@ -204,7 +207,8 @@ struct Scan {
     sorted: BinaryHeap<Run>,
 }
 
-/// Entries in descending order of their keys. The run with the smallest last key is the greatest.
+/// A sorted run for the merge: entries in descending key order, so that `pop` yields the smallest. `Ord` is
+/// reversed so that a `BinaryHeap` returns the run with the smallest remaining key first.
 struct Run(Vec<Arc<Entry>>);
 
 impl Ord for Run {

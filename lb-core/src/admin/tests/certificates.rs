@@ -54,7 +54,8 @@ fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     }
     std::fs::copy(files().join("old.pem"), folder.join("folder/x.pem")).unwrap();
     std::fs::write(folder.join("list"), LIST.replace("DIR", dir)).unwrap();
-    // Add two lines so that line numbers match the configuration used for the recording.
+    // Prepend two lines so that line numbers in the output match those in the responses recorded from
+    // HAProxy.
     let text = format!("global\n\n{}", SECTIONS.replace("DIR", dir));
     let (config, _) = parse(&[Source::new("t.cfg", text)], &SystemWorld::default());
     let (plan, findings) = compile(&Arc::new(config), &options(None)).unwrap();
@@ -100,7 +101,8 @@ fn replicated_copies_match_direct_edits() {
     }
     assert_eq!(shown(&other), shown(&one));
     assert_ne!(shown(&other), before);
-    // A copy based on an outdated file is ignored in favour of the node's own file.
+    // A replicated copy that was derived from a different version of the file is ignored, and the node
+    // keeps its own file.
     let older = FileCopy { base: 1, ..copies[0].clone() };
     assert_eq!(other.store.take(&older, false), Ok(false));
 }

@@ -32,7 +32,8 @@ fn command_during_reload_is_not_lost() {
             let _ = done_tx.send(());
             answer
         }));
-        // A command that bypassed the lock would be applied to the old plan within this time.
+        // Prolong the reload by 100 ms. If the command wrongly bypassed the reload lock, it would modify
+        // the old plan in this time and fail the test.
         let _ = done.recv_timeout(Duration::from_millis(100));
     });
     assert_eq!(client.map(|client| client.join().unwrap()).as_deref(), Some("\n"));

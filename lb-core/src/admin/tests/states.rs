@@ -34,7 +34,7 @@ async fn pairs_of_commands_end_as_in_haproxy() {
     let seconds = split(TABLE.lines().rfind(|line| line.starts_with('#')).unwrap());
     let rows: Vec<Vec<&str>> =
         TABLE.lines().filter(|line| !line.starts_with('#')).map(|line| line.split("; ").collect()).collect();
-    // Each pair of commands gets its own server.
+    // Generate a configuration with a separate server for each pair of commands under test.
     let mut text = String::new();
     for (kind, words) in KINDS {
         let _ = writeln!(text, "backend {kind}\n balance roundrobin");

@@ -11,8 +11,8 @@ use xxhash_rust::xxh32::xxh32;
 
 /// Ring points per unit of weight.
 const POINTS_PER_WEIGHT: u32 = 16;
-/// Ring points of a server at the maximum weight, and so the spacing between consecutive server
-/// ids.
+/// Number of ring points of a server at the maximum weight. The seeds of consecutive server ids are this
+/// far apart, so that their points never share a seed.
 const MAX_POINTS_PER_SERVER: u32 = 256 * POINTS_PER_WEIGHT;
 
 /// Returns the sorted ring points of all members. A server's points depend only on its key and
@@ -100,8 +100,8 @@ impl<'a> LoadBound<'a> {
         Self { table, total_weight, slots: ((served + 1) * u64::from(factor)).div_ceil(100) }
     }
 
-    /// Returns whether `server` is below its share of the slots. Slots are divided by weight, and
-    /// the remainder by cumulative weight.
+    /// Returns whether `server` has fewer active requests than its share of the backend's total allowance.
+    /// Shares are proportional to weight, and the rounding remainder is distributed by cumulative weight.
     fn allows(&self, index: u32, server: &Server) -> bool {
         let members = || self.table.members.iter();
         let before: u64 =

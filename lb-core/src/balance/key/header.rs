@@ -23,8 +23,8 @@ pub(super) fn value<'a>(headers: &'a Headers, key: &HeaderKey) -> Option<&'a [u8
     list_elements(first.1).next()
 }
 
-/// Returns the second-level label, such as `example` for `www.example.co`, or the whole value if
-/// nothing precedes a last dot.
+/// Returns the second-level label, such as `example` for `www.example.co`. Returns the whole value if it
+/// has no dot after its first byte.
 pub(super) fn domain(value: &[u8]) -> &[u8] {
     let Some(dot) = memchr::memrchr(b'.', value).filter(|dot| *dot > 0) else { return value };
     let name = value.get(..dot).unwrap_or_default();

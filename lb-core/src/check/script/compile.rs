@@ -68,7 +68,8 @@ fn script(mut steps: Vec<Step>, http: bool, is_tcp_check: bool, disable_on_404: 
     Script { steps, http, is_tcp_check, is_dynamic, disable_on_404 }
 }
 
-/// Sets each `expect` step's restart point to the first inverted `expect` in its consecutive run.
+/// Sets the step at which each `expect` restarts matching when more data arrives: the first inverted (`!`)
+/// `expect` among the consecutive ones before it, or else the step itself.
 fn set_restart_points(steps: &mut [Step]) {
     let (mut head, mut chain) = (None, false);
     for (index, step) in steps.iter_mut().enumerate() {
@@ -137,7 +138,8 @@ fn compile_steps(lines: &[CheckStep], checks: &model::Checks, context: &mut Cont
             continue;
         }
         let kind = line.kind();
-        // A `comment` applies only to the following run of directives of one kind.
+        // A `comment` applies only to the directives that directly follow it, and only until their kind
+        // changes, for example from `send` to `expect`.
         if let Some((_, of)) = &mut comment
             && *of.get_or_insert(kind) != kind
         {

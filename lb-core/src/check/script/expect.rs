@@ -388,7 +388,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
     memmem::find(text, part).is_some()
 }
 
-/// Bytes from hexadecimal digits.
+/// Decodes hexadecimal digits into bytes.
 pub(super) fn unhex(digits: &[u8]) -> Result<Vec<u8>, ()> {
     crate::sample::unhex(digits).ok_or(())
 }

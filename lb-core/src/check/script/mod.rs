@@ -113,8 +113,8 @@ struct Expect {
     on_success: Option<Text>,
     on_error: Option<Text>,
     code: Option<Code>,
-    /// Step at which matching restarts when more data arrives: the first inverted `expect` in the
-    /// same run of `expect` steps, or this step.
+    /// Index of the step at which matching restarts when more data arrives: the first inverted (`!`)
+    /// `expect` among the consecutive ones before this step, or else this step.
     restart_at: usize,
 }
 

@@ -11,7 +11,8 @@ fn done(status: Status, code: i32, info: &[u8]) -> Verdict {
     Verdict::Done(Report::new(status, info).with_code(code))
 }
 
-/// Waits for more data, or fails if the truncated input is complete.
+/// Handles a response that is too short to parse: waits for more data, or fails the check if no more can
+/// arrive.
 fn short(view: &ExpectInput<'_>) -> Verdict {
     if view.is_complete { done(Status::L7Response, 0, b"") } else { Verdict::Wait }
 }
@@ -226,7 +227,8 @@ pub(super) fn agent(view: &ExpectInput<'_>, _: bool) -> Verdict {
             done(Status::Checked, 0, view.input.get(..end).unwrap_or_default())
         }
         _ if !view.is_complete => Verdict::Wait,
-        // HAProxy waits for the rest of the line until the timeout.
+        // The agent's reply has no line end. Report a timeout, because HAProxy would wait for the rest of
+        // the line until the check timed out.
         _ => done(Status::L7Timeout, 0, b""),
     }
 }

@@ -216,8 +216,8 @@ impl Run<'_> {
             Err(OpenError::Connection(error)) => return Err(self.script.not_connected(step, error)),
             Err(OpenError::Session(failure)) => return Err(self.script.handshake_failed(step, &failure.why)),
         }
-        // HAProxy only ever extends its timer, so `timeout check` cannot shorten the connect
-        // deadline.
+        // Keep the later of the connect deadline and the `timeout check` deadline, because HAProxy only
+        // ever extends a check's timer.
         let until = timeouts.check.and_then(|limit| Instant::now().checked_add(limit));
         self.deadline.set(until.max(Some(first)));
         Ok(())
@@ -333,7 +333,8 @@ impl Run<'_> {
             Verdict::Pass => Ok(Some(code)),
             Verdict::Done(report) => Err(report),
             Verdict::Wait => {
-                // End of input may also settle the match.
+                // Evaluate the step again even if this read returns no data, because the end of the input
+                // can also decide the match.
                 self.read(step, expect).await?;
                 Ok(None)
             }

@@ -230,7 +230,8 @@ fn a_refused_plan_leaves_no_trace() {
         let exchange = old.checks.exchange();
         exchange.var(key).map(crate::sample::Sample::into_owned)
     };
-    // Even the plans that compile are not activated here.
+    // Returns whether a new configuration fails to compile. The resulting plan is never activated, so even
+    // a valid one must leave the running state untouched.
     let wrong = |new: String| testing::plan(&new, Some(&old)).is_err();
     let set = text.replace("int(1)", "int(2)");
     assert!(!wrong(set.clone()));

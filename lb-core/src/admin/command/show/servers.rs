@@ -95,7 +95,8 @@ fn line(backend: &Backend, server: &Server, out: &mut String) {
     let since = crate::clock::since(&server.changed) / 1000;
     let (check, agent) = (server.check.as_deref(), server.agent.as_deref());
     let last = check.map(|probe| probe.last());
-    // A server without checks shows HAProxy's initial values: its health is at `rise`, or 0 in maintenance.
+    // For a server without checks, report the health counter that HAProxy would: `rise`, or 0 in
+    // maintenance.
     let rise = server.config.check.rise.unwrap_or(DEFAULT_RISE);
     let health = last.as_ref().map_or(if server.up() { rise } else { 0 }, |last| last.health.value());
     let watches = backend.watches.load();
