@@ -268,7 +268,8 @@ pub struct Rules {
     pub tcp_request_content: Ruleset,
     pub tcp_response_content: Ruleset,
     pub http_request: Ruleset,
-    /// `option http-restrict-req-hdr-names`, after the `http-request` rules.
+    /// Handling of header names with unusual characters (`option http-restrict-req-hdr-names`), applied
+    /// after the `http-request` rules.
     pub unusual_names: UnusualNames,
     pub redirect: Ruleset,
     pub http_response: Ruleset,
@@ -356,8 +357,8 @@ pub struct Logging {
     /// Whether to log as soon as the server is connected, as HAProxy does in `mode tcp` when the
     /// format has no field that depends on the end of the session.
     pub early: bool,
-    /// Whether the format is the default of `mode http`, with which HAProxy only logs requests that
-    /// it could parse.
+    /// Whether to log only requests that could be parsed, as HAProxy does with the default log format of
+    /// `mode http`.
     pub readable_only: bool,
     /// Prefix of the log line for a connection that failed before becoming a session.
     pub refusal: Option<Format>,

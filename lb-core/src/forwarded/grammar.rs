@@ -141,8 +141,8 @@ fn in_brackets(text: &[u8]) -> Option<(Ipv6Addr, &[u8])> {
     Some((address, rest.strip_prefix(b"]")?))
 }
 
-/// Parses a quoted or unquoted value. `plain` and `quoted` return the input that remains after the
-/// value.
+/// Parses a quoted or unquoted parameter value, and returns it with the remaining input. The parsers
+/// `plain` (unquoted) and `quoted` each return the input that follows the value.
 fn value_of(
     text: &[u8],
     plain: fn(&[u8]) -> Option<&[u8]>,

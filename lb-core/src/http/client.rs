@@ -31,22 +31,24 @@ use std::time::{Duration, Instant};
 pub(crate) struct Client {
     pub(super) link: Link,
     pub(super) deadline: Deadline,
-    /// Moved into the running exchange and back.
+    /// Session state of the connection. `None` while a running exchange owns it.
     pub(super) session: Option<Box<Session>>,
     pub(super) plan: Arc<Plan>,
     /// Server connections that only this client may use.
     pub(super) private: Option<PrivatePool>,
-    /// Set for an HTTP/2 stream, whose request head is already in the exchange's buffers: the
-    /// connection options from that head, or `Some(None)` if the client must get a 400.
+    /// Result of decoding the request head if this client is an HTTP/2 stream: `Some(Some(_))` holds the
+    /// connection options of a valid head, and `Some(None)` means that the response must be a 400. The head
+    /// itself is already in the exchange's buffers.
     pub(super) opened: Option<Option<h1::Connection>>,
     /// Data received before the first exchange. Boxed because few connections have any.
     pub(super) received: Option<Box<Received>>,
     /// Whether the connection was upgraded from a `mode tcp` frontend.
     pub(super) was_tcp: bool,
-    /// Whether the connection stays open while idle during a drain, cached from the last exchange's
-    /// frontend. `None` requires a new lookup.
+    /// Cached `option idle-close-on-response` of the frontend that handled the last request: whether an
+    /// idle connection stays open during a soft stop. `None` if the option must be read again.
     pub(super) keeps_idle: Option<bool>,
-    /// Registration that wakes the task on every change of the process phase.
+    /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
+    /// or stops.
     pub(super) woken: PhaseWatch,
     /// Time at which the last exchange ended, or the connection was accepted.
     pub(super) idle_since: Instant,
@@ -55,7 +57,7 @@ pub(crate) struct Client {
 /// Bytes of a connection that were read before its first exchange.
 pub(super) struct Received {
     pub(super) bytes: Buffer,
-    /// State already set by content rules.
+    /// State set by `tcp-request content` rules before the connection was upgraded to HTTP.
     prelude: Option<InheritedState>,
 }
 
@@ -165,11 +167,12 @@ impl Client {
         self
     }
 
-    /// Serves requests until the connection closes or the VIP lease term ends.
+    /// Serves requests until the connection closes or, for a connection to a VIP, this node's lease on that
+    /// VIP (`tenure`) ends.
     // Not an `async fn`, whose future would store the client twice.
     pub(crate) fn serve(self, tenure: Option<LeaseTerm>) -> impl Future<Output = ()> + Send {
         let mut client = self;
-        // Boxed because only connections to a VIP have a lease term.
+        // Boxed to keep the task small: only connections to a VIP have a lease term.
         let tenure = tenure.map(Box::new);
         async move {
             if let Some(attachment) = client.session.as_mut().and_then(|session| session.attached.take()) {
@@ -250,8 +253,8 @@ impl Client {
         received.filled().starts_with(PREFACE)
     }
 
-    /// Handles a wake-up of the idle connection. Returns `None` if the exchange was aborted
-    /// externally.
+    /// Serves requests after the idle connection was woken. Returns `None` if the exchange was cancelled
+    /// because `hard-stop-after` expired or the VIP lease ended.
     async fn step(&mut self, wake: Wake, tenure: Option<&LeaseTerm>) -> Option<After> {
         if let Some(session) = &self.session {
             current::refresh_unless(&mut self.plan, || session.listener.is_closing());
@@ -259,7 +262,8 @@ impl Client {
         let mut work = work::take(self.plan.bufsize);
         let after = match wake {
             Wake::Readable if !try_read(self, &mut work).await => Some(After::KeepAlive),
-            // Boxed because few clients send the preface here.
+            // The future that reads the HTTP/2 preface is boxed to keep the task small, since few clients
+            // use cleartext HTTP/2.
             Wake::Readable
                 if self.may_begin_h2(&work.client)
                     && Box::pin(self.read_h2_preface(&mut work.client)).await =>
@@ -353,8 +357,8 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
         if tenure.is_some_and(LeaseTerm::is_over) {
             return Poll::Ready(Wake::Stopping);
         }
-        // Most wake-ups are caused by incoming data, so try a read first. If there is none, the
-        // other conditions are checked on the next wait.
+        // Most wake-ups are caused by incoming data, so report the socket as readable after any wake-up. If
+        // the read finds no data, the next call checks for a timeout or shutdown.
         if has_waited || client.link.poll_read_ready(cx).is_ready() {
             return Poll::Ready(Wake::Readable);
         }
@@ -382,8 +386,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Guards the memory cost of an idle connection: its task, plus the session and the runtime's
-    /// overhead.
+    /// Limits the size of a connection's task. Together with the session and the runtime's overhead, that
+    /// size is the memory cost of an idle connection.
     #[test]
     fn the_task_of_a_connection_is_small() {
         assert!(size(run) <= 384, "{} bytes", size(run));

@@ -1,5 +1,5 @@
-//! Streaming compression of response bodies. To the relay, the compressor is a source that reaches
-//! EOF at the end of the body.
+//! Streaming compression of response bodies. The body relay reads from the compressor as from a socket, and
+//! gets EOF at the end of the body.
 
 use super::h1::{Body, Progress, write_trailers};
 use super::message::Framing;
@@ -74,7 +74,7 @@ impl Encoder {
             let status = deflate.compress_vec(rest, out, flush).map_err(io::Error::other)?;
             let taken = usize::try_from(deflate.total_in() - before).unwrap_or(rest.len());
             rest = rest.get(taken..).unwrap_or_default();
-            // Spare output capacity means that the encoder has no more output.
+            // If the encoder consumed all input without filling `out`, it has no more output to write.
             if status == Status::StreamEnd || (rest.is_empty() && out.len() < out.capacity()) {
                 break;
             }

@@ -44,7 +44,8 @@ struct H2Client {
     last_request_at: Instant,
     /// Time since which no stream has been active.
     idle: Option<Instant>,
-    /// Registration that wakes the task on every change of the process phase.
+    /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
+    /// or stops.
     _woken: PhaseWatch,
 }
 
@@ -62,8 +63,8 @@ struct NewStream {
     work: Box<Work>,
 }
 
-/// Serves streams until the connection closes or the VIP lease term ends. Boxed to keep the tasks
-/// of HTTP/1 connections small.
+/// Serves HTTP/2 streams until the connection closes or, for a connection to a VIP, this node's lease on
+/// that VIP (`tenure`) ends. The future is boxed to keep the tasks of HTTP/1 connections small.
 pub(super) fn serve(client: Client, tenure: Option<LeaseTerm>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     match begin(client, tenure) {
         Some(multiplex) => Box::pin(multiplex.run()),
@@ -84,7 +85,8 @@ fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
         input = take_large();
         input.fill(received.bytes.filled());
     }
-    // No HTTP/2 stream counts as the connection's first request.
+    // Start the request count at 1 or more, so that no HTTP/2 stream is treated as the connection's first
+    // request (as by `http-reuse safe` and `http_first_req`).
     session.requests = session.requests.max(1);
     let shared = match session.listener.reverse_http {
         // Reverse HTTP: lb opened this connection, but acts as the HTTP/2 server.

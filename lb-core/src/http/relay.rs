@@ -1,7 +1,8 @@
-//! Relays message bodies between client and server, with one pump per direction, polled together.
+//! Relays message bodies between client and server. A `Pump` copies the body in one direction, and the two
+//! pumps of an exchange are polled together.
 //!
-//! Short bodies use the exchange's own buffers. A long body borrows a large buffer from the
-//! thread's pool, which reduces the number of reads and writes.
+//! Short bodies use the exchange's own buffers. A long body borrows a large buffer from the thread's pool,
+//! which reduces the number of reads and writes.
 
 mod rewind;
 #[cfg(test)]
@@ -62,10 +63,10 @@ pub struct Pump {
     /// Whether the body is dropped and only the head is written, because the receiver expects no
     /// body.
     skips_data: bool,
-    /// The sender's own buffer, set aside while a large one replaces it for a long body.
+    /// The sender's regular read buffer, set aside while a large pooled buffer replaces it for a long body.
     saved_buffer: Option<Buffer>,
-    /// Copy of the bytes read from the sender, for a retry on another receiver, and the copy's
-    /// maximum size.
+    /// Copy of the bytes read from the sender, kept so that a retry can resend the request body, and the
+    /// maximum size of that copy.
     copy: Option<(Vec<u8>, usize)>,
     /// Whether bytes after the body belong to the sender's next message and must be preserved.
     keeps_surplus: bool,
@@ -78,7 +79,8 @@ pub struct Pump {
     pub taken: u64,
     /// Bytes written to the receiver.
     pub written: u64,
-    /// Value of `taken` when a read last blocked.
+    /// Value of `taken` when a read last blocked. Used to send an immediate TCP ACK only if more data has
+    /// arrived since.
     acknowledged: u64,
     /// Body size as HAProxy counts it: the data, the trailers' names and values, and one for the
     /// end of a chunked body.
@@ -248,7 +250,8 @@ impl Pump {
         }
     }
 
-    /// Returns whether the rest of the body would take several reads with the small buffer.
+    /// Returns whether the rest of the body is long enough to justify replacing `buffer` with a large
+    /// pooled buffer.
     #[inline]
     fn is_long(&self, buffer: &Buffer) -> bool {
         let long = buffer.capacity() as u64;
@@ -256,14 +259,14 @@ impl Pump {
             && long < LARGE_BUFFER as u64
             && match self.body.remaining() {
                 Some(left) => left > long,
-                // A chunked body's end is unpredictable, so a large read could take in more surplus
-                // than can be kept.
+                // The end of a chunked body is unpredictable, so a large read could include more bytes of a
+                // pipelined request than the regular buffer can hold afterwards.
                 None => self.taken > 2 * long && (!self.keeps_surplus || self.body.ends_at_close()),
             }
     }
 
-    /// Returns the maximum read size. With a large buffer, the surplus after the body must fit the
-    /// sender's own buffer.
+    /// Returns the maximum size of the next read. While a large buffer is in use, any bytes read past the
+    /// end of the body must fit in the regular buffer that is restored afterwards.
     #[inline]
     fn read_limit(&self) -> usize {
         match (&self.saved_buffer, self.body.remaining()) {
@@ -274,11 +277,11 @@ impl Pump {
         }
     }
 
-    /// Restores the sender's own buffer and releases the large one.
+    /// Returns the large buffer to the pool and puts the sender's regular buffer back in its place.
     fn restore_buffer(&mut self, buffer: &mut Buffer) {
         if let Some(mut own) = self.saved_buffer.take() {
-            // Only bytes after the body remain. A client's always fit, and a server's are invalid
-            // anyway.
+            // The large buffer holds only bytes that follow the body. From a client they always fit in the
+            // regular buffer; from a server they are invalid, so losing some is harmless.
             own.clear();
             own.fill(buffer.filled());
             give_large(std::mem::replace(buffer, own));
@@ -287,7 +290,8 @@ impl Pump {
 
     /// Decodes the buffered input and prepares the next data and its output framing.
     pub fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), PumpError> {
-        // Keep an unsent head; otherwise start with an empty prefix.
+        // Clear `before`, the bytes written ahead of the payload, unless part of it, such as the message
+        // head, is still unsent.
         if self.before_at >= self.before.len() {
             self.before.clear();
             self.before_at = 0;

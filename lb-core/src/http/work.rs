@@ -29,11 +29,12 @@ pub struct Parts {
     pub vars: Box<Vars>,
 }
 
-/// Maximum number of complete work sets pooled per thread.
+/// Maximum number of `Work` values, including their buffers, pooled per thread.
 const MAX_POOLED_SETS: usize = 128;
 
-/// Maximum number of pooled work sets without buffers, and of pooled buffer pairs. An HTTP/2 client
-/// may have a hundred concurrent requests; unused entries are freed within a second.
+/// Maximum size of the per-thread pools of bufferless `Work` values and of buffer pairs. The limit is high
+/// because one HTTP/2 client may have a hundred concurrent requests; unused entries are freed within a
+/// second.
 const MAX_POOLED_PARTS: usize = 1024;
 
 /// Free list that tracks its minimum length since the last [`trim`].
@@ -71,9 +72,10 @@ impl<T> FreeList<T> {
 }
 
 thread_local! {
-    // Work sets stay boxed, because moving them by value would copy them twice.
+    // Pool of `Work` values with buffers. They stay boxed, because moving them in and out by value would
+    // copy them twice.
     static FREE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
-    /// Pool of work sets without buffers.
+    /// Pool of `Work` values without buffers.
     static BARE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
     /// Pool of client and server buffer pairs, released by waiting exchanges.
     static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
@@ -84,7 +86,7 @@ thread_local! {
 /// Size of the buffer used to relay a long body.
 pub const LARGE_BUFFER: usize = 128 * 1024;
 
-/// Takes a work set whose buffers have `bufsize` bytes each.
+/// Takes a `Work` from the thread's pool, or allocates one, with buffers of `bufsize` bytes each.
 #[inline]
 pub fn take(bufsize: usize) -> Box<Work> {
     IN_USE.set(IN_USE.get() + 1);
@@ -97,8 +99,8 @@ pub fn take(bufsize: usize) -> Box<Work> {
     }
 }
 
-/// Takes a work set without buffers; [`Work::resume`] adds them. This keeps a burst of HTTP/2
-/// requests from holding buffers before their tasks run.
+/// Takes a `Work` without buffers from the thread's pool; [`Work::resume`] adds them. This keeps a burst of
+/// HTTP/2 requests from holding buffers before their tasks run.
 #[inline]
 pub fn take_bare() -> Box<Work> {
     IN_USE.set(IN_USE.get() + 1);
@@ -108,13 +110,14 @@ pub fn take_bare() -> Box<Work> {
     })
 }
 
-/// Returns a work set from [`take_bare`] to the pool, and its buffers if it has any.
+/// Returns a `Work` obtained from [`take_bare`] to the thread's pool. Its buffers, if any, are pooled
+/// separately.
 #[inline]
 pub fn give_bare(mut work: Box<Work>) {
     IN_USE.set(IN_USE.get().saturating_sub(1));
     let client = std::mem::replace(&mut work.client, Buffer::none());
     let server = std::mem::replace(&mut work.server, Buffer::none());
-    // A paused or unused work set has no buffer pair.
+    // A `Work` that is paused, or was never given buffers, has no buffers to return.
     if server.capacity() > 0 {
         release_buffers(client, server);
     }
@@ -145,8 +148,8 @@ impl Work {
         release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
     }
 
-    /// Releases empty buffers while the exchange waits, until [`Self::ready`]. Does nothing on a
-    /// thread with few exchanges, whose pool would retain the buffers anyway.
+    /// Releases empty buffers while the exchange waits, until [`Self::ensure_buffers`] is called. Does
+    /// nothing on a thread with few exchanges, whose pool would retain the buffers anyway.
     #[inline]
     pub fn release_idle_buffers(&mut self, bufsize: usize) {
         let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;
@@ -173,7 +176,7 @@ impl Work {
     }
 }
 
-/// Returns a work set to the pool.
+/// Returns a `Work` and its buffers to the thread's pool.
 #[inline]
 pub fn give(mut work: Box<Work>) {
     IN_USE.set(IN_USE.get().saturating_sub(1));
@@ -192,12 +195,12 @@ pub fn trim() {
     LARGE.with_borrow_mut(Vec::clear);
 }
 
-/// Returns the numbers of pooled work sets and large buffers on this thread.
+/// Returns the numbers of `Work` values and of large buffers in this thread's pools.
 pub fn pooled() -> (usize, usize) {
     (FREE.with_borrow(|free| free.ready.len()), LARGE.with_borrow(Vec::len))
 }
 
-/// Returns the number of work sets in use on this thread.
+/// Returns the number of `Work` values that this thread's exchanges are using.
 pub fn in_use() -> usize {
     IN_USE.get()
 }

@@ -10,12 +10,12 @@ use socket2::{SockRef, TcpKeepalive};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Detects a peer that has vanished during a long poll after 25 seconds.
+/// TCP keepalive settings that detect a dead peer within 25 seconds, for example during a long poll.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(10))
     .with_interval(Duration::from_secs(5))
     .with_retries(3);
-/// Pause between two rounds over all addresses.
+/// Delay before retrying once connecting has failed for every address of the host.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) -> Result<Io, String> {
@@ -47,7 +47,8 @@ pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) 
                 tried.push(ip);
                 match dial(ServerAddress::Inet(SocketAddr::new(ip, url.port))).await {
                     Ok(io) => {
-                        // Without keepalive the caller's timeout still ends the request.
+                        // Failing to enable TCP keepalive is harmless, because the caller's timeout still
+                        // ends the request.
                         let _ = SockRef::from(&io.fd()).set_tcp_keepalive(&KEEPALIVE);
                         return Ok(io);
                     }

@@ -38,7 +38,8 @@ pub(crate) struct Settings {
     pub(crate) names: NameSources,
     /// `httpclient.timeout.connect`: limit per address, including the TLS handshake.
     pub(crate) connect_timeout: Duration,
-    /// `httpclient.retries`: further rounds over all addresses after the first has failed.
+    /// `httpclient.retries`: how many more times to try all of a host's addresses after each of them has
+    /// failed once.
     pub(crate) retries: u32,
     /// Default TLS configuration, for requests that specify none.
     pub(crate) connector: Option<Arc<Connector>>,
@@ -68,7 +69,8 @@ fn settings() -> Arc<Settings> {
     SETTINGS.with_borrow(Arc::clone)
 }
 
-/// Resolves a host name the way requests do. Returns no addresses if the name is unknown.
+/// Resolves a host name with the same sources as outbound HTTP requests. Returns no addresses if the name
+/// is unknown.
 pub(crate) async fn resolve(host: &str) -> Vec<IpAddr> {
     let settings = settings();
     settings.names.resolve(host, settings.names.prefer).await
@@ -79,7 +81,8 @@ pub(crate) async fn resolve(host: &str) -> Vec<IpAddr> {
 pub(crate) struct Request<'a> {
     pub(crate) method: &'a str,
     pub(crate) url: &'a str,
-    /// Extra headers. They may hold credentials, so another origin only receives `Content-Encoding`.
+    /// Extra request headers. They may hold credentials, so all except `Content-Encoding` are dropped after
+    /// a redirect to another origin.
     pub(crate) headers: &'a [(&'a str, &'a str)],
     /// Content type and request body.
     pub(crate) body: Option<(&'a str, &'a [u8])>,

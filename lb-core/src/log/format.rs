@@ -97,7 +97,8 @@ impl Format {
             match part {
                 FormatPart::Text(text) if style.merges_spaces() => push_words(&raw::bytes(text), &mut items),
                 FormatPart::Text(text) => items.push(Item::Text((&*raw::bytes(text)).into())),
-                // This part carries the name of the next expression.
+                // The parser emits the name in `%(name)[expr]` as a separate `%o` part. Keep the name for
+                // the expression that follows.
                 FormatPart::Alias { name: alias, arg: Some(arg), .. } if alias == "o" => {
                     name = Some(arg.as_str())
                 }

@@ -107,7 +107,8 @@ impl Outlet {
         let settings = |outlet: &Self| {
             (outlet.octet_count, outlet.connect_timeout, outlet.server_timeout, outlet.options_fingerprint)
         };
-        // Never reuse a TLS server, because its certificate files may have changed.
+        // A ring server that uses TLS always counts as changed on reload, because its certificate files may
+        // have changed.
         let encrypted = |outlet: &Self| outlet.way.encryption().is_some();
         self.name == other.name
             && !encrypted(self)

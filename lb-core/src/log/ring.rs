@@ -165,7 +165,8 @@ impl Ring {
 pub(crate) fn publish_event(rings: &[Arc<Ring>], text: &str) {
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6f+00:00");
     if let Some(ring) = rings.iter().find(|ring| ring.name == EVENTS_RING) {
-        // `push` strips one newline, so add one to preserve the text's own.
+        // `push` strips one trailing newline, so append one in case `text` ends with a newline that must be
+        // kept.
         ring.push(format!("<0>{now} {text}\n").as_bytes());
     }
 }
@@ -209,7 +210,8 @@ mod tests {
         let mut piece = Vec::new();
         let offset = ring.buffer().copy(4, &mut piece);
         assert!(piece.len() < 2 * READ_CHUNK_SIZE && piece.ends_with(b"\0") && offset < ring.end());
-        // Eviction between two chunks also removes only whole messages.
+        // Overwrite the ring between two reads. The second read must still return only whole 8-byte
+        // messages.
         texts.iter().for_each(|text| ring.push(text.as_bytes()));
         let (rest, _) = ring.from(offset);
         assert_eq!(rest.len() % 8, 0);

@@ -21,11 +21,12 @@ use std::time::Duration;
 pub struct Filter {
     /// The filter's `id` argument.
     pub(crate) id: String,
-    /// `rate-limit` as the number of traced streams per 2^32; `None` traces all.
+    /// Probability of tracing a stream (`rate-limit`), scaled so that 2^32 means 100%. `None` traces every
+    /// stream.
     rate: Option<u32>,
-    /// `option hard-errors`.
+    /// Whether a tracing error stops tracing for the rest of the exchange (`option hard-errors`).
     pub(super) hard_errors: bool,
-    /// Scopes to run, indexed by event.
+    /// The `otel-scope` sections to run, indexed by the event that triggers them.
     scopes: Box<[Vec<Scope>]>,
     /// Interval between idle timeout events on an inactive stream.
     pub(super) idle: Option<Duration>,

@@ -34,8 +34,8 @@ pub(super) struct Carrier {
 }
 
 impl Carrier {
-    /// Uses the headers `PREFIX-traceparent` and so on. A prefix that starts with a dash only names
-    /// the context, and the standard W3C headers are used.
+    /// Derives the header names from `prefix`, as in `<prefix>-traceparent`. If `prefix` starts with a
+    /// dash, the standard W3C header names are used without a prefix.
     pub(super) fn new(prefix: &str) -> Self {
         let is_standard = prefix.starts_with('-');
         let key = |name: &str| {

@@ -138,7 +138,8 @@ impl Scope {
         let made = Self::build(scope, names, context, place);
         context.acls = outer;
         context.compiled_acls = compiled;
-        // Tracing must not make the proxy wait for an HTTP request.
+        // Restore `reads_http`, so that an HTTP fetch in a tracing scope does not make a `mode tcp` proxy
+        // wait for an HTTP request.
         context.reads_http = reads_http;
         made
     }

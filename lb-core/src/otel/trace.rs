@@ -27,11 +27,11 @@ struct State {
     contexts: Vec<(Name, Context, OtelSide, Arc<Carrier>)>,
 }
 
-/// Stream side and time at which scopes run.
+/// The side of the stream (request or response) and the time of the event that runs a scope.
 #[derive(Clone, Copy)]
 pub(super) struct EventPoint {
     pub(super) side: OtelSide,
-    /// Whether that side's HTTP headers are available to read and modify.
+    /// Whether the HTTP headers of `side` are available to read and modify.
     pub(super) has_headers: bool,
     /// Time in nanoseconds since 1970.
     pub(super) at: u64,

@@ -59,7 +59,8 @@ pub struct Context<'a> {
     pub states: States,
     /// Servers whose initial state comes from the server state file.
     pub saved: Vec<(Saved, Arc<Server>)>,
-    /// Maximum number of connections that frontends can send to this proxy.
+    /// Maximum number of connections that frontends can send to this backend, used for the default
+    /// `fullconn`.
     pub reach: u64,
     /// Whether a server's hostname failed to resolve and `init-addr` has no fallback.
     pub unresolved: bool,

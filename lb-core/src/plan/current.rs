@@ -54,7 +54,8 @@ pub fn refresh(plan: &mut Arc<Plan>) -> bool {
     refresh_unless(plan, || false)
 }
 
-/// Like [`refresh`], but keeps the old plan if `is_pinned`, so that `hard-stop-after` applies to the caller.
+/// Updates `plan` to the active plan like [`refresh`], unless `is_pinned` returns true. A caller that stays
+/// on the old plan is cancelled when that plan's `hard-stop-after` expires.
 #[inline]
 pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> bool) -> bool {
     PLAN.with_borrow_mut(|running| {
@@ -68,16 +69,16 @@ pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> b
     })
 }
 
-/// Runs `work` for a plan `generation` and an optional VIP lease term. Returns `None` if it is
-/// cancelled because `hard-stop-after` expired for that plan or the lease term ended.
+/// Runs `work` to completion, or cancels it and returns `None` when `hard-stop-after` expires for the plan
+/// numbered `generation`, or when the VIP lease term `tenure` ends.
 // Not an `async fn`, which would store `work` twice in the future.
 pub fn on_plan<T>(
     generation: u64,
     tenure: Option<&LeaseTerm>,
     mut work: impl Future<Output = T> + Unpin,
 ) -> impl Future<Output = Option<T>> {
-    // Check the lease before each poll too, since the process may have been suspended for a long
-    // time.
+    // The VIP lease is checked before polling `work` as well as after, because it may have expired while
+    // the process was suspended.
     let is_over = move || tenure.is_some_and(LeaseTerm::is_over);
     poll_fn(move |cx| match () {
         () if is_over() => Poll::Ready(None),

@@ -50,8 +50,8 @@ pub struct Plan {
     pub bufsize: usize,
     /// Bytes of each buffer reserved for header rewrites (`tune.maxrewrite`).
     pub maxrewrite: usize,
-    /// Whether any expression reads the request body (`req.body` and related fetches). Unless the
-    /// body is awaited, they see only the part that arrived with the head.
+    /// Whether any expression reads the request body (`req.body` and related fetches). Without `option
+    /// http-buffer-request` or `wait-for-body`, these fetches get only the part that arrived with the head.
     pub shows_bodies: bool,
     /// Whether any expression reads the response body (`res.body` and related fetches).
     pub shows_answers: bool,
@@ -122,9 +122,9 @@ pub struct Plan {
     pub(crate) revised: watch::Sender<()>,
     /// Signalled when a command enables, disables or shuts down a frontend.
     pub(crate) frontend_changes: watch::Sender<()>,
-    /// The listen lease of the first VIP group. It survives reloads.
+    /// The lease that allows this node to listen on the VIPs of the first VIP group. It survives reloads.
     pub permit: ListenLease,
-    /// The listen leases of all VIP groups.
+    /// The leases that allow this node to listen on VIPs, one per VIP group.
     pub permits: ListenLeases,
     /// Number of plans that preceded this one.
     pub generation: u64,

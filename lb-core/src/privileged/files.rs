@@ -50,8 +50,9 @@ fn is_link(status: &FileStat) -> bool {
     SFlag::from_bits_truncate(status.st_mode) & SFlag::S_IFMT == SFlag::S_IFLNK
 }
 
-/// Returns the directory and the name that `path` leads to. Follows a symbolic link only if root or
-/// this process's user owns it; any other could redirect the operation to a file of root's.
+/// Resolves `path` to an open parent directory and a file name. Follows a symbolic link only if root or
+/// this process's user owns it, because another user's link could redirect the operation to a file that
+/// only root may access.
 fn resolve(path: &Path) -> io::Result<(OwnedFd, OsString)> {
     let components =
         |path: &Path| path.components().rev().map(|one| one.as_os_str().to_owned()).collect::<Vec<_>>();
@@ -88,7 +89,8 @@ fn write(operation: Operation, directory: &OwnedFd, name: &OsString, content: &[
     let (temporary, name) = (temporary.as_str(), name.as_os_str());
     let mut file = File::from(open(directory, temporary, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?);
     if let Ok(previous) = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
-        // Only root can keep the owner; for any other user the new file stays that user's.
+        // Give the new file the owner of the file that it replaces. Only root may do this, so ignore a
+        // failure: the file then belongs to this process's user.
         let _ = fchown(&file, Some(previous.st_uid), Some(previous.st_gid));
     }
     let publish = || match operation {
@@ -96,7 +98,7 @@ fn write(operation: Operation, directory: &OwnedFd, name: &OsString, content: &[
         _ => renameat(directory, temporary, directory, name),
     };
     let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| Ok(publish()?));
-    // The temporary file no longer exists after a successful rename.
+    // Remove the temporary file. Ignore errors, because a successful rename has already removed that name.
     let _ = unlinkat(directory, temporary, UnlinkatFlags::NoRemoveDir);
     written?;
     File::from(open(directory, ".", OFlag::O_RDONLY)?).sync_all()

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 /// Limit on the size of a file and of a message, in bytes.
 pub(crate) const MAX_SIZE: u64 = 4 << 20;
 
-/// The worker's end of the socket pair.
+/// The worker's socket for sending file requests to the privileged monitor process.
 static MONITOR: OnceLock<Mutex<UnixStream>> = OnceLock::new();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,7 +30,8 @@ pub(crate) enum Operation {
     Replace,
 }
 
-/// The operations that a configuration needs, by path.
+/// The file operations, each with its path, that the monitor process may perform for the worker under one
+/// configuration.
 #[derive(Clone, Debug, Default)]
 pub struct Grants(pub(crate) HashSet<(Operation, String)>);
 
@@ -77,7 +78,8 @@ fn call(
     }
 }
 
-/// The monitor's side. Its thread starts with the first configuration that grants anything.
+/// Server in the privileged monitor process that performs file operations for the worker. Its thread starts
+/// with the first configuration that needs any.
 #[derive(Debug)]
 pub struct Broker {
     socket: Option<UnixStream>,
@@ -91,7 +93,8 @@ impl Broker {
         Ok((Self { socket: Some(ours), grants: Arc::default() }, theirs))
     }
 
-    /// Adds `grants`, before the worker switches to the configuration that needs them.
+    /// Allows the file operations in `grants` in addition to the current ones. Called before the worker
+    /// switches to the configuration that needs them.
     pub fn extend(&mut self, grants: &Grants) -> io::Result<()> {
         self.grants.lock().unwrap_or_else(PoisonError::into_inner).0.extend(grants.0.iter().cloned());
         if let Some(mut socket) = self.socket.take_if(|_| !grants.0.is_empty()) {
@@ -102,13 +105,14 @@ impl Broker {
         Ok(())
     }
 
-    /// Revokes everything except `grants`, once the worker has switched.
+    /// Revokes all file access except `grants`. Called once the worker has switched to the new
+    /// configuration.
     pub fn restrict(&self, grants: Grants) {
         *self.grants.lock().unwrap_or_else(PoisonError::into_inner) = grants;
     }
 }
 
-/// Serves one request. Fails when the worker has gone.
+/// Serves one file request from the worker. Fails once the worker has closed the socket.
 fn serve(socket: &mut UnixStream, grants: &Mutex<Grants>) -> io::Result<()> {
     let ((tag, path), (_, content)) = (receive(socket)?, receive(socket)?);
     let operations = [Operation::Read, Operation::Create, Operation::Replace];

@@ -22,7 +22,8 @@ pub struct Calls {
     pub connections: u32,
     /// Number of connections currently open.
     pub standing: AtomicU32,
-    /// Connection status that was logged last; see [`crate::listen`].
+    /// The `ReverseStatus` that was logged last, stored so that repeats are not logged; see
+    /// [`crate::listen`].
     pub told: AtomicU8,
 }
 
@@ -66,8 +67,8 @@ pub struct Listener {
     pub stats: Option<Arc<ProxyStats>>,
     /// GUID made of `guid-prefix` and the listener's index on its `bind` line.
     pub guid: Option<String>,
-    /// The listener's frontend, set once the plan is compiled. Cleared when a reload passes the
-    /// address to a successor.
+    /// The listener's frontend, set once the plan is compiled. Cleared when a reload passes the address to
+    /// a new listener (`successor`).
     pub frontend: arc_swap::ArcSwapOption<Frontend>,
     /// Listener that took over this address in a reload.
     pub successor: arc_swap::ArcSwapOption<Listener>,
@@ -79,9 +80,11 @@ pub struct Listener {
     pub(crate) closing: AtomicBool,
     /// Frontend that admitted the connections, kept for their last request once `closing` is set.
     pub(crate) last_frontend: OnceLock<Arc<Frontend>>,
-    /// Listen lease of a VIP; `None` if the address always belongs to this node.
+    /// Lease that this node must hold to listen on the address, if it is a VIP. `None` for an ordinary
+    /// address.
     pub permit: Option<ListenLease>,
-    /// VIPs covered by a listener that also serves addresses that always belong to this node.
+    /// For a wildcard listener, the VIPs on which it accepts connections in addition to this node's own
+    /// addresses.
     pub covered: Option<Covered>,
     /// Self-check that determines whether this node could serve clients of the listener's VIPs.
     pub probe: Option<Arc<Probe>>,
@@ -152,8 +155,8 @@ impl Listener {
         }
     }
 
-    /// Returns whether the listener serves a VIP that this node holds, so that it keeps accepting
-    /// until the VIP is handed over.
+    /// Returns whether the listener serves a VIP that this node holds. Such a listener keeps accepting
+    /// during a soft stop until the VIP is handed over.
     pub fn outlasts_draining(&self) -> bool {
         let covered = || self.covered.as_ref().is_some_and(Covered::is_granted);
         self.permit.as_ref().map_or_else(covered, ListenLease::is_granted)
@@ -171,8 +174,8 @@ impl Listener {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`],
-    /// it never crosses a reload that changed which clients are admitted.
+    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`], keeps
+    /// returning the old frontend after a reload that changed which clients are admitted.
     pub(crate) fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) =

@@ -66,16 +66,17 @@ pub(super) enum Assignment {
     Stay(usize, Service),
 }
 
-/// A server's assigned SRV target and port, or the time since which it has been free.
+/// A server's assigned SRV target and port, or the time since which the server has had no SRV record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SrvSlot {
     pub(super) record: Option<(String, u16)>,
     pub(super) free_since: Option<Instant>,
 }
 
-/// Assigns sorted SRV records to servers. A server keeps its record while that exists. New records
-/// go to the server that has been free the longest; a server whose record disappeared becomes free
-/// at that record's position in the order. Surplus records stay unassigned.
+/// Assigns sorted SRV records to servers. A server keeps its record while that record exists. Each new
+/// record goes to the server that has been free the longest, and surplus records stay unassigned. New and
+/// vanished records are processed together in hash order, so a server becomes free when its vanished record
+/// is reached.
 pub(super) fn services(servers: &[SrvSlot], records: &[Service]) -> Vec<Assignment> {
     let mut moves = Vec::new();
     let mut free: Vec<usize> = Vec::new();
@@ -164,8 +165,8 @@ mod tests {
         Service { target: format!("h{port}.test"), port, weight: 0, addresses: Vec::new() }
     }
 
-    /// Each case gives successive responses and the resulting assignment in HAProxy 3.2, with one
-    /// letter per host.
+    /// Each case has a number of servers and successive SRV responses, each paired with the assignment that
+    /// HAProxy 3.2 made. A letter stands for a target host, and `-` for a server without a record.
     #[test]
     fn srv_assignment_matches_haproxy() {
         for (count, answers) in [

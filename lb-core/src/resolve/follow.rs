@@ -103,7 +103,7 @@ pub(super) fn assign_addresses(
     moves
 }
 
-/// A change in which SRV target is resolved for a server.
+/// An instruction to start or stop resolving an SRV target's host name for a server.
 #[derive(Debug)]
 pub(super) enum TargetChange {
     /// Start resolving this target name.
@@ -233,7 +233,8 @@ mod tests {
         assign_addresses(followers, kept, "d")
     }
 
-    /// Matches the behaviour of HAProxy 3.2.
+    /// As in HAProxy 3.2, an address set through the runtime API is kept until DNS stops returning the
+    /// address that it had assigned to the server.
     #[test]
     fn manual_address_is_kept_until_dns_changes() {
         let text = "backend b\n server s a.test:80 resolvers dns init-addr none\nresolvers dns\n nameserver d 127.0.0.1:53\n";

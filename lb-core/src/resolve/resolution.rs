@@ -162,8 +162,8 @@ impl Resolution {
                 self.start_query(self.wanted.questions(self.families).0, self.timing.tries.max(1), now)
             }
             State::PendingQuery(asking) if asking.left > 1 => {
-                // After a timeout, repeat the same query: a silent server would not answer for the
-                // other family either.
+                // After a timeout, repeat the same query: a name server that did not respond would not
+                // respond to a query for the other address family either.
                 let first = self.wanted.questions(self.families).0;
                 let question = if asking.outstanding == 0 { first } else { asking.question };
                 self.start_query(question, asking.left - 1, now)

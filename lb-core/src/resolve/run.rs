@@ -258,7 +258,8 @@ impl Task {
         let is_definite = matches!(reply, Reply::Nx | Reply::Empty);
         let step = name.resolution.on_response(reply, now);
         if is_definite && step == Step::Wait && name.resolution.pending_query().is_none() {
-            // The HTTP client moves on to its next search domain without waiting for the retries.
+            // The name has no records, so fail the waiting lookups of lb's HTTP client now. The client can
+            // then try its next search domain without waiting for the retries.
             name.clients.clear();
         }
         self.step(key, step, now, Some(index));

@@ -19,8 +19,9 @@ impl Default for Room {
 }
 
 impl Room {
-    /// Computes the budget for a head of `head` bytes that shares a buffer of `size` bytes with
-    /// `waiting` bytes of body. The body always leaves `reserve` bytes free.
+    /// Computes the rewrite budget for a head of `head` bytes that shares a buffer of `size` bytes with
+    /// `waiting` bytes of body. The body is counted only as far as it leaves `reserve` bytes
+    /// (`tune.maxrewrite`) free for rewrites.
     pub(crate) fn new(size: usize, reserve: usize, head: usize, waiting: usize) -> Self {
         let max_size = size - waiting.min(size.saturating_sub(reserve.saturating_add(head)));
         Self { max_size, spare: max_size.saturating_sub(head) }

@@ -167,10 +167,11 @@ struct Rule {
     condition: Option<Condition>,
     action: Box<dyn Action>,
     name: &'static str,
-    /// Whether the action leaves the samples used by the selector unchanged.
+    /// Whether the action leaves unchanged the samples from which the ruleset's index (`Selector`)
+    /// determines the rules that can match.
     preserves_samples: bool,
-    /// Source location, kept only if the configuration uses it: copying it for each request updates
-    /// a reference count shared by all threads.
+    /// File and line of the rule, kept only if the configuration uses `last_rule_file` or `last_rule_line`,
+    /// because copying it for each request updates a reference count shared by all threads.
     place: Option<model::Place>,
 }
 

@@ -46,7 +46,7 @@ impl Run<'_> {
             }
             match self.client.link.read(&mut self.work.client, &mut self.client.deadline).await {
                 Ok(n) if n > 0 => {}
-                // The stream has ended, so its length is known.
+                // An HTTP/2 request body without `Content-Length` has ended, so its length is now known.
                 Ok(_) if framing == Framing::UntilClose => {
                     self.exchange.request.framing = Framing::Length(self.work.client.len() as u64);
                     return Buffered::Whole;
@@ -169,7 +169,8 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
             Ok(Progress::End(..)) | Err(_) => return false,
         }
     }
-    // The merged chunk also covers the missing rest of the last chunk and reuses its terminator.
+    // If the last chunk is incomplete, the size of the merged chunk includes the bytes still to come, and
+    // the client's CRLF after those bytes ends the merged chunk.
     let left = body.left_of_chunk();
     let size = usize::try_from(left.unwrap_or(0)).ok().and_then(|left| left.checked_add(data.len()));
     let Some(size) = size.filter(|_| !data.is_empty()) else { return false };

@@ -63,7 +63,8 @@ impl Run<'_> {
             && let Some(body) = compressor.take_copy()
             && let Some(draft) = caching.draft.take()
         {
-            // Spare capacity would escape the cache's size limit.
+            // Shrink the body to its length, because the cache's size limit does not count spare `Vec`
+            // capacity.
             caching.cache.put(*draft, body.into_boxed_slice().into());
         }
     }

@@ -72,7 +72,8 @@ impl Run<'_> {
             traffic(counters);
             spent.count(counters);
         }
-        // Release first: the logged connection counts exclude this exchange.
+        // Decrement the backend's session count before logging, so that the logged connection counts
+        // exclude this exchange.
         self.in_backend = None;
         self.log_at(now);
     }

@@ -53,7 +53,8 @@ impl Run<'_> {
         let mut direct = self.direct_server(&backend);
         let retries = self.exchange.limits.retries.unwrap_or(backend.retries);
         let mut attempts = Attempts::new(retries, direct.as_ref());
-        // A preferred server is not binding: if it fails, the balancing algorithm picks another.
+        // Prefer the server of this client's private connection (connection-level authentication or `option
+        // prefer-last-server`). If that server fails, the balancing algorithm picks another.
         if direct.is_none() {
             direct = self.client.private.as_ref().and_then(|private| private.preferred(&backend));
         }
@@ -86,8 +87,8 @@ impl Run<'_> {
                 Attempt::Retry => {
                     self.exchange.retries += 1;
                     if let Some(server) = self.exchange.server.clone() {
-                        // HAProxy counts this retry here, and again as a retry or redispatch on the
-                        // next attempt.
+                        // Like HAProxy, count this retry twice: in `wretr` here, and as a retry or
+                        // redispatch when the next attempt starts.
                         server.counters.mine().wretr.inc();
                         backend.stats.counters.mine().wretr.inc();
                         attempts.fail(server, self.exchange.retries, &backend);
@@ -221,7 +222,8 @@ impl Waiter for Run<'_> {
         }
     }
 
-    /// Logs the cookie as that of a DOWN server if a different server was chosen.
+    /// Changes the cookie flag of the termination state from `V` (valid) to `D` (server down) if `server`
+    /// is not the one that the persistence cookie names.
     fn on_server_selected(&mut self, server: &Arc<Server>) {
         let wanted = self.persistence.as_ref().and_then(|persistence| persistence.found.server.as_ref());
         let flag = &mut self.exchange.termination.request_cookie;
@@ -303,7 +305,8 @@ pub(super) fn watch_client(
 ) -> ClientState {
     let io = match link {
         Link::Own(io) => io,
-        // A stream is half-closed after every request, so only its loss counts as an abort.
+        // An HTTP/2 client half-closes its stream after every request, so only a reset stream or a lost
+        // connection counts as an abort.
         Link::Stream(stream) => {
             *ended |= stream.poll_gone(cx).is_ready();
             return if *ended { ClientState::Ended } else { ClientState::Connected };

@@ -263,7 +263,8 @@ impl Run<'_> {
 fn write_refusal(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(format!("HTTP/1.1 {} ", message.status).as_bytes());
     out.extend_from_slice(&message.reason);
-    // Only these HAProxy pages have the header, although the connection closes after all of them.
+    // HAProxy sends `Connection: close` only in its 400 and 408 pages, although it closes the connection
+    // after every invalid request.
     let close = if matches!(message.status, 400 | 408) { "Connection: close\r\n" } else { "" };
     let head = format!(
         "\r\nContent-length: {}\r\nCache-Control: no-cache\r\n{close}Content-Type: text/html\r\n\r\n",

@@ -149,7 +149,8 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
     let after = run.run(wake).await;
     // Some exit paths skip `finish`, which normally ends the traces.
     run.exchange.end_traces();
-    // Destructure in place: moving the struct would cost more than all of this cleanup.
+    // Destructure `run` in place, because moving the large struct would cost more than clearing its
+    // allocations for reuse below.
     let Run { client, work, exchange, close, .. } = run;
     let Exchange {
         session,

@@ -50,7 +50,8 @@ impl Run<'_> {
                 Err(after) => return after,
             };
             if let Verdict::Reject | Verdict::SilentDrop { .. } = verdict {
-                // Release first: the logged connection counts exclude this exchange.
+                // Release the server connection before logging, so that the logged connection counts
+                // exclude this exchange.
                 drop(upstream);
                 return self.reject_response(&verdict);
             }
@@ -103,7 +104,8 @@ impl Run<'_> {
             if response.status == 101 || agreed {
                 return self.tunnel(backend, upstream).await;
             }
-            // Rules changed the status, so the data that follows is a close-delimited body.
+            // The server switched protocols, but rules changed the response status, so forward the data
+            // that follows as a close-delimited body.
             response.framing = Framing::UntilClose;
         }
         self.download(backend, upstream, upload, connection).await
@@ -190,7 +192,8 @@ impl Run<'_> {
         }
         let chunked = sent == Framing::Chunked && self.client.link.stream().is_none();
         if upstream.io.stream().is_some() && framing != Framing::None {
-            // The stream tracks the length itself, and trailers may follow a body of any length.
+            // An HTTP/2 stream checks the body length itself and may send trailers after any body, so read
+            // until the stream ends.
             framing = Framing::UntilClose;
         }
         let mut download = Pump::new(framing, chunked, head, clock::now());
@@ -280,7 +283,8 @@ impl Run<'_> {
             if download_over && upload_over {
                 return Poll::Ready(Ok(()));
             }
-            // While the server sends nothing, no failing write would reveal a client disconnect.
+            // While the server sends nothing, lb writes nothing to the client, so no write error can reveal
+            // a disconnect. Poll the client connection instead.
             if abort
                 && upload_over
                 && download.waiting == Waiting::Read
@@ -328,9 +332,10 @@ impl Run<'_> {
         if server.is_single_use() || self.exchange.server_marking.is_set() {
             return;
         }
-        // A connection that identifies the client to the server usually stays private. Concurrent
-        // HTTP/2 streams would exceed the limit on private connections, so they use the shared pool
-        // with a reuse key.
+        // A server connection that carries the client's identity (PROXY header or source address) is
+        // reserved for that client, unless `http-reuse always` is set. HTTP/2 clients use the shared pool
+        // with a reuse key instead, because their concurrent streams would exceed the limit on private
+        // connections.
         let is_private = server.presents_client()
             && backend.http_reuse != HttpReuse::Always
             && self.client.link.stream().is_none();

@@ -179,7 +179,8 @@ impl Run<'_> {
                 self.terminate(Cause::ClientTimeout, Phase::Request);
                 return Some(self.respond_with_status(408).await);
             }
-            // Keep running the rules so that the log shows the selected backend.
+            // The client has disconnected, but keep running the rules so that the log shows the selected
+            // backend.
             Buffered::Ended => self.client_aborted = true,
             // An invalid body is rejected later, when it is forwarded.
             Buffered::Whole | Buffered::Part | Buffered::Broken => {}
@@ -192,7 +193,7 @@ impl Run<'_> {
         None
     }
 
-    /// Computes how much rules may add to a request whose head has `head` bytes.
+    /// Computes how many bytes rules may add to a request head whose current size is `head` bytes.
     fn set_request_room(&mut self, head: usize) {
         let plan = &self.client.plan;
         self.exchange.request_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.client.len());

@@ -91,8 +91,8 @@ impl Run<'_> {
         let got = self.response_head(backend, &mut upstream, &mut upload).await;
         self.exchange.bytes_in += upload.taken;
         self.body_read = upload.all_read();
-        // A failure on a reused connection may be an idle close, so it does not affect the server's
-        // health.
+        // A failure on a reused connection may only mean that the server closed it while it was idle, so
+        // the failure does not count against the server's health.
         if got.is_ok() || !upstream.reused {
             self.observe(&got);
         }
@@ -119,7 +119,8 @@ impl Run<'_> {
             }
             Err(reason) => {
                 let reused = upstream.reused;
-                // Release first: the logged connection counts exclude this exchange.
+                // Release the server connection before logging, so that the logged connection counts
+                // exclude this exchange.
                 drop(upstream);
                 Attempt::Done(self.no_response(reason, reused).await)
             }
@@ -166,8 +167,8 @@ impl Run<'_> {
                     // request's key.
                     add_accept(&self.exchange.request, &mut self.exchange.response);
                 }
-                // If the request is not fully sent, its remainder could not be distinguished from
-                // the upgraded protocol.
+                // A 101 response is invalid before the request is fully sent, because the rest of the
+                // request could not be distinguished from data of the new protocol.
                 let is_early = sent_at.is_none();
                 if self.exchange.response.status == 101 && (is_early || !self.may_switch(connection)) {
                     self.exchange.bytes_out += self.exchange.response.weight + self.work.server.len() as u64;
@@ -198,7 +199,8 @@ impl Run<'_> {
                 if is_head_sent && sent_at.is_none() {
                     match upload.poll(cx, &mut client.link, &mut work.client, server) {
                         Poll::Ready(Ok(())) => sent_at = Some(clock::now()),
-                        // The server may have responded before it stopped reading.
+                        // Treat a failed write as the end of the request: the server may have sent a
+                        // response before it stopped reading.
                         Poll::Ready(Err(PumpError::WriteFailed)) => sent_at = Some(clock::now()),
                         Poll::Ready(Err(stop)) => return Poll::Ready(Err(NoResponse::Client(stop))),
                         Poll::Pending => {}
@@ -350,7 +352,8 @@ impl Run<'_> {
             if reason.is_client_error() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
         }
         let (cause, phase, status) = match reason {
-            // The rest of the request body is lost, so no response is sent.
+            // The exchange was killed before the request body was fully read, so close the connection
+            // without a response.
             NoResponse::Killed if !self.body_read => return self.finish_killed(),
             NoResponse::Empty | NoResponse::Killed if reused => {
                 // The server may have just closed the idle connection. Closing without a response

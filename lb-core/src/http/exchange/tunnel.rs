@@ -54,7 +54,8 @@ impl Run<'_> {
             if up_over && down_over {
                 return Poll::Ready(None);
             }
-            // Apply the shorter timeout of the sides being waited for.
+            // `timeout client` applies while the tunnel waits for the client, and `timeout server` while it
+            // waits for the server. If both apply, use the shorter one.
             let (up_waits, down_waits) =
                 ((!up_over).then_some(up.waiting), (!down_over).then_some(down.waiting));
             let slow_client = up_waits == Some(Waiting::Read) || down_waits == Some(Waiting::Write);

@@ -13,7 +13,8 @@ use std::io::{self, Write};
 #[derive(Debug, Default)]
 pub(super) struct RotatingFile {
     number: u64,
-    /// File name with the date expanded but not the number, the bytes written, and the open file.
+    /// The open file: its name with the date placeholders expanded but `%N` left in place, the number of
+    /// bytes written, and its handle.
     open: Option<(String, u64, std::fs::File)>,
 }
 

@@ -106,7 +106,8 @@ fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
         for (entry, line, _) in
             entries.iter().filter(|(entry, ..)| name.is_none_or(|(name, _)| name != entry))
         {
-            // Unreferenced samplers may be delegates of other samplers.
+            // Do not report unused samplers: one that no signal names may still be the delegate of a
+            // `parent_based` sampler.
             if section != "samplers" {
                 findings.notice(
                     *line,
@@ -306,7 +307,8 @@ fn pace(processor: &Node, findings: &mut SetupDiagnostics) -> BatchConfig {
 /// Upper limit for `max_queue_size`.
 const MAX_QUEUE_SIZE: usize = 1 << 20;
 
-/// Builds the sampler called `name`. A delegate may also be `always_on` or `always_off` directly.
+/// Builds the sampler that the `samplers` section defines as `name`. The names `always_on` and `always_off`
+/// need no definition.
 fn sampler_of(name: &str, root: &Node, depth: usize, findings: &mut SetupDiagnostics) -> Sampler {
     let entry = root.section("samplers", findings).iter().find(|(entry, ..)| entry == name);
     let Some((_, line, node)) = entry else {

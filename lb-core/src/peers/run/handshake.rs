@@ -82,10 +82,11 @@ pub(super) async fn connect(section: &Section, peer: &Peer) -> Result<(Io, Vec<u
     }
 }
 
-/// Performs the handshake on an incoming connection. Returns the peer's index, the connection and
-/// any bytes received after the handshake.
+/// Performs the handshake on an incoming connection. Returns the peer's index, the connection and any bytes
+/// received after the handshake.
 ///
-/// The peer is rejected if the callback reports that a preferred connection to it exists.
+/// The connection is rejected with status 300 if `is_redundant` reports that an existing connection to the
+/// same peer takes precedence.
 pub(super) async fn accept(
     section: &Section,
     socket: OwnedFd,

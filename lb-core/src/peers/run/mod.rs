@@ -28,13 +28,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections opened by both sides within this window count as simultaneous.
 const SIMULTANEOUS_OPEN_WINDOW: Duration = Duration::from_secs(2);
-/// Time for which a stopping process tries to reach its successor.
+/// Time for which a stopping process tries to send its stick tables to the process that replaces it.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout of one connection attempt to the successor.
+/// Timeout of one connection attempt from a stopping process to the process that replaces it.
 const HANDOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay between connection attempts to the successor.
+/// Delay between connection attempts from a stopping process to the process that replaces it.
 const HANDOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Maximum number of concurrent handshakes, in addition to two tasks per peer.
+/// Maximum number of concurrent incoming handshakes. A section's task limit is this value plus two tasks
+/// per peer.
 const MAX_HANDSHAKES: usize = 64;
 
 /// Update log of one table: the latest change of each entry, ordered by update ID.
@@ -64,7 +65,8 @@ impl UpdateLog {
             self.entries.insert(self.last, entry);
         }
         if self.entries.len() > 2 * self.table.used() + 1024 {
-            // Most logged entries have left the table, so prune them.
+            // Most entries in the update log have been removed from the stick table, so drop those from the
+            // log too.
             self.entries.retain(|_, entry| !entry.is_removed());
             let entries = &self.entries;
             self.update_ids.retain(|_, number| entries.contains_key(number));
@@ -160,7 +162,8 @@ impl SectionState {
         }
     }
 
-    /// Returns whether the peer is still a useful source for a resync.
+    /// Returns whether to request a resync from `peer`: it has not already answered with a partial resync,
+    /// and its shard has not been resynced yet.
     fn can_resync_from(&self, peer: usize) -> bool {
         !self.partial.borrow().contains(&peer)
             && self.peer(peer).is_some_and(|peer| !self.resynced.borrow().contains(&peer.shard))
@@ -238,8 +241,8 @@ impl SectionState {
                     if std::mem::take(&mut failure_logged) {
                         tracing::info!(peer = peer.name, "peer is reachable again");
                     }
-                    // If the peer has connected in the meantime, both sides drop the same one of
-                    // the two connections.
+                    // If the peer has connected to this process in the meantime, both sides keep the
+                    // connection opened by the one whose name sorts first.
                     if self.session_of(index) == 0 || self.section.local < peer.name {
                         self.dialled_at.borrow_mut().insert(index, Instant::now());
                         self.run_session(index, io, &rest).await;
@@ -291,7 +294,7 @@ async fn serve(section: Arc<Section>) {
     loop {
         tokio::select! {
             Some(socket) = incoming.recv() => {
-                // Above the limit, the socket is closed immediately.
+                // If the section has too many tasks, drop the socket, which closes the connection.
                 if tasks.len() < 2 * section.peers.len() + MAX_HANDSHAKES {
                     tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).accept(socket)));
                 }

@@ -53,7 +53,7 @@ pub(super) enum SessionEnd {
     Replaced,
     /// The peer sent a malformed message.
     Nonsense,
-    /// The peer confirmed the resync that was the session's only purpose.
+    /// The session was opened only to send a full resync, and the peer has confirmed receiving it.
     Taught,
 }
 
@@ -202,7 +202,8 @@ impl<'h> Session<'h> {
         {
             self.hub.resync.set(Resync::From(self.peer));
         } else if self.resync_requested || !self.hub.is_local(self.peer) {
-            // Always resync from the previous local process: it has entries that no other peer
+            // Skip the request if it was already sent or the peer is remote. The local peer, which is the
+            // process being replaced, is always sent one request, because it has entries that no other peer
             // received.
             return;
         }
@@ -274,8 +275,8 @@ impl<'h> Session<'h> {
                     self.current = None;
                     return Some(());
                 };
-                // A table has only one remote ID at a time, which bounds the definitions by the
-                // number of tables.
+                // Forget any earlier ID that the peer gave this table, so that `remote_tables` never has
+                // more entries than there are local tables.
                 self.remote_tables.retain(|id, one| *id == definition.id || !Arc::ptr_eq(&one.table, table));
                 let table = Arc::clone(table);
                 let (id, last) =

@@ -49,8 +49,8 @@ impl End {
         }
     }
 
-    /// Overrides the address at the rule's level: the connection, the session or, for later
-    /// rulesets, only this exchange.
+    /// Overrides the address for the whole connection in `tcp-request connection` rules, for the session in
+    /// `tcp-request session` rules, and otherwise only for this exchange.
     fn set(self, kind: Kind, exchange: &mut Exchange, address: SocketAddr) {
         let session = &mut exchange.session;
         let (own, seen, now) = match self {

@@ -153,7 +153,8 @@ fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, e
         .as_ref()
         .is_some_and(|peeked| peeked.take_unsettled().then(|| peeked.unsettle()).is_some())
     {
-        // The rule runs again when more bytes have arrived.
+        // The key is incomplete, so track nothing yet. The rule runs again when more request data has
+        // arrived.
         return;
     }
     let Some(key) = key else { return };
@@ -161,7 +162,8 @@ fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, e
     let mut events = [(Event::Request, 1); 2];
     let events = match kind {
         Kind::HttpRequest => &events[..1],
-        // The frontend has counted the request before the backend's content rules run.
+        // An HTTP frontend counts the request before the backend's `tcp-request content` rules run, so a
+        // key tracked by those rules must be counted here.
         Kind::TcpContent
             if exchange.backend.is_some()
                 && exchange.frontend.mode == haproxy_cfg_parser::model::Mode::Http =>

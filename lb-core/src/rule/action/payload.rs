@@ -36,8 +36,9 @@ enum Body {
 }
 
 impl Payload {
-    /// Compiles the response of `deny` or `tarpit`: the error page of the default status or of a
-    /// lone `deny_status`. Other arguments are handled as in [`Self::for_return`].
+    /// Compiles the response of `deny` or `tarpit`. Without arguments, this is the error page for
+    /// `default_status`; with only `deny_status`, the error page for that status. Other arguments are
+    /// handled as in [`Self::for_return`].
     pub(super) fn for_deny(build: &mut ActionBuilder<'_, '_>, default_status: u16) -> Result<Self, Error> {
         match (build.args, build.number("deny_status")) {
             ([], _) => Ok(Self::Page(default_status)),
