@@ -137,3 +137,47 @@ pub(crate) mod tls {
     #[deprecated(since = "0.3.0", note = "renamed to `SessionInfo`")]
     pub type Facts = crate::tls::SessionInfo;
 }
+
+pub(crate) mod engine {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `Mailboxes`")]
+    pub type Errands = crate::thread::Mailboxes;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `ThreadActivity`")]
+    pub type Pulse = crate::activity::ThreadActivity;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `PhaseWatch`")]
+    pub type Woken = crate::thread::PhaseWatch;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `thread_activity`")]
+    pub use crate::activity::thread_activity as pulse;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `watch_phase`")]
+    pub use crate::thread::watch_phase as with_waker;
+}
+
+pub(crate) mod listen {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `FrontendState`")]
+    pub use crate::lease::FrontendState as Entrance;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `ListenLease`")]
+    pub type Permit = crate::lease::ListenLease;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `LeaseTerm`")]
+    pub type Tenure = crate::lease::LeaseTerm;
+}
+
+pub(crate) mod root {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `sessions`")]
+    pub mod roll {
+        pub use crate::sessions::*;
+    }
+}

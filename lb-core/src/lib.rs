@@ -50,4 +50,6 @@ pub mod tcp;
 mod testing;
 pub mod tls;
 
+#[doc(hidden)]
+pub use compat::root::*;
 pub use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, thread, tls_hello};

@@ -24,6 +24,7 @@ const SAMPLE_INTERVAL: Time = 10 * MS;
 
 /// Injects lasting faults one by one, and checks after each that the VIP is served if it can be.
 pub(super) fn check_during_faults() {
+    with(Sim::record_voters);
     for _ in 0..EVENTS {
         let was_served = with(|sim| sim.is_served());
         let breaks_quorum = lasting::inject();
@@ -37,6 +38,7 @@ pub(super) fn check_during_faults() {
                 let now = sim.executor.now();
                 if sim.is_served() {
                     served = now;
+                    sim.record_voters();
                     has_lease |= now >= begun + LEASE_END;
                 } else {
                     unserved = now;
@@ -68,11 +70,19 @@ impl Sim {
         !self.world.serving_machines(self.executor.now()).is_empty()
     }
 
+    /// Copies the voters from the leader. An earlier change may have ended in either way.
+    fn record_voters(&mut self) {
+        let leaders = self.world.machines.iter().filter(|machine| machine.leads());
+        if let Some(status) = leaders.filter_map(|machine| machine.status()).max_by_key(|status| status.term) {
+            self.world.voters = status.seats.iter().filter(|seat| seat.voter).map(|seat| seat.node).collect();
+        }
+    }
+
     /// Returns whether a majority can communicate and store its votes, and one of its nodes can
     /// serve. For a pair that cannot communicate, one node that can serve is enough.
     fn can_elect(&self) -> bool {
-        let members = self.world.machines.iter().filter(|machine| !machine.outside);
-        let running = members.clone().filter(|machine| machine.process.is_some());
+        let members = self.world.machines.iter().filter(|machine| self.world.voters.contains(&machine.id()));
+        let running = members.filter(|machine| machine.process.is_some());
         let can_serve = |machine: &super::machine::Machine| !machine.member.witness && machine.kernel.carrier;
         let connected =
             running.clone().filter(|machine| !machine.is_isolated && !machine.certificate_expired);
@@ -80,6 +90,6 @@ impl Sim {
             return running.clone().any(can_serve);
         }
         let voting = connected.filter(|machine| machine.disk.latency == FlushLatency::Normal);
-        voting.clone().count() * 2 > members.count() && voting.clone().any(can_serve)
+        voting.clone().count() * 2 > self.world.voters.len() && voting.clone().any(can_serve)
     }
 }

@@ -65,6 +65,8 @@ pub(super) struct World {
     pub(super) founders: usize,
     /// Whether the cluster has two nodes in pair mode.
     pub(super) is_pair: bool,
+    /// The voters according to the last leader, during the availability check.
+    pub(super) voters: Vec<NodeId>,
     /// Whether any node has been put into maintenance.
     pub(super) used_maintenance: bool,
     pub(super) trace: Vec<String>,
@@ -162,6 +164,7 @@ pub(super) fn new_sim(options: RunOptions) -> Sim {
         removed: Vec::new(),
         founders: 0,
         is_pair: false,
+        voters: Vec::new(),
         used_maintenance: false,
         trace: Vec::new(),
     };

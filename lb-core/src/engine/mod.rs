@@ -18,6 +18,8 @@ pub use threads::admin;
 pub use yielding::Yielding;
 
 pub use crate::activity::{ThreadActivity, thread_activity};
+#[doc(hidden)]
+pub use crate::compat::engine::*;
 pub use crate::plan::current::{on_plan, refresh};
 pub use crate::thread::{Limit, Mailboxes, Phase, PhaseWatch, RateLimit, phase, wake, watch_phase};
 

@@ -10,6 +10,8 @@ mod reverse;
 mod stats_socket;
 
 pub use crate::arrival::{Arrival, Counted, admit};
+#[doc(hidden)]
+pub use crate::compat::listen::*;
 pub use crate::lease::{Covered, FrontendState, Gate, LeaseTerm, ListenLease, Probe};
 pub use accept::Acceptors;
 pub use bind::{BindError, Sockets, bind, bind_new};

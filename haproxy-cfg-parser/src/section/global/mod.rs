@@ -64,10 +64,11 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
         return;
     };
     if modifier == Modifier::No {
-        // Only `no strict-limits` changes a setting here; the other global keywords that accept `no` are
-        // off by default in lb.
-        if row.name == "strict-limits" {
-            cx.config.global.strict_limits = Some(false);
+        match row.name {
+            "strict-limits" => cx.config.global.strict_limits = Some(false),
+            "insecure-fork-wanted" => cx.config.global.insecure_fork = false,
+            // The other global keywords that accept `no` have no effect in lb.
+            _ => {}
         }
         return;
     }
