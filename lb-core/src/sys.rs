@@ -27,9 +27,9 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 /// CPU time a thread must use before the handler installed by [`yield_on_signal`] yields, in nanoseconds.
 pub(crate) const MIN_TIME_SLICE: i64 = 100_000;
 
-/// Installs a handler for `signal` that yields the CPU if the thread has run for [`MIN_TIME_SLICE`] since it
-/// last yielded. The minimum keeps a signal that arrived while the thread was descheduled from
-/// costing it the next time slice too.
+/// Installs a handler for `signal` that yields the CPU if the thread has run for [`MIN_TIME_SLICE`] since
+/// it last yielded. Without that minimum, a signal sent while the thread was descheduled would make it
+/// yield again as soon as it resumed.
 pub(crate) fn yield_on_signal(signal: Signal) -> nix::Result<()> {
     thread_local!(static CPU_TIME_AT_YIELD: Cell<i64> = const { Cell::new(0) });
     extern "C" fn on_signal(_: libc::c_int) {
@@ -101,7 +101,8 @@ unsafe extern "C" {
     fn i2d_X509_AUX(certificate: *const openssl_sys::X509, out: *mut *mut u8) -> libc::c_int;
 }
 
-/// Parses a certificate that is followed by its trusted and rejected uses, which verification then enforces.
+/// Parses a DER certificate followed by OpenSSL trust settings (`TRUSTED CERTIFICATE`), which list the uses
+/// for which it is trusted or rejected. Verification enforces those settings.
 pub(crate) fn certificate_with_trust(der: &[u8]) -> Result<X509, ErrorStack> {
     let (mut start, length) = (der.as_ptr(), libc::c_long::try_from(der.len()).unwrap_or(0));
     // SAFETY: the library reads at most `length` bytes of `der` and returns a new certificate or null.

@@ -14,7 +14,7 @@ impl Conditions {
         let mut conditions: Vec<Condition> = Vec::new();
         for name in names {
             conditions.push(match name {
-                // Process variables exist from startup, as in HAProxy.
+                // `ifexists` is always true for `proc` variables, which exist from startup, as in HAProxy.
                 "ifexists" if key.is_process() => |_, _| true,
                 "ifnotexists" if key.is_process() => |_, _| false,
                 "ifexists" => |old, _| old.is_some(),
@@ -31,8 +31,8 @@ impl Conditions {
         Ok(Self(conditions))
     }
 
-    /// Returns whether all conditions are true. Only calls `old` if there is at least one
-    /// condition.
+    /// Returns whether all conditions are true for the value `new`. `old` reads the variable's current
+    /// value, and is only called if there is at least one condition.
     pub(crate) fn hold<'a>(&self, old: impl FnOnce() -> Option<Sample<'a>>, new: &Sample<'_>) -> bool {
         if self.0.is_empty() {
             return true;
@@ -49,7 +49,7 @@ fn is_empty(sample: &Sample<'_>) -> bool {
 fn compare(old: Option<&Sample<'_>>, new: &Sample<'_>, holds: fn(i64, i64) -> bool) -> bool {
     match (old, new) {
         (Some(Sample::Int(old)), Sample::Int(new)) => holds(*old, *new),
-        // If either value is not an integer, the condition passes.
+        // A numeric comparison (`ifgt`, `iflt`) passes if the old or the new value is not an integer.
         _ => true,
     }
 }

@@ -160,7 +160,8 @@ impl Expr {
     }
 }
 
-/// Returns whether the fetch needs a parsed HTTP request in a `mode tcp` section.
+/// Returns whether a fetch with these `needs` reads a parsed HTTP request although its proxy is in `mode
+/// tcp`.
 fn reads_http(needs: Needs, place: Place, context: &Context<'_>) -> bool {
     let request = matches!(needs, Needs::Request | Needs::RequestLine | Needs::RequestBody | Needs::Message);
     let tcp = context.proxy.is_some_and(|proxy| proxy.mode == model::Mode::Tcp);

@@ -95,7 +95,7 @@ impl<'a> Sample<'a> {
     pub fn to_ip(&self) -> Option<IpAddr> {
         match self {
             Self::Ip(address) => Some(*address),
-            // HAProxy keeps the low 32 bits.
+            // Like HAProxy, use the integer's low 32 bits as an IPv4 address.
             Self::Int(value) => Some(Ipv4Addr::from(*value as u32).into()),
             Self::Str(text) => cast_address(text),
             _ => None,

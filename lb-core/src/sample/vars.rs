@@ -103,8 +103,8 @@ type Values = Vec<(VarKey, Value)>;
 
 /// Variables of an exchange or a session.
 ///
-/// The `set-var` converter only has a shared borrow of the exchange. Its writes go to a pending
-/// list, which all reads consult and the next mutable write merges.
+/// The `set-var` converter only has a shared borrow of the exchange, so its writes go to a pending list.
+/// Every read checks that list, and the next write through `&mut self` merges it into the stored values.
 #[derive(Debug, Default)]
 pub struct Vars {
     // Keep this struct small when empty, because every connection has one.
@@ -156,8 +156,8 @@ impl Vars {
         }
     }
 
-    /// Sets a variable, or removes it with `None`. Writes to parent scopes are ignored, because no
-    /// stream has a parent.
+    /// Sets a variable, or removes it with `None`. Writes to a parent stream's scopes, such as `ptxn`, are
+    /// ignored because no stream in lb has a parent.
     pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
         self.merge_pending();
         match &self.shared {
@@ -176,7 +176,8 @@ impl Vars {
         }
     }
 
-    /// Sets a variable through a shared borrow.
+    /// Sets a variable, or removes it with `None`, without needing `&mut self`, as the `set-var` converter
+    /// requires.
     pub fn set_later(&self, key: VarKey, value: Option<Sample<'static>>) {
         if key.is(Scope::Parent) {
             return;
@@ -186,7 +187,8 @@ impl Vars {
         }
         let mut waiting = lock(&self.pending);
         let waiting = waiting.get_or_insert_default();
-        // Keep one entry per name, because a session's list lives as long as its connection.
+        // Replace any pending write to the same variable. A session's pending list lives as long as its
+        // connection and would otherwise keep growing.
         waiting.retain(|(name, _)| *name != key);
         waiting.push((key, value));
         self.has_pending.store(true, Ordering::Relaxed);

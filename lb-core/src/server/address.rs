@@ -84,7 +84,8 @@ impl Server {
         }
     }
 
-    /// Invalidates the balancing table, which depends on addresses under `hash-key`.
+    /// Makes the backend rebuild its load-balancing table, because `hash-key` can derive a server's
+    /// position from its address.
     fn address_changed(self: &Arc<Self>) {
         self.farm.changed();
     }

@@ -1,5 +1,5 @@
-//! Obtains a slot on a server for a request: by persistence, else by the balancing algorithm, else
-//! by queueing.
+//! Obtains a slot (one unit of a server's `maxconn`) for a request: on its persistent server, else on the
+//! server that the balancing algorithm selects, else by queueing.
 
 use super::{Priority, Server, Slot, Turn, Waiting};
 use crate::balance::{Balance, Choice};
@@ -106,8 +106,8 @@ pub async fn acquire(
     }
 }
 
-/// Implements [`admit`] without a backend or exchange. `hash` computes the key for hash-based
-/// algorithms.
+/// Implements [`admit`], taking the backend's settings and the request's properties as separate arguments.
+/// `hash` computes the request's key for hash-based algorithms.
 pub(crate) fn admit_with(
     balance: &Balance,
     servers: &[Arc<Server>],

@@ -61,7 +61,8 @@ impl Attempts {
         moved
     }
 
-    /// Records failure number `retries` and decides whether the next attempt is redispatched.
+    /// Records a failed attempt on `server` and decides whether the next attempt is redispatched to another
+    /// server. `retries` is the number of failures so far, including this one.
     pub fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
         self.failed = Some(server);
         self.left = self.left.saturating_sub(1);
@@ -70,9 +71,12 @@ impl Attempts {
         self.decide(retries, backend.options.redispatch, spreads);
     }
 
-    /// Redispatches if the request is not pinned and the algorithm `spreads` over several servers.
-    /// Otherwise the interval of `option redispatch` decides: 0 never, N on every Nth retry, -N on
-    /// the Nth retry from the end.
+    /// Decides whether the next attempt goes to another server. `interval` is the argument of `option
+    /// redispatch`; `None` disables redispatching.
+    ///
+    /// A request that is not pinned by a cookie or rule is redispatched whenever `spreads` reports that the
+    /// balancing algorithm can select another server. Otherwise `interval` decides: 0 never, N on every Nth
+    /// retry, -N on the Nth retry from the end.
     fn decide(&mut self, retries: u32, interval: Option<i32>, spreads: impl FnOnce() -> bool) {
         let Some(interval) = interval else { return };
         let due = match interval {
@@ -115,7 +119,8 @@ mod tests {
         assert_eq!(redispatches(false, None, true), [false, false, false]);
         assert_eq!(redispatches(false, Some(0), true), [true, true, true]);
         assert_eq!(redispatches(true, Some(-1), true), [false, false, true]);
-        // After one redispatch the request is no longer pinned.
+        // A request pinned to a server loses the pin at its first redispatch, so every later retry is
+        // redispatched too.
         assert_eq!(redispatches(true, Some(-2), true), [false, true, true]);
     }
 }

@@ -55,7 +55,8 @@ impl NoConnection {
 /// Maximum delay before retrying a server that refused the connection, as in HAProxy.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// An exchange's share of a server connection: the whole connection or one stream.
+/// The transport that carries one request or TCP session to a server: a whole connection, or one stream of
+/// a multiplexed connection.
 pub(crate) trait ServerConnection {
     /// Registers the connection to be shut down on a server state change (`on-marked-down`,
     /// `on-marked-up`).
@@ -76,7 +77,8 @@ impl ServerConnection for Link {
     }
 }
 
-/// An exchange that needs a server connection, together with its client side.
+/// An HTTP request or TCP session that is waiting for a server connection, with access to its client
+/// connection.
 pub(crate) trait Waiter {
     /// The connection or stream that the exchange uses.
     type ServerConnection: ServerConnection;
@@ -111,8 +113,9 @@ pub(crate) trait Waiter {
     fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Self::ServerConnection;
 }
 
-/// Connects to a server, retrying while attempts remain. Returns the connection and the number of
-/// bytes of `first` already sent. `direct` is the server required by a rule or cookie.
+/// Connects to a server, retrying while attempts remain. `first` holds request bytes that may be sent while
+/// connecting, and `direct` is the server required by a rule or cookie. Returns the connection and the
+/// number of bytes of `first` already sent.
 ///
 /// # Errors
 /// Returns the reason why no connection was obtained.
@@ -151,8 +154,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             return Ok((upstream(waiter.exchange(), &server, (io, true), in_use, slot), 0));
         }
         if server.connects_itself() {
-            // A reverse HTTP server opens the connections itself, so there is nothing to connect
-            // to.
+            // A reverse HTTP server opens the connections itself, so the attempt fails if none of them is
+            // available for reuse.
             server.counters.mine().econ.inc();
             backend.stats.counters.mine().econ.inc();
             return Err(NoConnection::Failed);
@@ -162,12 +165,13 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         backend.stats.counters.mine().connect.inc();
         let limit = waiter.exchange().connect_timeout(backend);
         let opening = ConnectParams::of(&server, waiter.exchange());
-        // The waiter enforces the connect timeout.
+        // This deadline never expires, because `wait_watching_client` below enforces the connect timeout.
         let mut never = Deadline::default();
         // Send the request while connecting only for HTTP/1; HTTP/2 needs its preface first.
         let first = if server.way.speech.requires_h2(waiter.exchange()) == Some(false) { first } else { b"" };
         let opened = {
-            // Pinned here so that the waiter's future does not store it twice.
+            // Pin the connect future here and pass a reference, so that the future of
+            // `wait_watching_client` does not reserve space for a second copy.
             let opened = pin!(opening.connect(first, &mut never));
             waiter.wait_watching_client(backend, Phase::Connect, limit, opened).await?
         };
@@ -178,8 +182,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 }
                 let exchange = waiter.exchange();
                 exchange.server_marking.apply(&io);
-                // A connect to a nearby server can finish within one poll, so read the precise
-                // clock.
+                // Read the precise clock rather than the cached one, because connecting to a nearby server
+                // can finish within one poll.
                 exchange.times.connected = Some(Instant::now());
                 exchange.server_connection.unopened = None;
                 server.observe(Event::Connected);

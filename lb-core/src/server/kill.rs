@@ -56,8 +56,8 @@ impl Drop for KillHandle {
     fn drop(&mut self) {
         if let Some(ties) = self.server.ties.get() {
             let mut ties = ties.0.lock().unwrap_or_else(PoisonError::into_inner);
-            // A connection that was shut down is already unregistered, and its descriptor number
-            // may have been reused.
+            // Check that the registry entry belongs to this handle: a connection that was shut down is
+            // already unregistered, and another connection may have reused its descriptor number.
             if let Some(held) = ties.get_mut(&self.fd)
                 && Arc::ptr_eq(&held.severed, &self.severed)
             {

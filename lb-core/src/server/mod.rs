@@ -69,8 +69,8 @@ pub struct Server {
     hostname: ArcSwapOption<String>,
     /// The current address; see [`Server::address`] and [`Server::set_address`].
     current_address: address::AddressCell,
-    /// Offset added to the client's destination port when the `server` line has no fixed port.
-    /// Applies until a command or an SRV record sets one.
+    /// Offset added to the client's destination port when the `server` line has no fixed port. Applies
+    /// until a runtime API command or an SRV record sets a fixed port.
     port_offset: Option<u16>,
     /// Whether the `server` line has a wildcard address, which forwards clients to their original
     /// destination.
@@ -106,7 +106,7 @@ pub struct Server {
     pub idle: AtomicU32,
     /// Pools of idle connections.
     pub idle_connections: IdlePools,
-    /// Multiplexed connections offered to threads that have none of their own.
+    /// HTTP/2 connections to this server that other threads may take over while they are idle.
     pub offers: Offers,
     /// Connections opened by the server itself (reverse HTTP).
     pub arrivals: ReverseConnections,
@@ -134,7 +134,8 @@ pub struct Server {
     tracked: ArcSwapOption<Server>,
     /// The servers that track this one; see [`Server::set_trackers`].
     trackers: ArcSwap<Vec<Weak<Server>>>,
-    /// Kill handles of the server's sessions, if anything may shut them down.
+    /// Registry of the connections to shut down on a state change (`on-marked-down`, `on-marked-up`). Unset
+    /// if no such option affects this server.
     pub ties: OnceLock<KillRegistry>,
     /// Lock that serialises state changes.
     state_lock: Mutex<()>,
@@ -145,8 +146,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server from its `server` line. It starts up, or in maintenance if `disabled`.
-    /// `threads` is the number of traffic threads.
+    /// Creates a server from its `server` line. Its initial state is UP, or maintenance if the line has
+    /// `disabled`. `threads` is the number of traffic threads.
     pub fn new(
         config: impl Into<Arc<model::ServerLine>>,
         backend: &str,
@@ -284,8 +285,9 @@ impl Server {
         self.has_wildcard_address && address.ip().is_unspecified()
     }
 
-    /// Returns whether connections carry or depend on client or request data, which restricts their
-    /// reuse.
+    /// Returns whether connections to this server are specific to a client or request, which restricts
+    /// their reuse. This is the case with a PROXY header, a client-dependent source or destination address,
+    /// or a dynamic name such as the SNI.
     pub fn is_personal(&self) -> bool {
         self.presents_client() || self.follows_client() || self.way.has_dynamic_name()
     }

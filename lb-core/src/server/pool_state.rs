@@ -14,7 +14,8 @@ use tokio::sync::oneshot;
 pub struct ServerPool {
     /// Incremented on each weight or state change, so that the balancer rebuilds its table.
     changes: AtomicU64,
-    /// `fullconn`; 0 keeps the limits at `maxconn`.
+    /// The backend load at which servers with `minconn` reach their `maxconn` (`fullconn`). With 0, they
+    /// always allow `maxconn`.
     fullconn: AtomicU32,
     /// Whether requests queued on a server that goes down are redispatched (`option redispatch`
     /// without `persist`).
@@ -39,8 +40,8 @@ impl ServerPool {
         })
     }
 
-    /// Applies the settings of a new plan and drops empty server queues. A removed server's queue
-    /// is kept while requests wait in it.
+    /// Applies the settings of a newly loaded configuration and drops empty server queues. A removed
+    /// server's queue is kept while requests wait in it.
     pub fn configure(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
         self.fullconn.store(fullconn, Ordering::Relaxed);
         self.redispatch.store(redispatch, Ordering::Relaxed);
@@ -75,8 +76,8 @@ impl ServerPool {
         self.stats.current.load(Ordering::Relaxed).saturating_sub(self.waiting())
     }
 
-    /// Returns whether all of the backend's requests are queued, so that no completion will ever
-    /// dequeue one.
+    /// Returns whether all of the backend's requests are queued. No request is then in progress whose
+    /// completion would dequeue the next.
     pub(crate) fn is_fully_queued(&self) -> bool {
         self.waiting() >= self.stats.current.load(Ordering::Relaxed)
     }
@@ -108,7 +109,8 @@ impl ServerPool {
         let waiting = self.enqueue(QueueId::Backend, priority);
         let mut usable = servers.iter().filter(|server| server.usable()).peekable();
         if usable.peek().is_none() {
-            // The last usable server has just gone down.
+            // The last usable server went down just before this request was queued, so make the queued
+            // requests select again instead of waiting.
             self.flush_backend_queue();
         }
         for server in usable {
@@ -139,7 +141,8 @@ impl ServerPool {
         Some(waiter)
     }
 
-    /// Returns the number of requests dequeued since this one was queued, plus one for itself.
+    /// Returns the number of requests dequeued since the request at `rank` was queued, plus one for that
+    /// request itself.
     pub(crate) fn position(&self, place: &QueueId, rank: Rank) -> u32 {
         self.lock().queue(place).map_or(0, |line| line.position(rank))
     }
@@ -171,16 +174,16 @@ impl ServerPool {
             self.count_leave(&place);
             count += 1;
             if let Err(Turn::Slot(slot, _)) = waiter.tell.send(Turn::Slot(slot, position)) {
-                // The request has just gone. Release the slot without its `Drop`, which would
-                // re-enter this function.
+                // The queued request was aborted just before it could receive the slot. Release the slot
+                // without its `Drop`, which would re-enter this function.
                 slot.release_without_dispatch();
             }
         }
         count
     }
 
-    /// Makes the requests queued on a failed server select another, if redispatch is enabled.
-    /// Returns their number.
+    /// Makes the requests queued on a failed server select another server, if redispatch is enabled.
+    /// Returns the number of requests dequeued.
     pub(crate) fn redistribute(&self, server: &Arc<Server>) -> u32 {
         if server.queued.load(Ordering::SeqCst) == 0 || !self.redispatch.load(Ordering::Relaxed) {
             return 0;
@@ -199,7 +202,7 @@ impl ServerPool {
         let mut queues = self.lock();
         while let Some((waiter, position)) = queues.pop(place) {
             self.count_leave(place);
-            // The request may have just gone.
+            // Ignore a send error, which means that the queued request has just been aborted.
             let _ = waiter.tell.send(Turn::Again(position));
             count += 1;
         }

@@ -222,7 +222,8 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        // If a slot was assigned meanwhile, dropping `receiver` passes it on.
+        // Leave the queue. If the request has already been assigned a slot, dropping `self.receiver` passes
+        // that slot to the next queued request.
         drop(self.farm.leave(&self.queue, self.rank));
     }
 }

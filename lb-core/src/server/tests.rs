@@ -122,7 +122,8 @@ fn aborted_request_passes_its_slot_on() {
     // HAProxy 2.6.12 logs an aborted request's position as the number dequeued meanwhile, plus one.
     assert_eq!(third.position(), 2);
     drop(third);
-    // The first request has been assigned a slot and is dropped without being polled.
+    // Only `second` is still queued: `first` was assigned the freed slot. Dropping `first` without polling
+    // it must pass the slot to `second`.
     assert_eq!(bench.queued(), (1, vec![0]));
     drop(first);
     assert!(granted(&mut second).is_some());

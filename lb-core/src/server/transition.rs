@@ -257,7 +257,7 @@ impl Server {
         }
     }
 
-    /// Resumes health checks, with the counter reset to its initial state.
+    /// Resumes health checks and resets the health counter (`rise`/`fall`) according to `init-state`.
     fn resume_checks(&self) {
         if let Some(probe) = &self.check {
             probe.paused.store(false, Relaxed);

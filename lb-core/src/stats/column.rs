@@ -107,7 +107,8 @@ macro_rules! counter {
     (@ s $column:ident, $c:ident => $read:expr) => {
         $column.s(|_, server| Value::U64(server.counters.sum(|$c| $read)))
     };
-    // The `h` variants only have a value for proxies in HTTP mode.
+    // Row types prefixed with `h`, such as `hf` for a frontend, only have a value if the proxy is in HTTP
+    // mode.
     (@ hf $column:ident, $c:ident => $read:expr) => {
         $column.f(|frontend| http(frontend.mode, frontend.stats.counters.sum(|$c| $read)))
     };

@@ -4,12 +4,13 @@ use super::value::Value;
 use crate::check::{Last, Probe};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Returns `value` of a check if the check is enabled.
+/// Applies `value` to a health or agent check. Returns an empty value if the check is absent or disabled.
 pub(super) fn enabled(probe: Option<&Probe>, value: impl Fn(&Probe) -> Value) -> Value {
     probe.filter(|probe| probe.enabled.load(Relaxed)).map_or(Value::None, value)
 }
 
-/// Returns `value` of a check if the check is enabled and not paused.
+/// Applies `value` to a health or agent check and its last result. Returns an empty value if the check is
+/// absent, disabled or paused.
 pub(super) fn active(probe: Option<&Probe>, value: impl Fn(&Probe, &Last) -> Value) -> Value {
     probe.filter(|probe| probe.is_active()).map_or(Value::None, |probe| value(probe, &probe.last()))
 }
@@ -30,8 +31,8 @@ pub(super) fn code(probe: Option<&Probe>) -> Value {
     })
 }
 
-/// Returns the duration of the last check. An unmeasured duration prints like HAProxy's -1 cast to
-/// unsigned.
+/// Returns the duration of the last check. A result without a measured duration yields `u64::MAX`, because
+/// HAProxy prints its -1 as unsigned.
 pub(super) fn duration(last: &Last) -> Value {
     match last.report.duration {
         Some(duration) => Value::U64(duration),

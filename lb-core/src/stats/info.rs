@@ -23,7 +23,7 @@ pub struct Field {
 
 /// The data from which `show info` fields are computed.
 pub struct Source<'a> {
-    /// The active plan.
+    /// The active compiled configuration.
     pub plan: &'a Plan,
     /// Static information about the process.
     pub process: &'a Process,
@@ -89,15 +89,15 @@ fn sum(of_threads: &AtomicU64) -> Value {
     Value::u32(of_threads.load(Ordering::Relaxed))
 }
 
-/// Returns 0 if no listener uses TLS. Otherwise there is no value, because the TLS library does not
-/// report its session cache lookups.
+/// Returns the number of TLS session cache lookups: 0 if no listener uses TLS, and otherwise no value,
+/// because the TLS library does not report it.
 fn ssl_cache_lookups(source: &Source<'_>) -> Value {
     let is_asked = source.plan.binds.iter().any(|spec| spec.listener.tls.is_some());
     if is_asked { Value::None } else { Value::U32(0) }
 }
 
-/// Counts connected peers. They also count as active, because lb starts the handshake as soon as it
-/// connects.
+/// Counts the connected stick table peers. lb reports the same number as active peers, because it starts
+/// the peers handshake as soon as it connects.
 fn connected_peers(source: &Source<'_>) -> Value {
     let peers = source.plan.peers.iter().flat_map(|section| &section.peers);
     Value::u32(peers.filter(|peer| peer.state().open > 0).count() as u64)

@@ -3,8 +3,8 @@
 use std::sync::atomic::AtomicU32;
 use std::time::SystemTime;
 
-/// Process information that is independent of the plan. The binary fills it in once and keeps the
-/// atomic fields up to date.
+/// Process information that does not depend on the loaded configuration. The `lb` binary fills it in once
+/// and keeps the atomic fields up to date.
 #[derive(Debug)]
 pub struct Process {
     /// The product name. Existing tools expect `HAProxy`.

@@ -116,7 +116,8 @@ mod tests {
         let plan = crate::testing::plan(TEXT, None).unwrap();
         plan.resolvers[0].nameservers[1].counters.snd_error.store(7, Ordering::Relaxed);
         let print = |typed, json| print_resolvers(&plan, Style { typed, json, ..Style::default() });
-        // The implicit `default` section follows these lines.
+        // Only the start of the output is compared, because the rows of the implicit `default` resolvers
+        // section follow.
         let lines = print(false, false);
         let expected = "# id,pid,sent,send_error,valid,update,cname,cname_error,any_err,nx,timeout,refused,other,\
                         invalid,too_big,truncated,outdated,\n\

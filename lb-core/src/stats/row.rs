@@ -130,7 +130,7 @@ pub struct Walk {
     next: usize,
 }
 
-/// The frontend or backend side of a proxy, as an index into the corresponding list.
+/// The frontend or backend side of a proxy, as an index into the list of frontends or the list of backends.
 #[derive(Clone, Copy, Debug)]
 enum ProxySide {
     Frontend(usize),

@@ -1,12 +1,12 @@
 //! Cluster-wide rate limits that hold without any request waiting for another node.
 //!
-//! Counts reach the other nodes after a few milliseconds, during which each of them may count as
-//! much as this node. Rules therefore read a pessimistic estimate: the known sum plus, for each
-//! other node, this node's count that is not yet acknowledged by all.
+//! A node's counts take a few milliseconds to reach the other nodes, and meanwhile each of those may count
+//! as many events as this node. Rules therefore read a pessimistic estimate: the known sum of all nodes'
+//! counts, plus this node's unacknowledged count multiplied by the number of other nodes.
 //!
-//! A limit on that estimate is never exceeded: each node gets an equal share of the remaining
-//! allowance, and a new share with each round of updates. This requires that a node acknowledges a
-//! batch only after sending everything that it had counted itself by then.
+//! A limit on that estimate is never exceeded: each node gets an equal share of the remaining allowance,
+//! and a new share with each round of updates. This requires that a node acknowledges a batch of updates
+//! only after sending everything that it had counted itself by then.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
@@ -22,7 +22,7 @@ pub struct AckTracker {
 }
 
 impl AckTracker {
-    /// Sets the number of other nodes that count in the shared tables.
+    /// Sets the number of other cluster nodes that contribute counts to the shared stick tables.
     pub fn expect(&self, others: usize) {
         self.others.store(u32::try_from(others).unwrap_or(u32::MAX), Relaxed);
     }
@@ -43,15 +43,16 @@ impl AckTracker {
         self.made.fetch_add(1, Relaxed) + 1
     }
 
-    /// Returns the most that other nodes may have counted unseen, given this node's unacknowledged
-    /// count.
+    /// Returns an upper bound on the events that other nodes have counted but this node has not yet
+    /// received. `unheard` is this node's own unacknowledged count.
     pub(super) fn max_unseen(&self, unheard: u64) -> u64 {
         unheard.saturating_mul(self.others.load(Relaxed).into())
     }
 }
 
-/// Returns the number of words that track an entry's unacknowledged counts: two for the in-flight
-/// batch number, and per value one for the events since that batch and one for those in it.
+/// Returns the number of 32-bit words needed to track the unacknowledged counts of an entry with `values`
+/// counters. Two words hold the number of the batch in flight. Each counter has two more: the events
+/// counted since that batch was sent, and the events sent in it.
 pub(super) fn words(values: u32) -> usize {
     2 + 2 * values as usize
 }
@@ -63,7 +64,7 @@ fn batch(words: &[u32]) -> u64 {
     }
 }
 
-/// Records events that this node has counted for a value.
+/// Adds `events` to the unacknowledged count of the entry's counter at index `value`.
 #[inline]
 pub(super) fn count(words: &mut [u32], value: usize, events: u64) {
     if let Some(word) = words.get_mut(2 + 2 * value) {
@@ -71,7 +72,8 @@ pub(super) fn count(words: &mut [u32], value: usize, events: u64) {
     }
 }
 
-/// Returns the number of events of a value that some node has not acknowledged yet.
+/// Returns how many events of the counter at index `value` have not yet been acknowledged by all other
+/// nodes.
 #[inline]
 pub(super) fn unacked(words: &[u32], value: usize, acks: &AckTracker) -> u64 {
     let Some([since, in_flight]) = words.get(2 + 2 * value..).and_then(|rest| rest.first_chunk()) else {
@@ -81,15 +83,17 @@ pub(super) fn unacked(words: &[u32], value: usize, acks: &AckTracker) -> u64 {
     u64::from(*since) + u64::from(in_flight)
 }
 
-/// Discards a value's unacknowledged counts when it is reset on all nodes.
+/// Discards the unacknowledged counts of the counter at index `value`, when that counter is reset on all
+/// nodes.
 pub(super) fn reset(words: &mut [u32], value: usize) {
     if let Some(pair) = words.get_mut(2 + 2 * value..4 + 2 * value) {
         pair.fill(0);
     }
 }
 
-/// Records that the entry is sent in batch `number`. Does nothing while an earlier batch is
-/// unacknowledged; otherwise the counts would never settle under constant load.
+/// Records that an entry's counts are sent in batch `number`. Does nothing while the entry's earlier batch
+/// is unacknowledged: under constant load, the awaited batch number would otherwise keep advancing and the
+/// counts would never be acknowledged.
 pub(super) fn mark_sent(words: &mut [u32], number: u64, acks: &AckTracker) {
     if batch(words) > acks.acked.load(Relaxed) {
         return;
@@ -116,7 +120,8 @@ mod tests {
         mark_sent(&mut entry, acks.next(), &acks);
         count(&mut entry, 1, 1);
         assert_eq!(all(&entry), 12);
-        // Events sent while the first batch is in flight stay unacknowledged until a later batch.
+        // Batch 1 is still unacknowledged, so batch 2 is not recorded for the entry. The event counted in
+        // between stays unacknowledged until batch 3 is acknowledged.
         mark_sent(&mut entry, acks.next(), &acks);
         acks.settle(1);
         assert_eq!(all(&entry), 2);

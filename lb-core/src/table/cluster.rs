@@ -1,15 +1,15 @@
 //! Stick tables shared by all cluster nodes (`stick-table ... cluster`).
 //!
-//! Each node counts locally and replicates its counts, and an entry's value is their sum.
-//! Concurrent updates are therefore never lost, and no request waits for another node.
+//! Each node counts locally and replicates its counts, and an entry's value is their sum. Concurrent
+//! updates are therefore never lost, and no request waits for another node.
 //!
-//! An entry has one block of words per node: first this node's, then the last values received from
-//! each other node. For values that are not counters (tags, servers), the last write wins.
-//! Overwriting a counter discards all nodes' earlier counts.
+//! An entry has one block of words per node: first this node's, then the last values received from each
+//! other node. For values that are not counters (tags, servers), the last write wins. Overwriting a counter
+//! discards all nodes' earlier counts.
 //!
-//! Totals (counters other than rates and `conn_cur`) outlive the node that counted them, because
-//! they include bans: the other nodes return them to a restarted node, and one adopts them from a
-//! removed node.
+//! Totals (counters other than rates and `conn_cur`) outlive the node that counted them, because rules use
+//! them to ban clients. When a node restarts, the other nodes send its totals back to it. When a node is
+//! removed, one remaining node adds that node's totals to its own.
 
 use super::column::Cell;
 use super::wire::{DICTIONARY_SIZE, Definition, ReceivedValue, put_varint, take_bytes, take_varint};
@@ -21,8 +21,8 @@ use tokio::sync::watch;
 
 /// Size in bytes at which a replication message is considered full.
 const MESSAGE_SIZE: usize = 32 << 10;
-/// First byte of a message that returns a restarted node's totals to it. Other messages start with a
-/// non-zero length, so older versions reject this one as malformed.
+/// First byte of a message that sends a restarted node the cumulative counters that it had before the
+/// restart. Other messages start with a non-zero length, so older versions reject this one as malformed.
 const RESTORE: u8 = 0;
 /// Maximum number of other nodes whose counts are stored.
 pub const MAX_OTHER_NODES: usize = 15;
@@ -118,8 +118,8 @@ impl Tables {
         Some(())
     }
 
-    /// Handles the restart of a node: discards its rates and `conn_cur`, and returns the messages
-    /// that restore its totals on it.
+    /// Handles the restart of another node: discards its rates and `conn_cur`, and returns the messages
+    /// that send its cumulative counters back to it.
     #[doc(hidden)]
     pub fn restart_node(&self, node: usize) -> Vec<Vec<u8>> {
         let mut messages = Vec::new();
@@ -136,7 +136,7 @@ impl Tables {
         messages
     }
 
-    /// Adds the totals of a removed node to this node's own.
+    /// Adds the cumulative counters (all except rates and `conn_cur`) of a removed node to this node's own.
     #[doc(hidden)]
     pub fn adopt_totals(&self, node: usize) {
         for table in self.shared() {
@@ -177,7 +177,8 @@ impl Tables {
 }
 
 impl Table {
-    /// Iterates over the values that are summed over the nodes, each with whether it is a total.
+    /// Iterates over the values that are summed over the cluster nodes, each with whether it is a
+    /// cumulative counter rather than a rate or `conn_cur`.
     fn summed_cells(&self) -> impl Iterator<Item = (Cell, bool)> {
         let cells = self.layout.columns().flat_map(|column| {
             (0..column.count).filter_map(|index| Some((column.cell(index)?, is_total(column.data))))
@@ -185,8 +186,8 @@ impl Table {
         cells.filter(|(cell, _)| cell.is_summed())
     }
 
-    /// Zeroes all of `node`'s values in `entry` but its totals. Encodes those into `out`, and returns
-    /// true, if any is non-zero.
+    /// Zeroes the rates and `conn_cur` that `node` contributed to `entry`, and keeps its cumulative
+    /// counters. If any of those counters is non-zero, encodes them into `out` and returns true.
     fn keep_totals(&self, entry: &Entry, node: usize, out: &mut Vec<u8>) -> bool {
         let (mut words, mut has_totals) = (entry.words(), false);
         for (cell, is_total) in self.summed_cells() {
@@ -197,7 +198,7 @@ impl Table {
             }
         }
         if let Some(block) = words.get(self.layout.blocks.begin(node)..).filter(|_| has_totals) {
-            // The number of overwritten values.
+            // An encoded entry starts with the number of overwritten values, which is 0 here.
             put_varint(out, 0);
             put_varint(out, self.left(entry).unwrap_or(0));
             self.encode_locked_entry(entry, block, out);
@@ -205,8 +206,8 @@ impl Table {
         has_totals
     }
 
-    /// Raises this node's totals to those that it had before its restart. Every peer sends them, so
-    /// they are not added.
+    /// Raises this node's cumulative counters for `key` to the values that they had before it restarted.
+    /// Every other node sends the same counters back, so the maximum is taken instead of the sum.
     fn restore(&self, left: u64, key: &Key, values: &[ReceivedValue]) {
         let now = Timestamp::now();
         let Some(entry) = self.find_or_add(key, now, false) else { return };
@@ -395,8 +396,8 @@ mod tests {
         );
     }
 
-    /// Updates in transit, with the sender's last batch and the last batch it received from the
-    /// recipient.
+    /// Table updates in transit between two simulated nodes, with the number of the sender's last batch and
+    /// of the last batch that it received from the recipient.
     struct InFlight {
         news: Vec<Vec<u8>>,
         told: u64,
@@ -488,7 +489,8 @@ mod tests {
                 }
             }
         }
-        // The last requests may be denied, because they could have hit all nodes at once.
+        // Slightly fewer than the limit of 50 may pass, because each node assumes that the other two admit
+        // a request at the same time.
         assert!((48..=50).contains(&passed), "{passed}");
     }
 

@@ -129,7 +129,8 @@ impl Data {
         matches!(self, Self::Gpt | Self::Gpc | Self::GpcRate)
     }
 
-    /// Returns the array and index that can substitute for a legacy type such as `gpc0`.
+    /// Returns the array type and element index that can substitute for a legacy data type, such as element
+    /// 0 of `gpc` for `gpc0`.
     fn array(self) -> Option<(Self, u32)> {
         Some(match self {
             Self::Gpt0 => (Self::Gpt, 0),
@@ -155,7 +156,8 @@ pub struct Column {
     offset: usize,
     /// Index of the column's first value among all values of an entry.
     first: u32,
-    /// Per-node layout, as in [`Cell`].
+    /// Location of the other cluster nodes' counts for this column; all zero if the column is not summed
+    /// over nodes.
     blocks: NodeBlocks,
 }
 
@@ -189,8 +191,8 @@ pub struct Cell {
     period: u32,
     /// Index of the value among all values of an entry.
     number: u32,
-    /// Location of the other nodes' counts that are added to this value; all zero if it is not
-    /// summed.
+    /// Location of the other cluster nodes' counts that are added to this value; all zero if the value is
+    /// not summed over nodes.
     blocks: NodeBlocks,
 }
 
@@ -202,7 +204,8 @@ pub struct Layout {
     pub words: usize,
     /// Per-node block sizes, for a cluster table.
     pub(super) blocks: NodeBlocks,
-    /// Offset of the bitmap that records which values were overwritten.
+    /// Offset of the bitmap that records which values were overwritten rather than incremented, for
+    /// replication to other cluster nodes.
     marks: usize,
     /// Offset of the counts that other nodes have not acknowledged yet (see the `acks` module).
     pub(super) unacked: usize,

@@ -21,7 +21,8 @@ impl Table {
     fn max_unseen(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
         let unacked = words.get(self.layout.unacked..).unwrap_or_default();
         let unacked = acks::unacked(unacked, cell.number(), &self.heard);
-        // Cap by the local value, so that events that have decayed out of a rate no longer count.
+        // Cap the unacknowledged count at this node's current value, so that events that have already left
+        // a rate's sliding window no longer count.
         self.heard.max_unseen(unacked.min(cell.own(words, now)))
     }
 
@@ -47,8 +48,8 @@ impl Table {
         }
     }
 
-    /// Queues an entry for immediate replication to cluster nodes. Peers only receive it when it is
-    /// next touched.
+    /// Queues an entry of a cluster table for immediate replication to the other nodes. Does nothing for a
+    /// table in a `peers` section, whose entries are only sent when their expiry is refreshed.
     #[inline]
     pub(super) fn queue_for_cluster(&self, entry: &Arc<Entry>) {
         if let Some(journal) = self.journal.as_ref().filter(|_| self.spec.cluster) {
@@ -66,7 +67,8 @@ impl Table {
         Some(before)
     }
 
-    /// Reads the value at `cell`, without the estimate for unacknowledged cluster counts.
+    /// Reads the value at `cell`. Unlike `read`, does not add an estimate of the counts that other cluster
+    /// nodes have not yet delivered.
     pub fn value(&self, entry: &Entry, cell: Cell) -> u64 {
         cell.read(&entry.words(), cell.now())
     }

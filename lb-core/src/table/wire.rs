@@ -202,7 +202,8 @@ impl Table {
                         put_varint(out, before.into());
                     }
                     StorageFormat::Name => {
-                        // Always use dictionary ID 1, so the name must be sent in full every time.
+                        // The peers protocol can refer to a server name sent earlier by its dictionary ID.
+                        // lb uses ID 1 for every name, so it sends the name in full each time.
                         let name = self.names.get(cell.own(words, now));
                         let mut encoded = Vec::new();
                         if let Some(name) = name {
@@ -232,7 +233,8 @@ impl Table {
         let Some(key) = self.local_key(theirs, key) else { return Some(()) };
         self.store(&key, left, &values, |_| true);
         if let Some(other) = self.write_to.load_full() {
-            // The `write-to` table keeps its own counters, so copy only servers and tags.
+            // The `write-to` table keeps its own counters, so copy only server assignments and
+            // general-purpose tags (`gpt`).
             let is_plain = |data| matches!(data, Data::ServerId | Data::ServerKey | Data::Gpt0 | Data::Gpt);
             other.store(&key, left, &values, is_plain);
         }

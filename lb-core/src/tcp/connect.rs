@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// Time for which a connection attempt continues after the client has half-closed without sending
-/// data. A live server accepts sooner.
+/// Time for which an attempt to connect to a server continues after the client has half-closed without
+/// sending data. A healthy server accepts the connection within this time.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
 impl Stream {
@@ -29,7 +29,8 @@ impl Stream {
         let mut attempts = Attempts::new(retries, ruled.as_ref());
         let (upstream, _) = connect_to_server(self, backend, ruled.as_ref(), &mut attempts, b"").await?;
         if self.exchange.server.as_ref().is_some_and(|server| server.introduces.is_some()) {
-            // `dial` delays ACKs to piggyback them on a reply, but in TCP mode there may be none.
+            // Connecting with a PROXY header enables delayed ACKs, so that they can share a segment with
+            // the data that follows. A TCP session may have no data to send, so acknowledge now.
             upstream.io.acknowledge();
         }
         backend.store_sticky_server(&mut self.exchange);
@@ -73,8 +74,8 @@ impl Waiter for Stream {
         Some(&self.entry)
     }
 
-    /// Waits for `wanted` while monitoring the client. Aborts if the client closes with no data
-    /// pending, or with `option abortonclose`.
+    /// Awaits the future `wanted` while monitoring the client. Aborts if the client closes with no data
+    /// pending or, under `option abortonclose`, if it closes at all.
     async fn wait_watching_client<T>(
         &mut self,
         backend: &Backend,

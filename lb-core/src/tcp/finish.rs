@@ -56,7 +56,8 @@ impl Stream {
         if let Some(server) = &exchange.server {
             exchange.times.stage_times(now).count(server.counters.mine());
         }
-        // Release first: the logged connection counts exclude this session.
+        // Remove the session from the backend's count before logging, because the logged connection counts
+        // exclude this session.
         self.in_backend = None;
         let silent = bytes_in == 0 && exchange.frontend.options.dontlognull;
         if !self.logged && !silent {

@@ -18,8 +18,8 @@ pub(super) struct FlowProgress {
     pub(super) wrote: bool,
 }
 
-/// Number of consecutive full-buffer reads after which splicing starts. A value above 1 would copy
-/// 100 KB responses entirely, because their last read resets the count.
+/// Number of consecutive full-buffer reads after which splicing starts. With a value above 1, a series of
+/// 100 KB responses would never be spliced, because the short last read of each resets the count.
 const FULL_READS_BEFORE_SPLICE: u32 = 1;
 /// Read size below which copying is cheaper than splicing.
 const MIN_SPLICE_READ: usize = 4096;

@@ -124,7 +124,7 @@ impl Stream {
     fn refuse_request(&mut self) {
         self.exchange.termination = Default::default();
         self.terminate(Cause::Proxy, Phase::Request);
-        // As in HAProxy, this is never counted on the backend.
+        // As in HAProxy, a denied request is counted on the frontend and listener, never on the backend.
         self.exchange.frontend.stats.counters.mine().dreq.inc();
         self.exchange.session.listener.count(|counters| counters.dreq.inc());
     }

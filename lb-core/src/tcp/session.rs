@@ -34,7 +34,8 @@ pub(super) struct Stream {
     pub(super) in_backend: Option<InBackend>,
     /// Session table entry that lets operators list and kill the session.
     pub(super) entry: Entry,
-    /// Registration that wakes the task on every change of the process phase.
+    /// Registration that wakes the task whenever its thread's lifecycle phase changes (running, paused,
+    /// draining or stopped).
     woken: PhaseWatch,
     /// Whether the log line has been written.
     pub(super) logged: bool,
@@ -52,7 +53,7 @@ pub(super) struct ClientSide {
 
 /// Starts the task of an accepted connection.
 pub fn spawn(arrival: Arrival) {
-    // Boxed because a task reserves space for its arguments for its whole lifetime.
+    // Box the argument, because a task reserves space for its arguments for its whole lifetime.
     tokio::spawn(run(Box::new(arrival)));
 }
 
@@ -193,8 +194,8 @@ impl Stream {
         }
     }
 
-    /// Upgrades the session to HTTP, or ends it with the cause `forbidden` if its `bind` line
-    /// disallows that.
+    /// Upgrades the session to HTTP. If its `bind` line disallows that, ends the session instead, with the
+    /// termination cause given in `forbidden`.
     fn upgraded(&mut self, forbidden: Cause) -> Routed {
         if !self.exchange.session.listener.tcp_only {
             return Routed::Http;

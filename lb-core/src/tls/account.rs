@@ -202,7 +202,7 @@ pub(crate) fn placeholder_certificate() -> Result<String, String> {
         let mut serial = BigNum::new()?;
         serial.rand(63, MsbOption::ONE, false)?;
         builder.set_serial_number(&*serial.to_asn1_integer()?)?;
-        // Expire immediately, so that a real certificate is ordered at once.
+        // Make the placeholder certificate expire immediately, so that a real one is ordered at once.
         builder.set_not_before(&*Asn1Time::days_from_now(0)?)?;
         builder.set_not_after(&*Asn1Time::days_from_now(0)?)?;
         builder.sign(&key, MessageDigest::sha256())?;

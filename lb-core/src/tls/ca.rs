@@ -38,7 +38,8 @@ pub(crate) fn read(path: &str, world: &dyn World) -> Result<Vec<X509>, String> {
         }
         folder if world.is_dir(folder) => {
             let mut names = world.list_dir(folder).map_err(|error| refuse(reason(&error)))?;
-            // As in HAProxy: renaming `ca.pem` to `ca.pem.old` withdraws the trust.
+            // As in HAProxy, load only files with these extensions, so that renaming `ca.pem` to
+            // `ca.pem.old` stops that CA from being trusted.
             let extensions = [".pem", ".crt", ".cer", ".crl"];
             names.retain(|name| !name.starts_with('.') && extensions.iter().any(|end| name.ends_with(end)));
             names.sort_unstable();

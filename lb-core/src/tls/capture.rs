@@ -165,7 +165,8 @@ pub(crate) fn of(session: &SslRef) -> Option<Box<CapturedData>> {
         bytes.truncate(length);
         bytes
     };
-    // As in HAProxy, the same rule applies on the client and server side.
+    // `tls-unique` is lb's own Finished message for a resumed session, and the peer's otherwise. As in
+    // HAProxy, this does not depend on whether lb is the TLS client or server.
     let tls_unique = match session.session_reused() {
         true => random(&|bytes| session.finished(bytes)),
         false => random(&|bytes| session.peer_finished(bytes)),

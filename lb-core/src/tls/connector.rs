@@ -45,11 +45,13 @@ pub(crate) struct SniSources {
     pub(crate) host: Option<Expr>,
     /// The host used in check requests (`check-sni-auto`).
     pub(crate) check_host: Option<String>,
-    /// Verify an IP address against the certificate without sending it as SNI (RFC 6066, 3).
+    /// Whether a server name that is an IP address is only verified against the certificate and not sent as
+    /// SNI (RFC 6066, 3).
     pub(crate) omits_ip_sni: bool,
 }
 
-/// Whether lb itself speaks HTTP to the server, rather than tunnelling, in traffic and in checks.
+/// Whether lb itself speaks HTTP to the server rather than tunnelling bytes, recorded separately for
+/// traffic and for health checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HttpUse {
     pub(crate) in_traffic: bool,
@@ -212,7 +214,8 @@ impl Connector {
     pub(crate) fn name(&self, exchange: &Exchange) -> Option<String> {
         let mut name = Vec::new();
         self.name.as_ref()?.eval(exchange)?.write_text(&mut name);
-        // Invalid bytes must not turn into "no name", which would skip the host name check.
+        // Convert invalid UTF-8 lossily instead of returning `None`, because a missing SNI would skip the
+        // host name check.
         Some(String::from_utf8_lossy(&name).into_owned()).filter(|name| !name.is_empty())
     }
 
@@ -246,7 +249,8 @@ impl Connector {
         if plan.as_ref().is_some_and(|plan| plan.is_at_tls_limit()) {
             return Err(Failure::Full.into());
         }
-        // The name may come from a client. OpenSSL reads a leading dot as "any subdomain".
+        // The SNI may come from a client, so reject a NUL, and also a leading dot, with which OpenSSL would
+        // accept a certificate for any subdomain.
         if name.is_some_and(|name| name.contains('\0') || (self.verifies && name.starts_with('.'))) {
             return Err(Failure::Name(true).into());
         }

@@ -38,7 +38,8 @@ pub(crate) struct Endpoint {
     tickets: Arc<TicketKeys>,
     /// Whether sessions capture extra data for sample fetches.
     captures: bool,
-    /// A runtime command has changed [`CertificateTable::admission`] since the line was compiled.
+    /// Whether a runtime API command has changed the conditions under which handshakes are accepted
+    /// ([`CertificateTable::admission`]) since the `bind` line was compiled.
     admission_changed: AtomicBool,
 }
 
@@ -50,8 +51,8 @@ pub(crate) struct BindLine {
     pub(crate) sources: Vec<Source>,
     /// The CA that signs certificates for `generate-certificates`.
     pub(crate) signer: Option<Arc<Signer>>,
-    /// Proxy name for error messages, which also use the addresses (`title`) and location
-    /// (`place`).
+    /// Name of the proxy. Error messages identify the `bind` line by this name, its addresses (`title`) and
+    /// its location in the configuration (`place`).
     pub(crate) proxy: String,
     pub(crate) title: String,
     pub(crate) place: Place,
@@ -171,7 +172,8 @@ impl Endpoint {
             CertificateTable::build(&line, &store.files(), defaults, (&parameters, &store.generated))?;
         let table = Arc::new(ArcSwap::from_pointee(table));
         let context = initial_context(&line, Arc::clone(&table), defaults.capture)?;
-        // Other processes identify the `bind` line by its index within the proxy.
+        // Identify the `bind` line by its proxy and its index there, so that every process derives the same
+        // session ticket keys for it.
         let place = proxy.binds.iter().position(|other| other.place == bind.place).unwrap_or_default();
         let own = || store.derived_ticket_keys.keys(format!("{}/{place}", proxy.name));
         let tickets = tickets
@@ -294,7 +296,8 @@ fn initial_context(
     };
     let mut context = new_builder(&line.settings, Role::Server, &Trust::default())
         .map_err(|reason| EndpointError::BindLine(format!("{reason} for"), "."))?;
-    // A certificate may allow different TLS versions than its `bind` line.
+    // Leave the TLS versions unrestricted in the initial context, because the certificate selected later
+    // may allow different versions than its `bind` line.
     context.set_min_proto_version(None).map_err(|error| wrong(&error))?;
     context.set_max_proto_version(None).map_err(|error| wrong(&error))?;
     sys::ticket::set_ticket_key_provider::<SessionTicketKeys>(&mut context);

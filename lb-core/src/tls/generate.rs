@@ -154,7 +154,8 @@ impl CertificateGenerator {
         Self { signer: Arc::clone(signer), cache: Arc::clone(cache), number, template }
     }
 
-    /// Returns a new generator whose default certificate is replaced through `with`.
+    /// Returns a new generator with the same CA and cache. Its template, the default certificate whose key
+    /// and settings generated certificates share, is the result of applying `with` to the current one.
     pub(crate) fn with_template(
         &self,
         with: impl Fn(&Arc<CertificateChoice>) -> Arc<CertificateChoice>,

@@ -51,8 +51,8 @@ const OPTIONS: [(&str, bool); 22] = [
     ("jwt", true),
 ];
 
-/// Options that refer to a certificate's files rather than sessions. `show ssl crt-list` displays
-/// only `ocsp-update` of these.
+/// crt-list options that concern a certificate's files rather than its TLS sessions. Of these, `show ssl
+/// crt-list` displays only `ocsp-update`.
 const FILE_OPTIONS: [&str; 7] = ["ca-verify-file", "key", "ocsp", "issuer", "sctl", "ocsp-update", "jwt"];
 
 impl CrtListEntry {
@@ -66,7 +66,8 @@ impl CrtListEntry {
             return Ok(None);
         }
         let (file, rest) = text.split_at(text.find([' ', '\t', '[']).unwrap_or(text.len()));
-        // HAProxy also applies options that follow a name. Read as names, `[verify required]` would verify nothing.
+        // Like HAProxy, accept the bracketed options even after an SNI filter. If `[verify required]` were
+        // parsed as further filters, client certificates would silently go unverified.
         let (before, (inside, after)) = match rest.split_once('[') {
             None => (rest, ("", "")),
             Some((before, rest)) => {

@@ -214,8 +214,8 @@ impl CertifiedKey {
         Some((unix_time(self.certificate.not_before())?, unix_time(self.certificate.not_after())?))
     }
 
-    /// Returns whether this certificate should replace `other` under the same name: of two ACME
-    /// certificates the later one wins, otherwise the one that expires later.
+    /// Returns whether this certificate should replace `other` under the same name. If both were issued
+    /// through ACME, the later `notBefore` wins; otherwise the later `notAfter` wins.
     pub(crate) fn supersedes(&self, other: &Self) -> bool {
         if self.parts.provenance.is_some() && other.parts.provenance.is_some() {
             return self.certificate.not_before() > other.certificate.not_before();

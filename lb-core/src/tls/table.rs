@@ -85,7 +85,8 @@ impl CertificateTable {
     ) -> Result<Self, EndpointError> {
         let certificates = shown(line, files)?;
         let is_strict = line.settings.strict.unwrap_or_default();
-        // Generated certificates reuse an existing certificate's key, so they also require one.
+        // A `bind` line may lack certificates only with `strict-sni` and without `generate-certificates`,
+        // which reuses an existing certificate's key.
         if certificates.is_empty() && (!is_strict || line.signer.is_some()) {
             return Err(EndpointError::BindLine("no SSL certificate specified for".into(), " (use 'crt')."));
         }
@@ -101,7 +102,8 @@ impl CertificateTable {
                     place.insert(trial)
                 }
             };
-            // The key may be too short for the library's security level.
+            // Check that the TLS library accepts the certificate: its key may be too short for the security
+            // level.
             validate(trial, &one.name, &one.pair)?;
         }
         let choice = |set: &[u32]| {
@@ -201,7 +203,8 @@ impl CertificateTable {
     }
 }
 
-/// Computes [`CertificateTable::admission`].
+/// Computes [`CertificateTable::admission`], a digest of the settings that determine whether a handshake
+/// succeeds.
 fn admission(
     shown: &[Arc<ServedCertificate>],
     trusts: &HashMap<*const Settings, Trust>,
@@ -218,7 +221,8 @@ fn admission(
     let distinct: BTreeSet<u64> = shown.iter().map(|one| policy(one)).collect();
     let mut hasher = DefaultHasher::new();
     (is_strict, &distinct).hash(&mut hasher);
-    // Server names matter only if they select a policy or can cause a rejection.
+    // SNI names affect whether a handshake succeeds only under `strict-sni`, or if the certificates differ
+    // in their verification, version or cipher settings.
     if is_strict || distinct.len() > 1 {
         shown.iter().for_each(|one| (policy(one), one.all_names(), one.is_default).hash(&mut hasher));
     }
@@ -251,7 +255,8 @@ fn validate_settings(
 }
 
 impl CertificateChoice {
-    /// Checks that the TLS library can serve these certificates' signed timestamps.
+    /// Checks that the TLS library can serve these certificates' signed certificate timestamps (SCTs).
+    /// AWS-LC stores them per context, so it cannot if the context has several certificates.
     fn validate(&self) -> Result<(), EndpointError> {
         let stamped = self.pairs.iter().find(|pair| pair.parts.sctl.is_some());
         match stamped.filter(|_| library::SHARES_TIMESTAMPS && self.pairs.len() > 1) {
@@ -307,8 +312,8 @@ impl CertificateChoice {
         add_certificates(&mut context, &self.pairs, &self.parameters)?;
         enable_stapling(&mut context, &self.pairs)?;
         capture::name(&mut context, &self.pairs)?;
-        // A resumed session is not verified again, so bind it to the verification settings and
-        // certificates.
+        // A resumed session is not verified again, so derive the session id context from the verification
+        // settings and certificates. A session then resumes only while those are unchanged.
         let mut identity = Sha256::new_with_prefix(self.trust.digest(&self.settings));
         for pair in &self.pairs {
             identity.update(pair.certificate.to_der()?);

@@ -191,9 +191,9 @@ const DEFAULT_LIFETIME: i64 = 7200;
 
 /// Limits how long the verification of a client's certificate stays valid.
 ///
-/// The library gives every renewed ticket a full lifetime, so a client that keeps resuming would never
-/// be verified again. The deadline of the full handshake is therefore passed from ticket to ticket in
-/// the last four bytes of the IV, which the ticket's MAC covers.
+/// The TLS library gives every renewed ticket a full lifetime, so a client that keeps resuming would never
+/// be verified again. An expiry time is therefore fixed at the full handshake and passed from ticket to
+/// ticket in the last four bytes of the IV, which the ticket's MAC covers.
 struct Expiry {
     lifetime: i64,
     /// Deadline of the ticket that the client presented, in seconds since 1970.
@@ -209,21 +209,23 @@ impl Expiry {
         }
     }
 
-    /// Returns the mask that hides the deadline, which an observer could otherwise use to link a
-    /// client's tickets.
+    /// Returns the XOR mask that hides the expiry time stored in a ticket's IV. An observer could otherwise
+    /// use that time to link a client's tickets.
     fn mask(key: &Key, iv: &[u8; 16]) -> u32 {
         let digest = Sha256::new_with_prefix(&key.mac).chain_update(&iv[..12]).finalize();
         u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
     }
 
-    /// Writes the session's deadline into the random IV of a new ticket.
+    /// Writes the time after which the session may no longer be resumed into the last four bytes of a new
+    /// ticket's random IV.
     fn stamp(&self, session: &SslRef, key: &Key, iv: &mut [u8; 16]) {
         let deadline = match session.peer_certificate() {
             None => u32::MAX,
             Some(_) if session.session_reused() => self.presented.load(Ordering::Relaxed),
             Some(certificate) => {
                 let now = unix_seconds();
-                // A certificate that has already expired was accepted by `crt-ignore-err`.
+                // Cap the deadline at the client certificate's expiry, unless the certificate has already
+                // expired and was accepted through `crt-ignore-err`.
                 let not_after = unix_time(certificate.not_after()).filter(|end| *end >= now);
                 let deadline = now.saturating_add(self.lifetime).min(not_after.unwrap_or(i64::MAX));
                 u32::try_from(deadline).unwrap_or(u32::MAX)
@@ -233,7 +235,8 @@ impl Expiry {
         iv[12..].copy_from_slice(&masked.to_be_bytes());
     }
 
-    /// Reads the deadline of a presented ticket. Returns false if it has passed.
+    /// Reads the expiry time from the IV of a ticket that the client presented. Returns false if it has
+    /// passed.
     fn accept(&self, key: &Key, iv: &[u8; 16]) -> bool {
         let deadline = u32::from_be_bytes([iv[12], iv[13], iv[14], iv[15]]) ^ Self::mask(key, iv);
         self.presented.store(deadline, Ordering::Relaxed);

@@ -267,7 +267,8 @@ impl Store {
             entry.consecutive_failures = 0;
             entry.last = Some(unix_seconds());
             let left = end.map_or(i64::MAX, |end| end - unix_seconds());
-            // Renew halfway, so that the next response arrives before this one expires.
+            // Schedule the next update after half of the OCSP response's remaining validity, so that a new
+            // response arrives before it expires.
             entry.next = unix_seconds() + (left / 2).clamp(shortest, longest.max(shortest));
         } else {
             entry.failures += 1;

@@ -120,7 +120,8 @@ pub(crate) fn verify_callback(
     }
     let is_ignored = if depth == 0 { own.has(error) } else { above.has(error) };
     if is_ignored {
-        // Entries left in the thread's error queue would fail the next TLS call of any connection.
+        // Clear the TLS library's per-thread error queue, because leftover entries would fail the next TLS
+        // call of any connection on this thread.
         drop(ErrorStack::get());
     }
     is_ignored

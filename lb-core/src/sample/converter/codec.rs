@@ -36,7 +36,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("hex2i", Type::Str, Type::Int, |_, _| {
         plain(|input| {
             let text = input.into_bytes();
-            // Parsing stops at a NUL. Digits beyond 64 bits shift out the most significant ones.
+            // `hex2i` parses the text up to the first NUL. With more than 16 digits, only the low 64 bits
+            // are kept.
             text.split(|byte| *byte == 0)
                 .next()
                 .unwrap_or_default()

@@ -22,7 +22,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     }),
 ];
 
-/// Returns a final boolean result, so that rules do not wait for more data.
+/// Returns `valid` as a sample and marks it as final, so that content rules do not wait for more data.
 pub(super) fn final_result(valid: bool, exchange: &Exchange) -> Option<Sample<'_>> {
     if let Some(peeked) = &exchange.peeked {
         peeked.take_unsettled();

@@ -65,7 +65,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("rfc7239_np", Type::Any, Type::Str, |_, _| {
         plain(|input| {
             if let Sample::Int(port) = input {
-                // HAProxy prints only the low 32 bits.
+                // Like HAProxy, print only the low 32 bits of an integer port.
                 return Some(Sample::owned((port as u32).to_string().into_bytes()));
             }
             let mut out = Vec::new();

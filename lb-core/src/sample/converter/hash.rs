@@ -15,7 +15,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         let seed = args.int(0)?.unwrap_or(0) as u32;
         with(seed, |seed, input, _| Some(Sample::int(xxhash_rust::xxh32::xxh32(&input.into_bytes(), *seed))))
     }),
-    // The 64-bit hashes wrap into the signed type.
+    // Integer samples are signed, so a 64-bit hash above `i64::MAX` wraps to a negative value.
     convert("xxh64", Type::Bin, Type::Int, |args, _| {
         let seed = args.int(0)?.unwrap_or(0) as u64;
         with(seed, |seed, input, _| {

@@ -144,7 +144,8 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
             Operand::Fixed(Key::secret(text.as_bytes()))
         }
         (None, Operand::Fixed(_)) => Operand::Fixed(Key::read(text, context)?),
-        // The algorithm is only known at run time, so the text may be a secret or a file name.
+        // The algorithm is only known at run time, so the key argument may be an HMAC secret or the name of
+        // a public key file.
         (None, Operand::Variable(_)) => Operand::Fixed(Key::secret_or_file(text, context)),
     };
     with((algorithm, key), |(algorithm, key), input, exchange| {
@@ -184,7 +185,7 @@ fn check(token: &[u8], algorithm: Algorithm, key: &Key) -> i64 {
     }
     let Ok(signature) = BASE64_URL.decode(signature) else { return INVALID_TOKEN };
     if matches!(algorithm, Algorithm::Ecdsa(_)) && signature.len() % 2 == 1 {
-        // An ECDSA signature consists of two halves of equal length.
+        // An ECDSA signature consists of two halves of equal length, so an odd length is malformed.
         return INVALID_TOKEN;
     }
     key.verify(algorithm, signed, &signature).map_or(UNKNOWN_KEY, i64::from)

@@ -109,8 +109,8 @@ fn counter_converter(args: &Args<'_>, context: &mut Context<'_>, is_array: bool,
     })
 }
 
-/// Compiles a converter that yields an entry's time in milliseconds, or the optional second
-/// argument if there is no entry.
+/// Compiles `table_expire` or `table_idle`, which yield the time in milliseconds that `read` takes from the
+/// matching entry. Without an entry, they yield their optional second argument.
 fn time(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Table, &Entry) -> Option<u64>) -> Built {
     let table = named(args, 0, context)?;
     with((table, args.int(1)?, read), |(table, default, read), input, _| {

@@ -60,8 +60,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
             Some(Sample::Int(compare(&left, &right)))
         })
     }),
-    // The input is not cast to a string, which would truncate it at a NUL: signatures may start
-    // with one.
+    // Accept any input type: a cast to string would truncate binary input, such as a signature, at its
+    // first NUL byte.
     convert("secure_memcmp", Type::Any, Type::Bool, |args, _| {
         with(variable(args)?, |key, input, exchange| {
             let (left, right) = (input.into_bin()?, exchange.var(*key)?.into_bin()?);

@@ -12,7 +12,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("dst", Type::Ip, Client, |_, _| plain(|exchange| ip(exchange.dst()))),
     fetch("dst_port", Type::Int, Client, |_, _| plain(|exchange| port(exchange.dst()))),
     fetch("dst_is_local", Type::Bool, Client, |_, _| plain(|exchange| local(exchange.dst()))),
-    // The `fc_*` fetches ignore addresses set by rules after `tcp-request connection`.
+    // The `fc_*` fetches report the connection's addresses. Only `tcp-request connection` rules can change
+    // those; `set-src` and `set-dst` in later rulesets do not.
     fetch("fc_src", Type::Ip, Client, |_, _| plain(|exchange| ip(exchange.session.ends.0))),
     fetch("fc_src_port", Type::Int, Client, |_, _| plain(|exchange| port(exchange.session.ends.0))),
     fetch("fc_src_is_local", Type::Bool, Client, |_, _| plain(|exchange| local(exchange.session.ends.0))),

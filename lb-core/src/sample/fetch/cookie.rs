@@ -50,7 +50,8 @@ impl Values {
     }
 
     fn matching<'a>(&'a self, exchange: &'a Exchange) -> impl Iterator<Item = &'a [u8]> {
-        // Like HAProxy, skip a header that is no longer than the name and its `=`.
+        // Like HAProxy, skip a header that is too short to hold the cookie's name, `=` and a one-byte
+        // value.
         let shortest = self.name.as_ref().map_or(0, |name| name.len()) + 2;
         cookies(self.side, exchange, shortest, usize::MAX)
             .filter(|(name, _)| self.name.as_deref().is_none_or(|wanted| wanted == *name))

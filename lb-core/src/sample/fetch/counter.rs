@@ -201,8 +201,9 @@ fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, op: EntryOp) -
     tracked(args, context, (number(args, at)?, index, at + 1), op)
 }
 
-/// Compiles a fetch on the entry that a sticky counter tracks, or on the same key in the table
-/// given by argument `named`.
+/// Compiles a fetch on the entry that sticky counter `number` tracks. If the argument at position `named`
+/// names another table, the fetch looks up the tracked key in that table instead. `index` selects the
+/// element of an array.
 fn tracked(
     args: &Args<'_>,
     context: &mut Context<'_>,

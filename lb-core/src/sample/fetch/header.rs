@@ -110,7 +110,7 @@ struct Values {
 fn values(args: &Args<'_>, side: Side, split: Split, convert: Convert) -> Built {
     let occurrence = args.int(1)?.unwrap_or(0);
     let key = args.header(0);
-    // Without a header name, an occurrence number is required.
+    // A fetch with neither a header name nor an occurrence number never yields a value.
     if key.is_none() && occurrence == 0 {
         return Ok(never());
     }

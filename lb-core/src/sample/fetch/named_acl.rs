@@ -19,7 +19,8 @@ impl Fetch for AclFetch {
         match self.0.test(exchange) {
             Outcome::Holds => Some(Sample::Bool(true)),
             Outcome::Fails => Some(Sample::Bool(false)),
-            // HAProxy does not wait for more data here, so an undecided ACL yields no value.
+            // An ACL that needs more data to decide yields no value, because HAProxy's `acl` fetch does not
+            // wait for data.
             Outcome::Open => None,
         }
     }
@@ -83,7 +84,7 @@ mod tests {
     use crate::testing::{exchange, frontend, http_frontend};
     use std::fmt::Write as _;
 
-    /// The expected results were recorded from HAProxy 3.2.26 with the same section.
+    /// The expected results were recorded from HAProxy 3.2.26 running this test's frontend configuration.
     #[test]
     fn all_named_acls_must_match() {
         let frontend = http_frontend(

@@ -35,8 +35,8 @@ pub(super) fn peeked(exchange: &Exchange, response: bool) -> Option<(&Peeked, &B
 fn request_length(exchange: &Exchange) -> Option<Sample<'_>> {
     match &exchange.peeked {
         Some(peeked) => Some(length(peeked, &peeked.request)),
-        // Emulate the size of HAProxy's internal (HTX) message: the head, the body received so far
-        // and one marker after each.
+        // For a parsed HTTP request, emulate the size of HAProxy's internal (HTX) message: the head, a
+        // one-byte end marker, the body received so far, and another marker after a non-empty chunked body.
         None => {
             let body = exchange.request_body.len() as u64;
             let end = u64::from(exchange.request.framing == Framing::Chunked && body > 0);

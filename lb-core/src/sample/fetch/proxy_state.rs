@@ -1,7 +1,8 @@
 //! Fetches for the state of named backends, frontends and servers (HAProxy manual 7.3.2).
 //!
-//! The named object may be compiled after the expression, so it is resolved through the plan's
-//! directory on each evaluation. Such expressions are rare and never run per byte.
+//! The named proxy or server may be compiled after the expression, so each evaluation looks it up by name
+//! in the compiled configuration. The cost is acceptable because such expressions are rare and never run
+//! per byte.
 
 use super::{Args, Built, FetchSpec, fetch, with};
 use crate::clock;

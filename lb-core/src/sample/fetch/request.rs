@@ -21,8 +21,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
         plain(|exchange| crate::log::unique_id(exchange).map(Sample::str))
     }),
     fetch("txn.id32", Type::Int, Client, |_, _| plain(|exchange| Some(Sample::int(exchange.number)))),
-    // True once inspection has stopped waiting for data, which is always the case for a parsed HTTP
-    // head.
+    // `wait_end` is true once content inspection has stopped waiting for data, and always for a parsed HTTP
+    // request.
     fetch("wait_end", Type::Bool, Nothing, |_, _| {
         plain(|exchange| match &exchange.peeked {
             Some(peeked) if !peeked.last => {

@@ -72,7 +72,8 @@ fn url32(exchange: &Exchange) -> Option<u32> {
     base(exchange, some(exchange.request.path_and_query())).map(|base| hash::avalanche(hash::sdbm(&base)))
 }
 
-/// Returns the hash in network byte order, followed by the client's address.
+/// Returns `hash` in network byte order followed by the client's IP address, for `base32+src` and
+/// `url32+src`.
 fn with_source(hash: u32, exchange: &Exchange) -> Option<Vec<u8>> {
     let mut out = hash.to_be_bytes().to_vec();
     match exchange.src()?.ip().to_canonical() {

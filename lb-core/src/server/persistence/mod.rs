@@ -24,9 +24,11 @@ pub struct Found {
     /// expired, `O` too old, `U` unused because the server was chosen otherwise, `-` the proxy only
     /// reads the cookie.
     pub flag: u8,
-    /// Last-seen time in seconds since 1970, with a resolution of 4; 0 if the cookie has none.
+    /// The cookie's last-seen time in seconds since 1970, with a resolution of 4 seconds; 0 if the cookie
+    /// has none.
     pub last: u64,
-    /// First-seen time in seconds since 1970, with a resolution of 4; 0 if the cookie has none.
+    /// The cookie's first-seen time in seconds since 1970, with a resolution of 4 seconds; 0 if the cookie
+    /// has none.
     pub first: u64,
 }
 
@@ -36,9 +38,9 @@ impl Default for Found {
     }
 }
 
-/// Separates the server's value from the application's in prefix mode.
+/// Separates the server identifier from the application's own cookie value in `prefix` mode.
 const PREFIX_DELIMITER: u8 = b'~';
-/// Separates the server's value from the dates.
+/// Separates the server identifier from the last-seen and first-seen dates in a cookie value.
 const DATE_DELIMITER: u8 = b'|';
 
 #[cfg(test)]

@@ -68,7 +68,8 @@ fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'
     let mut parts = value.splitn(3, |byte| *byte == DATE_DELIMITER);
     let own = parts.next().unwrap_or_default();
     found.last = parts.next().map_or(0, |_| {
-        // The date has a fixed width and need not end at the next delimiter.
+        // Read the last-seen date from the rest of the cookie value, because the date has a fixed width and
+        // need not end at the next delimiter.
         value.get(own.len() + 1..).map_or(0, date::read)
     });
     found.first = parts.next().map_or(0, date::read);
@@ -108,7 +109,7 @@ fn find(own: &[u8], servers: &[Arc<Server>], found: &mut Found, decided: bool, e
 /// The part of a cookie that is forwarded to the server.
 enum Forward {
     All,
-    /// The value from this offset on.
+    /// Forward only the part of the cookie's value that starts at this byte offset.
     From(usize),
     Nothing,
 }

@@ -29,8 +29,8 @@ struct Column {
 #[derive(Clone, Copy)]
 enum Source {
     Counter(fn(&ProxyCounters) -> &Counter),
-    /// A per-HTTP-version column that lb folds into one counter: dumped as 0, and added to that
-    /// counter on load.
+    /// A column that HAProxy counts per HTTP version, whereas lb has one counter for all versions. It is
+    /// dumped as 0, and a loaded value is added to that counter.
     Part(fn(&ProxyCounters) -> &Counter),
     Rate(fn(&ProxyCounters) -> &Rate),
     Number(Field),
@@ -223,7 +223,8 @@ pub(crate) fn dump(plan: &Plan) -> String {
                 Subject::Server(server).print(guid, FileSection::Back, &mut out);
             }
         }
-        // A backend added at runtime keeps its own section, which holds its GUID.
+        // A backend added at runtime is not in the configuration file, so read its GUID from the `backend`
+        // section that it stores itself.
         let added = backend.section.as_deref().and_then(guid::of_proxy);
         if let Some(guid) = added.or_else(|| backs.get(backend.name.as_str()).copied()) {
             Subject::Proxy(&backend.stats).print(guid, FileSection::Back, &mut out);
@@ -251,8 +252,8 @@ struct GuidTarget {
     server: Option<Arc<Server>>,
 }
 
-/// Indexes all objects by GUID. Counters carried over from the previous plan are left out, so that
-/// they are not overwritten.
+/// Indexes all proxies, listeners and servers by GUID. Counters that a reload carried over from `previous`
+/// are left out, so that the stats file does not overwrite them.
 fn targets_by_guid(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, GuidTarget> {
     let mut named: HashMap<String, GuidTarget> = HashMap::new();
     let runs: HashMap<&str, ()> = previous

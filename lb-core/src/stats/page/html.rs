@@ -83,7 +83,7 @@ impl Pieces for Html {
 /// A link that switches to another view of the page.
 struct Link {
     text: &'static str,
-    /// The label shown when the option is already active, so that the link turns it off.
+    /// The link's label while its display option is active, when following the link turns the option off.
     back: &'static str,
     is_set: fn(&View) -> bool,
     form: &'static str,

@@ -52,7 +52,7 @@ impl Page {
 
 /// The state used to render one page.
 struct RenderContext {
-    /// The plan that was active when the request arrived.
+    /// The compiled configuration that was active when the request arrived.
     plan: Arc<Plan>,
     /// The runtime API context, for process information and applying changes.
     admin: Arc<admin::Context>,

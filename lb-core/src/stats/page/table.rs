@@ -21,7 +21,8 @@ pub(super) struct Table {
     id: u32,
 }
 
-/// The columns of statistics modules, which follow the `-` separator.
+/// The columns of HAProxy's statistics modules (`stats show-modules`), which follow the column named `-` in
+/// `show stat`.
 static MODULES: LazyLock<Vec<&'static Column>> =
     LazyLock::new(|| COLUMNS.iter().skip_while(|column| column.name != "-").skip(1).collect());
 

@@ -1,4 +1,5 @@
-//! Converts the metrics added by an extension into Prometheus families.
+//! Converts the extension metrics, which the program embedding lb-core supplies, into Prometheus metric
+//! families.
 
 use super::family::{Content, Sample, histogram, label};
 use super::query::{Query, Scope};

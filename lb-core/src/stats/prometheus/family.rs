@@ -173,7 +173,8 @@ impl FamilyCollector {
         (Some(whole), self.walk.is_some())
     }
 
-    /// Applies `read` to the next rows of a scope and adds the labels that identify each row.
+    /// Collects samples by applying `read` to the next batch of `show stat` rows in `scope`, and adds the
+    /// labels that identify each row.
     fn rows(&mut self, scope: Scope, read: impl Fn(&Row<'_>, &mut Vec<Sample>)) -> Vec<Sample> {
         let Source { plan, query, .. } = &*self.source;
         let only = RowFilter { no_maint: query.no_maint, ..RowFilter::default() };

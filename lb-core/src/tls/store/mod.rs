@@ -48,7 +48,8 @@ pub struct Store {
     tickets: Mutex<Vec<Arc<TicketKeys>>>,
     /// Session ticket keys of `bind` lines without a key file.
     pub(crate) derived_ticket_keys: DerivedKeys,
-    /// Hashes of the files' on-disk content, by replication key.
+    /// Hashes of the TLS files' on-disk content, keyed by file kind and name. Cluster replication uses them
+    /// to detect that nodes have different files on disk.
     file_hashes: Mutex<HashMap<String, u64>>,
     /// Cache of certificates generated for clients.
     pub(crate) generated: Arc<Cache>,

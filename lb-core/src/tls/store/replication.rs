@@ -16,8 +16,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 pub struct FileCopy {
     /// The file's name in the configuration and the runtime API.
     pub name: String,
-    /// Hash of the on-disk file on the sending node, or 0 if there is none. A node whose file
-    /// differs treats its own as newer.
+    /// Hash of the on-disk file on the sending node, or 0 if there is none. A receiving node whose on-disk
+    /// file has a different hash treats its own file as newer.
     pub base: u64,
     /// The file's current content.
     pub content: Content,
@@ -54,7 +54,8 @@ fn kind_name(kind: Kind) -> &'static str {
 }
 
 impl FileCopy {
-    /// Returns the replication key. A later copy with the same key replaces this one.
+    /// Returns the key that identifies the file in cluster replication: its kind and name. A later copy
+    /// with the same key replaces this one.
     pub fn key(&self) -> String {
         let kind = match &self.content {
             Content::Certificate(..) => CERTIFICATE,
@@ -85,8 +86,8 @@ impl Store {
         lock(&self.file_hashes).insert(key(TICKETS, name), xxh3_64(text.as_bytes()));
     }
 
-    /// Drops the file hash of an ACME certificate, whose copies are ordered by validity period
-    /// instead.
+    /// Drops the on-disk hash of an ACME certificate. Replication compares the validity periods of such
+    /// certificates instead to find the newer one.
     pub(super) fn forget_file_hash(&self, name: &str) {
         lock(&self.file_hashes).remove(&key(CERTIFICATE, name));
     }
@@ -163,8 +164,9 @@ impl Store {
         Some(FileCopy { name: keys.file.clone(), base, content: Content::Tickets(texts) })
     }
 
-    /// Applies a copy from another node. `is_new` marks a change that was just made, as opposed to
-    /// a replay. Returns `false` if a replayed copy is ignored because the local file is newer.
+    /// Applies a copy of a TLS file from another node. `is_new` is set for a change that was just made, and
+    /// unset when an earlier change is sent again. Returns `false` if such a resent copy is ignored because
+    /// this node's on-disk file differs from the sender's and so counts as newer.
     ///
     /// # Errors
     /// Fails if the copy is incompatible with this node's configuration.

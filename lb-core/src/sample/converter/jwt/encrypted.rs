@@ -116,8 +116,8 @@ impl DecryptionKey {
                 (own.group().curve_name() == group.curve_name()).then_some(())?;
                 let theirs = EcKey::from_public_key(&group, &point).ok()?;
                 let shared = agree(key, &PKey::from_ec_key(theirs).ok()?).ok()?;
-                // The derived key's length comes from `alg` if it wraps the content key, and from
-                // `enc` if it is the content key.
+                // With key wrapping, the `alg` header determines the length of the derived key. With direct
+                // key agreement, the derived key encrypts the content, so the `enc` header determines it.
                 let (name, length, wraps) = match length {
                     Some(length) => (header.get("alg")?.as_str()?, length, true),
                     None => {
