@@ -251,3 +251,9 @@ fn auxiliary_sections_are_parsed() {
         (2, Some("daemon"), true)
     );
 }
+
+#[test]
+fn no_revokes_insecure_fork_wanted() {
+    assert!(read("global\n insecure-fork-wanted\n").global.insecure_fork);
+    assert!(!read("global\n insecure-fork-wanted\n no insecure-fork-wanted\n").global.insecure_fork);
+}

@@ -73,7 +73,8 @@ impl Sim {
     /// Copies the voters from the leader. An earlier change may have ended in either way.
     fn record_voters(&mut self) {
         let leaders = self.world.machines.iter().filter(|machine| machine.leads());
-        if let Some(status) = leaders.filter_map(|machine| machine.status()).max_by_key(|status| status.term) {
+        if let Some(status) = leaders.filter_map(|machine| machine.status()).max_by_key(|status| status.term)
+        {
             self.world.voters = status.seats.iter().filter(|seat| seat.voter).map(|seat| seat.node).collect();
         }
     }
