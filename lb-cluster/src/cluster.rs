@@ -78,10 +78,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a node. No view is available until its start-up quarantine has ended.
+    /// Starts a node. `view` returns `None` until the start-up quarantine has ended, that is, until any VIP
+    /// lease granted before a restart has expired.
     ///
-    /// `addresses` lists the VIPs, each with the kind of guard that protects it. `notify` receives
-    /// a notification whenever this node acquires or releases them.
+    /// `addresses` lists the VIPs, each with the name of its guard, the mechanism that enforces the lease.
+    /// `notify` receives a notification whenever this node acquires or releases them.
     ///
     /// # Errors
     /// Fails if the cluster thread cannot be spawned.
@@ -127,7 +128,9 @@ impl Cluster {
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let (replica, health) = (prepared.replica(), settings.health.clone());
         let runtime = runtime::build()?;
-        // A loopback VIP reaches every node on its machine, and a weak guard cannot keep a VIP silent.
+        // A node may keep serving after a handover unless a VIP is a loopback address, which reaches every
+        // node on its machine, or has a weak guard, which cannot stop this node from responding on a
+        // released VIP.
         let may_linger = about
             .addresses
             .iter()
@@ -206,8 +209,8 @@ impl Cluster {
         Arc::clone(&self.sharing) as Arc<dyn Authority>
     }
 
-    /// Returns the engine's health check policy, which selects the node that checks each server and
-    /// processes the results.
+    /// Returns the health check policy for the engine. The policy selects the node that checks each server
+    /// and processes the results.
     pub fn probes(&self) -> Arc<dyn ProbePolicy> {
         Arc::new(self.observer.health.clone())
     }
@@ -224,8 +227,8 @@ impl Cluster {
         self.observer.command_senders().for_each(|orders| _ = orders.try_send(DriverCommand::Retire));
     }
 
-    /// Returns whether local connections to the VIPs, which [`Self::stop`] would close, could
-    /// survive [`Self::retire`].
+    /// Returns whether [`Self::retire`] would let established connections to the VIPs continue on this
+    /// node. [`Self::stop`] closes them.
     pub fn spares(&self) -> bool {
         self.flags.iter().any(|flags| flags.keeps_connections.load(Ordering::Relaxed))
     }
@@ -238,8 +241,8 @@ impl Cluster {
         self.spares() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
     }
 
-    /// Returns whether clients may depend on this node until another node's `notify` command has
-    /// moved an address. [`Self::retire`] brings that to an end.
+    /// Returns whether this node must keep serving until the next VIP holder's `notify` command has moved
+    /// the addresses, because clients reach this node until then. [`Self::retire`] starts that move.
     #[doc(hidden)]
     pub fn lingers(&self) -> bool {
         self.flags.iter().any(|flags| flags.lingers.load(Ordering::Relaxed))
@@ -252,8 +255,9 @@ impl Cluster {
 
     fn shutdown(&mut self) {
         if let Some(thread) = self.thread.take() {
-            // Observers hold senders too, so dropping ours would not close the channel. The thread
-            // polls it constantly, so this send does not block for long.
+            // Send `Stop` explicitly: observers hold senders too, so dropping ours would not close the
+            // command channel. The cluster thread polls the channel constantly, so the send does not block
+            // for long.
             self.observer.command_senders().for_each(|orders| _ = orders.blocking_send(DriverCommand::Stop));
             let _ = thread.join();
         }

@@ -51,8 +51,8 @@ pub(crate) struct SecretReplicator(Arc<Inner>);
 struct Inner {
     notes: Mutex<Records>,
     me: Mutex<Option<NodeId>>,
-    /// Records not yet applied to the engine, by name. The flag marks a live change rather than
-    /// catch-up.
+    /// Records not yet applied to the engine, by name. The flag is true for a new change and false for a
+    /// record received during the initial sync.
     due: Mutex<BTreeMap<String, (Body, bool)>>,
     /// Wakes the thread that applies pending records.
     bell: Mutex<Option<mpsc::SyncSender<CompletionSender>>>,
@@ -99,8 +99,8 @@ impl SecretReplicator {
         self.reapply_all(Duration::ZERO);
     }
 
-    /// Reapplies all records after a reload, since the new plan lacks runtime changes. Blocks for
-    /// at most `limit`.
+    /// Reapplies all records after a reload, since the newly loaded configuration lacks runtime changes.
+    /// Blocks for at most `limit`.
     pub(crate) fn reapply_all(&self, limit: Duration) {
         {
             let (records, mut pending) = (lock(&self.0.notes), lock(&self.0.due));
@@ -293,8 +293,8 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
 async fn sync_peer(mut line: Line, mirror: SecretReplicator) {
     let mut written = mirror.0.written.subscribe();
     let mut last_response: Option<SyncMessage> = None;
-    // Both digests in the previous round. If neither changes, one node is at capacity and retrying
-    // is futile.
+    // This node's and the peer's digests in the previous round. If they still differ but neither has
+    // changed, one node has reached its record limit and retrying is futile.
     let mut before = None;
     loop {
         written.borrow_and_update();

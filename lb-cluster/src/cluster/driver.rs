@@ -66,8 +66,8 @@ pub(super) struct Driver {
     retiring_since: Option<Instant>,
     stopping: Option<Instant>,
     next_heartbeat: Instant,
-    /// Time of an idle follower's next full step, and the time until which it runs one on every
-    /// tick.
+    /// An idle follower skips most steps of the event loop. This is the time of its next full step, and the
+    /// time until which it skips none.
     full_step_times: (Instant, Instant),
     /// Time at which this node last started a pre-vote to replace an unreachable leader.
     last_campaign: Option<Instant>,
@@ -180,10 +180,9 @@ impl Driver {
         }
     }
 
-    /// Returns whether a stopping node may exit. It waits a bounded time for a new leader: losing
-    /// leadership is not enough, because the successor needs this node's vote and its transfer
-    /// announcement to the other voters. The other one of two voters also needs this node for its
-    /// first lease.
+    /// Returns whether a stopping node may exit. A former leader waits up to `STEP_DOWN_TIMEOUT` to be
+    /// replaced, because its successor needs its vote and its transfer announcement to the other voters.
+    /// With only two voters, the successor also needs this node to obtain its first VIP lease.
     fn may_exit(&self, status: &Status) -> bool {
         let Some(begun) = self.stopping else { return false };
         let is_replaced = match pair::only_peer(status) {
@@ -205,7 +204,8 @@ impl Driver {
         let backend = self.poll_backend();
         let leads = (status.role == Role::Leader && status.settled).then_some(status.term);
         self.update_standing(status, leads, &backend);
-        // A leadership transfer bypasses leases, so it waits until the guard is closed.
+        // A leadership transfer bypasses leases, so wait until the backend confirms that VIP traffic is
+        // blocked.
         if backend.settled {
             self.transfer_if_due(status, leads);
         }
@@ -251,8 +251,8 @@ impl Driver {
         let leaves = actions.iter().any(|action| matches!(action, Action::Released(_, Reason::Leaving)));
         let drains = leaves && self.drains_on_release();
         if actions.iter().any(|action| matches!(action, Action::Acquired(_))) {
-            // Accept connections again before the guard opens; a client whose SYN is dropped
-            // retries only after a second.
+            // End any drain, so that connections are accepted before VIP traffic arrives again. A client
+            // whose SYN is dropped retries only after a second.
             self.cancel_drain();
         }
         for action in actions {
@@ -300,7 +300,8 @@ impl Driver {
         self.config.flags.lingers.store(lingers, Ordering::Relaxed);
         let quorum = self.has_quorum(status);
         self.report(status, quorum);
-        // The log lacks this node's lease term if it has no quorum or has reacquired the VIPs.
+        // Prefer local knowledge of the holder: the Raft log does not show this node as the holder if there
+        // is no quorum or if the node has reacquired the VIPs.
         let own = self.holder.held_term().map(|term| LeaseTerm { node: status.node, term });
         let holder = own.or_else(|| self.node.holder());
         let until = self.holder.held_until().map(|until| self.origin + until);

@@ -12,8 +12,8 @@ pub(super) type MainNode = Arc<OnceLock<Weak<Node>>>;
 
 /// Interval between comparisons of the group's and the cluster's membership.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
-/// A node that is reachable in the cluster but silent in the group for this long may have lost its
-/// disk.
+/// Time after which a node that responds in the main cluster but not in the VIP group is suspected of
+/// having lost its disk.
 const SILENCE_THRESHOLD: Duration = Duration::from_secs(3);
 /// Timeout for probing, through the main cluster, a node that is silent in the group.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -73,7 +73,8 @@ fn holder(peers: &[Peer], among: impl Fn(usize) -> bool) -> usize {
         match open[..] {
             [one] if among(one) => return one,
             [] | [_] => {}
-            // The scan is not atomic, so fail only if all the leases are still granted.
+            // The nodes are not read atomically, so a handover can look like two holders. Fail only if all
+            // their leases are still granted on a second read.
             _ => assert!(
                 !open.iter().all(|index| peers[*index].gate.is_granted()),
                 "{open:?} hold the VIPs at the same time"

@@ -20,7 +20,7 @@ const DELETE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Command sent to the applier thread.
 pub(super) enum ApplierCommand {
-    /// Reapplies runtime changes to the new plan after a reload.
+    /// Reapplies runtime changes to the newly loaded configuration after a reload.
     Replay(SyncSender<()>),
 }
 
@@ -99,7 +99,7 @@ impl Applier {
             if !reaches {
                 self.remove_unknown(plan);
             }
-            // A fresh engine has nothing to undo, so deletions are skipped.
+            // Skip deletions of dynamic servers on a freshly started engine, which never had those servers.
             let fresh = made == 0;
             let entries = entries.into_iter().filter(|(_, entry)| !fresh || !is_gone(entry));
             let present_from = self.common.live_after_index.load(Ordering::Acquire);
@@ -108,7 +108,7 @@ impl Applier {
         self.common.applied_index.send_replace(place);
     }
 
-    /// Reapplies the runtime changes that the new plan lacks after a reload.
+    /// Reapplies the runtime changes that the newly loaded configuration lacks after a reload.
     fn replay(&mut self) {
         let made = *self.common.applied_index.borrow();
         let entries = self.common.replica.look(|state, _| state.changes().after(0));
@@ -147,8 +147,9 @@ impl Applier {
         }
     }
 
-    /// Applies changes in order, batching consecutive edits of one pattern list. The flag is true
-    /// for a live change and false for a replayed one, which may predate the local configuration.
+    /// Applies changes in order, batching consecutive edits of one pattern list. Each entry's flag is true
+    /// for a change committed while this node was running, and false for a replayed one, which may predate
+    /// the local configuration.
     fn apply_all(&mut self, plan: &Plan, entries: Vec<(Entry, bool)>) {
         let mut entries = entries.into_iter().peekable();
         while let Some((entry, is_new)) = entries.next() {

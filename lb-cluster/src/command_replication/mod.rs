@@ -51,7 +51,7 @@ pub(crate) struct SharedState {
     pub(crate) replica: Arc<Replica>,
     pub(crate) counts: Arc<Counts>,
     pub(crate) events: Events,
-    /// This node's ID and incarnation.
+    /// This node's ID, and its incarnation: an identifier that changes on every start.
     me: (NodeId, u64),
     waiting: PendingRequests,
     /// Log index up to which changes have been applied to the engine.
@@ -65,8 +65,8 @@ pub(crate) struct SharedState {
 }
 
 impl SharedState {
-    /// Records the log index after which entries are live changes. Only the first call has an
-    /// effect.
+    /// Records the log index after which entries are new changes rather than replayed history. Only the
+    /// first call has an effect.
     fn set_live_after(&self, place: u64) {
         let _ = self.live_after_index.compare_exchange(u64::MAX, place, Ordering::AcqRel, Ordering::Acquire);
     }

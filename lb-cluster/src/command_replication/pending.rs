@@ -27,8 +27,8 @@ impl PendingRequests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a new request. Numbering and insertion are atomic, so no later request can compute
-    /// a floor above a request that is still pending.
+    /// Registers a new request. Numbering and insertion share one lock, so that `floor` never skips a
+    /// request that has a number but is not registered yet.
     pub(super) fn register(&self) -> PendingRequest<'_> {
         let mut requests = self.requests();
         requests.last += 1;

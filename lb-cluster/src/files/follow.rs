@@ -55,7 +55,7 @@ pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
 
 /// Result of one reconciliation step.
 enum Progress {
-    /// Nothing more to do until the register changes.
+    /// Nothing more to do until the replicated register of configuration versions changes.
     Done,
     /// Another step can follow immediately.
     More,

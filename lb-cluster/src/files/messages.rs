@@ -23,7 +23,7 @@ pub enum ConfigRequest {
         /// Length of the configuration in bytes.
         length: usize,
     },
-    /// Releases the push's reservation on the receiver.
+    /// Cancels the push on the receiver, so that it can validate another one.
     Withdraw(PushId),
     /// Requests a chunk of the configuration with this digest, starting at this offset.
     Piece(Digest, usize),
@@ -63,7 +63,8 @@ pub struct CheckResult {
     pub edited: Option<String>,
 }
 
-/// A node's running configuration version and its health, as polled during a trial.
+/// A node's running configuration version and its health. The leader polls this while a pushed version is
+/// on trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialStatus {
     /// Version that the node runs.

@@ -193,7 +193,8 @@ impl Files {
         let min_up = self.register().trial.map_or(0, |trial| trial.min_up);
         let now = if min_up == 0 { None } else { self.availability() };
         let desk = self.staging();
-        // A node that restarted during the trial has lost its baseline, and assumes that all servers were up.
+        // A node that restarted during the configuration trial has lost its earlier server availability,
+        // and compares against all servers being up.
         let low = now.and_then(|now| now.find_regression(&desk.before.clone().unwrap_or_default(), min_up));
         TrialStatus { version: desk.version, failed: desk.failed.clone(), low }
     }

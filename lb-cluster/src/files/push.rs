@@ -1,4 +1,5 @@
-//! Coordination of a push on the initiating node, and supervision of the trial on the leader.
+//! Coordinates a configuration push on the initiating node. On the leader, supervises the trial: the period
+//! after which a pushed version is kept or rolled back.
 
 use super::messages::{CheckResult, ConfigRequest, ConfigResponse, PushId};
 use super::register::{Digest, Register, Trial, Version};
@@ -17,7 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// Default minimum percentage of each backend's servers that must be up during a trial.
 pub const MIN_UP: u8 = 50;
-/// Default duration of a trial's watch period, in seconds.
+/// Default time for which servers are monitored before a pushed configuration is accepted, in seconds.
 pub const WATCH: u64 = 60;
 /// First word of the response to a successful push. No other response starts with it.
 pub const DONE: &str = "Version";
@@ -33,7 +34,7 @@ pub(super) const NOT_JOINED_MESSAGE: &str =
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for a node to validate a configuration.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeout for committing a register update.
+/// Timeout for committing an update of the configuration version register.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time a trial may take beyond its watch period, to allow for loading the version and for a leader
 /// change.
@@ -252,8 +253,9 @@ async fn validate_on(files: &Files, me: &str, endpoint: &mut Endpoint, ask: &Con
     }
 }
 
-/// Determines why a node refused a request: it is too old, or it has lost its data. In the latter
-/// case it has a new ID and refuses all requests for the old one until an operator re-adds it.
+/// Determines why a node refused a request: it runs an lb version without push support, or it has lost its
+/// data. In the latter case it has a new ID and refuses all requests for the old one until an operator
+/// re-adds it.
 async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
     if let Endpoint::Remote(line) = endpoint
         && !line.is_reachable(REQUEST_TIMEOUT).await

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
-/// Number of revision slots. A duplicate entry overwrites its own slot, so it can only displace the
-/// latest revision if it is eight revisions old.
+/// Number of slots in which the register's revisions are stored in rotation. A duplicate log entry
+/// overwrites only its own slot, so it can displace the latest revision only if it is eight revisions old.
 const REVISION_SLOTS: u64 = 8;
 /// Maximum length of a rollback reason in bytes, so that the register fits in one log entry.
 const MAX_REASON_LENGTH: usize = 8 << 10;
@@ -146,8 +146,8 @@ impl Register {
     }
 }
 
-/// Returns the pseudo node ID under which a revision slot is stored among the nodes' section
-/// fingerprints. No real node has this ID or the slot's name.
+/// Returns the pseudo node ID under which revision slot `slot` is stored. The slots share a map with the
+/// nodes' configuration fingerprints, and no real node has this ID or the slot's name.
 fn slot_node_id(slot: u64) -> NodeId {
     NodeId(u64::MAX - slot)
 }

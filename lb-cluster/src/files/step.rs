@@ -123,8 +123,8 @@ mod tests {
         let third = second.taken_back("why").tried(trial(version(3, "c"))).settled();
         let before = mark(1, "a", "old");
         let second_mark = Mark { previous: Some(Box::new(before.clone())), ..mark(2, "b", "a") };
-        // Cases: the node has a rolled-back version, has an older version, or crashed between two
-        // writes.
+        // Cases: the node has a rolled-back version, has an older version, or crashed between writing the
+        // install record and replacing the file.
         let has = |text: &str, mark: &Mark| standing(text, Some(mark.clone()));
         assert_eq!(next(&second.taken_back("why"), "lb1", &has("b", &second_mark), None), Step::Restore);
         assert_eq!(next(&third, "lb1", &has("b", &second_mark), None), Step::Install(version(3, "c")));

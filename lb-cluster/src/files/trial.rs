@@ -102,8 +102,8 @@ mod tests {
         Some(TrialStatus { version, ..TrialStatus::default() })
     }
 
-    /// Returns the time in seconds and the verdict of a trial in which lb2 reports `second` from t
-    /// = 10 s.
+    /// Runs a trial in which the second node reports the status `second` from 10 s onwards. Returns the
+    /// time of the verdict in seconds, and the verdict.
     fn after(second: &Option<TrialStatus>) -> (u32, Verdict) {
         let (begun, trial) = (Instant::now(), trial(version(1, "a")));
         let mut bench = TrialMonitor::new(begun);

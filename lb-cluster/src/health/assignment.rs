@@ -1,6 +1,6 @@
-//! Assigns servers to probers by rendezvous hashing. All nodes compute the same ranking for a
-//! server, and the first node that trusts its own checks probes it. When a node joins or leaves,
-//! only its own servers move. No I/O.
+//! Assigns each server to a prober, the node that runs its health checks, by rendezvous hashing. All nodes
+//! compute the same ranking for a server, and the first node that trusts its own checks is the prober. When
+//! a node joins or leaves, only its own servers move. No I/O.
 
 use crate::state::{NodeId, TargetId};
 use std::cmp::Reverse;

@@ -62,7 +62,7 @@ pub struct Core {
     /// Cached number of servers that this node probes, and the time of the count.
     probe_count: Option<(usize, Duration)>,
     orphans: BTreeMap<TargetId, Duration>,
-    /// Cursor of the scan for orphaned verdicts.
+    /// Position of the scan for verdicts on servers that no node has any more.
     orphan_cursor: TargetId,
     /// Pending wake-ups for the engine's check tasks.
     pub wakes: Vec<(TargetId, Wake)>,
@@ -116,7 +116,7 @@ impl Core {
         self.trust.is_trusted()
     }
 
-    /// Returns whether no server may need a new verdict.
+    /// Returns whether all servers are agreed to be up, with none awaiting a new verdict.
     pub fn is_settled(&self) -> bool {
         self.unsettled.len() == 0
     }
@@ -250,7 +250,8 @@ impl Core {
     /// Handles a failed connection to a server by checking it locally for a while.
     pub fn on_connect_failure(&mut self, id: TargetId, now: Duration) {
         let Some(target) = self.targets.get_mut(&id) else { return };
-        // If the verdict is already down, traffic follows it immediately and no check is needed.
+        // If the verdict is already down, this node is about to stop using the server, so no check is
+        // needed.
         let news = target.state.is_up() && target.ruling().is_up() != Some(false);
         if self.quorum && news && !target.is_watched(now) {
             let mut out = Outputs::default();

@@ -59,7 +59,8 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
                 counts.health.commits.observe(begun.map_or(Duration::ZERO, since));
                 match outcome {
                     Ok(Outcome::Done) => {}
-                    // The node that notices a full verdict table logs its own warning.
+                    // A refusal means that the verdict table is full. Log it only at debug level, because
+                    // the node that notices a full table logs its own warning.
                     Ok(Outcome::Refused(why)) => tracing::debug!("cluster: {why}"),
                     Err(error) => {
                         counts.health.uncommitted.inc();

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// Number of up/down transitions within the window that counts as flapping.
 const FLAP_THRESHOLD: usize = 4;
-/// Length of the flap window in check intervals. A held server must also pass this long to be
-/// released.
+/// Length of the flap window, in check intervals. A server that is held down for flapping must also pass
+/// its checks for this long to be released.
 const FLAP_WINDOW_INTERVALS: u32 = 10;
 
 /// Recent transitions of one server's committed verdict.
@@ -18,7 +18,7 @@ pub struct FlapDetector {
 }
 
 impl FlapDetector {
-    /// Records a committed ruling. A dispute does not count as a transition.
+    /// Records a committed ruling. `Ruling::Disputed` does not count as a transition.
     pub fn record(&mut self, ruling: Ruling, now: Duration) {
         let Some(up) = ruling.is_up() else { return };
         if self.up.replace(up).unwrap_or(true) != up {

@@ -48,7 +48,8 @@ struct Suspicion {
     since: Duration,
     /// Confirmation round started by the first failed check.
     first_round: u32,
-    /// Confirmation round started when the server reached `fall`, and its start time.
+    /// Confirmation round started when the server reached `fall` consecutive failures, and the round's
+    /// start time.
     down_round: Option<(u32, Duration)>,
     /// Peers queried in the latest round.
     queried: BTreeSet<NodeId>,
@@ -66,7 +67,8 @@ pub struct Target {
     inter: Duration,
     /// State that this node uses for load balancing.
     pub state: Standing,
-    /// Highest confirmation round seen so far.
+    /// Highest confirmation round seen so far. A round is one numbered request for peers to recheck the
+    /// server.
     round: u32,
     /// Value of `round` when the current local check started.
     check_round: u32,
@@ -182,7 +184,7 @@ impl Target {
             return true;
         }
         match self.ruling.is_up() {
-            // In a dispute every node uses its own result, so every node must check.
+            // The nodes disagree about the server, so each uses its own result and must keep checking.
             None => true,
             Some(_) if self.ruling == Ruling::Held => false,
             // A node that disagrees with the ruling keeps checking.
@@ -269,8 +271,8 @@ impl Target {
         let Some(LocalResult { view, .. }) = &self.local else { return };
         let down = view.standing == Standing::Down;
         if view.good {
-            // A passing check ends the suspicion, unless the server is still rising after a runtime
-            // command.
+            // A passing check cancels the pending confirmation, unless the server is still down and
+            // counting towards `rise` after a runtime command.
             self.suspicion.take_if(|_| !down);
             return;
         }
@@ -346,12 +348,14 @@ impl Target {
         self.dissents = ruling == Ruling::Down && self.passing_since.is_some();
         match ruling.is_up() {
             Some(up) => {
-                // Keep only dissenting reports; dissenting peers continue to send theirs.
+                // Keep only the peer results that contradict the new ruling; those peers continue to send
+                // updates.
                 self.peer_results.retain(|_, heard| heard.view.is_sure() == Some(!up));
                 let agrees = |own: &LocalResult| own.view.standing.is_up() == up || !up && !own.view.good;
                 match &mut self.local {
                     Some(own) if !group.is_prober() && agrees(own) => self.local = None,
-                    // The prober's own failure count may not have reached `fall` yet.
+                    // Mark the server down locally too, although this node's own failure count may not have
+                    // reached `fall` yet.
                     Some(own) if !up && !own.view.good => own.view.standing = Standing::Down,
                     _ => {}
                 }

@@ -5,9 +5,11 @@ use crate::state::TargetId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Minimum number of failed servers that can trigger distrust; a single failure proves nothing.
+/// Minimum number of failed servers that can make a node distrust its own checks; a single failure proves
+/// nothing.
 const MIN_FAILURES: usize = 2;
-/// Minimum duration of distrust, in check intervals of the server that triggered it.
+/// Minimum time for which a node distrusts its own checks, in check intervals of the server that triggered
+/// the distrust.
 const MIN_DISTRUST_INTERVALS: u32 = 3;
 
 /// Recent check failures on this node, and the resulting trust state.
@@ -20,9 +22,9 @@ pub struct Trust {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Distrust {
-    /// Earliest time at which the distrust can end.
+    /// Earliest time at which this node may trust its own checks again.
     until: Duration,
-    /// Servers whose failures caused or followed the distrust.
+    /// Servers whose failures made this node distrust its own checks, or that have failed since.
     lost: BTreeSet<TargetId>,
 }
 
@@ -32,14 +34,14 @@ impl Trust {
         self.distrust.is_none()
     }
 
-    /// Returns whether `target` contributed to the current distrust. This node keeps checking such
-    /// servers.
+    /// Returns whether the failure of `target` contributes to this node's distrust of its own checks. This
+    /// node keeps checking such servers.
     pub fn is_suspect(&self, target: TargetId) -> bool {
         self.distrust.as_ref().is_some_and(|distrust| distrust.lost.contains(&target))
     }
 
-    /// Records the failure of one of the `probed` servers that this node probes. Returns true if
-    /// distrust begins.
+    /// Records the failure of one server; `probed` is the number of servers assigned to this node. Returns
+    /// true if the node starts to distrust its own checks.
     pub fn record_failure(
         &mut self,
         target: TargetId,
@@ -63,7 +65,7 @@ impl Trust {
         begins
     }
 
-    /// Re-evaluates the distrust and returns true if it ends. `lost` reports whether a server still
+    /// Returns true if this node now trusts its own checks again. `lost` reports whether a server still
     /// fails locally without being ruled down.
     pub fn reevaluate(&mut self, lost: impl Fn(TargetId) -> bool, now: Duration) -> bool {
         let Some(distrust) = self.distrust.as_mut().filter(|distrust| distrust.until <= now) else {

@@ -112,7 +112,8 @@ pub struct Frame {
 pub fn tally(good: usize, bad: usize, pending: usize, whole: bool) -> Option<Ruling> {
     match (good, bad, pending) {
         (0, 0, _) => None,
-        // One passing result is enough to rule out unanimity.
+        // Until all peers have been queried, a down ruling must be unanimous, so one passing result makes
+        // it a dispute.
         (1.., 1.., _) if !whole => Some(Ruling::Disputed),
         // The outstanding results cannot produce a majority of failures.
         (1.., 1.., pending) if bad + pending <= good => Some(Ruling::Disputed),

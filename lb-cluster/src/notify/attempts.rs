@@ -58,7 +58,7 @@ impl Attempts {
     /// Records the result of `job`. Returns the lease term with its progress, if known, and the next
     /// job with its delay.
     pub(super) fn finish(&mut self, job: Job, succeeded: bool) -> (Option<(u64, Progress)>, Option<NextJob>) {
-        // Repeating a release could undo the next holder's move.
+        // Never repeat the command for a release: that could undo the next holder's move of the address.
         if matches!(job, Job::Notify(Notice { acquired: false, .. })) {
             return (None, None);
         }

@@ -26,7 +26,7 @@ const MAX_PACKET_SIZE: usize = 32;
 /// Message from the runner to the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum RunnerEvent {
-    /// Progress of the acquisition in this lease term.
+    /// Progress of the `notify` command for the VIP acquisition in the given Raft term.
     Progress(u64, Progress),
     /// A retry or verification is due. It runs once the node repeats its notification for this
     /// term, so that a paused node cannot take the address back from its successor.

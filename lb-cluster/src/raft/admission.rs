@@ -89,7 +89,8 @@ pub(super) async fn discover_members(
             }
             continue;
         }
-        // The former members of a recovered cluster would vouch for each other.
+        // After `cluster recover`, do not query the configured nodes: they include the dropped members,
+        // which would report each other as members and so be admitted again.
         let is_recovered = super::recovery::is_recovered(&metrics.borrow_watched());
         let others: BTreeMap<_, _> = status
             .seats

@@ -111,7 +111,8 @@ pub(super) async fn bootstrap_cluster(
             )),
         };
         last = if why == last.0 { (last.0, last.1 + 1) } else { (why, 1) };
-        // Delay the warning: a cluster created a moment ago is about to include this node.
+        // Warn only after several attempts: the obstacle may be a newly created cluster that is about to
+        // include this node.
         if let (Some(why), ATTEMPTS_BEFORE_WARNING) = &last {
             events.tell(Severity::Warning, format!("{why}."));
         }

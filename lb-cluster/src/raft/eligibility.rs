@@ -41,7 +41,7 @@ pub(crate) enum Rank {
     Healthy,
 }
 
-/// A node's report on itself.
+/// A node's report on its own ability to hold the VIPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SelfReport {
     pub(crate) rank: Rank,
@@ -149,8 +149,8 @@ pub(super) async fn poll_peers(
             eligibility.lock().peers.clear();
             continue;
         }
-        // In pair mode, a query keeps the peer from holding the VIPs alone. A leader that receives
-        // no responses must not do that.
+        // Stop polling without a quorum. In pair mode, a query counts as contact and keeps the peer from
+        // taking over the VIPs, which a leader that receives no responses must not prevent.
         if status.settled && status.quorum_acked.is_none_or(|acked| since(acked) > election) {
             continue;
         }

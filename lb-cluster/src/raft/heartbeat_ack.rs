@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Duration of a disk write after which heartbeats no longer wait for it.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
-/// Log index that no log reaches.
+/// Log index beyond the end of any log, used to make an `AppendEntries` request conflict.
 const UNREACHABLE_INDEX: u64 = u64::MAX / 2;
 
 /// A leader's vote and the last entry of its log that is known to be on the local disk.

@@ -105,10 +105,12 @@ impl Line {
         matches!(self.request(Request::Members, limit).await, Ok(Response::Members(_)))
     }
 
-    /// Requests the peer's report on itself. Returns `None` if it does not respond within `limit`.
+    /// Requests the peer's report on its ability to hold the VIPs. Returns `None` if it does not respond
+    /// within `limit`.
     pub(crate) async fn query_eligibility(&mut self, limit: Duration) -> Option<SelfReport> {
         let response = match self.request(Request::Eligibility, limit).await {
-            // Versions before 0.3 cannot decode the request.
+            // lb versions before 0.3 cannot decode `Eligibility`, so fall back to the older `Condition`
+            // request.
             Err(transport::Error::Refused(_)) => self.request(Request::Condition, limit).await,
             response => response,
         };

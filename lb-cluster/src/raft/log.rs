@@ -129,8 +129,8 @@ impl RaftLogStorage<Types> for Log {
             cache.entries = cache.entries.split_off(&(last.index + 1));
             cache.purged = Some(last);
         }
-        // Waiting for the disk would block Raft's heartbeats. The queue keeps writes in order, and a
-        // failure also fails the next append.
+        // Do not wait for the purge to reach the disk, which would block Raft's heartbeats. This is safe
+        // because the queue keeps writes in order, and a failed purge also fails the next append.
         let writes = vec![Write::Purge(last.index), Write::Set(Fact::Purged, encode(&last)?)];
         self.writer.write(writes, Box::new(drop)).await;
         Ok(())

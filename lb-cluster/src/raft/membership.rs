@@ -23,7 +23,8 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
         Err(error) => return Err(failed(format!("{}: {error}", member.name))),
     };
     let seats = Status::of(&raft.metrics().borrow_watched()).seats;
-    // A node that was still a learner when a leader was lost may be added again.
+    // The node must be empty or already a member. It can be a member if an earlier attempt lost its leader
+    // while the node was still a learner.
     if !census.empty && seats.iter().all(|seat| seat.node != census.node) {
         return Err(failed(format!(
             "{} belongs to another cluster or was removed; empty its data-dir first",
@@ -88,7 +89,7 @@ pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) ->
         Ok(Response::MembershipChanged(node)) => Ok(node),
         Ok(Response::Vain(why)) => Err(failed(why)),
         Ok(_) => Err(failed("unexpected response type")),
-        // Versions before 0.3 cannot decode the request.
+        // A leader running an lb version before 0.3 cannot decode forwarded membership changes.
         Err(transport::Error::Refused(_)) => Err(failed(format!(
             "the leader does not accept forwarded membership changes; run the command on {name}"
         ))),

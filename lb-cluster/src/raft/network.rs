@@ -30,11 +30,13 @@ use std::time::{Duration, Instant};
 
 /// Size of a snapshot chunk, in bytes.
 pub(super) const SNAPSHOT_CHUNK_SIZE: usize = 512 << 10;
-/// Timeout per snapshot chunk, in maximum election timeouts. The receiver may be needed for a
-/// quorum, and recovery from any loss should take at most five.
+/// Timeout per snapshot chunk, as a multiple of the maximum election timeout. It is short because the
+/// receiver may be needed for a quorum, and the cluster should recover from any message loss within five
+/// election timeouts.
 const CHUNK_TIMEOUT_FACTOR: u32 = 3;
 
-/// Time for which a dropped client's connection may be reused.
+/// Time for which a connection stays available for reuse after openraft has dropped the client that owned
+/// it.
 const IDLE_CONNECTION_TTL: Duration = Duration::from_secs(2);
 
 /// Request together with its intended recipient.
@@ -82,7 +84,7 @@ pub(super) enum Request {
     AddNode(Member),
     /// `cluster remove-node`, forwarded to the leader.
     RemoveNode(NodeId),
-    /// Requests the node's report on itself.
+    /// Requests the node's report on its ability to hold the VIPs.
     Eligibility,
     /// Notice that the cluster was recovered without the recipient.
     Fence(Fence),
@@ -156,8 +158,8 @@ pub(super) struct Network {
     pub(super) idle: IdleConnections,
 }
 
-/// Connections of dropped clients, with the time of the drop. Each vote uses a new client and has
-/// no time to connect to a distant node.
+/// Connections of clients that openraft has dropped, with the time of the drop. They are kept because each
+/// vote request uses a new client, whose timeout is too short to connect to a distant node.
 type IdleConnections = Arc<Mutex<BTreeMap<NodeId, (Instant, Connection)>>>;
 
 fn lock(idle: &IdleConnections) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Connection)>> {

@@ -396,7 +396,8 @@ impl Node {
         };
         let mut metrics = self.raft.metrics();
         let last = metrics.borrow_watched().last_log_index.unwrap_or(0);
-        // Reusing an outstanding entry keeps repeated attempts from filling the write queue.
+        // If the last entry has reached neither the successor nor a quorum, wait for it instead of
+        // appending another, so that repeated attempts do not fill the write queue.
         let is_outstanding = has_entry(&metrics.borrow_watched(), last) == (false, false);
         let write = async {
             let no_op = Decision::Released(LeaseTerm { node: NodeId::default(), term: 0 });
@@ -410,7 +411,8 @@ impl Node {
             }
             true
         };
-        // The write may also wait for the local disk, which the successor does not need.
+        // Do not wait for `write` to succeed: it may also wait for this node's disk, which the successor's
+        // election does not need.
         tokio::select! {
             biased;
             false = write => false,
@@ -504,8 +506,8 @@ async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> i
     if crate::sim::is_rule_disabled(5) {
         return Ok(());
     }
-    // Persist the longer timeout first, so that a crash during the wait cannot shorten the next
-    // quarantine.
+    // Persist the longer of the previous and current election timeouts first, so that a crash during the
+    // wait cannot shorten the wait after the next start.
     writer.flush(vec![Write::Set(Fact::Election, encode(&longest)?)]).await?;
     wait.await;
     writer.flush(vec![Write::Set(Fact::Election, encode(&election)?)]).await

@@ -26,7 +26,8 @@ const ENTRIES_PER_REQUEST: u64 = 15;
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of entries retained for lagging followers.
 const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
-/// Lower limit of the maximum election timeout. With less, a loaded machine would fence itself.
+/// Lower limit of the maximum election timeout. With less, a loaded machine would miss lease renewals and
+/// drop the VIPs.
 pub const MIN_ELECTION: Duration = Duration::from_millis(300);
 
 /// Configuration of a cluster node.
@@ -47,8 +48,8 @@ pub struct Settings {
     pub heartbeat: Duration,
     /// Minimum and maximum of the randomised election timeout.
     pub election: (Duration, Duration),
-    /// Delay before a new leader acquires the VIPs, for guards that close late on its predecessor.
-    /// Must be equal on all nodes.
+    /// Delay before a new leader acquires the VIPs, in case the previous holder keeps responding on them
+    /// after its lease has expired. Must be equal on all nodes.
     pub succession: Duration,
     /// Names of the nodes that reclaim the VIPs once healthy, best first.
     pub preferred: Vec<String>,
@@ -148,9 +149,9 @@ impl NodeSetup {
         Ok(Self { raft_identity: settings.cluster.clone(), settings, config, node, contents })
     }
 
-    /// Returns the longest lease that this node may have granted, considering its previous election
-    /// timeout too. A restarted voter has forgotten its leases, so its quarantine must outlast
-    /// them, even on a slow clock.
+    /// Returns the longest lease that this node may have granted, considering the election timeout of its
+    /// previous run too. A restarted voter has forgotten its leases, so it must stay out of elections until
+    /// they have expired, even on a slow clock.
     pub(super) fn longest_lease(&self) -> io::Result<Duration> {
         let before = self.contents.fact(Fact::Election).map(decode::<Duration>).transpose()?;
         Ok(before.unwrap_or_default().max(self.settings.election.1))

@@ -22,10 +22,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of terms reserved for each epoch. Ten elections per second would use them up in three
-/// years.
+/// Number of Raft terms reserved for each epoch, the period between two recoveries. Even ten elections per
+/// second would take three years to use them up.
 const TERMS_PER_EPOCH: u64 = 1_000_000_000;
-/// ID of the fictitious leader. Real IDs are never zero.
+/// ID of the non-existent leader in whose name recovery appends log entries. Real IDs are never zero.
 const FICTITIOUS_LEADER: NodeId = NodeId(0);
 /// Interval between attempts to fence former members. It is shorter than the time that restarted
 /// nodes need to elect a leader.
@@ -86,7 +86,8 @@ impl Node {
     }
 }
 
-/// Applies a fence, unless this node belongs to the sender's epoch or to no cluster at all.
+/// Handles a notice that the cluster was recovered without this node, by adopting the new membership. Does
+/// nothing if this node already belongs to the recovered cluster or to no cluster at all.
 pub(super) async fn handle_fence(raft: &Raft, fence: Fence) -> Result<(), String> {
     let metrics = raft.metrics().borrow_watched().clone();
     let is_stale = membership_term(&metrics) / TERMS_PER_EPOCH < fence.term / TERMS_PER_EPOCH;
@@ -124,7 +125,8 @@ async fn force_membership(
     }
 }
 
-/// Keeps sending a fence to every former member that has not been added again.
+/// Keeps sending a `Fence` notice to every member that a recovery dropped and that has not been added
+/// again.
 pub(super) async fn fence_former_members(raft: Raft, caller: Caller, replica: Arc<Replica>) {
     let mut links: Vec<(Member, Link)> = Vec::new();
     loop {
@@ -140,7 +142,8 @@ pub(super) async fn fence_former_members(raft: Raft, caller: Caller, replica: Ar
                 .collect();
         }
         if status.removed || links.is_empty() {
-            // After a restart, the list may not have been applied yet.
+            // After a restart, the log entry that lists the former members may not have been applied yet,
+            // so recheck soon.
             let is_behind =
                 is_recovered(&metrics) && metrics.last_applied.map(|id| id.index) < metrics.last_log_index;
             sleep_coarse(if is_behind && !status.removed { FENCE_INTERVAL } else { IDLE_INTERVAL }).await;

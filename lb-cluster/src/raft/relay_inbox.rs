@@ -29,8 +29,8 @@ pub(crate) enum HandoverMessage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConnectionUpdate {
     pub(crate) places: Vec<VipLocation>,
-    /// Whether the update starts a new list. Later updates are rejected by a node that has lost the
-    /// list, so that the sender starts again.
+    /// Whether the update starts a new connection list. A node that has lost the list rejects other
+    /// updates, which makes the sender resend the whole list.
     pub(crate) first: bool,
     pub(crate) added: Vec<Connection>,
     pub(crate) ended: Vec<Connection>,
@@ -97,7 +97,7 @@ impl RelayInbox {
         self.0.received.notified().await;
     }
 
-    /// Removes and returns the queued messages with their sender' names.
+    /// Removes and returns the queued messages with their senders' names.
     pub(crate) fn take(&self) -> VecDeque<(String, HandoverMessage)> {
         std::mem::take(&mut self.lock().messages)
     }

@@ -49,8 +49,8 @@ pub(crate) struct Service {
     pub(super) partial_snapshots: Mutex<HashMap<String, Vec<u8>>>,
 }
 
-/// Bounds a request that waits for the disk. The peer has long since retried on a new connection,
-/// and abandoned ones must not use up its connection limit.
+/// Applies a timeout to a request that waits for the disk. By then the peer has retried on a new
+/// connection, and abandoned connections must not use up its connection limit.
 async fn unless_stalled<T>(request: impl Future<Output = T>) -> Result<T, String> {
     const DISK_TIMEOUT: Duration = Duration::from_secs(1);
     crate::runtime::timeout(DISK_TIMEOUT, request)

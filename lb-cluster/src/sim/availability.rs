@@ -10,10 +10,11 @@ use super::{Sim, with};
 
 /// Number of lasting faults and repairs per run.
 const EVENTS: usize = 5;
-/// Longest outage allowed while a node could serve. It covers a restart's quarantine and several
-/// elections.
+/// Longest outage allowed while a node could serve. It covers a restarted node's wait for old leases to
+/// expire, and several elections.
 const MAX_OUTAGE: Time = 2500 * MS;
-/// `MAX_OUTAGE` once a node is in maintenance, since it first waits for better nodes.
+/// Replaces `MAX_OUTAGE` once a node has been put into maintenance, because such a node waits for a better
+/// one before it acquires the VIP.
 const MAX_MAINTENANCE_OUTAGE: Time = 6000 * MS;
 /// Time for which the VIP must be served before the next event. It exceeds the time after which a
 /// stalled disk or a failing script starts a handover.
@@ -29,7 +30,8 @@ pub(super) fn check_during_faults() {
         let was_served = with(|sim| sim.is_served());
         let breaks_quorum = lasting::inject();
         let begun = with(|sim| sim.executor.now());
-        // A lease is renewed without any disk, so no other event justifies an outage.
+        // Renewing a lease needs no disk, so the holder must keep serving unless the event has cost it its
+        // quorum or its ability to serve.
         let mut has_lease = was_served && !breaks_quorum;
         let (mut served, mut unserved) = (begun, begun);
         loop {

@@ -45,7 +45,7 @@ impl InstrumentedBackend {
                 });
                 return Some(now + time);
             }
-            // The guard is rarely rebuilt, so that step needs higher odds.
+            // The guard is rarely rebuilt, so crash with a higher probability right after a rebuild.
             if sim.world.one_in(if (last, next) == ("rebuild", "guard") { 4 } else { 30 }) {
                 let between = match (last, next) {
                     ("rebuild", "guard") => "crash between rebuild and guard",
@@ -221,8 +221,8 @@ impl VipBackend for InstrumentedBackend {
 }
 
 impl super::Sim {
-    /// Checks a lease renewal. I2: the guard is never requested beyond the lease. I3: each new
-    /// holder has a higher term than the previous one. A witness never holds VIPs.
+    /// Checks a lease renewal against the invariants. I2: the guard is never opened beyond the lease. I3:
+    /// each new holder has a higher term than the previous one. A witness never holds VIPs.
     fn check_renewal(&mut self, index: usize, until: Instant, begins: bool) {
         let Some(status) = self.world.machines[index].status() else { return };
         let machine = &mut self.world.machines[index];
@@ -238,7 +238,7 @@ impl super::Sim {
             }
             return;
         }
-        // Skip this check when a rule is deliberately disabled, so that the run fails on the
+        // Skip the lease check when a safety rule is deliberately disabled, so that the run fails on the
         // consequences instead.
         if self.world.options.disabled_rule.is_none() && ends.is_none_or(|ends| until > ends) {
             self.record_violation(format!(

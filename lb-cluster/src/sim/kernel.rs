@@ -199,9 +199,9 @@ fn run_agent(machine: usize, number: u64) {
 }
 
 impl SimKernel {
-    /// Delay injection point around kernel operations; `long` allows a long pause. Returns the time
-    /// at which the agent resumes. Other processes run nested in this call and may overrun that
-    /// time, which does not count as a pause of this agent.
+    /// Randomly delays the VIP agent around a kernel operation; `long` allows a long pause. Returns the
+    /// time at which the agent resumes. Other processes run nested in this call and may overrun that time,
+    /// which does not count as a pause of this agent.
     fn inject_delay(&self, long: bool) -> Time {
         let until = with(|sim| {
             let now = sim.executor.now();
@@ -247,8 +247,8 @@ impl Kernel for SimKernel {
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
-        // No long pause here: no process can guard against one between reading the clock and this
-        // call (see `docs/cluster-design.md`).
+        // Inject no long pause here: no process can protect itself against a pause between reading the
+        // clock and opening the guard (see `docs/cluster-design.md`).
         let now = self.inject_delay(false);
         let opened = self.if_alive(|sim| {
             let late = sim.world.ms(0.0, 12.0);

@@ -193,9 +193,9 @@ fn check_liveness() {
     }
 }
 
-/// Checks that the preferred node holds the VIPs again. Faults last less than the initial failback
-/// delay, so no earlier move has doubled that delay, and the second choice does not get the VIPs in
-/// the meantime.
+/// Checks that the preferred node holds the VIPs again after the faults. The fault phase is shorter than
+/// the initial failback delay, so no earlier move can have doubled that delay or given the VIPs to the
+/// second most preferred node.
 fn check_preferred_node() {
     with(|sim| {
         let now = sim.executor.now();

@@ -14,7 +14,8 @@ fn key() -> NodeId {
 }
 
 impl Decision {
-    /// Returns the log entry that replaces the list with the first of `members`.
+    /// Returns the log entry that replaces the list of former members with up to `MAX_FORMER_MEMBERS` of
+    /// `members`.
     pub(crate) fn former_members(members: impl Iterator<Item = Member>) -> Self {
         let entry = |member: Member| (format!("{} {}", member.address, member.name), 0);
         let sections = members.take(MAX_FORMER_MEMBERS).map(entry).collect();

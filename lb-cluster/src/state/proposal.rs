@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct RequestId {
     /// Node that received the command.
     pub node: NodeId,
-    /// Incarnation of that node, generated at each start.
+    /// Incarnation of the receiving node: an identifier generated at each start.
     pub life: u64,
     /// Sequence number within the incarnation.
     pub number: u64,

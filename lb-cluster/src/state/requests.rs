@@ -4,7 +4,7 @@ use super::{NodeId, Outcome, Proposal, RequestId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Maximum number of node incarnations tracked.
+/// Maximum number of node incarnations (runs of a node from start to exit) whose requests are tracked.
 const MAX_INCARNATIONS: usize = 32;
 /// Maximum number of request outcomes kept for each incarnation.
 const MAX_OUTCOMES_PER_INCARNATION: usize = 512;

@@ -63,7 +63,8 @@ impl Observer {
             report.nodes.iter_mut().for_each(|node| node.maintenance = state.in_maintenance(&node.name));
         });
         let is_set = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
-        // Operators restart the next node once this one is a follower.
+        // Do not report `follower` until this node has caught up: in a rolling restart, operators take that
+        // role as the signal to restart the next node.
         if report.role == "follower" && report.quorum && is_set(&self.flags.catching_up) {
             report.role = "silent";
         }

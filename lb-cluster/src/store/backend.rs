@@ -54,8 +54,8 @@ impl Reservation {
         Ok(())
     }
 
-    /// Preallocates for the next growth. redb doubles the file or adds two pages, where a page is a
-    /// power of two that holds a whole value.
+    /// Preallocates space for the file's next growth. redb either doubles the file or adds two pages, where
+    /// the page size is a power of two large enough to hold a whole value.
     fn reserve_next_growth(&self, length: u64) {
         let page = self.max_value_size.load(Ordering::Relaxed).next_power_of_two().saturating_mul(2);
         let next = length.saturating_add(length.max(page.saturating_mul(2)));

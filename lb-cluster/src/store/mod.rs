@@ -111,7 +111,8 @@ pub enum Fact {
     Purged = 4,
     /// Latest snapshot of the state machine.
     Snapshot = 5,
-    /// Maximum election timeout of the node's previous run, which determines its quarantine.
+    /// Maximum election timeout of the node's previous run, which determines how long it stays out of
+    /// elections after a restart.
     Election = 6,
 }
 

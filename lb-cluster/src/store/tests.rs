@@ -96,7 +96,8 @@ fn corrupted_vote_is_detected() {
         fs::write(&file, &bytes).unwrap();
         matches!(open(dir.path()), Err(Error::Damaged { .. }))
     });
-    // Obsolete pages contain stale copies of the vote; only the live one matters.
+    // The file holds several copies of the vote, but all except one are in obsolete pages, where corruption
+    // is harmless.
     assert_eq!(damaged.count(), 1);
 }
 

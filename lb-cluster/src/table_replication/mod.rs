@@ -1,10 +1,10 @@
-//! Stick table replication. Each node sends its updates to the others in batches, a few
-//! milliseconds late. Updates bypass the Raft log and never delay a request.
+//! Stick table replication. Each node sends its updates to the others in batches, after a delay of a few
+//! milliseconds. Updates bypass the Raft log and never delay a request.
 //!
 //! Nodes also acknowledge each other's batches, which lets limits apply cluster-wide
-//! (`lb_core::table::AckTracker`): a node assumes that each peer may have counted as much as its own
-//! unacknowledged updates. A dead peer stops holding back acknowledgement after a timeout, but only
-//! on nodes that have a quorum.
+//! (`lb_core::table::AckTracker`): a node assumes that each peer may have counted as much as the node
+//! itself has in its unacknowledged updates. After a timeout, a node stops waiting for a dead peer's
+//! acknowledgements, but only if it has a quorum.
 
 mod outbox;
 
@@ -65,8 +65,8 @@ pub struct TableUpdatesWithAck {
     pub parcel: TableUpdates,
     /// Number of the last batch that the sender has now sent completely, or 0 if unknown.
     pub told: u64,
-    /// Acknowledgement of the receiver's incarnation and last batch. The sender has sent all
-    /// updates that it counted before receiving that batch.
+    /// Acknowledgement: the receiver's incarnation (its ID for this run) and the last batch that the sender
+    /// received from it. The sender has sent all updates that it counted before receiving that batch.
     pub heard: (u64, u64),
 }
 
@@ -108,7 +108,7 @@ struct PeerState {
     /// Last local batch acknowledged by the peer, or `None` if its version sends no
     /// acknowledgements.
     acked_batch: Option<u64>,
-    /// Messages that return the peer's counts from before its restart to it.
+    /// Queued messages that give a restarted peer back the counts that it had before its restart.
     restore: Vec<Vec<u8>>,
 }
 
@@ -190,8 +190,8 @@ impl TableReplicator {
     /// Applies a peer's updates and acknowledgements. Returns true to request a full sync from it.
     pub(crate) fn receive_with_ack(&self, tally: &TableUpdatesWithAck) -> bool {
         let wanted = self.receive(&tally.parcel);
-        // While a full sync is needed, ignore the batch numbers: they may refer to updates sent to
-        // this node's previous incarnation.
+        // While a full sync is needed, ignore the batch numbers: they may refer to updates sent to this
+        // node before it restarted.
         let Some(inner) = self.0.as_ref().filter(|_| !wanted) else { return wanted };
         let mut nodes = lock(&inner.nodes);
         if let Some(known) = nodes.iter_mut().flatten().find(|known| known.node == tally.parcel.from) {
@@ -310,7 +310,7 @@ impl Inner {
         self.events.tell(severity, text.to_owned());
     }
 
-    /// Calls `access` with the restore messages that are queued for `peer`.
+    /// Calls `access` with the queued messages that restore the counts that `peer` had before its restart.
     fn with_restore<T>(&self, peer: NodeId, access: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
         lock(&self.nodes)
             .iter_mut()
@@ -405,8 +405,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 }
             }
         }
-        // Read the acknowledgements before collecting updates, so that each follows all updates
-        // counted before it.
+        // Read the batch numbers to acknowledge before collecting local updates, so that each
+        // acknowledgement is sent after all updates counted before it.
         let received = inner.received_batches();
         let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
         let sent = tables.heard.made();
@@ -436,7 +436,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
 async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
     let mut full_sync = Some((true, FullSync::default()));
     loop {
-        // Each message travels alone, because older versions drop the rest of a batch after it.
+        // Send each message that restores a restarted peer's counts in its own batch, because older lb
+        // versions drop the rest of a batch after such a message.
         if let Some(message) = inner.with_restore(line.to(), |queued| queued.last().cloned()).flatten() {
             let parcel =
                 TableUpdates { from: me, life: inner.life, lesson: None, messages: vec![message.clone()] };

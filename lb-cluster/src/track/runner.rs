@@ -118,7 +118,7 @@ fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>) {
             // Hold the lock while sending, so that the last message carries the current count.
             let mut failing = failing.lock().unwrap_or_else(PoisonError::into_inner);
             *failing = if result.is_ok() { failing.saturating_sub(1) } else { failing.saturating_add(1) };
-            // A full socket means that the node has stalled and is unhealthy anyway.
+            // Ignore send errors: a full socket means that the node has stalled and is unhealthy anyway.
             let _ = send(watch.as_raw_fd(), &[*failing], MsgFlags::MSG_NOSIGNAL);
         }
         while let Some(rest) = script.interval.checked_sub(begun.elapsed()) {

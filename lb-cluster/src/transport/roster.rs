@@ -64,7 +64,7 @@ mod tests {
         roster.vouch(vec![member("d", 4)]);
         assert!(roster.allows_address(address(4)) && roster.member("d", address(4)).is_some());
         assert_eq!(roster.member("d", address(1)), None);
-        // Applying an older membership change does not revoke the vouched node.
+        // Replacing the member list with an older one does not revoke a node admitted through `vouch`.
         roster.replace(vec![member("a", 1), member("b", 2)]);
         assert!(roster.allows_address(address(4)));
         roster.vouch(Vec::new());

@@ -1,10 +1,10 @@
-//! The VIP backend of a node: the engine's listen lease, plus a VIP agent if the VIPs are added to
-//! interfaces.
+//! The VIP backend of a node: the listen lease, which lets the engine listen on the VIPs until a deadline,
+//! plus a VIP agent if the VIPs are added to interfaces.
 //!
-//! The listen lease expires on its own, but only this process enforces it. `bind-only` VIPs
-//! therefore satisfy every invariant listed in `sim` except I1 (at most one node serves a VIP)
-//! while the process is paused: a stopped process keeps its listening sockets, and the kernel
-//! accepts connections that go unanswered until they are reset.
+//! The listen lease expires on its own, but only this process enforces it. `bind-only` VIPs therefore
+//! satisfy every invariant listed in `sim` except I1 (at most one node serves a VIP) while the process is
+//! paused: a stopped process keeps its listening sockets, and the kernel accepts connections that go
+//! unanswered until they are reset.
 
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};

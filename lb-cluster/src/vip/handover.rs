@@ -13,16 +13,18 @@ use std::time::Duration;
 
 /// Delay before another attempt after the successor turned out not to be electable.
 const PREPARE_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Initial and maximum delay of automatic handovers after the VIPs came back without another node
-/// having served them. Each such attempt costs a short outage.
+/// Initial and maximum delay before the next automatic handover, after one in which the VIPs returned to
+/// this node without another node having served them. Each such attempt costs a short outage.
 const BOUNCE_BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
-/// Interval between extensions of the guard's drain window.
+/// Interval between extensions of the time for which draining connections may pass the guard (the VIP
+/// packet filter).
 const DRAIN_EXTEND_INTERVAL: Duration = Duration::from_millis(300);
-/// Interval between listings of the draining connections, and its value for long lists.
+/// Interval between listings of the draining connections: the normal one, and the one for at least
+/// `LONG_LIST` connections.
 const LIST_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(2));
 const LONG_LIST: usize = 10_000;
-/// Time for which connections are still accepted once the new holder serves, while clients learn
-/// its address.
+/// Time for which the old holder still accepts connections once the new holder serves, while clients learn
+/// that the VIPs have moved.
 const ACCEPT_GRACE: Duration = Duration::from_millis(400);
 /// Time allowed for TCP handshakes in progress once new connections are refused.
 const HANDSHAKE_GRACE: Duration = Duration::from_millis(30);
@@ -52,7 +54,7 @@ pub(crate) enum Cause {
     Retirement,
 }
 
-/// This node's wish to hand over.
+/// Request to hand the VIPs over to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) cause: Cause,
@@ -69,7 +71,7 @@ pub(crate) enum Preparation {
     Confirmed { relays: bool },
 }
 
-/// Progress of the next holder.
+/// Progress of the next holder in taking over the VIPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Takeover {
     #[default]
@@ -79,7 +81,7 @@ pub(crate) enum Takeover {
     Serving,
 }
 
-/// Inputs to one step.
+/// Inputs to one step of the handover state machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Inputs {
     pub(crate) now: Moment,
@@ -90,15 +92,15 @@ pub(crate) struct Inputs {
     pub(crate) awaits_predecessor: bool,
     pub(crate) preparation: Option<Preparation>,
     pub(crate) takeover: Takeover,
-    /// Number of sessions and sockets left, once the latest [`Action::List`] has finished.
+    /// Number of sessions and sockets still draining, known once the latest [`Action::List`] has finished.
     pub(crate) remaining: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Starts preparing the successor, abandoning any earlier preparation.
+    /// Starts confirming that the given successor can take over, cancelling any earlier confirmation.
     Prepare(NodeId),
-    /// Reports that the handover to this node was called off.
+    /// Reports that the handover to the given node was cancelled.
     Abandon(Cause, NodeId),
     /// Keeps the guard open for established connections a little longer.
     ExtendDrain,
@@ -106,7 +108,7 @@ pub(crate) enum Action {
     Refuse,
     /// Lists the draining connections and sends the changes to the other nodes.
     List,
-    /// Closes the guard, for this reason if connections are left.
+    /// Ends the drain and blocks all VIP traffic. The string is the reason to report if connections remain.
     EndDrain(&'static str),
 }
 
@@ -132,7 +134,7 @@ struct Drain {
     relayed: bool,
     begun: Moment,
     extended: Moment,
-    /// Time at which the new holder was first seen to serve.
+    /// Time at which the new holder was first observed serving the VIPs.
     served: Option<Moment>,
     refused: Option<Moment>,
     listed: Option<Moment>,
@@ -270,7 +272,8 @@ impl Drain {
         Some(self)
     }
 
-    /// Returns whether connections were listed after the last one could have been accepted.
+    /// Returns whether the list of draining connections is final, because it was made after new connections
+    /// were refused and pending TCP handshakes had time to finish.
     fn has_final_list(&self) -> bool {
         self.refused.zip(self.listed).is_some_and(|(refused, listed)| listed >= refused + HANDSHAKE_GRACE)
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 /// Minimum remaining lease time for which the VIPs are acquired.
 const MIN_LEASE_REMAINING: Duration = Duration::from_millis(8);
-/// Minimum extension for which the guard is renewed.
+/// Minimum time by which a renewal must extend the lease to be passed on to the guard (the VIP packet
+/// filter).
 const MIN_RENEWAL_GAIN: Duration = Duration::from_millis(5);
 /// Time for which a node may be unhealthy before it hands over the VIPs.
 const UNHEALTHY_GRACE: Duration = Duration::from_millis(300);
@@ -17,7 +18,7 @@ const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(300);
 /// Initial and maximum backoff before reacquiring the VIPs after losing the guard. The first loss
 /// has no backoff; during a backoff, the VIPs go to a healthy node if there is one.
 const GUARD_LOSS_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// Time for which the guard must have held for the backoff to reset.
+/// Time for which the guard must have stayed intact for `GUARD_LOSS_BACKOFF` to reset.
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(10);
 
 /// Inputs to one step of the VIP state machine.
@@ -47,11 +48,11 @@ pub struct Inputs {
 /// clock after `Guard`: a guard opened too late must be closed and reported as not guarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Installs the guard in the closed state.
+    /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
     Rebuild,
     /// Opens the guard until the given time and no longer.
     Guard(Moment),
-    /// Closes the guard.
+    /// Closes the guard, blocking VIP traffic.
     Close,
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     Address,
@@ -94,7 +95,8 @@ struct ActiveLease {
 #[derive(Clone, Debug)]
 pub struct Holder {
     lease: Lease,
-    /// Delay before a new leader acquires the VIPs, for guards that close after the lease ends.
+    /// Delay before a new leader acquires the VIPs, in case the previous holder keeps responding on them
+    /// after its lease has expired.
     succession: Duration,
     /// Term in which this node is the leader, and the time it became leader.
     leads: Option<(u64, Moment)>,
@@ -130,8 +132,9 @@ impl Holder {
         self.tenure.map(|active| active.until)
     }
 
-    /// Moves the current lease term, if any, to Raft term `term` without releasing the VIPs, and
-    /// allows acquiring them in that term. Pair mode uses this when its lease changes its basis.
+    /// Moves the current lease, if any, to Raft term `term` without releasing the VIPs, and allows
+    /// acquiring them in that term. Pair mode uses this when it switches between holding the VIPs with and
+    /// without a quorum.
     pub(crate) fn continue_in(&mut self, term: u64) {
         self.tenure = self.tenure.map(|active| ActiveLease { term, ..active });
         (self.term, self.handed_over_term) = (term, None);

@@ -37,11 +37,12 @@ pub type Moment = Duration;
 /// Backend that executes the VIP state machine's actions in order. Methods do not block; `sense`
 /// reports the results.
 pub trait VipBackend: Send {
-    /// Installs the guard in the closed state.
+    /// Installs the guard in the closed state. The guard blocks VIP traffic unless it has been opened for a
+    /// lease.
     fn rebuild(&mut self);
-    /// Opens the guard until `until`.
+    /// Opens the guard, admitting VIP traffic until `until`.
     fn guard(&mut self, until: Instant);
-    /// Closes the guard.
+    /// Closes the guard, blocking VIP traffic.
     fn close(&mut self);
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     fn address(&mut self);
@@ -99,7 +100,7 @@ pub trait VipBackend: Send {
     fn is_degraded(&self) -> bool {
         false
     }
-    /// Returns the prober if the node is in pair mode.
+    /// Returns the sender of tie-breaker and VIP probes if the node is in pair mode.
     #[doc(hidden)]
     fn prober(&mut self) -> Option<&mut dyn Prober> {
         None

@@ -14,7 +14,8 @@ use crate::raft::Rank;
 use std::time::{Duration, Instant};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between echo requests while the peer responds. They only monitor the tie-breaker.
+/// Interval between echo requests to the tie-breaker while the peer responds. These requests only monitor
+/// the tie-breaker's reachability.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without an echo reply after which the tie-breaker is reported as unreachable.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,9 +24,11 @@ const ECHO_VALIDITY: Duration = Duration::from_millis(400);
 /// Time for which no other host may answer for the VIPs before a standby acquires them. It exceeds
 /// `ECHO_VALIDITY` by more than clock drift and the guard's delay.
 const QUIET_WINDOW: Duration = Duration::from_millis(500);
-/// Longest gap between events that still counts as uninterrupted.
+/// Longest gap between two echo replies, or two address conflicts, for which they still count as one
+/// uninterrupted run.
 const MAX_GAP: Duration = Duration::from_millis(160);
-/// Additional silence that an unhealthy node waits for, so that a healthy peer comes first.
+/// Additional time for which the peer must be silent before an unhealthy node starts probing, so that a
+/// healthy peer acquires the VIPs first.
 const UNHEALTHY_DELAY: Duration = Duration::from_secs(1);
 const MAINTENANCE_DELAY: Duration = Duration::from_secs(3);
 
@@ -59,16 +62,17 @@ pub trait Prober: Send + std::fmt::Debug {
     fn receive(&mut self) -> Option<ProbeEvent>;
 }
 
-/// Inputs to one step.
+/// Inputs to one step of the pair mode state machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inputs {
     pub(crate) now: Moment,
     /// Time of the last contact with the peer that could support a Raft lease.
     pub(crate) contact: Moment,
     pub(crate) rank: Rank,
-    /// Whether this node's guard is open.
+    /// Whether this node currently serves the VIPs.
     pub(crate) holds: bool,
-    /// Whether Raft decides again: this node has a lease, or must yield to the peer as the leader.
+    /// Whether Raft determines the holder again: this node is the leader, and either has a lease or must
+    /// transfer the leadership to a peer that holds the VIPs.
     pub(crate) raft_decides: bool,
 }
 
@@ -77,21 +81,24 @@ pub(crate) struct Inputs {
 pub(crate) struct Pair {
     origin: Instant,
     is_senior: bool,
-    /// Silence after which probing starts.
+    /// Time without contact with the peer after which probing starts.
     probe_after: Duration,
     /// Maximum election timeout. Any Raft lease of the peer has expired after that much silence.
     election: Duration,
     alone: bool,
-    /// Time at which this node started to query the VIPs, while it does.
+    /// Time at which this node started sending ARP or NDP queries for the VIPs, or `None` if it is not
+    /// sending them.
     probing_since: Option<Moment>,
     last_probe: Option<Moment>,
     /// Send time of the latest answered probe.
     answered: Option<Moment>,
-    /// Send time of the first probe in the current run of answered, uncontested probes.
+    /// Send time of the first probe in the current run of probes that the tie-breaker answered without
+    /// another host claiming a VIP.
     quiet_since: Option<Moment>,
-    /// Time of the last conflict or announced intent.
+    /// Time at which another host last answered for a VIP, or the peer last announced its intent to acquire
+    /// the VIPs.
     contested: Moment,
-    /// Times of the first and the latest conflict in the current run.
+    /// Times of the first and the latest address conflict in the current uninterrupted run of conflicts.
     conflict: Option<(Moment, Moment)>,
 }
 
@@ -174,7 +181,8 @@ impl Pair {
                 is_quiet && answered_within(MAX_GAP) && silence >= self.election
             };
         if inputs.holds {
-            // A node that loses the VIPs needs a new window, in which it announces its intent.
+            // Reset the quiet period, so that a node that loses the VIPs must wait out a new
+            // `QUIET_WINDOW`, announcing its intent, before it reacquires them.
             self.quiet_since = None;
         }
 
@@ -187,8 +195,8 @@ impl Pair {
         Some(Probe { vips: probes, intent, holds: probes && inputs.holds })
     }
 
-    /// Returns whether a holder must release the VIPs because another host answers for them. The
-    /// senior node first gives the junior one time to yield.
+    /// Returns whether a holder must release the VIPs because another host answers for them. The node with
+    /// priority (`is_senior`) first gives its peer time to release them.
     fn must_yield(&self, now: Moment) -> bool {
         let patience = if self.is_senior { QUIET_WINDOW } else { Duration::ZERO };
         self.conflict.is_some_and(|(first, last)| now <= last + MAX_GAP && last >= first + patience)

@@ -83,7 +83,8 @@ impl Preference {
                 best = Some((rank, peer.node, since));
             }
         }
-        // Only the best healthy node is considered. It delays the others by at most one wait.
+        // Only the most preferred healthy node is considered, even if another has been healthy for longer.
+        // This delays a move by at most one waiting period.
         best.filter(|(.., since)| now >= *since + wait).map(|(_, node, _)| node)
     }
 

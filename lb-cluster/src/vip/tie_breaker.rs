@@ -30,7 +30,8 @@ const MAX_PACKETS_PER_POLL: usize = 64;
 const ECHO_V4: (u8, u8) = (8, 0);
 const ECHO_V6: (u8, u8) = (128, 129);
 
-/// First byte of a packet to the node. The other two are a sequence number.
+/// Event types: the first byte of a packet from the probing thread to the node. The remaining two bytes are
+/// a sequence number.
 const ANSWERED: u8 = 0;
 const CONFLICT: u8 = 1;
 const INTENT: u8 = 2;
@@ -49,7 +50,7 @@ impl Prober for RemoteProber {
         self.outstanding.truncate(MAX_OUTSTANDING - 1);
         self.outstanding.push_front((self.sequence, Instant::now()));
         let [high, low] = self.sequence.to_be_bytes();
-        // A probe that is not sent is not answered, which is the safe outcome.
+        // Ignore send errors: an unsent probe gets no reply, so it cannot entitle this node to the VIPs.
         let packet = [probe.vips.into(), probe.intent.into(), probe.holds.into(), high, low];
         let _ = send(self.socket.as_raw_fd(), &packet, MsgFlags::MSG_NOSIGNAL);
     }
@@ -78,7 +79,8 @@ pub struct ProbeService {
     channel: OwnedFd,
     vips: Vec<InterfaceAddress>,
     configured: Option<IpAddr>,
-    /// Identify this VIP group in the frames that announce an intent and a holder.
+    /// Tags that identify this VIP group in ARP frames: one announces the intent to acquire the VIPs, the
+    /// other that they are held.
     tags: [[u8; 6]; 2],
     /// MAC addresses of all interfaces. Any of them may answer this host's own ARP query.
     local_macs: Vec<[u8; 6]>,
@@ -153,7 +155,8 @@ impl ProbeService {
         let sources = sockets.map(AsFd::as_fd).chain([self.channel.as_fd()]);
         let mut sources: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let _ = poll(&mut sources, PollTimeout::NONE);
-        // An echo reply vouches for the absence of conflicts, so those are reported first.
+        // Report address conflicts before echo replies, because the node takes a reply as evidence that no
+        // conflict was seen before it.
         if self.report_frames() {
             self.report_replies();
         }

@@ -44,7 +44,7 @@ pub(crate) struct DriverConfig {
     /// Whether this node is a witness, which votes but never holds the VIPs.
     pub(crate) witness: bool,
     pub(super) name: String,
-    /// Whether this node comes first when both nodes of a pair could acquire the VIPs.
+    /// Whether this node takes priority in pair mode when both nodes could acquire the VIPs.
     pub(super) is_senior: bool,
     /// Maximum election timeout.
     pub(super) election: Duration,
@@ -55,8 +55,8 @@ pub(crate) struct DriverConfig {
     pub(super) identity: Identity,
     pub(super) backend: Box<dyn VipBackend>,
     pub(super) notify: Option<Sender>,
-    /// Whether the node keeps serving after a handover even if no node relays to it, because
-    /// clients reach it until the next holder's `notify` command has moved the address.
+    /// Whether the node keeps serving after a handover even if no node relays packets to it. Clients reach
+    /// it until the next holder's `notify` command has moved the address.
     pub(super) lingers: bool,
     pub(super) preference: Preference,
     pub(super) view_tx: watch::Sender<Option<View>>,
@@ -82,7 +82,8 @@ impl DriverConfig {
         view_tx: watch::Sender<Option<View>>,
     ) -> Self {
         let preference = Preference::new(settings.preferred.clone());
-        // `prefer` could differ between the nodes while it is being changed.
+        // Break pair mode ties by node name, not by `prefer`, which differs between the nodes while it is
+        // being changed.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
         let is_pair = backend.prober().is_some().into();
         Self {
@@ -124,7 +125,8 @@ impl DriverConfig {
         Self { events, parent: Some(parent), ..self }
     }
 
-    /// Makes a node with a `notify` command linger after a handover, if its VIPs allow that.
+    /// If `is_allowed` and a `notify` command is configured, makes the node keep serving after a handover
+    /// until the next holder's command has moved the VIPs.
     pub(in crate::cluster) fn with_lingering(self, is_allowed: bool) -> Self {
         Self { lingers: self.notify.is_some() && is_allowed, ..self }
     }
@@ -133,8 +135,8 @@ impl DriverConfig {
         Arc::clone(&self.flags)
     }
 
-    /// Removes relay rules and VIPs left over from a previous run, and rebuilds the guard in the
-    /// closed state.
+    /// Removes relay rules and VIPs left over from a previous run, and reinstalls the guard so that it
+    /// blocks VIP traffic.
     pub(in crate::cluster) fn clean_up(&mut self) {
         self.backend.relay_no_more(&[]);
         self.backend.rebuild();

@@ -14,11 +14,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// Timeout for the successor and a quorum to write a log entry.
+/// Timeout for the intended successor and a quorum to write a log entry, which proves that the successor
+/// can be elected.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for the successor to confirm that it will relay.
+/// Timeout for the successor to confirm that it will relay the packets of this node's established
+/// connections.
 const RELAY_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
-/// Length of each extension of the guard's drain window.
+/// Time for which each extension lets draining connections pass the guard (the VIP packet filter).
 const DRAIN_EXTENSION: Duration = Duration::from_secs(1);
 /// Interval between queries whether the new holder's `notify` command has succeeded.
 const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,9 +42,10 @@ struct Release {
     serving: Option<oneshot::Receiver<()>>,
     /// Listing of the local sockets, while one is in progress.
     listing: Option<oneshot::Receiver<Vec<Connection>>>,
-    /// Latest list of connections. Dropping the sender ends their registration.
+    /// Latest list of draining connections, watched by the tasks that send it to other nodes. Dropping the
+    /// sender ends those tasks.
     list: Option<watch::Sender<ConnectionList>>,
-    /// Nodes that receive the list.
+    /// Nodes that receive the list of draining connections.
     subscribers: BTreeSet<NodeId>,
 }
 
@@ -79,7 +82,8 @@ impl Driver {
         self.tasks.spawn(prepare(node, line, places, result));
     }
 
-    /// Returns the locations to which other nodes relay; none if connections cannot survive.
+    /// Returns this node's VIPs with their MAC addresses, to which other nodes relay packets. The list is
+    /// empty if connections cannot survive a handover.
     fn relay_places(&mut self) -> Vec<VipLocation> {
         if self.config.backend.spares() { self.config.backend.places() } else { Vec::new() }
     }
@@ -156,8 +160,8 @@ impl Driver {
         release.takeover
     }
 
-    /// Counts sockets as well as sessions, because the kernel may still be sending a response that
-    /// the engine has finished.
+    /// Returns the number of connections that are still draining, if known. Counts sockets as well as
+    /// sessions, because the kernel may still be sending a response that the engine has finished.
     fn remaining_connections(&self) -> Option<usize> {
         let release = self.outgoing.release.as_ref().filter(|release| release.listing.is_none())?;
         Some(release.list.as_ref()?.borrow().len().max(self.config.backend.running()))
@@ -170,7 +174,8 @@ impl Driver {
         self.tasks.spawn(async move { drop(result.send(runtime::run_blocking(list).await)) });
     }
 
-    /// Passes a finished listing on to every node that could hold the VIPs.
+    /// Once the listing of draining connections has finished, sends the result to every node that could
+    /// hold the VIPs.
     fn collect_listing(&mut self, status: &Status) {
         let listing = self.outgoing.release.as_mut().and_then(|release| release.listing.as_mut());
         let Some(local) = listing.and_then(|listing| listing.try_recv().ok()) else { return };
@@ -184,7 +189,8 @@ impl Driver {
             self.config.events.tell(Severity::Notice, text);
         }
         let sender = release.list.get_or_insert_with(watch::Sender::default);
-        // An empty list beside running sessions means that the listing failed.
+        // An empty list while sessions are still running means that the listing failed, so keep the
+        // previous list.
         if !list.is_empty() || running == 0 {
             sender.send_replace(Arc::new(list));
         }
@@ -197,7 +203,8 @@ impl Driver {
     }
 }
 
-/// Confirms that the successor behind `line` can be elected, and requests relaying to `places`.
+/// Confirms that the successor, the peer of `line`, can be elected, and requests that it relay the packets
+/// of established connections to `places`.
 async fn prepare(
     node: Arc<Node>,
     mut line: Line,
@@ -210,7 +217,7 @@ async fn prepare(
         && !places.is_empty()
         && !result.is_closed()
         && line.send_handover(HandoverMessage::Leaves(places), RELAY_REQUEST_TIMEOUT).await.unwrap_or(false);
-    // The driver may have called the handover off.
+    // Sending fails only if the driver has cancelled the handover.
     let _ = result.send(if is_electable { Preparation::Confirmed { relays } } else { Preparation::Failed });
 }
 

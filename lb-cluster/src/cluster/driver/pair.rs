@@ -1,9 +1,10 @@
 //! Connects pair mode (`vip::pair`) to Raft and to the VIP state machine.
 //!
-//! A node may hold the VIPs alone while its peer becomes the Raft leader. With two voters, a leader
-//! therefore starts a lease only from a fresh report that the peer does not hold them. Answering
-//! that query counts as contact, so the peer cannot start holding alone within the lease. If the
-//! peer does hold them, it receives the leadership, and continues under a Raft lease without a gap.
+//! In pair mode, a node may hold the VIPs *alone*, without a quorum, even while its peer becomes the Raft
+//! leader. With two voters, a leader therefore starts a lease only after the peer has freshly reported that
+//! it does not hold them. The leader's query counts as contact for the peer, so the peer cannot start
+//! holding alone during that lease. If the peer does hold the VIPs, it receives the leadership and
+//! continues under a Raft lease without a gap.
 
 use super::{Driver, DriverConfig};
 use crate::raft::{Rank, Status};
@@ -15,21 +16,23 @@ use lb_core::process::Severity;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Interval between renewals of the guard while a node holds the VIPs alone.
+/// Interval between renewals of the guard (the VIP packet filter) while a node holds the VIPs without a
+/// quorum.
 const RENEWAL_INTERVAL_MS: u32 = 50;
 
 pub(super) struct PairMode {
     pub(super) machine: Pair,
     /// Time of the last contact with the peer.
     contact: Moment,
-    /// Whether the guard may be open without a Raft lease.
+    /// Whether this node may be serving the VIPs without a Raft lease.
     pub(super) holds_alone: bool,
 }
 
 impl PairMode {
     pub(super) fn new(origin: Instant, config: &DriverConfig) -> Self {
         let machine = Pair::new(origin, config.is_senior, config.heartbeat, config.election);
-        // A starting node first allows time for an election.
+        // Set the last contact in the future, so that a starting node allows time for an election before it
+        // treats its peer as silent.
         Self { machine, contact: config.election * 2, holds_alone: false }
     }
 }
@@ -72,14 +75,15 @@ impl Driver {
             }));
         } else {
             pair.holds_alone &= self.holder.held_until().is_some() || !backend.settled;
-            // Holding alone has cleared the state machine's record of the transfer.
+            // Do not reacquire the VIPs during a leadership transfer. The VIP state machine cannot enforce
+            // this, because `continue_in` has cleared its record of the transfer.
             inputs.leads = inputs.leads.filter(|_| !is_transferring);
         }
         self.report_pair(has_lease, inputs.now);
     }
 
-    /// Limits a new lease to the peer's last report that it does not hold the VIPs. Returns true if
-    /// it does hold them, so that it must become the leader.
+    /// Makes a new lease start no later than the last query to which the peer responded that it does not
+    /// hold the VIPs. Returns true if the peer does hold them and must therefore become the leader.
     fn await_clearance(&self, status: &Status, holds: bool, inputs: &mut Inputs) -> bool {
         let Some(peer) = only_peer(status).filter(|_| inputs.leads.is_some()) else { return false };
         if holds && self.pair.as_ref().is_none_or(|pair| !pair.holds_alone) {
@@ -95,7 +99,8 @@ impl Driver {
         must_yield
     }
 
-    /// Steps the pair state machine. Returns the time until which this node may hold alone.
+    /// Steps the pair state machine. Returns the time until which this node may hold the VIPs without a
+    /// quorum.
     fn step_pair(
         &mut self,
         status: &Status,
@@ -127,7 +132,8 @@ impl Driver {
     fn report_pair(&self, has_lease: bool, now: Moment) {
         let Some(pair) = &self.pair else { return };
         let (flags, events, addresses) = (&self.config.flags, &self.config.events, &self.config.addresses);
-        // A silence that ends within the Raft lease is not worth reporting.
+        // Report that this node serves without a quorum only once its Raft lease has expired; shorter
+        // losses of contact are not worth a warning.
         let was_alone = flags.holds_alone.load(Ordering::Relaxed);
         let is_alone = pair.holds_alone && (was_alone || !has_lease);
         flags.holds_alone.store(is_alone, Ordering::Relaxed);

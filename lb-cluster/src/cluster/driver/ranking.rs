@@ -18,12 +18,13 @@ use std::time::{Duration, Instant};
 
 /// Duration of a disk write after which the disk counts as stalled.
 const DISK_STALL_LIMIT: Duration = Duration::from_secs(1);
-/// Time within which a frequently polled peer detects a fault that affects all nodes at once.
+/// Time allowed for a peer to detect and report a fault that affects all nodes at once. Until then, the
+/// peer only appears healthier than this node.
 const FAULT_DETECTION_TIME: Duration = Duration::from_millis(300);
 /// Time for which a new leader that is not healthy looks for a better node before it acquires the
 /// VIPs.
 const SEARCH_TIME: Duration = Duration::from_millis(300);
-/// `SEARCH_TIME` of a node in maintenance. It allows other nodes to finish starting.
+/// Replaces `SEARCH_TIME` on a node in maintenance. The longer wait allows other nodes to finish starting.
 const MAINTENANCE_SEARCH_TIME: Duration = Duration::from_secs(3);
 /// Maximum time for which a started node waits for its peers' certificates and stick tables.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,19 +36,19 @@ const NOTIFY_PENALTY: (Duration, Duration) = (Duration::from_secs(30), Duration:
 /// This node's ability to hold the VIPs.
 pub(super) struct Standing {
     pub(super) rank: Rank,
-    /// Time at which the rank last fell.
+    /// Time at which this node's rank last decreased.
     lowered: Instant,
     is_stalled: bool,
     /// Term and start of this node's leadership.
     leadership: Option<(u64, Instant)>,
     /// Time of the first contact with a leader.
     joined: Option<Instant>,
-    /// Replica that has the maintenance flags.
+    /// Local copy of the replicated state, from which the maintenance flags are read.
     replica: Arc<Replica>,
     in_maintenance: bool,
     /// Lease term and progress of the `notify` command, while this node holds the VIPs.
     notify: Option<(u64, Progress)>,
-    /// End and length of the penalty for a failing `notify` command.
+    /// End and duration of the period for which a failing `notify` command lowers this node's rank.
     notify_penalty: Option<(Instant, Duration)>,
 }
 
@@ -66,7 +67,8 @@ impl Standing {
         }
     }
 
-    /// Records that the `notify` command runs for lease term `term`, or for none.
+    /// Starts tracking the `notify` command for the VIP acquisition in `term`, or stops tracking if `term`
+    /// is `None`.
     pub(super) fn await_notify(&mut self, term: Option<u64>) {
         self.notify = term.map(|term| (term, Progress::Pending));
     }
@@ -151,11 +153,12 @@ impl Driver {
         flags.catching_up.load(Ordering::Relaxed)
     }
 
-    /// Makes this node's report available to the leader.
+    /// Publishes this node's rank and VIP status, which the leader polls.
     pub(super) fn publish_standing(&self) {
         let standing = &self.standing;
         let rank = match standing.rank {
-            // Such a node could not be elected, or would hand over again.
+            // A node with a stalled disk could not be elected, and a retiring node would hand the VIPs over
+            // again.
             _ if standing.is_stalled || self.retiring_since.is_some() => Rank::Unable,
             Rank::Healthy if self.is_catching_up() => Rank::Degraded,
             rank => rank,
@@ -188,7 +191,8 @@ impl Driver {
             let acked = *status.acked.get(&seat.node).filter(|at| since(**at) < self.config.election)?;
             let unknown = PeerReport { report: SelfReport::default(), queried: acked };
             let mut peer = self.node.eligibility().peer(seat.node).unwrap_or(unknown);
-            // The peer may not have applied its flag yet, or may be too old to know it.
+            // Check the replicated maintenance flag too: the peer may not have applied it yet, or may run a
+            // version that does not support it.
             if self.standing.replica.look(|state, _| state.in_maintenance(&seat.member.name)) {
                 peer.report.rank = peer.report.rank.min(Rank::Maintenance);
             }
@@ -211,8 +215,8 @@ impl Driver {
         best.map(|(seat, _)| seat.node)
     }
 
-    /// Returns the best peer of a higher rank, whose report is recent enough to show a fault that it
-    /// shares with this node.
+    /// Returns the best peer that ranks higher than this node. The peer's report must be recent enough to
+    /// reflect any fault that affects both nodes.
     pub(super) fn better_peer(&self, status: &Status) -> Option<NodeId> {
         let Standing { rank, lowered, .. } = self.standing;
         let is_informed =
@@ -243,7 +247,8 @@ impl Driver {
             self.config.events.tell(Severity::Warning, text.to_owned());
         }
         match (rank, self.better_peer(status)) {
-            // The holder state machine releases the VIPs without preparation.
+            // No planned handover: the VIP state machine makes a node that cannot serve release the VIPs
+            // immediately.
             (Rank::Unable, _) => None,
             (Rank::Maintenance, better @ Some(_)) => request(Cause::Maintenance, better),
             (_, better @ Some(_)) => request(Cause::Unhealthy, better),

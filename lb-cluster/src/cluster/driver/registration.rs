@@ -30,7 +30,8 @@ pub(super) async fn register(
         let current = Arc::clone(&list.borrow_and_update());
         match send_changes(&mut line, &places, known.as_deref(), &current).await {
             Ok(is_accepted) => known = is_accepted.then_some(current),
-            // The changes are sent again. A peer that has lost the list then rejects them.
+            // The next iteration resends the changes. A peer that has lost the connection list rejects them
+            // and then receives the full list.
             Err(error) => tracing::debug!("cluster: cannot register draining connections: {error}"),
         }
         tokio::select! {
@@ -63,7 +64,8 @@ async fn send_changes(
         }
         let update = ConnectionUpdate { places: places.to_vec(), first, added: added.clone(), ended };
         let is_accepted = match line.send_handover(HandoverMessage::Update(update), MESSAGE_TIMEOUT).await {
-            // Version 0.2 cannot decode updates. It accepts a plain list from its predecessor.
+            // A peer running lb 0.2 cannot decode `Update`, but accepts a plain connection list from the
+            // node that handed over to it.
             Err(Error::Refused(_)) => {
                 line.send_handover(HandoverMessage::Runs(added), MESSAGE_TIMEOUT).await?
             }

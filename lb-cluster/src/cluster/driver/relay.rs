@@ -19,11 +19,12 @@ const RELAY_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Relay {
     places: Vec<VipLocation>,
     last_message: Instant,
-    /// Whether the node is handing over to this one and has yet to list its connections.
+    /// Whether the previous holder is handing over to this node and has yet to list its connections.
     awaits_list: bool,
-    /// Number of connections that the node has listed.
+    /// Number of connections that the previous holder has listed.
     listed: usize,
-    /// Connections of a node of version 0.2, which only its successor knows and must pass on.
+    /// Connections of a previous holder that runs lb 0.2. That version lists them only to its direct
+    /// successor, so this node must pass them on at its own handover.
     passed_on: HashSet<Connection>,
 }
 
@@ -45,7 +46,8 @@ impl Driver {
         self.relays.iter().find(|(_, relay)| relay.awaits_list).map(|(name, _)| name.as_str())
     }
 
-    /// Returns the relayed connections that this node lists as its own when it hands over.
+    /// Returns the connections relayed to nodes running lb 0.2. This node adds them to its own list when it
+    /// hands over.
     pub(super) fn passed_on(&self) -> impl Iterator<Item = Connection> {
         self.relays.values().flat_map(|relay| relay.passed_on.iter().copied())
     }
@@ -103,7 +105,8 @@ impl Driver {
     }
 
     fn stop_relay(&mut self, name: &str) {
-        // An empty list of places would stop the relays to all nodes.
+        // Skip a relay without VIP locations: `relay_no_more` treats an empty list as "stop relaying to all
+        // nodes".
         if let Some(relay) = self.relays.remove(name).filter(|relay| !relay.places.is_empty()) {
             if relay.awaits_list {
                 self.config.backend.settle();

@@ -18,7 +18,7 @@ const QUORUM_LOSS_TIMEOUTS: u32 = 4;
 #[derive(Default)]
 pub(super) struct ReportedState {
     leader: Option<(NodeId, u64)>,
-    /// The logged explanation, while there is no quorum.
+    /// Explanation that was logged for the current loss of quorum, if any.
     outage: Option<&'static str>,
     quorum_lost_at: Option<Instant>,
     /// Time of the last warning about an address conflict.
@@ -35,7 +35,8 @@ impl Driver {
         heard.is_some_and(|heard| since(heard) < self.config.election)
     }
 
-    /// Logs a new leader, a restored quorum or a prolonged loss of quorum. Only the main driver does.
+    /// Logs a new leader, a restored quorum or a prolonged loss of quorum. Does nothing in the driver of an
+    /// additional VIP group.
     pub(super) fn report(&mut self, status: &Status, quorum: bool) {
         let (reported, config) = (&mut self.reported, &self.config);
         if config.parent.is_some() {

@@ -1,4 +1,4 @@
-//! Brings about the next leader, by an election or by a leadership transfer.
+//! Replaces the leader, by starting an election or by transferring the leadership.
 
 use super::Driver;
 use crate::raft::{Rank, Role, Status};
@@ -19,12 +19,12 @@ const CAMPAIGN_RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// start elections.
 const CAMPAIGN_WINDOW_TIMEOUTS: u32 = 3;
 
-/// A leadership transfer. The VIPs have no holder until another node leads, so it is repeated: the
-/// request may be lost or the successor briefly unreachable.
+/// A pending leadership transfer. The request is repeated, because it may be lost or the successor may be
+/// briefly unreachable, and the VIPs have no holder until another node leads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     term: u64,
-    /// Successor that has been prepared, if any.
+    /// Successor that was confirmed as electable before the VIPs were released, if any.
     successor: Option<NodeId>,
     last_attempt: Option<Instant>,
 }
@@ -66,7 +66,8 @@ impl Driver {
         self.transfer.is_some_and(|transfer| transfer.term == status.term)
     }
 
-    /// Sends or repeats a pending leadership transfer. The guard must be closed.
+    /// Sends or repeats a pending leadership transfer. Call only once VIP traffic is blocked, because a
+    /// transfer bypasses leases.
     pub(super) fn transfer_if_due(&mut self, status: &Status, leads: Option<u64>) {
         let Some(transfer) = self.transfer.filter(|transfer| Some(transfer.term) == leads) else { return };
         if transfer.last_attempt.is_some_and(|at| since(at) <= self.config.election / 3) {
@@ -75,8 +76,9 @@ impl Driver {
         let prepared = transfer
             .successor
             .filter(|node| self.reachable_peers(status).any(|(seat, _)| seat.node == *node));
-        // This node may not reacquire the VIPs in this term. If it is the only one that can serve, a
-        // transfer to any voter at least stops its heartbeats and so leads to a new term.
+        // After a handover, this node may not reacquire the VIPs in the same term. If no other node can
+        // serve, transfer to any voter: that at least stops this node's heartbeats and so leads to a new
+        // term.
         let needs_new_term = transfer.last_attempt.is_none() && self.standing.rank > Rank::Unable;
         let any_voter =
             || status.seats.iter().find(|seat| needs_new_term && seat.voter && seat.node != status.node);

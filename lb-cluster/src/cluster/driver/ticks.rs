@@ -13,10 +13,10 @@ const PASSIVE_TICK: Duration = Duration::from_millis(40);
 /// Maximum tick interval of a stable VIP holder. Heartbeat responses, which renew its lease, also
 /// wake it.
 const HOLDER_TICK: Duration = Duration::from_millis(50);
-/// Delay from a heartbeat to an idle follower's coarse tick, chosen so that the next heartbeat
-/// triggers the tick.
+/// Delay from a heartbeat to an idle follower's next tick. The tick uses a coarse timer, which fires on the
+/// thread's next wake-up, so the following heartbeat triggers it.
 const IDLE_TICK_DELAY: Duration = Duration::from_millis(75);
-/// Interval between full steps of an idle follower.
+/// Interval at which an idle follower runs the driver's full step, which it skips on other ticks.
 const FULL_STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after a health query from the leader during which a follower steps on every tick.
 const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
@@ -36,7 +36,8 @@ impl Driver {
         let leads = status.role == Role::Leader;
         self.node.rest(leads || heard.is_some());
         if leads {
-            // Otherwise this node would campaign against its own successor after a step-down.
+            // Forget the previous leader, or its long silence would make this node campaign against its own
+            // successor after a step-down.
             self.node.forget_leader_contact();
         }
         if leads && now >= self.next_heartbeat {
@@ -89,8 +90,8 @@ impl Driver {
         }
     }
 
-    /// Returns whether this node has no lease to renew and no VIPs to release. Any change to that
-    /// wakes the loop.
+    /// Returns whether this node has no lease to renew and no VIPs to release. Any event that changes this
+    /// also wakes the event loop.
     fn is_passive(&self, status: &Status) -> bool {
         let rests = self.stopping.is_none() && (self.retiring_since.is_none() || self.ineligible);
         rests && status.role != Role::Leader && !self.holds() && !self.is_probing()
@@ -106,7 +107,8 @@ impl Driver {
             && self.is_handover_idle()
     }
 
-    /// Returns whether this node, in pair mode, is probing because its peer is silent.
+    /// Returns whether this node, in pair mode, is probing the VIPs and the tie-breaker because its peer is
+    /// silent.
     fn is_probing(&self) -> bool {
         self.pair.as_ref().is_some_and(|pair| pair.machine.is_probing())
     }

@@ -8,7 +8,7 @@ use lb_core::check::Wake;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Time without contact after which a peer is no longer eligible as a prober.
+/// Time without contact after which a peer is no longer assigned servers to check.
 const PEER_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Maximum time for which Raft contact can substitute for health messages from a peer.
 const MAX_RAFT_ONLY_CONTACT: Duration = Duration::from_millis(3000);
@@ -23,7 +23,8 @@ pub(super) struct Peer {
     last_received: Option<Duration>,
     /// Time of the last Raft contact with the peer.
     alive: Duration,
-    /// This node's trust flag and server digest as last sent to the peer.
+    /// Values last sent to the peer: whether this node trusts its own checks, and the digest of its server
+    /// list.
     told: Option<(bool, u64)>,
     pub(super) fit: bool,
     /// Digest of the peer's current server list, as it last reported.
@@ -151,8 +152,8 @@ impl Core {
         }
     }
 
-    /// Builds a frame without queued messages. It is suitable as a response, which may be lost
-    /// unnoticed.
+    /// Builds a frame with this node's status but no queued messages. Responses use this form, because the
+    /// loss of a response goes unnoticed and its messages could not be requeued.
     pub fn status_frame(&mut self, to: NodeId) -> Frame {
         let mut frame =
             Frame { from: self.me, fit: self.trust.is_trusted(), digest: self.digest, ..Frame::default() };

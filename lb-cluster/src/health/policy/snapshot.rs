@@ -67,7 +67,7 @@ impl Health {
             at: known.get(id).map(|verdict| verdict.at),
             prober: core.has_quorum().then(|| core.probe_group(id, now).prober),
             views: views(target, core.me(), known.get(id)),
-            // Prefer the engine's state; the core's copy may be one verdict behind.
+            // Prefer the engine's server state; the copy in `Core` may be one verdict behind.
             state: inside
                 .servers
                 .get(&id)

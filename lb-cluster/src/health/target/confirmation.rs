@@ -7,7 +7,8 @@ use crate::health::view::{Standing, tally};
 use crate::state::{NodeId, Ruling};
 use std::time::Duration;
 
-/// Delay per rank before a node other than the prober proposes, to avoid duplicate proposals.
+/// Delay per position in the server's node ranking before a node other than the assigned checker proposes a
+/// verdict. Staggering avoids duplicate proposals.
 const PROPOSAL_STAGGER: Duration = Duration::from_millis(50);
 /// Delay before repeating a proposal that has not taken effect.
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -59,7 +60,8 @@ impl Target {
         let late = now >= raised + self.inter * 2 + CHECK_GRACE;
         let (mut good, mut bad, mut pending) = (0, 1, 0);
         for node in group.others().take(if suspicion.all_queried { all } else { CONFIRMING_PEERS }) {
-            // Query peers not yet included: the vote was widened, or a peer replaces a lost one.
+            // Query any peer not queried yet, because confirmation was extended to all peers or this peer
+            // replaces an unreachable one.
             if suspicion.queried.insert(node) {
                 request_confirmation(self.id, round, std::iter::once(node), out);
             }
@@ -67,7 +69,8 @@ impl Target {
                 Some(heard) if heard.round >= round => {
                     *if heard.view.good { &mut good } else { &mut bad } += 1
                 }
-                // A failure reported after the first local failure also counts as confirmation.
+                // A failure from an earlier round also counts as confirmation, provided that the peer
+                // checked after this node's first failure.
                 Some(heard) if heard.round >= suspicion.first_round && !heard.view.good => bad += 1,
                 _ if late => {}
                 _ => pending += 1,
@@ -81,8 +84,8 @@ impl Target {
         ruling
     }
 
-    /// Returns a peer's result if it is recent. Peers report every check during a dispute or while
-    /// they contradict the ruling.
+    /// Returns a peer's check result if it is recent. Peers report every check while the nodes disagree or
+    /// while their own result contradicts the ruling.
     pub(super) fn recent_result(&self, node: NodeId, now: Duration) -> Option<&PeerResult> {
         self.peer_results.get(&node).filter(|heard| now <= heard.at + self.inter * 3 + CHECK_GRACE)
     }
@@ -133,7 +136,8 @@ impl Target {
             return Some(Ruling::Disputed);
         }
         match self.passing_since.filter(|_| own.standing.is_up()) {
-            // A peer has reported the server down since it began passing locally.
+            // The nodes disagree: a peer has reported the server down since this node's checks began to
+            // pass.
             Some(since) if heard().any(|heard| !heard.view.standing.is_up() && heard.at > since) => {
                 Some(Ruling::Disputed)
             }

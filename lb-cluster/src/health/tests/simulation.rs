@@ -277,15 +277,14 @@ fn frame_size_and_tick_work_are_bounded_at_scale() {
         (count * 5 / 2..=count * 7 / 2).contains(&checks),
         "{checks}: more than one node checks a server"
     );
-    // A rack fails: 40% of the servers, too few to trigger distrust.
+    // A rack fails: 40% of the servers, too few for a node to distrust its own checks.
     world.servers.iter_mut().take(count * 2 / 5).for_each(|server| server.alive = false);
     world.run(allowed(true) + SECOND, |_| ());
     let down = |world: &World, node: usize| {
         world.nodes[node].state.iter().filter(|state| **state == Standing::Down).count()
     };
     assert_eq!([0, 1, 2].map(|node| down(&world, node)), [count * 2 / 5; 3]);
-    // The killed node's checks move to the others, and after its restart it must relearn all
-    // verdicts.
+    // Kill a node: its checks move to the other nodes, and after its restart it must relearn all verdicts.
     world.set_alive(2, false);
     world.run(SECOND * 2, |_| ());
     world.set_alive(2, true);
@@ -319,7 +318,8 @@ fn random_faults_never_take_down_a_reachable_server() {
                     world.servers[server].alive = false;
                     world.run(SECOND * 4, |world| assert_none_lost(world, seed));
                     world.servers[server].alive = true;
-                    // The server may still be marked down while it recovers.
+                    // Skip the invariant check: the revived server stays marked down until it has passed
+                    // enough checks.
                     world.run(SECOND * 4, |_| ());
                 }
                 1 => {

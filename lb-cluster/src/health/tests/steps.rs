@@ -157,7 +157,7 @@ fn recent_traffic_defers_down_verdict_until_local_check() {
     core.wakes.clear();
     assert_eq!(core.resolve_state(ID, Standing::Up, Some(at(100)), at(17)), None);
     assert!(core.wakes.iter().any(|(id, _)| *id == ID) && core.should_check(ID, Standing::Up, at(18)));
-    // The local check fails too.
+    // The local check, triggered by the down verdict on a server that had just served traffic, fails too.
     core.on_check_result(ID, View { standing: Standing::Up, ..view(false) }, Standing::Up, at(20));
     let later = at(17) + INTER;
     assert_eq!(
@@ -176,7 +176,8 @@ fn orphaned_verdict_is_deleted() {
     for other in (0..3).filter(|other| *other != first) {
         nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
-    // The peers' checks did not start in the confirmation round, so they do not count.
+    // The peers' checks did not start in response to the confirmation request, so their failures do not
+    // confirm anything.
     exchange(&mut nodes, at(16));
     assert!(nodes[first].tick(9, 0, at(16)).is_empty());
     let findings = nodes[first].tick(9, 0, at(16) + INTER * 4);

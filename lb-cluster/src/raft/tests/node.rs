@@ -239,8 +239,8 @@ async fn wiped_node_replaces_its_former_identity() {
     assert_eq!(cluster.node(leader).admit(cluster.listed[lost].clone()).await.unwrap(), new);
 }
 
-/// Only the newly added node can be elected, and it needs the vote of a node that was down when it
-/// joined.
+/// A voter that was down while a node joined must still accept the new node's vote request. The test makes
+/// the new node the only one that can be elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_that_missed_a_join_admits_the_new_node() {
     let mut cluster = Cluster::new(4);
@@ -259,8 +259,8 @@ async fn voter_that_missed_a_join_admits_the_new_node() {
             Err(error) => eprintln!("{error}"),
         }
     }
-    // Make another initial member miss an entry that the new node has, so that it cannot be elected
-    // either.
+    // Make a second initial member miss an entry that the new node has, so that, like the stopped member,
+    // it cannot be elected.
     let behind = loop {
         let leader = cluster.leader().await;
         let behind = (0..3).find(|index| ![leader, away].contains(index)).unwrap();

@@ -17,7 +17,7 @@ pub(super) fn flush_guard(index: usize) {
             return false;
         }
         let holds = sim.holds(index);
-        // Also skip it while the VIP is left over from a previous process.
+        // Do not remove the guard while the VIP is left over from a previous process.
         if this.kernel.address > now && !holds {
             return false;
         }

@@ -89,8 +89,8 @@ impl Sim {
         }
     }
 
-    /// Removes a member through the leader, however few voters remain. The command is issued only
-    /// while the change can complete, so that the check knows the resulting membership.
+    /// Removes a member through the leader, however few voters remain. The command is issued only while the
+    /// change can complete, so that the availability check can rely on the resulting membership.
     fn remove_any(&mut self, index: usize) {
         let is_sound = |machine: &Machine| {
             let is_connected =

@@ -109,8 +109,9 @@ fn start_later(index: usize, least: f64, most: f64) {
     });
 }
 
-/// Returns whether the machine is exempt from process faults: it is outside the cluster, or its
-/// guard is missing and a fault would keep it missing, which the protocol cannot prevent.
+/// Returns whether the machine is exempt from process faults: it is outside the cluster, or it has the VIP
+/// without a guard. In the latter case a fault would leave the VIP unprotected, which the protocol cannot
+/// prevent.
 fn is_exempt(index: usize) -> bool {
     with(|sim| sim.world.machines[index].kernel.is_unguarded() || sim.world.machines[index].outside)
 }

@@ -133,8 +133,8 @@ impl Journal {
             }
             (E::Delete { .. }, E::Clear { .. }) => false,
             (E::Delete { key }, old) => touches(old, key),
-            // An `add` between the two `set` edits may have created another entry, so keep the
-            // older one then.
+            // A `set` supersedes an older `set` of the same key only if no other edit of that key lies
+            // between them: an `add` may have created another entry.
             (E::Set { key, .. }, E::Set { key: before, .. }) if key == before => {
                 self.edits_of(list, version, key).next().is_some_and(|(last, _)| last == at)
             }

@@ -50,8 +50,8 @@ pub struct Entry {
     pub change: Change,
     /// For a pattern list edit: the list version that it targets.
     version: u32,
-    /// Whether this maintenance change cleared a health override. It is kept even after the
-    /// maintenance ends, for nodes that applied the override.
+    /// Whether this change put a server into maintenance and thereby cleared a health override. Such an
+    /// entry is kept even after the maintenance ends, for lagging nodes that applied the override.
     ends: bool,
 }
 

@@ -75,8 +75,8 @@ impl Journal {
             .is_some_and(|last| enters_maintenance(&last.change))
     }
 
-    /// Returns whether a health override depends on the state change at `at`, without which the
-    /// server could be in maintenance.
+    /// Returns whether a health override follows the state change at log index `at`. That state change must
+    /// then be kept: without it, the server could be in maintenance, where overrides have no effect.
     pub(super) fn precedes_health_override(&self, at: u64, known: &[u64]) -> bool {
         let later = known.iter().filter(|later| **later > at);
         let mut kinds = later.filter_map(|later| match self.entries.get(later)?.change {
@@ -102,8 +102,8 @@ impl Journal {
             && self.deleted(known).is_none()
     }
 
-    /// Returns the configuration fingerprint of the first deletion if `change` deletes a server
-    /// that was deleted and re-added before.
+    /// If `change` deletes a server that was deleted and re-added before, returns the configuration
+    /// fingerprint (`Entry::base`) of the first deletion.
     pub(super) fn original_base(&self, change: &Change, known: &[u64]) -> Option<u64> {
         matches!(change, Change::DeleteServer { .. }).then(|| self.deleted(known)).flatten()
     }

@@ -1,14 +1,15 @@
 //! The VIP agent, which applies the VIP state machine's actions to the kernel.
 //!
-//! It needs privileges, so with separate processes it runs in the monitor. It takes the VIPs from
-//! the configuration; commands cannot choose them.
+//! It needs privileges, so with separate processes it runs in the monitor. It takes the VIPs from the
+//! configuration; commands cannot choose them.
 //!
-//! The agent does not trust its client. A command to open the guard carries a deadline on the
-//! system's monotonic clock, at most one lease ahead. The agent releases the VIPs by itself when
-//! the deadline passes, the guard is lost or the client disconnects.
+//! The agent does not trust its client, the cluster thread. A command to open the guard (the nftables
+//! filter that blocks VIP traffic) carries a deadline on the system's monotonic clock, at most one lease
+//! ahead. The agent releases the VIPs by itself when the deadline passes, the guard is lost or the client
+//! disconnects.
 //!
-//! The client never blocks on a response, so a slow kernel operation cannot stall Raft. A
-//! leadership transfer is deferred until the agent reports that the guard is closed.
+//! The client never blocks on a response, so a slow kernel operation cannot stall Raft. A leadership
+//! transfer is deferred until the agent reports that the guard is closed.
 
 mod rate_limit;
 mod remote;
@@ -29,7 +30,8 @@ use rate_limit::RateLimiter;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum time that opening the guard may take. The kernel's own closing delay comes on top.
+/// Maximum time that the call to open the guard may take, since it delays the guard's expiry by as much.
+/// The kernel's own delay in closing the guard is additional.
 const MAX_OPEN_DURATION: Duration = Duration::from_millis(3);
 /// Maximum number of attempts to open the guard within `MAX_OPEN_DURATION`.
 const MAX_OPEN_ATTEMPTS: u32 = 3;
@@ -46,7 +48,7 @@ pub struct VipAgent<K> {
     kernel: K,
     /// Maximum time for which the guard is opened.
     lease: Duration,
-    /// Deadline of the open guard.
+    /// Time until which the guard admits VIP traffic, if it is open.
     until: Option<Moment>,
     /// Deadline for established connections that drain after the VIPs were released.
     drains: Option<Moment>,
@@ -100,11 +102,12 @@ impl<K: Kernel> VipAgent<K> {
                 }
             }
             Order::Announce if self.is_open() => {
-                // The new set of frames includes any that were still pending.
+                // Queue all announcement frames, which include any that were still pending.
                 self.pending = (0..self.kernel.frames()).collect();
                 self.send();
             }
-            // Ignored while the guard is closed; the reported guard failure ends the lease term.
+            // Ignore these commands while the guard is closed. The agent reports the guard failure, which
+            // makes the node release the VIPs.
             Order::Address | Order::Announce => {}
             Order::Remove => {
                 self.pending.clear();
@@ -180,7 +183,7 @@ impl<K: Kernel> VipAgent<K> {
         }
     }
 
-    /// Returns the status to send to the client.
+    /// Returns the status to send to the cluster thread.
     pub fn report(&self) -> Report {
         let able = self.report.able && (self.report.carrier || self.kernel.vip_carrier());
         Report { guarded: self.built && !self.failed, able, ..self.report }
@@ -215,8 +218,8 @@ impl<K: Kernel> VipAgent<K> {
             if time > self.lease || self.kernel.open(time).is_err() {
                 break;
             }
-            // If the process was paused during the call, the guard is open for too long and must be
-            // set again.
+            // The guard's timeout is relative. If the process was paused during the call, the guard would
+            // close too late, so the loop sets the timeout again.
             if self.kernel.now() <= now + MAX_OPEN_DURATION {
                 (self.until, self.drains) = (Some(until), None);
                 return;

@@ -15,15 +15,16 @@ use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// Time for which a guard whose installation is unconfirmed counts as installed.
+/// Time for which the guard (the VIP packet filter) is assumed to be installed while the agent's
+/// confirmation is outstanding.
 const BUILD_GRACE: Duration = Duration::from_millis(100);
 /// Time within which a healthy agent acknowledges a command.
 const ACK_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Maximum number of unacknowledged commands beyond which relay updates wait. They are large, and
+/// Number of unacknowledged commands at which relay updates are held back. Relay updates are large, and
 /// must leave room in the socket buffer for lease renewals.
 const RELAY_WINDOW: u64 = 4;
-/// Maximum number of relay updates that wait.
+/// Maximum number of relay updates queued for sending to the agent.
 const MAX_RELAY_BACKLOG: usize = 4 * MAX_RELAYED_CONNECTIONS / CONNECTIONS_PER_COMMAND;
 
 /// Client of a VIP agent. Dropping it stops the agent and joins its thread if it owns it.

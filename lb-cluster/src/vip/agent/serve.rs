@@ -24,7 +24,7 @@ pub fn pair() -> io::Result<(Remote, OwnedFd)> {
     Ok((Remote::new(ours), theirs))
 }
 
-/// Handle to the VIP agent's thread, which cleans up and exits when the client disconnects.
+/// Handle to the VIP agent's thread, which cleans up and exits when the cluster thread closes the channel.
 #[derive(Debug)]
 pub struct Service(JoinHandle<()>);
 
@@ -51,7 +51,7 @@ impl Service {
     }
 }
 
-/// Runs the agent's event loop until the client disconnects.
+/// Runs the agent's event loop until the cluster thread closes the channel.
 fn serve(orders: &OwnedFd, agent: &mut VipAgent<Linux>) -> io::Result<()> {
     let mut last = Report::default();
     loop {
@@ -80,14 +80,14 @@ pub(crate) fn run_iteration<K: Kernel>(
     Ok(())
 }
 
-/// Sends the agent's status to the client if it differs from `last`.
+/// Sends the agent's status to the cluster thread if it differs from `last`.
 pub(crate) fn report<K: Kernel>(orders: &OwnedFd, agent: &VipAgent<K>, last: &mut Report) -> io::Result<()> {
     let report = agent.report();
     if report != *last {
         match send(orders.as_raw_fd(), &encode(&report), MsgFlags::MSG_NOSIGNAL) {
             Ok(_) => *last = report,
-            // Retry on the next iteration. A client that reads this slowly loses its lease by
-            // timeout.
+            // The socket is full, so retry on the next iteration. If the cluster thread has stopped
+            // reading, its VIP lease expires anyway.
             Err(Errno::EAGAIN) => {}
             Err(error) => return Err(error.into()),
         }

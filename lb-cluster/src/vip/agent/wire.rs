@@ -1,4 +1,4 @@
-//! Messages between the VIP agent and its client, one per packet. Both ends run the same build on
+//! Messages between the VIP agent and the cluster thread, one per packet. Both ends run the same build on
 //! one machine, so the format is not versioned.
 
 use crate::vip::Moment;
@@ -15,11 +15,11 @@ pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
 /// Command to the VIP agent. Commands cannot choose which VIPs the agent manages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Installs the guard in the closed state.
+    /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
     Rebuild,
     /// Opens the guard until the given time on the system's monotonic clock.
     Guard(Moment),
-    /// Closes the guard.
+    /// Closes the guard, blocking VIP traffic.
     Close,
     /// Adds the VIPs to their interfaces or refreshes them, if the guard is open.
     Address,
@@ -39,7 +39,7 @@ pub enum Order {
     RelayNoMore(Vec<VipLocation>),
 }
 
-/// Packet from the client to the agent.
+/// Packet from the cluster thread to the VIP agent.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Command {
     Order(Order),

@@ -30,7 +30,8 @@ struct PacketMatch {
 }
 
 const ARP: u16 = 0x0806;
-/// Name of the map from IPv6 VIPs to the source address of solicitations while they drain.
+/// Name of the map from each draining IPv6 VIP to the address that replaces it as the source of neighbour
+/// solicitations.
 const SOLICITATION_SOURCES: &str = "solicitation_sources";
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;

@@ -98,7 +98,7 @@ impl GuardKind {
 pub trait Kernel {
     /// Returns the current monotonic time.
     fn now(&self) -> Moment;
-    /// Installs the guard in the closed state.
+    /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
     ///
     /// # Errors
     /// Fails if the guard cannot be installed.
@@ -108,7 +108,7 @@ pub trait Kernel {
     /// # Errors
     /// Fails if the guard could not be opened.
     fn open(&mut self, time: Duration) -> io::Result<()>;
-    /// Closes the guard.
+    /// Closes the guard, blocking VIP traffic.
     fn close(&mut self);
     /// Closes the guard except for TCP packets, which pass for `time` from now.
     ///
@@ -120,12 +120,14 @@ pub trait Kernel {
     /// # Errors
     /// On failure, those packets are delivered locally.
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()>;
-    /// Registers connections to keep relaying after the initial phase of a handover.
+    /// Registers connections that the previous holder still serves, so that their packets continue to be
+    /// relayed after `settle`.
     ///
     /// # Errors
     /// On failure, their packets are delivered locally.
     fn name(&mut self, connections: &[Connection]) -> io::Result<()>;
-    /// Ends the initial phase of a handover, after which only registered connections are relayed.
+    /// Marks the previous holder's connection list as complete. From then on, only the packets of
+    /// registered connections are relayed.
     fn settle(&mut self);
     /// Stops relaying to the node at `places`, or to all nodes if the list is empty.
     fn relay_no_more(&mut self, places: &[VipLocation]);
@@ -201,7 +203,7 @@ pub struct Linux {
     filter_events: Socket,
     /// Packet socket for sending announcements.
     announce_socket: OwnedFd,
-    /// Whether the guard has not been opened since it was last set to drain.
+    /// Whether the guard is in drain mode: `drain` was called and `open` has not been called since.
     draining: bool,
 }
 
@@ -514,7 +516,7 @@ impl Kernel for Linux {
         if self.kind == GuardKind::Kernel {
             let batches =
                 if places.is_empty() { vec![self.relay.uninstall()] } else { self.relay.end(places) };
-            // Errors are ignored: the entries may already be gone.
+            // Errors are ignored: the relay's nftables entries may already be gone.
             let _ = self.send_batches(&batches);
         }
     }

@@ -74,7 +74,7 @@ pub(super) struct Relay {
     installed: bool,
     /// VIP locations on the most recent previous holder.
     places: Vec<VipLocation>,
-    /// Whether that node's connection list is still incomplete.
+    /// Whether the connection list of the most recent previous holder is still incomplete.
     awaiting_list: bool,
     /// Local connections to the VIPs that already existed at the handover.
     local: HashSet<Connection>,
@@ -127,8 +127,8 @@ impl Relay {
         batches
     }
 
-    /// Registers connections served by the previous holder. Those already known as local or relayed
-    /// keep their assignment.
+    /// Registers connections served by the previous holder. Connections already known to be local, or
+    /// already relayed to some node, are left unchanged.
     pub(super) fn add_connections(&mut self, connections: &[Connection]) -> Vec<Vec<u8>> {
         let mut named = Vec::new();
         for connection in connections {
@@ -352,7 +352,7 @@ fn write(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, kind: IpFami
         begins(list);
         verdict(list, ACCEPT);
     });
-    // A report that a packet was too big must reach the node that sent the packet.
+    // Relay ICMP "packet too big" errors as well: they must reach the node that sent the oversized packet.
     for is_icmp in [false, true] {
         let rule = |batch: &mut MessageBuffer, fill: &dyn Fn(&mut MessageBuffer)| match is_icmp {
             false => rule(batch, fill),
