@@ -23,6 +23,7 @@ mod master_cli;
 mod monitor;
 mod notify;
 mod pidfile;
+mod postponed_stop;
 mod predecessors;
 mod reclaimer;
 mod reload;

@@ -3,6 +3,7 @@
 use super::channel::{Channel, ChannelMessage, Session};
 use super::config_writer::{ConfigHost, ConfigWriter};
 use super::master_cli::ReloadOutcome;
+use super::postponed_stop::PostponedStop;
 use super::reclaimer::PlanReclaimer;
 use super::reload::Reloader;
 use super::report;
@@ -32,7 +33,7 @@ const SIGNALS: &[Signal] = &[
 ];
 
 /// Time that connections to VIPs may continue after SIGTERM, if `hard-stop-after` is not set.
-const VIP_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const VIP_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for closing the remaining connections after a hard stop.
 const HARD_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -65,6 +66,7 @@ pub(crate) fn serve(
         monitor.send_ready()?;
     }
     let mut stopping = Stopping::No;
+    let mut postponed = PostponedStop::default();
     let mut ends_by = None;
     let warn_all = |lines: Vec<String>| lines.iter().for_each(|line| messages.warning(line));
     let mut reclaimer = PlanReclaimer::new(Arc::clone(&engine));
@@ -72,7 +74,7 @@ pub(crate) fn serve(
         let monitor_fd = monitor.as_ref().map(|channel| channel.as_fd());
         let clerk_fd = clerk.as_ref().map(|clerk| clerk.as_fd());
         let sources = [Some(signals.as_fd()), Some(ended.as_fd()), monitor_fd, clerk_fd];
-        let readable = wait(&sources, stopping.deadline())?;
+        let readable = wait(&sources, postponed.next_check().or(stopping.deadline()))?;
         let (finished, monitor_readable) = (readable.get(1) == Some(&true), readable.get(2) == Some(&true));
         if let Some(monitor) = monitor.as_ref().filter(|_| monitor_readable) {
             match monitor.receive() {
@@ -102,16 +104,7 @@ pub(crate) fn serve(
                 InProcessHost { reloader: &mut reloader, engine: &engine, reclaimer: &mut reclaimer };
             clerk.take_if(|clerk| !clerk.serve(&mut host));
         }
-        for signal in signals.pending() {
-            if let (Signal::SIGTERM | Signal::SIGUSR1, Stopping::No, Some(cluster)) =
-                (signal, stopping, &cluster)
-                && cluster.lingers()
-            {
-                // Release the VIPs, but keep accepting connections until the new holder's `notify` command
-                // has moved the address, since clients still reach this node until then.
-                cluster.retire();
-                wait_while(|| cluster.lingers(), &signals, None)?;
-            }
+        for signal in postponed.filter(signals.pending(), cluster.as_ref(), &engine) {
             match signal {
                 // Hand the VIPs over and let their connections drain. A second signal terminates
                 // immediately.

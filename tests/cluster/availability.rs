@@ -57,8 +57,7 @@ fn step_down_right_after_an_election_is_not_undone() {
     let site = Site::start();
     let mut holder = site.holder();
     for _ in 0..10 {
-        assert_eq!(site.command(holder, "cluster step-down"), "\n");
-        holder = site.holder_among(|index| index != holder);
+        holder = site.step_down(holder);
     }
 }
 
@@ -100,9 +99,12 @@ fn stalled_disks_do_not_take_the_vip_down() {
     // Freeze the disk of the VIP holder, of the witness (node 2), and of both. The 15-second stall is long
     // enough for the leader's retries to reach the witness's connection limit if each left a connection
     // open.
+    // The delayed thaw is for a test that is killed, whose directory could otherwise not be removed.
+    const FREEZE: &str = "mountpoint -q $0 && fsfreeze -f $0 && \
+                          { env -u TMPDIR setsid sh -c 'sleep 40; mountpoint -q $0 && fsfreeze -u $0' $0 >/dev/null 2>&1 & }";
     for (stalled, seconds) in [(vec![holder], 3), (vec![2], 15), (vec![holder, 2], 3)] {
         assert_eq!(site.holder(), holder);
-        stalled.iter().for_each(|index| assert!(disks[*index].run("mountpoint -q $0 && fsfreeze -f $0")));
+        stalled.iter().for_each(|index| assert!(disks[*index].run(FREEZE)));
         // Send a replicated command, so that a Raft log write blocks on the frozen disk. The command cannot
         // commit, so its result is ignored.
         let _ = lb_harness::command(&site.socket(holder), "disable frontend own", Duration::from_millis(200));

@@ -2,7 +2,7 @@
 
 use crate::cluster::watch::probe_once;
 use lb_harness::loopback::Network;
-use lb_harness::{Launch, Proxy, command, eventually, loopback, retry_until};
+use lb_harness::{Launch, Proxy, command, eventually, loopback};
 use nix::sys::signal::Signal;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -246,10 +246,7 @@ impl Site {
 
     /// Makes `holder` step down and returns the next holder.
     pub(crate) fn step_down(&self, holder: usize) -> usize {
-        let moved = || self.responder(self.front).is_some_and(|index| index != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
-        let given = retry_until(TIMEOUT, || drop(self.command(holder, "cluster step-down")), moved);
-        assert!(given, "no node takes over\n{}", self.all_stderr());
         self.holder_among(|index| index != holder)
     }
 

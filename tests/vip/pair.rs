@@ -6,8 +6,7 @@ use crate::vip::takeover::{addresses, responds, sessions, site_with_local_server
 use crate::vip::world::World;
 use lb_harness::{debian, eventually};
 use nix::sys::signal::Signal;
-use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Network partitions, each with a description, nftables bridge rules, and the expected number of VIP
 /// holders with lb and with keepalived. In the rules, `H` stands for the holder, `S` for the standby and
@@ -120,10 +119,26 @@ fn assert_holders_in_partitions(site: &Site, column: usize, settle: impl Fn(&Sit
         let holder = holders(site)[0];
         let rules = rules.replace('H', &holder.to_string()).replace('S', &(1 - holder).to_string());
         cut(site, &rules.replace('G', "client"));
-        // Both lb and keepalived detect the partition within this time on an idle machine.
-        sleep(5 * OBSERVATION_TIME);
-        let is_expected = eventually(TIMEOUT, || holders(site).len() == counts[column]);
-        assert!(is_expected, "{name}: {:?} hold the VIP\n{}", holders(site), site.all_logs());
+        if column == 0 && name == "the holder is isolated" {
+            site.holder_among(|host| host != holder);
+        }
+        // The count must be reached and then last for longer than either product needs to react.
+        let mut expected_since = Instant::now();
+        let may_overlap = column == 1 || counts[0] == 2 || name == "the holder's frames are lost";
+        let is_stable = eventually(TIMEOUT, || {
+            let count = holders(site).len();
+            // The hosts are read one after the other, so a move between them needs a second reading.
+            assert!(
+                count < 2 || may_overlap || holders(site).len() < 2,
+                "{name}: two holders\n{}",
+                site.all_logs()
+            );
+            if count != counts[column] {
+                expected_since = Instant::now();
+            }
+            expected_since.elapsed() > 4 * OBSERVATION_TIME
+        });
+        assert!(is_stable, "{name}: {:?} hold the VIP\n{}", holders(site), site.all_logs());
         site.world.sh(&format!("ip netns exec {} nft delete table bridge cut", site.world.net()));
     }
     assert!(eventually(TIMEOUT, || holders(site).len() == 1), "{}", site.all_logs());

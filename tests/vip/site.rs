@@ -4,7 +4,7 @@ use crate::vip::client::{Client, Echo, Observations, probe_http};
 use crate::vip::fault::Fault;
 use crate::vip::freezer::Freezer;
 use crate::vip::world::{VIP6, World};
-use lb_harness::{command, eventually, retry_until};
+use lb_harness::{command, eventually};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::{self, File};
@@ -259,10 +259,7 @@ impl Site {
 
     /// Makes `holder` step down and returns the next holder.
     pub(crate) fn step_down(&self, holder: usize) -> usize {
-        let moved = || self.responder("10.77.0.100").is_some_and(|host| host != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
-        let given = retry_until(TIMEOUT, || drop(self.command(holder, "cluster step-down")), moved);
-        assert!(given, "no node takes over\n{}", self.all_logs());
         self.holder_among(|host| host != holder)
     }
 

@@ -158,7 +158,12 @@ impl Node {
         let relay_inbox = RelayInbox::default();
         let (metrics, roles) = (raft.metrics(), raft.server_metrics());
         tasks.spawn(eligibility::poll_peers(metrics, roles, caller.clone(), eligibility.clone(), election));
-        tasks.spawn(recovery::fence_former_members(raft.clone(), caller.clone(), replica));
+        tasks.spawn(recovery::fence_former_members(
+            raft.clone(),
+            caller.clone(),
+            replica,
+            settings.listed.clone(),
+        ));
         let service = Service {
             caller: caller.clone(),
             eligibility: eligibility.clone(),

@@ -127,13 +127,22 @@ async fn force_membership(
 
 /// Keeps sending a `Fence` notice to every member that a recovery dropped and that has not been added
 /// again.
-pub(super) async fn fence_former_members(raft: Raft, caller: Caller, replica: Arc<Replica>) {
+pub(super) async fn fence_former_members(
+    raft: Raft,
+    caller: Caller,
+    replica: Arc<Replica>,
+    listed: Vec<Member>,
+) {
     let mut links: Vec<(Member, Link)> = Vec::new();
     loop {
         let metrics = raft.metrics().borrow_watched().clone();
         let status = Status::of(&metrics);
         let is_same = |one: &Member, other: &Member| one.name == other.name && one.address == other.address;
         let mut former = replica.look(|state, _| state.former_members());
+        // The survivor's log may predate the addition of some configured nodes.
+        let unrecorded = listed.iter().filter(|member| !former.iter().any(|known| is_same(known, member)));
+        let unrecorded: Vec<Member> = unrecorded.filter(|_| is_recovered(&metrics)).cloned().collect();
+        former.extend(unrecorded);
         former.retain(|former| !status.seats.iter().any(|seat| is_same(&seat.member, former)));
         if !links.iter().map(|(member, _)| member).eq(&former) {
             links = former

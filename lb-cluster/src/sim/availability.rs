@@ -40,6 +40,9 @@ pub(super) fn check_during_faults() {
                 let now = sim.executor.now();
                 if sim.is_served() {
                     served = now;
+                    if unserved > begun && unserved + SAMPLE_INTERVAL >= now && sim.can_elect() {
+                        sim.world.coverage.count("failover during a lasting fault");
+                    }
                     sim.record_voters();
                     has_lease |= now >= begun + LEASE_END;
                 } else {

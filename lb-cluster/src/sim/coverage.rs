@@ -14,6 +14,7 @@ pub(super) const REQUIRED: &[&str] = &[
     "all disks stall",
     "all track scripts fail",
     "certificate expired",
+    "failover during a lasting fault",
     "lasting crash",
     "lasting disk stall",
     "lasting link failure",

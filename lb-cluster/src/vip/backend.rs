@@ -182,6 +182,10 @@ impl VipBackend for DefaultVipBackend {
         self.agent.as_ref().is_none_or(VipBackend::is_degraded)
     }
 
+    fn has_relay_backlog(&self) -> bool {
+        self.agent.as_ref().is_some_and(VipBackend::has_relay_backlog)
+    }
+
     fn prober(&mut self) -> Option<&mut dyn Prober> {
         Some(self.prober.as_mut()?.as_mut())
     }

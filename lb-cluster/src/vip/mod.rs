@@ -100,6 +100,11 @@ pub trait VipBackend: Send {
     fn is_degraded(&self) -> bool {
         false
     }
+    /// Returns whether updates of the packet relay are waiting to be applied. Polling the status advances them.
+    #[doc(hidden)]
+    fn has_relay_backlog(&self) -> bool {
+        false
+    }
     /// Returns the sender of tie-breaker and VIP probes if the node is in pair mode.
     #[doc(hidden)]
     fn prober(&mut self) -> Option<&mut dyn Prober> {

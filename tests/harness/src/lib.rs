@@ -80,4 +80,4 @@ pub use recorder::{End, Received};
 pub use rng::Rng;
 pub use server::{Exchange, Script, Server, Step};
 pub use syslog::Syslog;
-pub use wait::{eventually, retry_until};
+pub use wait::eventually;

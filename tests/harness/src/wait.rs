@@ -3,9 +3,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Interval between retries of an action.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-
 /// Bounds of the polling interval, which grows with the time waited so that concurrent tests leave the CPU free.
 const MIN_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_INTERVAL: Duration = Duration::from_millis(25);
@@ -26,19 +23,4 @@ pub fn eventually(limit: Duration, mut condition: impl FnMut() -> bool) -> bool 
         }
         thread::sleep((waited / 10).clamp(MIN_INTERVAL, MAX_INTERVAL));
     }
-}
-
-/// Polls `done` for at most `limit` and returns whether it became true. Repeats the action every
-/// three seconds, because on a busy machine it may have no effect.
-#[must_use]
-pub fn retry_until(limit: Duration, mut action: impl FnMut(), mut done: impl FnMut() -> bool) -> bool {
-    let mut ordered = Instant::now();
-    eventually(limit, || {
-        let is_done = done();
-        if !is_done && ordered.elapsed() > RETRY_INTERVAL {
-            action();
-            ordered = Instant::now();
-        }
-        is_done
-    })
 }

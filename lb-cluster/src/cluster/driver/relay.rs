@@ -66,7 +66,8 @@ impl Driver {
             self.node.relay_inbox().end(&name);
             self.stop_relay(&name);
         }
-        let ready = !self.holds() && self.config.backend.spares();
+        // A new relay would wait behind the backlog, and the VIPs could arrive before it.
+        let ready = !self.holds() && self.config.backend.spares() && !self.config.backend.has_relay_backlog();
         self.node.relay_inbox().set_ready(ready, self.predecessor());
     }
 

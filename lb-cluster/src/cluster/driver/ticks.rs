@@ -94,7 +94,11 @@ impl Driver {
     /// also wakes the event loop.
     fn is_passive(&self, status: &Status) -> bool {
         let rests = self.stopping.is_none() && (self.retiring_since.is_none() || self.ineligible);
-        rests && status.role != Role::Leader && !self.holds() && !self.is_probing()
+        rests
+            && !self.config.backend.has_relay_backlog()
+            && status.role != Role::Leader
+            && !self.holds()
+            && !self.is_probing()
     }
 
     /// Returns whether this node holds the VIPs with no handover pending.
@@ -115,6 +119,8 @@ impl Driver {
 
     /// Returns whether this node is neither handing over, draining nor taking over.
     fn is_handover_idle(&self) -> bool {
-        self.outgoing.machine.is_idle() && self.predecessor().is_none()
+        self.outgoing.machine.is_idle()
+            && self.predecessor().is_none()
+            && !self.config.backend.has_relay_backlog()
     }
 }

@@ -238,6 +238,10 @@ impl VipBackend for Remote {
         }
     }
 
+    fn has_relay_backlog(&self) -> bool {
+        !self.lost && !self.relay_backlog.is_empty()
+    }
+
     fn is_degraded(&self) -> bool {
         !self.lost && !self.is_stalled() && self.last_report.able
     }
