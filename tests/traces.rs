@@ -13,8 +13,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
-/// Scopes that create a request span and a server span, continuing the client's trace if it sent
-/// one.
+/// OpenTelemetry filter scopes that create a request span and a server span, continuing the client's trace
+/// if it sent one.
 const SCOPES: &str = r#"
     otel-scope continues
         extract "-client"

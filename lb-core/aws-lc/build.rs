@@ -7,7 +7,8 @@ use std::{env, fs};
 fn main() {
     let (prefix, bindings) = find_libcrypto();
     let include = PathBuf::from(build_metadata(&prefix, "INCLUDE"));
-    // The bindings file is in the upstream crate's `src` directory.
+    // Locate the libssl sources relative to the bindings file, which is in the `src` directory of the
+    // `aws-lc-sys` crate.
     let sources = bindings.ancestors().nth(2).map(|home| home.join("aws-lc/ssl")).unwrap_or_default();
     let mut files: Vec<PathBuf> = fs::read_dir(&sources)
         .unwrap_or_else(|error| panic!("{}: {error}", sources.display()))

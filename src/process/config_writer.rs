@@ -27,8 +27,8 @@ pub(crate) trait ConfigHost {
 }
 
 impl ConfigWriter {
-    /// Creates the node's handle and the config writer, or returns `None` unless `shared-config` is
-    /// on.
+    /// Creates both ends of the channel for pushed configurations: the cluster node's handle and the config
+    /// writer. Returns `None` unless `shared-config` is on.
     ///
     /// # Errors
     /// Fails if the socket pair cannot be created.

@@ -38,7 +38,7 @@ impl Notify {
 
     fn notify(self, message: &str) {
         if self.enabled {
-            // The service keeps running whether or not the message arrives.
+            // Ignore errors: lb keeps running whether or not the notification reaches systemd.
             let _ = send(message);
         }
     }

@@ -23,7 +23,7 @@ pub(crate) struct Case {
 /// Observed behaviour of the proxy in one case.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Observed {
-    /// Bytes sent on the first connection, or `None` if they are not compared.
+    /// Bytes that the proxy sent on its first health check connection, or `None` if they are not compared.
     pub(crate) sent: Option<String>,
     /// Log lines about the case's backend, in order.
     pub(crate) lines: Vec<String>,

@@ -72,8 +72,8 @@ fn sequences() -> TestResult {
 /// Names of the cases that lb does not pass yet, one per line. `#` starts a comment.
 const PENDING: &str = include_str!("pending.txt");
 
-/// Maximum attempts per case on HAProxy, because a delay on a busy machine does not invalidate the
-/// recording.
+/// Maximum attempts per test case on HAProxy. A busy machine can make one run differ from the recorded
+/// results even though they are correct.
 const HAPROXY_ATTEMPTS: usize = 3;
 
 /// Runs the cases in `file` on HAProxy, if available, and on lb. Both must match the recorded
@@ -107,7 +107,7 @@ fn check_cases(file: &str) -> TestResult {
     if wrong.is_empty() { Ok(()) } else { Err(wrong.into()) }
 }
 
-/// Returns the cases that differ from the recording in all `tries` attempts.
+/// Returns the test cases whose results differ from the recorded ones in all `tries` attempts.
 fn mismatches<'a>(
     program: &Path,
     mut cases: Vec<&'a Case>,

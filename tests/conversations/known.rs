@@ -13,7 +13,8 @@ impl KnownDifferences {
         Self(patterns.map(str::to_owned).collect())
     }
 
-    /// Returns the first pattern that matches `conversation`.
+    /// Returns the first pattern from `known.txt` that matches `conversation`, which marks it as a known
+    /// difference from HAProxy.
     pub(crate) fn pattern(&self, conversation: &Conversation) -> Option<&str> {
         let text = conversation.to_string();
         let fits = |pattern: &&String| {

@@ -79,8 +79,9 @@ fn peers_that_restart_together_learn_from_the_third() {
     let pid = nix::unistd::Pid::from_raw(
         info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap().parse().unwrap(),
     );
-    // Suspend peer 0, the only one that keeps the entry, while the other two restart. They then connect to
-    // each other first, and neither has any entries to send.
+    // Suspend peer 0 while the other two restart and lose their copies of the stick table entry. The two
+    // then connect to each other first, with no entries to send, and must still get the entry from peer 0
+    // once it resumes.
     nix::sys::signal::kill(pid, nix::sys::signal::SIGSTOP).unwrap();
     peers[1].start("frontend f\n bind <0>");
     peers[2].start(&config(2));

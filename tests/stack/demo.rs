@@ -61,7 +61,8 @@ impl Demo {
         fs::set_permissions(data.path(), fs::Permissions::from_mode(0o711)).unwrap();
         let mut launch = Launch::server(&executable).arg("--restart-after").arg("1");
         launch = launch.arg("--network").arg(Network::reserve().unwrap().host(0).to_string());
-        // By default the demo starts three lb nodes.
+        // The demo starts three lb nodes by default, so `--proxy` is needed only to run a different
+        // program.
         if proxy != Path::new(env!("CARGO_BIN_EXE_lb")) {
             launch = launch.arg("--proxy").arg(proxy);
         }
@@ -102,7 +103,8 @@ impl Demo {
         self.program.stdout() + &self.program.stderr()
     }
 
-    /// Stops a tier with `--stop` or `--kill`, and waits until it has restarted and is marked UP.
+    /// Stops one process of the demo stack (`tier`) with `how`, either `--stop` or `--kill`, and waits
+    /// until it has restarted and is marked UP.
     pub fn restart_tier(&self, how: &str, tier: &str) {
         let again = format!("{tier} restarted");
         let before = self.program.stdout().matches(&again).count();

@@ -125,9 +125,9 @@ fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
 /// Number of times the long comparison alternates between HAProxy and lb.
 const ROUNDS: usize = 3;
 
-/// Stops and kills every web and app process twice, behind both HAProxy and lb. Any proxy loses a
-/// response that a killed process had started to send, and how often that happens is random, so lb
-/// may lose one more per client. No other request may fail.
+/// Stops and kills every web and app process twice, behind both HAProxy and lb. Any proxy loses a response
+/// that a killed process had started to send. How often that happens is random, so lb may lose one more
+/// such response per client than HAProxy does. No other request may fail.
 #[test]
 #[ignore = "takes minutes: just stack"]
 fn restarts_lose_no_more_requests_than_with_haproxy() {

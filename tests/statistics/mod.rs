@@ -62,7 +62,8 @@ fn is_excluded(list: &Exclusions, name: &str) -> bool {
     list.iter().any(|(known, _)| *known == name)
 }
 
-/// Returns an error message for each name in `list` that HAProxy does not report.
+/// Returns an error message for each name in the exclusion list `list` that HAProxy does not report, since
+/// such an exclusion is obsolete.
 fn stale<'a>(list: &Exclusions, theirs: impl Iterator<Item = &'a str>) -> Vec<String> {
     let theirs: BTreeSet<&str> = theirs.collect();
     let gone = list.iter().filter(|(name, _)| !theirs.contains(name));
@@ -96,7 +97,7 @@ fn show_stat_columns_match_haproxy() {
     for (name, row) in &theirs {
         for (column, expected) in row {
             let found = ours[name].get(column).map(String::as_str);
-            // A counter that is zero may be omitted.
+            // lb may omit a column, or leave it empty, where HAProxy reports zero.
             let same = found == Some(expected)
                 || (found.is_none_or(str::is_empty) && matches!(expected.as_str(), "" | "0"))
                 || (column == "smax" && peak_columns_agree(found, expected));
@@ -106,7 +107,8 @@ fn show_stat_columns_match_haproxy() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    // Five truncated responses, five invalid ones and five connections closed without a response.
+    // The test traffic causes 15 response errors on this server: five truncated responses, five invalid
+    // ones and five connections closed without a response.
     assert_eq!(ours["be/s2"]["eresp"], "15");
 }
 

@@ -122,8 +122,8 @@ fn migration_from_keepalived_fails_no_request() {
     let load = Load::with_timeout(&world, (VIP, 80).into(), CLIENT_TIMEOUT);
     sleep(OBSERVATION_TIME * 2);
 
-    // Start the witness, then replace the standby with an lb node that is prevented from taking the
-    // VIP.
+    // Start the witness (an lb node that only votes), then replace the keepalived standby with an lb node
+    // that is prevented from taking the VIP.
     let _witness = lb(&world, 2);
     let (vrrp, proxy) = before.pop().unwrap();
     vrrp.end(Signal::SIGTERM);

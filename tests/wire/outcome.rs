@@ -5,7 +5,8 @@ use std::fmt;
 
 pub(crate) use lb_harness::{End, Received};
 
-/// Everything that is compared for one case.
+/// Result of one test case, as compared between runs: the data that the client and server received, and the
+/// log lines.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Outcome {
     /// Data received by the client.

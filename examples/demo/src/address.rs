@@ -70,7 +70,7 @@ const CLUSTER: &[(&str, Host, u16)] = &[
 const POSTGRES: &[(&str, Host, u16)] =
     &[("DB2", Node(1), 8434), ("PAGE1", Node(1), 8435), ("PAGE2", Node(1), 8436), ("READS", Balancer, 8431)];
 
-/// Picks a free address for each variable.
+/// Picks a free listen address for each address variable in the demo's configuration.
 ///
 /// # Errors
 /// Fails if no port is free.

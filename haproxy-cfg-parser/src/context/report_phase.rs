@@ -3,25 +3,25 @@
 /// Phase of the per-proxy checks in which a diagnostic deferred during parsing is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ReportPhase {
-    /// A log option that is incompatible with the proxy's mode.
+    /// Phase that reports a log option that is incompatible with the proxy's mode.
     LogOption,
-    /// An invalid `log-format`.
+    /// Phase that reports an invalid `log-format`.
     LogFormat,
-    /// An invalid `log-format-sd`.
+    /// Phase that reports an invalid `log-format-sd`.
     LogFormatSd,
-    /// An invalid `unique-id-format`.
+    /// Phase that reports an invalid `unique-id-format`.
     UniqueId,
-    /// An invalid `error-log-format`.
+    /// Phase that reports an invalid `error-log-format`.
     ErrorLogFormat,
-    /// `http-check` rules without `option httpchk`.
+    /// Phase that reports `http-check` rules without `option httpchk`.
     HttpCheck,
-    /// `tcp-check` rules without `option tcp-check`.
+    /// Phase that reports `tcp-check` rules without `option tcp-check`.
     TcpCheck,
-    /// Duplicate server names.
+    /// Phase that reports duplicate server names.
     Servers,
-    /// A TLS server without a CA to verify its certificate.
+    /// Phase that reports a TLS server without a CA to verify its certificate.
     Certificates,
-    /// An invalid expression in `option forwarded`.
+    /// Phase that reports an invalid expression in `option forwarded`.
     Forwarded,
 }
 

@@ -54,7 +54,8 @@ mod tests {
         let before = levels(&[("a", 4, 4), ("b", 1, 4), ("c", 0, 0)]);
         let fallen = |now: &[(&str, usize, usize)]| levels(now).find_regression(&before, 50);
         assert_eq!(fallen(&[("a", 2, 4), ("b", 1, 4), ("c", 0, 0)]), None);
-        // One of three servers up is no worse than one of four.
+        // Backend `b` had one of four servers up before, so one of three is not a regression, although it
+        // is below 50%.
         assert_eq!(fallen(&[("b", 1, 3)]), None);
         let text = "of backend a, 1 of 4 servers are up; before, 4 of 4 were";
         assert_eq!(fallen(&[("a", 1, 4)]).as_deref(), Some(text));

@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Default minimum percentage of each backend's servers that must be up during a trial.
+/// Default minimum percentage of each backend's servers that must stay up while a pushed configuration is
+/// monitored, or else it is rolled back.
 pub const MIN_UP: u8 = 50;
 /// Default time for which servers are monitored before a pushed configuration is accepted, in seconds.
 pub const WATCH: u64 = 60;
@@ -34,18 +35,21 @@ pub(super) const NOT_JOINED_MESSAGE: &str =
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for a node to validate a configuration.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeout for committing an update of the configuration version register.
+/// Timeout for committing, through Raft, a change to the replicated record of configuration versions
+/// (`Register`).
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time a trial may take beyond its watch period, to allow for loading the version and for a leader
-/// change.
+/// Time by which the trial of a pushed configuration may exceed the period in which server health is
+/// monitored, to allow for loading the configuration and for a leader change.
 const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
-/// Interval between polls of the register or of a validation in progress.
+/// Interval between polls of the replicated record of configuration versions (`Register`), or of a node
+/// that is validating a pushed configuration.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval at which the leader polls the nodes during a trial.
+/// Interval at which the leader polls the nodes while it monitors a pushed configuration.
 const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum wait for reachable nodes to roll back.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum wait for a rollback if only unreachable nodes are left.
+/// Maximum wait for the rollback of a pushed configuration once all nodes that have not rolled back are
+/// unreachable.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An operator's request to push a configuration.
@@ -55,7 +59,8 @@ pub struct PushRequest {
     pub text: String,
     /// Minimum percentage of each backend's servers that must be up; see [`MIN_UP`].
     pub min_up: u8,
-    /// Duration of the watch period in seconds; see [`WATCH`].
+    /// Time for which servers are monitored before the pushed configuration is accepted, in seconds; see
+    /// [`WATCH`].
     pub watch: u64,
     /// Whether to overwrite files that were edited manually.
     pub force: bool,
@@ -100,7 +105,8 @@ pub(super) async fn serve(
                 pushes.spawn(async move {
                     let PushRequest { text, min_up, watch, force, answer } = request;
                     let trial = Trial { version: Version::default(), nodes: Vec::new(), min_up, watch };
-                    // The operator may have disconnected; the trial continues regardless.
+                    // Sending the result fails if the operator has disconnected, which does not affect the
+                    // configuration push.
                     let _ = answer.send(push(&node, &files, &me, text, trial, force).await);
                 });
             }
@@ -162,15 +168,17 @@ async fn push(
     }
 }
 
-/// Outcome of the validation phase of a push.
+/// Outcome of validating a pushed configuration on the nodes, before any of them loads it.
 enum PushStart {
-    /// A trial of the version has been committed.
+    /// The nodes accepted the configuration, and the start of its trial (the period after which it is kept
+    /// or rolled back) has been committed through Raft.
     Trial(Trial),
     /// All nodes already run this configuration.
     Unchanged(String),
 }
 
-/// Commits a trial of the version if every reachable node has accepted the configuration.
+/// Validates the pushed configuration on every reachable node. If all accept it, commits the start of its
+/// trial, the period after which it is kept or rolled back.
 async fn start_trial(
     node: &Node,
     files: &Files,
@@ -345,7 +353,8 @@ fn list(names: &[String]) -> String {
     }
 }
 
-/// Commits the start of a trial and waits for the local replica to apply it.
+/// Commits the start of a pushed configuration's trial period through Raft, and waits for this node to
+/// apply that entry.
 async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) -> Result<(), String> {
     let decision = register.tried(trial.clone()).decision();
     let deadline = now() + COMMIT_TIMEOUT;
@@ -364,7 +373,8 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
     Ok(())
 }
 
-/// Waits for a trial to end and returns the response for the operator.
+/// Waits until the cluster keeps or rolls back the pushed configuration, and returns the response for the
+/// operator.
 async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<String, String> {
     let number = trial.version.number;
     let deadline = now() + Duration::from_secs(trial.watch) + TRIAL_EXTRA_TIME;
@@ -420,7 +430,8 @@ async fn await_rollback(node: &Node, files: &Files, me: &str, trial: &Trial) -> 
     }
 }
 
-/// Supervises trials while this node is the leader and commits their verdicts.
+/// While this node is the leader, monitors each pushed configuration during its trial period and commits
+/// the decision to keep it or roll it back.
 pub(super) async fn supervise_trials(
     node: &Arc<Node>,
     files: &Files,
@@ -472,7 +483,8 @@ pub(super) async fn supervise_trials(
             None => None,
         };
         if let Some(next) = next {
-            // If the commit fails, the next poll reaches the same verdict and retries.
+            // If the Raft commit fails, the next iteration reaches the same decision (keep or roll back the
+            // pushed configuration) and retries.
             let _ = node.agree(next.decision(), now() + COMMIT_TIMEOUT).await;
         }
         sleep(TRIAL_POLL_INTERVAL).await;

@@ -6,7 +6,7 @@ use crate::state::{NodeId, TargetId};
 use std::cmp::Reverse;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Sorts `nodes` by their priority as prober of `target`.
+/// Sorts `nodes` by their priority for running the health checks of the server `target`.
 pub fn order(target: TargetId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     let mut nodes: Vec<_> = nodes.into_iter().collect();
     nodes.sort_by_key(|node| Reverse((weight(target, *node), *node)));
@@ -26,16 +26,17 @@ fn weight(target: TargetId, node: NodeId) -> u64 {
 pub struct ProbeGroup {
     /// This node's ID.
     pub me: NodeId,
-    /// Reachable nodes that have the server, including this one, in priority order.
+    /// Reachable nodes on which the server is registered, including this node, in order of priority for
+    /// checking the server.
     pub all: Vec<NodeId>,
     /// Node responsible for checking the server.
     pub prober: NodeId,
-    /// Whether a verdict on the server can be committed, which requires a quorum.
+    /// Whether the cluster can commit a health state for the server, which requires a quorum.
     pub quorum: bool,
 }
 
 impl ProbeGroup {
-    /// Returns whether this node is the prober.
+    /// Returns whether this node is the one responsible for checking the server.
     pub fn is_prober(&self) -> bool {
         self.prober == self.me
     }
@@ -45,8 +46,8 @@ impl ProbeGroup {
         self.all.iter().copied().filter(|node| *node != self.me)
     }
 
-    /// Returns 0 for the prober, and otherwise the number of nodes ranked before this one, at
-    /// least 1.
+    /// Returns this node's rank for checking the server: 0 if it is the responsible node, and otherwise the
+    /// number of nodes with a higher priority, but at least 1.
     pub fn rank(&self) -> u32 {
         if self.is_prober() {
             return 0;

@@ -16,34 +16,38 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Interval between sweeps over the servers that are failing or not agreed to be up.
+/// Interval between re-evaluations of the servers that are failing or that the cluster has not agreed to be
+/// up.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of servers per sweep.
+/// Maximum number of failing servers whose cluster-wide health state is re-evaluated in one periodic batch.
 const SWEEP_BATCH_SIZE: usize = 256;
-/// Interval between sweeps while more than [`SWEEP_BATCH_SIZE`] servers need one.
+/// Interval between batches while more than [`SWEEP_BATCH_SIZE`] servers need periodic re-evaluation
+/// because they are failing or not agreed to be up.
 const FAST_SWEEP_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of servers with fresh updates evaluated per tick.
+/// Maximum number of servers that one call of `tick` re-evaluates because of new health information.
 const MAX_UPDATES_PER_TICK: usize = 1024;
 /// Lifetime of the cached count of servers that this node probes.
 const PROBE_COUNT_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of servers with shared checks. Each node checks any further servers itself.
 pub const MAX_TARGETS: usize = 32_768;
-/// Maximum length of a server name in a verdict, in bytes.
+/// Maximum length of a server name in a replicated health state (`Verdict`), in bytes.
 const MAX_NAME: usize = 128;
 
 /// Shared health event to be logged or counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HealthEvent {
-    /// A verdict was committed for a server that had been failing locally for the given time.
+    /// The cluster committed this health state for a server that had been failing this node's checks for
+    /// the given time.
     Agreed(Ruling, Duration),
-    /// The verdict on a server changed: name, old ruling, new ruling.
+    /// The cluster-wide health state of a server changed: server name, old state, new state.
     RulingChanged(String, Ruling, Ruling),
-    /// This node started (true) or stopped (false) trusting its own checks.
+    /// This node started (true) or stopped (false) trusting its own health checks. It stops when most of
+    /// the servers that it checks fail at once, which suggests that it is partitioned.
     Trusts(bool),
 }
 
-/// State machine that combines local check results, peer reports and committed verdicts for all
-/// servers.
+/// State machine that combines this node's check results, its peers' reports and the health states
+/// committed through Raft, for all servers.
 #[derive(Debug)]
 pub struct Core {
     me: NodeId,
@@ -54,21 +58,23 @@ pub struct Core {
     digest: u64,
     peers: BTreeMap<NodeId, Peer>,
     verdicts: Verdicts,
-    /// Servers that may need a new verdict.
+    /// Servers that are failing or not agreed to be up, and whose cluster-wide health state may therefore
+    /// need to change.
     unsettled: RoundRobinSet,
-    /// Subset of `unsettled` with updates that have not been evaluated yet.
+    /// Servers in `unsettled` with new health information that `tick` has not evaluated yet.
     updated: RoundRobinSet,
     last_sweep: Duration,
     /// Cached number of servers that this node probes, and the time of the count.
     probe_count: Option<(usize, Duration)>,
     orphans: BTreeMap<TargetId, Duration>,
-    /// Position of the scan for verdicts on servers that no node has any more.
+    /// Position of the incremental scan that removes the committed health states of servers that are no
+    /// longer registered on any node.
     orphan_cursor: TargetId,
     /// Pending wake-ups for the engine's check tasks.
     pub wakes: Vec<(TargetId, Wake)>,
     /// Events not yet logged.
     pub events: Vec<HealthEvent>,
-    /// Set when there may be messages to send or verdicts to propose.
+    /// Set when there may be messages to send to peers, or server health states to propose through Raft.
     pub has_work: bool,
     /// Number of servers evaluated in the last tick.
     #[cfg(test)]
@@ -106,17 +112,19 @@ impl Core {
         self.me
     }
 
-    /// Returns whether the cluster has a quorum, which sharing verdicts requires.
+    /// Returns whether the cluster has a quorum, without which the nodes cannot agree on server health.
     pub fn has_quorum(&self) -> bool {
         self.quorum
     }
 
-    /// Returns whether this node trusts its own check results.
+    /// Returns whether this node trusts its own check results. It stops when most of the servers that it
+    /// checks fail at once, which suggests that it is partitioned.
     pub fn trusts_own_checks(&self) -> bool {
         self.trust.is_trusted()
     }
 
-    /// Returns whether all servers are agreed to be up, with none awaiting a new verdict.
+    /// Returns whether the cluster agrees that all servers are up, and no server's state awaits
+    /// re-evaluation.
     pub fn is_settled(&self) -> bool {
         self.unsettled.len() == 0
     }
@@ -140,12 +148,13 @@ impl Core {
         })
     }
 
-    /// Returns the local copy of the committed verdicts.
+    /// Returns this node's copy of the server health states committed through Raft.
     pub fn verdicts(&self) -> &Verdicts {
         &self.verdicts
     }
 
-    /// Returns the reachable nodes that have this server, and the prober among them.
+    /// Returns the reachable nodes on which this server is registered, and which of them is responsible for
+    /// checking it.
     pub fn probe_group(&self, target: TargetId, now: Duration) -> ProbeGroup {
         let present = |peer: &Peer| peer.is_present(now) && peer.targets.contains(&target);
         let others = self.peers.iter().filter(|(_, peer)| present(peer)).map(|(node, _)| *node);
@@ -155,7 +164,8 @@ impl Core {
             None => self.trust.is_trusted(),
         };
         let prober = all.iter().find(is_fit).or(all.first()).copied().unwrap_or(self.me);
-        // If the verdict table has no room for this server, each node checks it independently.
+        // If the replicated table of server health states has no room for this server, act as if there were
+        // no quorum, so that each node checks the server independently.
         let quorum = self.quorum && (!self.verdicts.is_full() || self.verdicts.get(target).is_some());
         ProbeGroup { me: self.me, all, prober, quorum }
     }
@@ -250,8 +260,8 @@ impl Core {
     /// Handles a failed connection to a server by checking it locally for a while.
     pub fn on_connect_failure(&mut self, id: TargetId, now: Duration) {
         let Some(target) = self.targets.get_mut(&id) else { return };
-        // If the verdict is already down, this node is about to stop using the server, so no check is
-        // needed.
+        // If the cluster has already agreed that the server is down, this node is about to stop using it,
+        // so no check is needed.
         let news = target.state.is_up() && target.ruling().is_up() != Some(false);
         if self.quorum && news && !target.is_watched(now) {
             let mut out = Outputs::default();
@@ -279,7 +289,7 @@ impl Core {
         to.filter(|to| *to != state).map(|to| (to, target.reason_for(to)))
     }
 
-    /// Applies the latest committed verdicts.
+    /// Applies the latest server health states committed through Raft.
     pub fn apply_verdicts(&mut self, verdicts: &Verdicts, now: Duration) {
         let before = std::mem::replace(&mut self.verdicts, verdicts.clone());
         let forgotten = before.iter().filter(|(id, _)| verdicts.get(*id).is_none()).map(|(id, _)| (id, None));
@@ -309,12 +319,13 @@ impl Core {
         self.updated.insert(id);
     }
 
-    /// Expires unreachable peers and returns at most `max_findings` verdicts to propose. `wall` is the time
-    /// in milliseconds since the Unix epoch.
+    /// Expires unreachable peers and returns at most `max_findings` server health states to propose through
+    /// Raft. `wall` is the time in milliseconds since the Unix epoch.
     pub fn tick(&mut self, max_findings: usize, wall: u64, now: Duration) -> Vec<Finding> {
         self.expire_peers(now);
         let mut findings = Vec::new();
-        // Servers with updates are evaluated immediately; timeouts can wait for the next sweep.
+        // Evaluate servers with new health information immediately. Changes caused only by the passage of
+        // time can wait for the periodic re-evaluation below.
         let mut candidates = self.updated.take(MAX_UPDATES_PER_TICK);
         if now
             >= self.last_sweep

@@ -23,13 +23,14 @@ const CHILD_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum size of a notification packet, in bytes.
 const MAX_PACKET_SIZE: usize = 32;
 
-/// Message from the runner to the node.
+/// Message from the thread that runs the `notify` command to the cluster node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum RunnerEvent {
     /// Progress of the `notify` command for the VIP acquisition in the given Raft term.
     Progress(u64, Progress),
-    /// A retry or verification is due. It runs once the node repeats its notification for this
-    /// term, so that a paused node cannot take the address back from its successor.
+    /// A retry or verification of the `notify` command is due for this Raft term. It runs only after the
+    /// node confirms that it still holds the VIPs by repeating its notification, so that a paused node
+    /// cannot take the address back from its successor.
     Due(u64),
 }
 

@@ -9,19 +9,22 @@ use tokio::sync::Notify;
 /// Maximum number of queued handover messages.
 const MAX_QUEUED_MESSAGES: usize = 1024;
 
-/// Message from a draining node. Variant order is part of the wire format: only append.
+/// Message from a node that hands over the VIPs but still serves its established connections, whose packets
+/// the new holder relays to it. Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HandoverMessage {
-    /// The sender is about to release these VIPs and requests relaying.
+    /// The sender is about to release these VIPs, and requests that the next holder relay the packets of
+    /// its established connections to it.
     Leaves(Vec<VipLocation>),
     /// Batch of connections that the sender continues to serve, in the format of version 0.2.
     Runs(Vec<Connection>),
-    /// Keepalive: the connection list is complete and some connections are still open.
+    /// Keepalive: the sender has listed all connections whose packets must be relayed to it, and some of
+    /// them are still open.
     Stays,
     /// All connections have closed, so relaying can stop.
     Over,
-    /// Change to the set of connections that the sender serves. Every node receives these, so that
-    /// any later holder can relay.
+    /// Change to the set of connections that the sender, a previous VIP holder, still serves. Every node
+    /// receives these updates, so that any later holder can relay those connections' packets to the sender.
     Update(ConnectionUpdate),
 }
 
@@ -48,11 +51,12 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Whether this node can accept a new relay request.
+    /// Whether this node can accept a new request to relay packets to a previous VIP holder.
     ready: bool,
-    /// Name of the node whose handover is in progress. It may repeat its request; no other may start.
+    /// Name of the node that is currently handing the VIPs over to this node. Only that node's relay
+    /// requests are accepted until its handover ends.
     predecessor: Option<String>,
-    /// Names of the nodes whose relay requests were accepted.
+    /// Names of the previous VIP holders whose requests to have packets relayed to them were accepted.
     from: BTreeSet<String>,
     messages: VecDeque<(String, HandoverMessage)>,
 }
@@ -62,8 +66,8 @@ impl RelayInbox {
         self.0.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a handover message. Returns false if this node does not relay to the sender or the
-    /// queue is full.
+    /// Queues a handover message from a previous VIP holder. Returns false if this node has not agreed to
+    /// relay packets to the sender, or if the queue is full.
     pub(super) fn push(&self, sender: &str, message: HandoverMessage) -> bool {
         let mut inner = self.lock();
         if matches!(message, HandoverMessage::Leaves(_)) {
@@ -86,7 +90,8 @@ impl RelayInbox {
         accepted
     }
 
-    /// Sets whether this node can accept a relay request, and whose handover is in progress.
+    /// Sets whether this node can accept a request to relay packets to a previous VIP holder, and which
+    /// node, if any, is currently handing the VIPs over to it.
     pub(crate) fn set_ready(&self, ready: bool, predecessor: Option<&str>) {
         let mut inner = self.lock();
         (inner.ready, inner.predecessor) = (ready, predecessor.map(str::to_owned));

@@ -45,7 +45,8 @@ impl InstrumentedBackend {
                 });
                 return Some(now + time);
             }
-            // The guard is rarely rebuilt, so crash with a higher probability right after a rebuild.
+            // The guard (the nftables rules that block VIP traffic without a lease) is rarely rebuilt, so
+            // crash with a higher probability right after a rebuild to cover that case.
             if sim.world.one_in(if (last, next) == ("rebuild", "guard") { 4 } else { 30 }) {
                 let between = match (last, next) {
                     ("rebuild", "guard") => "crash between rebuild and guard",
@@ -65,7 +66,8 @@ impl InstrumentedBackend {
             Some(0) => self.die(),
             Some(until) => {
                 pause(until);
-                // If the process was killed during the pause, it still has to unwind from here.
+                // If the simulated process was killed while it was paused, unwind its stack now so that it
+                // runs no further.
                 if !with(|sim| sim.executor.is_alive(self.process)) {
                     executor::die();
                 }
@@ -153,8 +155,8 @@ impl VipBackend for InstrumentedBackend {
         if sense.fenced > std::mem::replace(&mut self.fenced, sense.fenced) {
             with(|sim| sim.world.coverage.count("guard set too late"));
         }
-        // Safety rule 6: wait until the guard is confirmed closed. With the rule disabled, always
-        // report that it is.
+        // Safety rule 6: before transferring leadership, wait for confirmation that VIP traffic is blocked.
+        // If the simulation deliberately disables that rule, always report that it is blocked.
         let settled = sense.settled || super::is_rule_disabled(6);
         let fit = sense.fit && !with(|sim| sim.world.machines[self.machine].script_fails);
         VipStatus { settled, fit, ..sense }
@@ -221,8 +223,9 @@ impl VipBackend for InstrumentedBackend {
 }
 
 impl super::Sim {
-    /// Checks a lease renewal against the invariants. I2: the guard is never opened beyond the lease. I3:
-    /// each new holder has a higher term than the previous one. A witness never holds VIPs.
+    /// Checks a lease renewal against the invariants. I2: VIP traffic is never allowed beyond the end of
+    /// the leader's lease. I3: each new VIP holder has a higher Raft term than the previous one. A witness
+    /// never holds VIPs.
     fn check_renewal(&mut self, index: usize, until: Instant, begins: bool) {
         let Some(status) = self.world.machines[index].status() else { return };
         let machine = &mut self.world.machines[index];
@@ -238,8 +241,8 @@ impl super::Sim {
             }
             return;
         }
-        // Skip the lease check when a safety rule is deliberately disabled, so that the run fails on the
-        // consequences instead.
+        // If the simulation deliberately disables a safety rule, do not report a VIP deadline beyond the
+        // leader's lease, so that the run fails on the harm that follows instead.
         if self.world.options.disabled_rule.is_none() && ends.is_none_or(|ends| until > ends) {
             self.record_violation(format!(
                 "I2: {index} requests the guard until {until:?}, but its lease expires at {ends:?}"
@@ -251,8 +254,8 @@ impl super::Sim {
         if self.world.machines[index].node.upgrade().is_some_and(|node| node.is_in_joint_consensus()) {
             self.world.coverage.count("joint membership while holding");
         }
-        // A process that was paused may request a deadline that has already passed, which opens
-        // nothing.
+        // A process that was paused may ask to serve the VIPs until a time that has already passed. That
+        // lets no traffic through, so it does not count as an acquisition.
         let now = self.executor.now();
         let expired = self.world.machines[index].clock.at(now) >= until;
         if !begins || expired || status.role != Role::Leader {

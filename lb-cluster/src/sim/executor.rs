@@ -306,7 +306,8 @@ fn poll(
             }
         }
     });
-    // Drop the future while its process is still current, as it was during the poll.
+    // Drop the future before clearing `executor.current`, so that its destructors run as part of the
+    // simulated process that owns it.
     drop(rest);
     with(&mut |executor| executor.current = None);
 }

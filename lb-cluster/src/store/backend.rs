@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Minimum disk space preallocated, so that a vote can be stored even when the disk is full.
+/// Minimum disk space preallocated, in bytes, so that a Raft vote can be stored even when the disk is full.
 pub(super) const MIN_RESERVED_BYTES: u64 = 16 << 20;
-/// Size of redb's header. One bit in it, not covered by a checksum, selects the current commit; if
-/// it flipped, the file and its vote would revert by one commit.
+/// Size of redb's file header, in bytes. One bit in it, which redb does not checksum, selects which of the
+/// last two redb transactions is current. If that bit flipped, the database would silently lose its last
+/// transaction, which may have stored a Raft vote.
 const HEADER_SIZE: usize = 320;
 /// Size of the header plus its checksum. The checksum occupies padding that redb never reads, in
 /// the same sector.
@@ -47,7 +48,8 @@ impl Reservation {
 
     /// Preallocates space for a file of `length` bytes and its next growth.
     fn reserve(&self, length: u64) -> io::Result<()> {
-        // Truncating the file also frees the space preallocated beyond its end.
+        // Overwrite the recorded reservation even if it shrinks, because truncating the file also frees the
+        // space preallocated beyond its end.
         self.reserved.store(length.max(MIN_RESERVED_BYTES), Ordering::Relaxed);
         reserve(&self.file, length)?;
         self.reserve_next_growth(length);
@@ -114,7 +116,7 @@ impl ChecksummedFile {
         Ok(Self { backend, reservation })
     }
 
-    /// Returns the file's space reservation.
+    /// Returns the handle that manages the disk space preallocated for the database file.
     pub(super) fn reservation(&self) -> Arc<Reservation> {
         Arc::clone(&self.reservation)
     }

@@ -41,7 +41,8 @@ struct Handshake {
     since: Instant,
 }
 
-/// A link's established connection or handshake in progress.
+/// Connection state of the client for one peer: an established TLS stream, a handshake in progress, or
+/// neither.
 #[derive(Default)]
 pub(crate) struct Connection {
     stream: Option<Stream>,
@@ -57,7 +58,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Creates a link that connects on first use.
+    /// Creates a client for `peer` that connects on first use.
     pub fn new(caller: Caller, peer: Member) -> Self {
         Self { caller, peer, connection: Connection::default(), sent: false }
     }
@@ -188,7 +189,7 @@ async fn round_trip(stream: &mut Stream, request: &[u8]) -> Result<(FrameType, V
     }
 }
 
-/// Sends this node's name and settings fingerprint.
+/// Sends this node's name and the fingerprint of the settings that must be equal on all cluster nodes.
 pub(super) async fn send_hello(stream: &mut Stream, hello: &Hello) -> Result<(), Error> {
     let body = postcard::to_allocvec(hello).map_err(|_| Error::Malformed("handshake message too large"))?;
     frame::write(stream, FrameType::Hello, &body).await

@@ -74,8 +74,8 @@ impl<H: Handler> ServiceRegistry<H> {
         Registration { registry: self.clone(), service }
     }
 
-    /// Registers `handler` for peers with the fingerprint of `me` on the [`serve_all`] listener,
-    /// until the future is dropped.
+    /// Registers `handler` on the [`serve_all`] listener until the future is dropped. It serves the peers
+    /// whose settings fingerprint equals that of `me`.
     pub async fn answer(self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) {
         let _open = self.register(me, roster, counters, handler);
         std::future::pending::<()>().await;
@@ -197,7 +197,8 @@ impl<H: Handler> Server<H> {
         let Some(peer) = peer else {
             return Err(Error::WrongPeer { called: source.to_string(), answered: theirs.name });
         };
-        // Reveal the settings fingerprint only to an authenticated member.
+        // Send the fingerprint of the cluster settings only now that the peer has authenticated as a
+        // member.
         let hello = Hello { name: service.me.me.name.clone(), terms: service.me.terms.clone() };
         send_hello(&mut stream, &hello).await?;
         if theirs.terms == service.me.terms { Ok((stream, peer, service)) } else { Err(Error::OtherTerms) }

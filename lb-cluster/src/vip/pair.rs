@@ -19,10 +19,11 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without an echo reply after which the tie-breaker is reported as unreachable.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for which an answered echo request entitles a node to the VIPs.
+/// Time for which a node may hold the VIPs after an echo request that the tie-breaker host answered.
 const ECHO_VALIDITY: Duration = Duration::from_millis(400);
 /// Time for which no other host may answer for the VIPs before a standby acquires them. It exceeds
-/// `ECHO_VALIDITY` by more than clock drift and the guard's delay.
+/// `ECHO_VALIDITY` by more than clock drift plus the delay in blocking VIP traffic, so that the previous
+/// holder has stopped by then.
 const QUIET_WINDOW: Duration = Duration::from_millis(500);
 /// Longest gap between two echo replies, or two address conflicts, for which they still count as one
 /// uninterrupted run.
@@ -32,18 +33,19 @@ const MAX_GAP: Duration = Duration::from_millis(160);
 const UNHEALTHY_DELAY: Duration = Duration::from_secs(1);
 const MAINTENANCE_DELAY: Duration = Duration::from_secs(3);
 
-/// Packets of one probe, in addition to the echo request.
+/// Packets that one probe sends in addition to the ICMP echo request to the tie-breaker host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Probe {
     /// Whether to query ARP or NDP for the VIPs.
     pub vips: bool,
     /// Whether to announce the intent to acquire the VIPs.
     pub intent: bool,
-    /// Whether to announce that this node holds the VIPs, for a peer whose queries do not arrive.
+    /// Whether to announce that this node holds the VIPs, so that the peer learns this even if its ARP or
+    /// NDP queries do not reach this node.
     pub holds: bool,
 }
 
-/// Observation of a [`Prober`].
+/// Event that a [`Prober`] received: a reply from the tie-breaker host, or a competing claim to the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeEvent {
     /// The tie-breaker answered the probe sent at this time.
@@ -54,7 +56,8 @@ pub enum ProbeEvent {
     Intent,
 }
 
-/// Sends the probes of pair mode. Its methods do not block.
+/// Sends the ARP, NDP and ICMP probes with which two nodes that have lost contact decide which of them
+/// holds the VIPs. Its methods do not block.
 pub trait Prober: Send + std::fmt::Debug {
     /// Sends one probe.
     fn send(&mut self, probe: Probe);
@@ -71,12 +74,13 @@ pub(crate) struct Inputs {
     pub(crate) rank: Rank,
     /// Whether this node currently serves the VIPs.
     pub(crate) holds: bool,
-    /// Whether Raft determines the holder again: this node is the leader, and either has a lease or must
-    /// transfer the leadership to a peer that holds the VIPs.
+    /// Whether Raft, rather than the two-node tie-breaker protocol, determines the VIP holder: this node is
+    /// the leader, and either has a lease or must transfer the leadership to a peer that holds the VIPs.
     pub(crate) raft_decides: bool,
 }
 
-/// State of one node in pair mode.
+/// State of one node in pair mode, in which two nodes that lose contact use a tie-breaker host to decide
+/// which of them holds the VIPs.
 #[derive(Clone, Debug)]
 pub(crate) struct Pair {
     origin: Instant,
@@ -92,8 +96,8 @@ pub(crate) struct Pair {
     last_probe: Option<Moment>,
     /// Send time of the latest answered probe.
     answered: Option<Moment>,
-    /// Send time of the first probe in the current run of probes that the tie-breaker answered without
-    /// another host claiming a VIP.
+    /// Start of the current period in which the tie-breaker host answered the probes and no other host
+    /// claimed a VIP, as the send time of that period's first probe.
     quiet_since: Option<Moment>,
     /// Time at which another host last answered for a VIP, or the peer last announced its intent to acquire
     /// the VIPs.
@@ -125,7 +129,8 @@ impl Pair {
         self.answered.filter(|_| self.alone).map(|answered| answered + ECHO_VALIDITY)
     }
 
-    /// Returns whether the state machine needs frequent steps.
+    /// Returns whether this node is sending probes to decide on the VIPs without its peer, in which case
+    /// `step` must be called frequently.
     pub(crate) fn is_probing(&self) -> bool {
         self.probing_since.is_some()
     }
@@ -181,8 +186,8 @@ impl Pair {
                 is_quiet && answered_within(MAX_GAP) && silence >= self.election
             };
         if inputs.holds {
-            // Reset the quiet period, so that a node that loses the VIPs must wait out a new
-            // `QUIET_WINDOW`, announcing its intent, before it reacquires them.
+            // Restart the period in which no other host has claimed the VIPs, so that a node that loses
+            // them must wait out a new `QUIET_WINDOW`, announcing its intent, before it reacquires them.
             self.quiet_since = None;
         }
 

@@ -16,9 +16,10 @@ use std::time::Duration;
 
 /// A pattern list as compiled for one expression.
 pub(super) trait View: Send + Sync {
-    /// Checks that the key and value are valid for this view.
+    /// Checks that the key is a valid pattern for this match method, and that the value is valid for the
+    /// output type.
     fn check(&self, key: &str, value: Option<&str>) -> Result<(), String>;
-    /// Applies incremental edits of `list` to the view.
+    /// Applies incremental edits of the pattern list `list` to this compiled form of it.
     fn update(&self, list: &Reference, edits: &[Edit]);
     /// Recompiles the view from all entries.
     fn rebuild(&self);
@@ -90,7 +91,7 @@ impl View for MapView {
         for edit in edits {
             match edit {
                 Edit::Put(entry) if map.put(entry, self.output).is_ok() => {}
-                // An entry that fails to parse is omitted.
+                // Remove an entry that was deleted, or whose new content fails to parse.
                 Edit::Put(entry) | Edit::Drop(entry) => map.remove(entry),
             }
         }

@@ -20,11 +20,12 @@ pub type Applied = Result<(), String>;
 pub struct Requester {
     /// The socket on which the command arrived, as written in the configuration.
     pub socket: String,
-    /// The client connected to that socket.
+    /// The runtime API client that sent the command.
     pub peer: String,
 }
 
-/// Commits and applies runtime changes.
+/// Commits and applies the changes requested through the runtime API, either on this node alone or through
+/// the cluster.
 #[async_trait]
 pub trait Authority: Send + Sync {
     /// Commits a change and returns once this node has applied it. Gives up if the change is not
@@ -46,7 +47,8 @@ pub trait Authority: Send + Sync {
         false
     }
 
-    /// Offers TLS files that commands changed on this node for replication to the other nodes.
+    /// Offers the TLS files that runtime API commands changed on this node for replication to the other
+    /// cluster nodes.
     fn spread(&self, _copies: Vec<FileCopy>) {}
 
     /// Returns true if this node runs the tasks that only one node of a cluster may run. The only such task
@@ -55,14 +57,16 @@ pub trait Authority: Send + Sync {
         true
     }
 
-    /// Called once just before the engine starts. The plan may be modified from then on.
+    /// Called once just before the proxy engine starts. Changes may be applied to the active plan (the
+    /// compiled configuration) from then on.
     fn begin(&self, _stage: &Arc<ActivePlan>) {}
 
     /// Called after a reload has activated a new plan.
     fn reloaded(&self) {}
 }
 
-/// The authority of a standalone node, which applies every change immediately.
+/// `Authority` implementation for a node without a cluster, which applies every runtime API change
+/// immediately.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Local;
 
@@ -91,7 +95,7 @@ pub struct ActivePlan {
 }
 
 impl ActivePlan {
-    /// Wraps the shared pointer to the active plan.
+    /// Wraps the shared pointer to the active plan (the compiled configuration).
     pub fn new(plan: Arc<ArcSwap<Plan>>) -> Self {
         Self { plan, write_lock: Mutex::new(()) }
     }
@@ -101,14 +105,14 @@ impl ActivePlan {
         self.plan.load_full()
     }
 
-    /// Runs `change` on the active plan, blocking reloads until it returns.
+    /// Runs `change` on the active plan (the compiled configuration), blocking reloads until it returns.
     pub fn with<T>(&self, change: impl FnOnce(&Plan) -> T) -> T {
         let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         change(&self.plan.load())
     }
 
-    /// Activates `plan` after `succeed` has transferred the runtime state to it. Returns the
-    /// previous plan.
+    /// Activates the compiled configuration `plan` after the callback `succeed` has transferred the runtime
+    /// state to it. Returns the previous configuration.
     pub(crate) fn replace(&self, plan: &Arc<Plan>, succeed: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
         let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
         succeed(&self.plan.load(), plan);

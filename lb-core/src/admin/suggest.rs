@@ -28,8 +28,8 @@ struct HelpEntry {
     doc: &'static str,
 }
 
-/// Returns all commands sorted by name, including extensions, and separately the commands that end
-/// every list.
+/// Returns two lists of help entries: the commands sorted by name, including those added by `extension`,
+/// and the commands that are always shown at the end of the help output.
 fn lines(extension: &Extension) -> (Vec<HelpEntry>, Vec<HelpEntry>) {
     let own = COMMANDS.iter().map(|&Command { words, usage, doc, .. }| HelpEntry { words, usage, doc });
     let mut named: Vec<_> = own.collect();
@@ -61,7 +61,8 @@ fn matching<'a>(commands: &'a [HelpEntry], words: &[String]) -> Vec<&'a HelpEntr
     let most = commands.iter().map(shared).max().unwrap_or(0);
     let near = commands.iter().filter(|command| shared(command) == most);
     let Some(word) = words.get(most).filter(|word| !word.is_empty()) else { return near.collect() };
-    // The input is a complete command followed by arguments.
+    // If the input is a complete command followed by arguments, there is no misspelt keyword to rank
+    // suggestions by.
     if most > 0 && near.clone().any(|command| command.words.len() == most) {
         return near.collect();
     }

@@ -525,7 +525,7 @@ async fn show_events_dumps_ring_contents() {
     ] {
         assert_eq!(run_as(&context, Level::Admin, &format!("{line}\n")).await, expected, "{line}");
     }
-    // With `-w`, new messages are streamed immediately until the client sends input.
+    // `show events -w` streams new messages immediately, until the runtime API client sends more input.
     let (mut near, far) = tokio::io::duplex(1 << 16);
     let session = serve(far, Level::Admin, &context);
     let talk = async {

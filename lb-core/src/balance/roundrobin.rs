@@ -11,12 +11,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// A server waiting for its next turn. The field order defines the scheduling priority.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ScheduleEntry {
-    /// Earliest turn at which the server is due.
+    /// Earliest position in the round-robin schedule at which the server should be selected next.
     turn: u32,
     /// Tie-breaker derived from the rounding error of `turn`, in units of `1/weight`; always
     /// negative.
     lag: i64,
-    /// The server's previous turn, so that the least recently served one wins ties.
+    /// Position in the schedule at which the server was last selected, so that the least recently selected
+    /// server wins ties.
     served: u32,
     /// Accumulated remainder from dividing the total weight by this server's weight.
     remainder: u32,

@@ -28,7 +28,8 @@ pub(super) struct Table {
 pub(super) struct Member {
     /// The index among the backend's servers.
     pub(super) index: u32,
-    /// The current weight (at least 1) multiplied by the table's scale.
+    /// The server's current weight (at least 1) multiplied by `Table::scale`, which allows fractional
+    /// weights during slow start.
     pub(super) weight: u32,
 }
 

@@ -59,8 +59,9 @@ pub enum Reaction {
 }
 
 impl Reaction {
-    /// Adjusts the rise/fall counter so that the failed check that the caller then simulates has this
-    /// reaction's effect. Returns `false` if the reaction does not involve a simulated failure.
+    /// Prepares this `on-error` action, which the caller carries out by simulating a failed check: adjusts
+    /// the rise/fall counter so that one more failure has the intended effect. Returns `false` if the
+    /// action needs no simulated failure.
     pub fn prepare(self, health: &mut Health) -> bool {
         match self {
             Self::CheckSoon => return false,

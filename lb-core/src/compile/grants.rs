@@ -4,7 +4,8 @@ use super::Plan;
 use crate::privileged::{Grants, Operation};
 use haproxy_cfg_parser::model::Directory;
 
-/// Lists the file operations that the monitor must perform for a worker that runs `plan`.
+/// Lists the file operations that the privileged monitor process must perform on behalf of the unprivileged
+/// worker that runs the configuration `plan`.
 #[doc(hidden)]
 pub fn grants(plan: &Plan) -> Grants {
     let mut grants = Grants::default();

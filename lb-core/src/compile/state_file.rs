@@ -135,7 +135,8 @@ mod tests {
             (false, "3 0", (3, 0)),
             (false, "0 1", (0, 1)),
             (false, "2 8", (2, 8)),
-            // The server was disabled in the configuration when the state was saved.
+            // The server was disabled in the configuration when the state was saved, but no longer is, so
+            // the saved maintenance flag (4) is dropped.
             (false, "2 4", (2, 0)),
             (false, "0 5", (2, 0)),
             (false, "2 12", (2, 8)),

@@ -14,10 +14,10 @@ use std::net::SocketAddr;
 /// PROXY header to send at the start of a connection.
 pub(crate) enum Header {
     None,
-    /// Header serialised for a client by [`proxy_header`].
+    /// PROXY header that describes a client's connection, already serialised by [`proxy_header`].
     Written(Vec<u8>),
-    /// Header without a client. Version 1 carries the connection's own addresses, as in HAProxy's
-    /// health checks.
+    /// PROXY header for a connection that lb opens for itself rather than for a client. Version 1 carries
+    /// the connection's own addresses, as in HAProxy's health checks.
     Own(Style),
 }
 
@@ -37,8 +37,8 @@ pub(crate) struct ConnectParams<'a> {
     pub(crate) route: Route<'a>,
     pub(crate) header: Header,
     pub(crate) tls: Option<TlsParams<'a>>,
-    /// Set for health checks, whose connection may finish without ever blocking. The value is the
-    /// `quiet` argument of [`dial_briefly`].
+    /// `Some` for health checks, which connect with [`dial_briefly`] because they may finish without ever
+    /// blocking. The value selects whether to delay the final ACK of the TCP handshake.
     pub(crate) brief: Option<bool>,
 }
 
@@ -94,9 +94,9 @@ impl<'a> ConnectParams<'a> {
         deadline: &mut Deadline,
     ) -> Result<(Io, usize), OpenError> {
         let Self { route, header, tls, brief } = self;
-        // `first` is sent as part of the TCP connect only if it needs no encryption and does not have to
-        // follow a PROXY header that is built after connecting. With TLS, it may be sent as early data
-        // instead.
+        // The first payload bytes (`first`) are sent as part of the TCP connect only if they need no
+        // encryption and do not have to follow a PROXY header that is built after connecting. With TLS,
+        // they may be sent as early data instead.
         let early = if tls.as_ref().is_some_and(|hello| hello.allow_early_data) { first } else { b"" };
         let first = if tls.is_some() || matches!(header, Header::Own(_)) { b"" } else { first };
         let (written, joined);

@@ -114,7 +114,8 @@ async fn event_loop(index: usize, shared: &Arc<Shared>) {
     current::attach(Arc::clone(&shared.plan));
     take_sockets(index, shared, &mut acceptors);
     let mut tick = tokio::time::interval(Duration::from_secs(1));
-    // The `hard-stop-after` deadline of each replaced plan, with the generation of its successor.
+    // For each configuration replaced by a reload: its `hard-stop-after` deadline, and the generation
+    // number of the configuration that replaced it.
     let mut hard_stops: VecDeque<(tokio::time::Instant, u64)> = VecDeque::new();
     let mut visitors = shared.session_receiver.lock().ok().and_then(|mut visitors| visitors.take());
     let mut errands = shared.mailboxes.get(index).and_then(|slot| slot.lock().ok()?.take());
@@ -178,8 +179,8 @@ async fn event_loop(index: usize, shared: &Arc<Shared>) {
     }
 }
 
-/// Terminates sessions on plans older than `generation`. They are logged, and dropped if they
-/// cannot finish immediately.
+/// Terminates the sessions that still use a configuration older than `generation`. They are logged, and
+/// dropped if they cannot finish immediately.
 fn end_before(generation: u64) {
     if current::end_before(generation) {
         sessions::kill(|row| row.generation < generation);
@@ -193,7 +194,7 @@ async fn hard_stop() {
     let _ = tokio::time::timeout(HARD_STOP_TIMEOUT, drained()).await;
 }
 
-/// Starts accepting on the sockets that the latest plan added for this thread.
+/// Starts accepting on the listening sockets that the latest configuration added for this thread.
 fn take_sockets(index: usize, shared: &Shared, acceptors: &mut Acceptors) {
     let sockets =
         shared.sockets.get(index).and_then(|slot| slot.lock().ok().map(|mut own| std::mem::take(&mut *own)));

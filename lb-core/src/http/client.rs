@@ -81,7 +81,8 @@ pub(crate) struct InheritedState {
 }
 
 impl InheritedState {
-    /// Splits `exchange` into its session and the state to inherit.
+    /// Splits the `exchange` of a connection that is being upgraded to HTTP into its session and the state
+    /// (such as variables and captures) that the first HTTP request inherits.
     pub(crate) fn of(exchange: Exchange) -> (Box<Session>, Self) {
         let prelude = Self {
             vars: exchange.vars,
@@ -169,7 +170,8 @@ impl Client {
 
     /// Serves requests until the connection closes or, for a connection to a VIP, this node's lease on that
     /// VIP (`tenure`) ends.
-    // Not an `async fn`, whose future would store the client twice.
+    // Not an `async fn`, because its future would hold two copies of `self` and so enlarge every
+    // connection's task.
     pub(crate) fn serve(self, tenure: Option<LeaseTerm>) -> impl Future<Output = ()> + Send {
         let mut client = self;
         // Boxed to keep the task small: only connections to a VIP have a lease term.
@@ -245,7 +247,8 @@ impl Client {
     /// Returns whether the client sent the HTTP/2 preface, waiting for the rest of a partial one.
     async fn read_h2_preface(&mut self, received: &mut Buffer) -> bool {
         while is_part_of_preface(received.filled()) {
-            // The next read reports the EOF or error again.
+            // An EOF or error can be ignored here, because the next read on the connection reports it
+            // again.
             if !matches!(self.link.read(received, &mut self.deadline).await, Ok(1..)) {
                 return false;
             }
@@ -284,9 +287,9 @@ fn is_part_of_preface(bytes: &[u8]) -> bool {
     bytes.len() < PREFACE.len() && PREFACE.starts_with(bytes)
 }
 
-/// Tries to read from the client without waiting. Returns `false` if nothing has arrived, so that a
-/// silent connection holds no buffers: the runtime assumes that a new socket is readable until its
-/// first read. The next read reports an EOF or error again.
+/// Tries to read from the client without waiting. Returns `false` if nothing has arrived, so that the
+/// caller can release the buffers of a silent connection. This is needed because the runtime reports a new
+/// socket as readable until its first read. An EOF or error is left for the next read to report.
 async fn try_read(client: &mut Client, work: &mut Work) -> bool {
     if let Some(received) = &mut client.received
         && !received.bytes.is_empty()

@@ -72,8 +72,8 @@ pub(super) fn serve(client: Client, tenure: Option<LeaseTerm>) -> Pin<Box<dyn Fu
     }
 }
 
-/// Converts a client connection to HTTP/2. Returns `None` unless `client` owns its socket and
-/// session.
+/// Converts a client connection to HTTP/2. Returns `None` if `client` has no socket of its own (it is
+/// itself an HTTP/2 stream) or its session is in use by an exchange.
 fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
     let Client { link: Link::Own(io), deadline, session: Some(mut session), plan, received, woken, .. } =
         client
@@ -112,7 +112,8 @@ fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
 }
 
 impl H2Client {
-    // Not an `async fn`, whose future would store the connection twice.
+    // Not an `async fn`, because its future would hold two copies of `self` and so enlarge every
+    // connection's task.
     fn run(self) -> impl Future<Output = ()> + Send {
         let mut this = self;
         async move {
@@ -289,7 +290,8 @@ impl H2Client {
             let mut exchange = Exchange::new(self.session.clone(), frontend, times);
             (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Stage::Request);
             exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
-            // Mark the exchange as having no valid HTTP request.
+            // Setting `peeked`, here to an empty buffer, marks the exchange as having no valid HTTP
+            // request.
             exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
             log::emit(&exchange, Instant::now(), &mut Vec::new());
         }
@@ -311,8 +313,8 @@ impl H2Client {
             work,
         };
         self.session.requests += 1;
-        // Build the future directly on the heap, because the runtime moves its argument several
-        // times.
+        // Build the future directly on the heap, because `tokio::spawn` would otherwise copy the large
+        // future several times.
         tokio::spawn(Box::into_pin(Box::write(Box::new_uninit(), opened.run())));
     }
 }

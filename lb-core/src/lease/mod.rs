@@ -54,8 +54,8 @@ struct Inner {
     /// Sockets bound to a wildcard address, each with those VIPs of this lease on which it accepts
     /// connections.
     shared: Mutex<Vec<(Weak<SharedSocket>, Vec<IpAddr>)>>,
-    /// Numbers of live `LeaseTerm` guards, which client connections hold: those created before a drain
-    /// began, and those created during it.
+    /// Numbers of open client connections on the lease's VIPs, counted by their `LeaseTerm` guards: those
+    /// accepted before a handover drain began, and those accepted during it.
     running: [AtomicUsize; 2],
     /// Whether the VIPs are being drained for a handover, so that their connections should close early.
     parts: AtomicBool,
@@ -154,7 +154,8 @@ impl ListenLease {
         if !self.takes_more() {
             return Ok(None);
         }
-        // Remove any filter left by an earlier drain. The call fails harmlessly if there is none.
+        // Remove the SYN-dropping socket filter that an earlier VIP handover may have left. The call fails
+        // harmlessly if there is none.
         let _ = socket.detach_filter();
         let kept = Arc::new(socket.try_clone()?);
         socket.listen(backlog)?;
@@ -228,15 +229,16 @@ impl ListenLease {
         self.0.parts.load(Ordering::Acquire)
     }
 
-    /// Returns how many `LeaseTerm` guards, which client connections hold, are alive: the number created
-    /// before the drain began ([`Self::part`]), and the total.
+    /// Returns the number of open client connections on the lease's VIPs that were accepted before the
+    /// handover drain began ([`Self::part`]), and the total number. Each connection is counted by its
+    /// `LeaseTerm` guard.
     pub fn running(&self) -> (usize, usize) {
         let [before, since] = [0, 1].map(|age| self.count(age).load(Ordering::Acquire));
         (before, before + since)
     }
 
-    /// Returns the index of the `running` counter for a new `LeaseTerm` guard: 1 during a drain, otherwise
-    /// 0.
+    /// Returns the index of the `running` counter in which a new client connection is counted: 1 while the
+    /// VIPs are being drained for a handover, otherwise 0.
     fn counter_index(&self) -> usize {
         usize::from(self.0.parts.load(Ordering::Acquire))
     }
@@ -246,7 +248,8 @@ impl ListenLease {
         if age == 0 { before } else { since }
     }
 
-    /// Returns true if no listener self-test is currently failing for this lease.
+    /// Returns true if no listener on this lease's VIPs currently fails its self-test (a local test
+    /// connection).
     pub fn is_served(&self) -> bool {
         self.0.probe_failures.load(Ordering::Relaxed) == 0
     }
@@ -257,7 +260,7 @@ impl ListenLease {
         self.0.probe_requested.notify_waiters();
     }
 
-    /// Waits until a listener self-test is requested or the lease is granted.
+    /// Waits until a listener self-test (a local test connection) is requested or the lease is granted.
     pub(crate) async fn probe_due(&self) {
         tokio::select! {
             () = self.0.probe_requested.notified() => {}
@@ -265,7 +268,8 @@ impl ListenLease {
         }
     }
 
-    /// Records a failing listener self-test until the returned guard is dropped.
+    /// Records that a listener fails its self-test (a local test connection), until the returned guard is
+    /// dropped.
     pub(crate) fn report_failure(&self) -> FailureGuard {
         self.0.probe_failures.fetch_add(1, Ordering::Relaxed);
         FailureGuard(self.clone())
@@ -283,10 +287,11 @@ impl ListenLease {
         self.remaining().is_some()
     }
 
-    /// Returns the number of the current lease term, or `None` if the lease is not granted.
+    /// Returns the number of the current lease term (an uninterrupted period in which the lease is
+    /// granted), or `None` if the lease is not granted.
     pub fn tenure(&self) -> Option<u64> {
-        // Check the expiry first: a number read afterwards can only belong to this term or a newer
-        // one.
+        // Check the expiry before reading the term number. In the opposite order, a new grant between the
+        // two reads could make an ended lease term appear current.
         self.remaining().map(|_| self.0.number.load(Ordering::Acquire))
     }
 
@@ -296,7 +301,8 @@ impl ListenLease {
         self.tenure() != Some(tenure)
     }
 
-    /// Waits until the current lease term differs from `seen`, and returns it.
+    /// Waits until the number of the current lease term (an uninterrupted period in which the lease is
+    /// granted) differs from `seen`, and returns it. `None` means that the lease is not granted.
     pub async fn turned(&self, seen: Option<u64>) -> Option<u64> {
         let mut turns = self.0.changes.subscribe();
         loop {
@@ -318,7 +324,8 @@ impl ListenLease {
     }
 }
 
-/// Guard that marks a lease's listener self-test as failing until it is dropped.
+/// Guard that, until it is dropped, records that a listener on the lease's VIPs fails its self-test (a
+/// local test connection).
 #[derive(Debug)]
 pub(crate) struct FailureGuard(ListenLease);
 
@@ -385,7 +392,8 @@ mod tests {
         assert!(connects());
         permit.withdraw();
         assert!(!connects());
-        // Cancel the registration, so that the next grant does not start listening.
+        // Cancel `listen_on_grant`, so that the socket does not start listening when the lease is granted
+        // again.
         drop(waiting);
         permit.grant(Instant::now() + LONG);
         assert!(!connects());

@@ -30,7 +30,7 @@ enum OutputType {
     Text,
     Int,
     Bool,
-    /// The expression's text, without encoding.
+    /// The expression's value is written as is, without JSON or CBOR encoding.
     Raw,
 }
 

@@ -119,7 +119,7 @@ impl Output {
 /// Log sampling: selects certain positions out of every `size` messages.
 #[derive(Debug)]
 struct Sampling {
-    /// Selected positions, 1-based and inclusive.
+    /// Ranges of the positions that are logged out of every `size` messages, 1-based and inclusive.
     ranges: Box<[(u32, u32)]>,
     size: u32,
     next: AtomicU32,

@@ -8,7 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Size limit in bytes for a span's attributes, events and links together. Any excess is dropped
 /// and counted.
 const MAX_SPAN_BYTES: usize = 64 << 10;
-/// Fixed overhead charged per attribute, event or link, in bytes.
+/// Bytes that each attribute, event or link counts towards the span's size limit, in addition to its
+/// content.
 const ITEM_OVERHEAD: usize = 32;
 
 /// Returns the current time in nanoseconds since 1970.
@@ -48,7 +49,8 @@ pub(super) struct Span {
     pub(super) context: Context,
     /// Id of the parent span; 0 for a root span.
     pub(super) parent: u64,
-    /// The side of the stream on which the span started.
+    /// Whether the event that started the span belongs to the request, the response or the stream as a
+    /// whole.
     pub(super) side: OtelSide,
     /// Start time in nanoseconds since 1970.
     pub(super) began: u64,
@@ -83,7 +85,7 @@ impl Span {
         }
     }
 
-    /// Reserves `size` bytes of the span's budget. If they do not fit, increments `dropped[kind]`
+    /// Counts `size` bytes against the span's size limit. If they do not fit, increments `dropped[kind]`
     /// and returns `false`.
     fn reserve(&mut self, size: usize, kind: usize) -> bool {
         let left = self.remaining_bytes.checked_sub(size);

@@ -108,7 +108,8 @@ impl Resolvers {
         }
     }
 
-    /// Sets the backends whose servers are resolved, if they refer to this section.
+    /// Sets the backends to manage. Those of their servers that refer to this `resolvers` section are
+    /// resolved by it.
     pub(crate) fn serve(&self, backends: Vec<Arc<Backend>>) {
         self.backends.send_replace(backends);
     }
@@ -117,7 +118,7 @@ impl Resolvers {
     /// The receiver fails if the name does not resolve or the request queue is full.
     pub fn look_up(&self, name: String, lookup: Lookup) -> oneshot::Receiver<IpAddr> {
         let (reply, told) = oneshot::channel();
-        // A full queue drops the sender, which fails the receiver.
+        // If the request queue is full, `reply` is dropped, so the returned receiver yields an error.
         let _ = self.requests.try_send(Request::LookUp { name, lookup, reply });
         told
     }
@@ -130,7 +131,7 @@ impl Resolvers {
     /// Returns all addresses of the preferred family, or those of the other family if there are none.
     pub(crate) async fn addresses(&self, name: String, lookup: Lookup) -> Vec<IpAddr> {
         let (reply, addresses) = oneshot::channel();
-        // A full queue drops the sender, which yields an empty list.
+        // If the request queue is full, `reply` is dropped, so this function returns an empty list.
         let _ = self.requests.try_send(Request::Addresses { name, lookup, reply });
         addresses.await.unwrap_or_default()
     }

@@ -348,7 +348,8 @@ mod tests {
                     }
                     Step::Found(_) | Step::Failed(_) => {
                         prop_assert!(asked > 0);
-                        // Each family's query may restart the retry timer.
+                        // The bound is doubled because the query for each address family (A and AAAA) may
+                        // restart the retry timer.
                         prop_assert!(now - began <= 2 * TIMING.tries * TIMING.retry);
                         asked = 0;
                         prop_assert_eq!(machine.due(), now + TIMING.interval);

@@ -75,7 +75,8 @@ impl Message {
         for header in head.headers.iter() {
             let key = HeaderKey::new(header.name.as_bytes());
             match key.name() {
-                // lb manages connection headers itself and always sends the body in full.
+                // Drop the `errorfile`'s connection headers, because lb manages them itself. Chunked
+                // encoding is rejected because lb always sends the body in full.
                 b"connection" | b"proxy-connection" | b"keep-alive" => continue,
                 b"transfer-encoding" => return Err("the body must not be chunked".into()),
                 b"content-length" => {

@@ -113,11 +113,11 @@ pub enum Verdict {
 /// Event that a suspended ruleset waits for.
 #[derive(Clone, Copy, Debug)]
 pub enum Wait {
-    /// `do-resolve`: the DNS response for [`Exchange::lookup`].
+    /// `do-resolve` waits for the DNS response for [`Exchange::lookup`].
     Lookup,
-    /// `pause`: the end of this delay.
+    /// `pause` waits for this delay to elapse.
     Pause(Duration),
-    /// `wait-for-body`: arrival of the body, or of enough of it.
+    /// `wait-for-body` waits for the whole body, or for `at_least` bytes of it.
     Body {
         /// Maximum time to wait.
         time: Duration,
@@ -167,8 +167,8 @@ struct Rule {
     condition: Option<Condition>,
     action: Box<dyn Action>,
     name: &'static str,
-    /// Whether the action leaves unchanged the samples from which the ruleset's index (`Selector`)
-    /// determines the rules that can match.
+    /// Whether the action leaves unchanged the sample values that `Selector` uses to skip rules that cannot
+    /// match. If not, the candidate rules must be looked up again after the action runs.
     preserves_samples: bool,
     /// File and line of the rule, kept only if the configuration uses `last_rule_file` or `last_rule_line`,
     /// because copying it for each request updates a reference count shared by all threads.

@@ -50,38 +50,41 @@ impl Place {
 /// The data that a fetch needs, which determines where it can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
-    /// No data, or only process-wide data.
+    /// The fetch needs no data, or only process-wide data.
     Nothing,
-    /// The client connection and the frontend.
+    /// The fetch needs the client connection or the frontend.
     Client,
-    /// The request head.
+    /// The fetch needs the request head.
     Request,
-    /// The request body.
+    /// The fetch needs the request body.
     RequestBody,
-    /// The request line, which remains available to later rules and logs (`method`).
+    /// The fetch needs only the request line, which remains available to later rules and logs (for example
+    /// `method`).
     RequestLine,
-    /// The original request head, kept until the exchange ends (`capture.req.*`).
+    /// The fetch needs the original request head, which is kept until the exchange ends (`capture.req.*`).
     RequestHistory,
-    /// The selected backend.
+    /// The fetch needs a backend to have been selected.
     Backend,
-    /// The selected server.
+    /// The fetch needs a server to have been selected.
     Server,
-    /// The response head.
+    /// The fetch needs the response head.
     Response,
-    /// The original response head (`capture.res.*`, and `status` in logs).
+    /// The fetch needs the original response head (`capture.res.*`, and `status` in logs).
     ResponseHistory,
-    /// The original response status line. Allowed in request rules too, where the fetch yields no
-    /// value.
+    /// The fetch needs the original response status line. Such a fetch is allowed in request rules too, but
+    /// yields no value there.
     Kept,
-    /// The request head in request rules, or the response head in response rules (`hdr`).
+    /// The fetch needs the request head in request rules, or the response head in response rules (for
+    /// example `hdr`).
     Message,
-    /// The raw request payload.
+    /// The fetch needs the raw bytes received from the client.
     RequestBytes,
-    /// The raw response payload.
+    /// The fetch needs the raw bytes received from the server.
     ResponseBytes,
-    /// The raw request payload in request rules, or the raw response payload in response rules.
+    /// The fetch needs the raw bytes from the client in request rules, or those from the server in response
+    /// rules.
     Bytes,
-    /// Data that is only available once the exchange has ended.
+    /// The fetch needs data that is only available once the exchange has ended.
     End,
 }
 

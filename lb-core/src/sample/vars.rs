@@ -230,8 +230,8 @@ pub(super) fn process_get(key: VarKey) -> Option<Sample<'static>> {
     PROCESS.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned()
 }
 
-/// Sets a `proc` variable, or removes it with `None`. The limit on names also bounds the map's
-/// size.
+/// Sets a `proc` variable, or removes it with `None`. The map of these variables cannot grow without bound,
+/// because the number of variable names is limited.
 pub(super) fn process_set(key: VarKey, value: Option<Sample<'static>>) {
     let mut map = PROCESS.write().unwrap_or_else(PoisonError::into_inner);
     match value {

@@ -116,8 +116,8 @@ impl RowFilter {
     }
 }
 
-/// A cursor over all rows of a plan in section order: a frontend, its listeners, the servers, then
-/// their backend.
+/// A cursor over all statistics rows of a compiled configuration (`Plan`) in section order: a frontend, its
+/// listeners, the servers, then their backend.
 ///
 /// The cursor does not borrow the plan, which allows printing long lists in chunks.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ pub struct Tables {
     pub(crate) peers_notify: Arc<watch::Sender<()>>,
     /// Signalled when a table that is shared by cluster nodes has changed.
     pub(super) cluster_notify: Arc<watch::Sender<()>>,
-    /// Progress of replication to the other cluster nodes.
+    /// Tracks which stick table updates the other cluster nodes have acknowledged.
     pub heard: Arc<AckTracker>,
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct CapturedHello {
 #[derive(Debug, Default)]
 struct CaptureState {
     hello: Option<CapturedHello>,
-    /// `tune.ssl.capture-buffer-size`.
+    /// `tune.ssl.capture-buffer-size`: maximum number of bytes captured from each ClientHello list.
     max_len: usize,
     /// Secrets with their key log labels.
     secrets: Mutex<Vec<(String, String)>>,
@@ -44,7 +44,7 @@ pub(crate) struct CapturedData {
     pub(crate) client_random: Vec<u8>,
     pub(crate) server_random: Vec<u8>,
     pub(crate) master_key: Vec<u8>,
-    /// Store name of the certificate that lb presented.
+    /// Name, in the certificate store, of the certificate that lb presented.
     pub(crate) certificate: Option<Arc<str>>,
     /// The `tls-unique` channel binding: the first Finished message (RFC 5929 3).
     pub(crate) tls_unique: Vec<u8>,
@@ -131,7 +131,8 @@ fn certificates() -> Result<Index<SslContext, Vec<Arc<CertifiedKey>>>, ErrorStac
     }
 }
 
-/// Attaches its certificates to a context, so that sessions can report their names.
+/// Stores the certificates `pairs` in the TLS context, so that each session can report the name of the
+/// certificate that it presented.
 pub(crate) fn name(context: &mut SslContextBuilder, pairs: &[Arc<CertifiedKey>]) -> Result<(), ErrorStack> {
     context.set_ex_data(certificates()?, pairs.to_vec());
     Ok(())
@@ -149,7 +150,8 @@ pub(crate) fn secret(session: &SslRef, line: &str) {
         && let Some(kept) = ex_index().ok().and_then(|place| session.ex_data(place))
     {
         let mut secrets = kept.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        // A handshake yields only a few secrets; ignore the unbounded ones from key updates.
+        // A handshake yields only a few secrets, but a peer can trigger any number of key updates, so limit
+        // how many secrets are stored.
         if secrets.len() < 16 {
             secrets.push((name.to_owned(), secret.to_owned()));
         }

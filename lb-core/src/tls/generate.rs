@@ -101,11 +101,11 @@ impl Signer {
     }
 }
 
-/// Cache key: generator id, month and host. The month forces reissue well before the one-year
-/// expiry.
+/// Cache key of a generated certificate: generator ID, current month and host name. Including the month
+/// forces a certificate to be reissued well before its one-year expiry.
 type Key = (u64, i64, String);
 
-/// LRU cache of generated certificates, shared by all `bind` lines of a plan.
+/// LRU cache of generated certificates, shared by all `bind` lines of a configuration.
 pub(crate) struct Cache {
     entries: Mutex<LruCache<Key, Arc<CertificateChoice>>>,
     /// Maximum number of entries.

@@ -58,7 +58,8 @@ pub(crate) struct Settings {
     pub(crate) asks_host: Option<bool>,
     /// `allow-0rtt`: accept or send early data.
     pub(crate) early: Option<bool>,
-    /// `ssl-security-level`.
+    /// `ssl-security-level`: OpenSSL security level, which sets the minimum strength of keys and
+    /// algorithms.
     pub(crate) security_level: Option<u32>,
     /// `tune.ssl.cachesize`: size of the session cache for clients without tickets.
     pub(crate) cache: Option<i32>,
@@ -169,7 +170,7 @@ pub(crate) struct Defaults {
     ca_base: Option<String>,
     /// `key-base`: directory for relative key paths in `crt-store` sections.
     pub(crate) key_base: Option<String>,
-    /// `ssl-dh-param-file`.
+    /// `ssl-dh-param-file`: file with the default Diffie-Hellman parameters.
     pub(crate) dh_file: Option<String>,
     /// `tune.ssl.default-dh-param`, in bits.
     pub(crate) dh_bits: Option<u32>,
@@ -177,7 +178,8 @@ pub(crate) struct Defaults {
     extra: Option<Vec<String>>,
     /// `ssl-load-extra-del-ext`: the companion files of `NAME.crt` are `NAME.key` and so on.
     pub(crate) deletes_extension: bool,
-    /// `issuers-chain-path`.
+    /// `issuers-chain-path`: directory of the intermediate certificate chains used to complete certificates
+    /// that lack one.
     pub(crate) issuers_chain_path: Option<String>,
     /// The chains loaded from `issuers-chain-path`.
     pub(crate) issuers: Issuers,
@@ -191,8 +193,8 @@ pub(crate) struct Defaults {
     pub(crate) capture: usize,
     /// `tune.ssl.ssl-ctx-cache-size`: number of generated certificates to cache.
     pub(crate) generated_cache_size: usize,
-    /// Defaults for `bind` and `server` lines that precede an `ssl-default-*` directive and so are
-    /// not affected by it.
+    /// The `bind` and `server` defaults in force at each line that precedes an `ssl-default-*` directive,
+    /// keyed by the line's location. Such a directive affects only later lines.
     earlier: HashMap<Place, Arc<(Settings, Settings)>>,
 }
 
@@ -211,7 +213,8 @@ impl Defaults {
             (word.class == Class::Keyword && (is_line || word.name.starts_with(POSITIONAL)))
                 || (word.class == Class::Server && word.name == "ssl")
         };
-        // As in HAProxy, a server takes the defaults in force where `ssl` is written, which may be a `default-server` line.
+        // As in HAProxy, a server uses the `ssl-default-*` settings in force at the line on which its `ssl`
+        // keyword appears, which may be a `default-server` line.
         let (mut seen, mut current, mut inherited, mut keyword) = (0, None, None, "");
         for used in config.uses.of(is_relevant).take_while(|_| total > 0) {
             let name = used.word.name;

@@ -118,7 +118,7 @@ pub(crate) struct DerivedKeys {
 }
 
 impl DerivedKeys {
-    /// Derives the keys for the `bind` line identified by `name`, which is the same in all
+    /// Derives the ticket keys for one `bind` line. `name` identifies that line in the same way in all
     /// processes.
     pub(crate) fn keys(&self, name: String) -> Option<Arc<TicketKeys>> {
         let own = || Some([secret()?, secret()?, secret()?]);
@@ -196,7 +196,7 @@ const DEFAULT_LIFETIME: i64 = 7200;
 /// ticket in the last four bytes of the IV, which the ticket's MAC covers.
 struct Expiry {
     lifetime: i64,
-    /// Deadline of the ticket that the client presented, in seconds since 1970.
+    /// Expiry time of the session ticket that the client presented, in seconds since 1970.
     presented: AtomicU32,
 }
 
@@ -278,7 +278,8 @@ impl TicketKeyProvider for SessionTicketKeys {
             let ready = is_random
                 && cipher.encrypt_init(Some(method(sealing)), Some(&sealing.cipher), Some(iv)).is_ok()
                 && mac(&sealing.mac);
-            // On failure no ticket is issued, which only prevents resumption.
+            // If key setup failed, return 0: no ticket is issued, which only prevents the session from
+            // being resumed.
             return i32::from(ready);
         }
         let Some(key) = keys.iter().find(|key| key.name == *name) else { return 0 };

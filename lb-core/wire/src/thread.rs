@@ -112,7 +112,7 @@ impl Counter {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Overwrites the value, for `clear counters` and for maxima.
+    /// Overwrites the counter's value. Used by `clear counters` and by counters that record a maximum.
     #[inline]
     pub fn set(&self, n: u64) {
         self.0.store(n, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! The random configuration of one site, before and after the reload.
+//! Randomly generated proxy configuration for one test website, in two versions: before and after the
+//! test's reload.
 
 use lb_harness::Rng;
 use std::fmt;

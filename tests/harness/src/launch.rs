@@ -323,7 +323,8 @@ mod tests {
         let addr = socket.local_addr().unwrap();
         assert!(kernel_listeners().contains(&addr));
         drop(socket);
-        // A child forked by another test holds a copy of the socket until it calls exec.
+        // The socket may keep listening briefly after the drop, because a child forked by another test
+        // holds a copy of it until it calls exec.
         assert!(eventually(START_TIMEOUT, || !kernel_listeners().contains(&addr)));
     }
 

@@ -7,7 +7,8 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The binary whose top-level modules are suites of their own (`tests/main.rs`).
+/// Name of the test binary built from `tests/main.rs`, in which each top-level module is a separate test
+/// suite.
 const SUITES: &str = "suites";
 
 /// A test binary.
@@ -92,7 +93,8 @@ impl Workspace {
     }
 }
 
-/// Names a binary's tests after their crate, or in the root package after their target.
+/// Returns the prefix for the names of a binary's tests: the crate name, the target name, or both.
+/// Integration tests of the root package omit the crate name.
 fn prefix(package: &str, target: &Value) -> String {
     let (name, crate_name) = (text(&target["name"]), package.replace('-', "_"));
     match (target["kind"][0] == "test", package == "lb") {

@@ -12,8 +12,9 @@ use xxhash_rust::xxh3::xxh3_128;
 const MAX_INFO: usize = 64;
 
 impl Health {
-    /// Registers the check for sharing and returns its cluster-wide ID, or `None` if the server
-    /// limit is reached and it stays local.
+    /// Registers a server's health check so that its results are shared with the cluster, and returns the
+    /// check's cluster-wide ID. Returns `None` if the limit on shared servers is reached, in which case the
+    /// check stays local.
     fn register(&self, inside: &mut LockedState, asked: CheckContext<'_>) -> Option<TargetId> {
         let server = asked.server;
         let id = target_id(asked);
@@ -38,7 +39,8 @@ impl Health {
         Some(id)
     }
 
-    /// Returns the state change, if any, that brings the server in line with shared health.
+    /// Returns the state change, if any, that makes the server's local state match the health state agreed
+    /// by the cluster.
     fn resolve_state(
         &self,
         inside: &mut LockedState,

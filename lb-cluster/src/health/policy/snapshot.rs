@@ -15,9 +15,11 @@ pub struct Seen {
     pub target: TargetId,
     /// Name in the form `BACKEND/SERVER`.
     pub name: String,
-    /// Committed ruling.
+    /// Health state of the server (such as up, down or disputed) that the cluster has committed through
+    /// Raft.
     pub ruling: Ruling,
-    /// Time of the verdict in milliseconds since the Unix epoch, or `None` if the server is up.
+    /// Time at which the cluster agreed on the server's state, in milliseconds since the Unix epoch, or
+    /// `None` if the server is up.
     pub at: Option<u64>,
     /// Node that checks the server, or `None` without a quorum.
     pub prober: Option<NodeId>,
@@ -27,29 +29,33 @@ pub struct Seen {
     pub state: Standing,
 }
 
-/// Snapshot of shared health on this node.
+/// This node's view of `shared-health`, the server health states agreed by the cluster, for status
+/// commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
     /// Whether `shared-health` is enabled.
     pub enabled: bool,
-    /// Whether verdicts are being shared, which requires a quorum.
+    /// Whether this node currently uses the server health states agreed by the cluster, which requires a
+    /// quorum.
     pub shared: bool,
-    /// Whether this node trusts its own checks.
+    /// Whether this node trusts its own health checks. It stops when most of the servers that it checks
+    /// fail at once, which suggests that it is partitioned.
     pub fit: bool,
     /// Status of each server registered on this node.
     pub servers: Vec<Seen>,
-    /// Verdicts on servers that this node does not have.
+    /// Health states that the cluster has committed for servers that are not registered on this node.
     pub foreign: Vec<Verdict>,
 }
 
 /// Summary of shared health for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
-    /// Whether verdicts are being shared.
+    /// Whether this node currently uses the server health states agreed by the cluster.
     pub shares: bool,
-    /// Whether this node trusts its own checks.
+    /// Whether this node trusts its own health checks. It stops when most of the servers that it checks
+    /// fail at once, which suggests that it is partitioned.
     pub fit: bool,
-    /// Number of local servers per ruling.
+    /// Number of this node's servers in each cluster-wide health state.
     pub rulings: BTreeMap<Ruling, u64>,
 }
 
@@ -67,7 +73,8 @@ impl Health {
             at: known.get(id).map(|verdict| verdict.at),
             prober: core.has_quorum().then(|| core.probe_group(id, now).prober),
             views: views(target, core.me(), known.get(id)),
-            // Prefer the engine's server state; the copy in `Core` may be one verdict behind.
+            // Prefer the state that the proxy engine uses for the server, because the copy in `Core` may
+            // not reflect the cluster's latest decision yet.
             state: inside
                 .servers
                 .get(&id)
@@ -85,7 +92,8 @@ impl Health {
         }
     }
 
-    /// Returns the number of servers per ruling, with the sharing and trust flags.
+    /// Returns a summary for metrics: the number of servers in each cluster-wide health state, whether
+    /// those states are in use, and whether this node trusts its own checks.
     pub fn tally(&self) -> Tally {
         let inside = self.lock();
         let core = &inside.core;
@@ -95,7 +103,8 @@ impl Health {
     }
 }
 
-/// Returns each node's latest result, falling back to its vote in the committed verdict.
+/// Returns each node's latest check result for a server. For a node without a recent report, uses the
+/// result recorded with the server's committed health state (`verdict`).
 fn views(target: &Target, me: NodeId, verdict: Option<&Verdict>) -> Vec<(NodeId, View)> {
     let mut views: Vec<_> = target.views(me).map(|(node, view)| (node, view.clone())).collect();
     for (node, good) in verdict.into_iter().flat_map(|verdict| &verdict.views) {

@@ -14,7 +14,8 @@ pub(super) fn step_down(index: usize) {
         sim.record_fault(index, "step-down requested", None);
         sim.order(index, DriverCommand::StepDown);
         if sim.world.one_in(3) && !sim.world.machines[index].kernel.is_unguarded() {
-            // Pause the VIP agent, so that it is slow to close the guard.
+            // Pause the VIP agent (the helper that configures the kernel), so that it is late in blocking
+            // the VIPs' traffic after the step-down.
             let until = sim.executor.now() + sim.world.ms(5.0, 150.0);
             let agent = &mut sim.world.machines[index].agent;
             agent.paused_until = agent.paused_until.max(until);
@@ -57,7 +58,8 @@ pub(super) fn wipe_disk(index: usize) {
         with(|sim| {
             let id = sim.world.random.u64(1..);
             let this = &mut sim.world.machines[index];
-            // Safety rule 9: a node ID is never reused. With the rule disabled, keep the old ID.
+            // Safety rule 9 requires a wiped node to get a new ID. If the simulation deliberately disables
+            // that rule, keep the old ID.
             let id = if sim.world.options.disabled_rule == Some(9) { this.id().0 } else { id };
             this.disk = Disk::new(id);
         });
@@ -112,8 +114,8 @@ pub(super) fn mismatch_timeouts(index: usize) {
         let now = sim.executor.now();
         let at = now + sim.world.ms(1500.0, 3500.0);
         sim.executor.at(at, move || restore_timeouts(index));
-        // Force step-downs, so that the misconfigured node would get the VIPs if its peers accepted
-        // it.
+        // Force leader step-downs, so that the node with mismatched election timeouts would get the VIPs if
+        // its peers failed to reject it.
         for _ in 0..4 {
             let at = now + sim.world.ms(1150.0, 2200.0);
             sim.executor.at(at, || {
@@ -125,8 +127,8 @@ pub(super) fn mismatch_timeouts(index: usize) {
     cut_off_once_it_holds(index);
 }
 
-/// Isolates the misconfigured node once it holds the VIP, because its lease would outlast its
-/// peers' election timeout.
+/// Isolates the node with mismatched election timeouts as soon as it holds the VIP. This is the dangerous
+/// case, because its lease would outlast its peers' election timeout.
 fn cut_off_once_it_holds(index: usize) {
     with(|sim| {
         if sim.world.faults_ended || sim.world.machines[index].election == ELECTION {

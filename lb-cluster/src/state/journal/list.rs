@@ -4,12 +4,12 @@ use super::{Admission, Compaction, Journal};
 use lb_core::admin::{Change, PatternEdit, VERSION_CONFLICT};
 use serde::{Deserialize, Serialize};
 
-/// Version numbers of a pattern list.
+/// Version numbers of a map or ACL, as used by the `prepare` and `commit` runtime API commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ListVersions {
-    /// Version used for lookups.
+    /// Version of the map or ACL that lookups currently use.
     pub(super) current: u32,
-    /// Most recently prepared version.
+    /// Version of the map or ACL most recently created by `prepare map` or `prepare acl`.
     pub(super) next: u32,
 }
 
@@ -69,7 +69,8 @@ impl Journal {
         })
     }
 
-    /// Returns whether this key and value were added, with only further additions to the key since.
+    /// Returns whether the journal records an addition of this key and value to the map or ACL, followed by
+    /// no edits of that key other than further additions.
     fn was_added(&self, list: &str, version: u32, (key, value): &(String, Option<String>)) -> bool {
         let added = self.edits_of(list, version, key).map_while(|(_, edit)| match edit {
             PatternEdit::Add { entries, .. } => Some(entries),
@@ -91,7 +92,8 @@ impl Journal {
             PatternEdit::Add { version: Some(version), .. } if *version > next => {
                 Admission::Refuse("Version number in the future, please use 'prepare' before.".to_owned())
             }
-            // Edits of obsolete versions, and clearing a version not yet prepared, have no effect.
+            // Adding to or clearing a map or ACL version older than the current one has no effect, and
+            // neither does clearing a version that has not been prepared yet.
             PatternEdit::Add { version: Some(version), .. } if *version < current => Admission::Skip,
             PatternEdit::Clear { version: Some(version) } if *version < current || *version > next => {
                 Admission::Skip
@@ -105,8 +107,8 @@ impl Journal {
         }
     }
 
-    /// Returns the effect of edit `new` on the older edit `old`. Each is paired with its target
-    /// version.
+    /// Returns whether the map or ACL edit `new` lets compaction drop or shrink the older edit `old` in the
+    /// journal. Each edit is paired with the version that it targets.
     pub(super) fn edit_compaction(
         &self,
         at: u64,
@@ -116,8 +118,9 @@ impl Journal {
     ) -> Compaction {
         use PatternEdit as E;
         let superseded = match (new, old) {
-            // An older `prepare` can be dropped because edits and commits of a version also prepare
-            // it.
+            // A newer `prepare` or `commit` supersedes an older command of the same kind. Dropping a
+            // `prepare` is safe because replaying an edit or commit of a version also prepares that
+            // version.
             (E::Prepare { .. }, E::Prepare { .. }) | (E::Commit { .. }, E::Commit { .. }) => true,
             (E::Prepare { .. }, _) | (_, E::Prepare { .. } | E::Commit { .. }) => false,
             (E::Commit { .. }, _) => of < version,

@@ -227,7 +227,8 @@ impl Table<'_> {
 pub(super) fn changes_table(event: &Message<'_>, table: &str, port: u32) -> bool {
     let (subsystem, kind) = (event.kind >> 8, event.kind & 0xff);
     let family = event.body.first() == Some(&NETDEV);
-    // Element events from port 0 are timeouts, not external changes.
+    // Set element events from netlink port 0 come from the kernel's own handling of element timeouts, so
+    // they are not external changes.
     let own = event.port == port
         || event.port == 0 && matches!(kind, msg_type::NEW_ELEMENT | msg_type::DELETE_ELEMENT);
     if subsystem != SUBSYSTEM || !family || own || kind == msg_type::NEW_GENERATION {
@@ -261,19 +262,19 @@ fn expression(list: &mut MessageBuffer, name: &str, fill: impl FnOnce(&mut Messa
     });
 }
 
-/// Appends an expression that loads the packet metadata `key` into the register.
+/// Appends an expression that loads the packet metadata `key` into the nftables register `REGISTER`.
 pub(super) fn meta(list: &mut MessageBuffer, key: u32) {
     expression(list, "meta", |data| {
         data.number(1, REGISTER).number(2, key);
     });
 }
 
-/// Appends a match that requires the register to equal `value`.
+/// Appends a match that requires the nftables register `REGISTER` to equal `value`.
 pub(super) fn equals(list: &mut MessageBuffer, value: &[u8]) {
     compare(list, 0, value);
 }
 
-/// Appends a match that requires the register to differ from `value`.
+/// Appends a match that requires the nftables register `REGISTER` to differ from `value`.
 pub(super) fn differs(list: &mut MessageBuffer, value: &[u8]) {
     compare(list, 1, value);
 }
@@ -316,7 +317,8 @@ pub(super) fn write_link(list: &mut MessageBuffer, register: u32, offset: u32, l
 /// Appends an expression that copies [`VALUE_REGISTER`] into the IPv6 source address and corrects
 /// the transport checksum.
 pub(super) fn write_ipv6_source(list: &mut MessageBuffer) {
-    /// `NFT_PAYLOAD_L4CSUM_PSEUDOHDR`.
+    /// `NFT_PAYLOAD_L4CSUM_PSEUDOHDR`: the rewritten bytes are part of the pseudo-header, so the transport
+    /// checksum must be updated.
     const PSEUDO_HEADER: u32 = 1;
     expression(list, "payload", |data| {
         data.number(2, NETWORK_HEADER).number(3, 8).number(4, 16).number(5, VALUE_REGISTER);
@@ -336,7 +338,7 @@ pub(super) fn match_packet_too_big(list: &mut MessageBuffer, family: IpFamily) {
     equals(list, &type_and_code);
 }
 
-/// Appends an expression that loads the constant `value` into the register.
+/// Appends an expression that loads the constant `value` into the nftables register `REGISTER`.
 pub(super) fn load(list: &mut MessageBuffer, value: &[u8]) {
     expression(list, "immediate", |data| {
         data.number(1, REGISTER).nest(2, |data| {
@@ -369,8 +371,8 @@ pub(super) fn add_to_set(list: &mut MessageBuffer, set: &str, millis: u64) {
     });
 }
 
-/// Appends an expression that forwards the packet through the interface whose index is in the
-/// register.
+/// Appends an expression that forwards the packet through the interface whose index is in the nftables
+/// register `REGISTER`.
 pub(super) fn forward(list: &mut MessageBuffer) {
     expression(list, "fwd", |data| {
         data.number(1, REGISTER);

@@ -34,7 +34,8 @@ impl Change {
 }
 
 impl PatternEdit {
-    /// Validates versions and keys. Map values are only validated when they are inserted.
+    /// Checks that the map or ACL version and the keys that this edit refers to exist. Map values are only
+    /// validated when they are inserted.
     fn check(&self, versions: &Versions, kind: &str) -> Applied {
         let there = |key: &str| versions.has(key);
         match self {

@@ -68,7 +68,8 @@ fn global(call: &Call<'_>) -> Outcome {
     let hard = call.context.process.hard_maxconn.load(std::sync::atomic::Ordering::Relaxed);
     match call.arg(0).parse() {
         Err(_) => Outcome::Error("Expects an integer value.".into()),
-        // The file descriptor limit was sized for the `maxconn` in effect at startup.
+        // Reject values above the `maxconn` in effect at startup, because the file descriptor limit was
+        // sized for that value.
         Ok(maxconn) if maxconn > hard => Outcome::Error("Value out of range.".into()),
         // 0 restores the startup value.
         Ok(0) => Outcome::Change(Change::GlobalMaxconn { maxconn: hard }),

@@ -63,7 +63,8 @@ fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     (Arc::new(plan), dir.to_owned(), findings)
 }
 
-/// Edits made on one node reach a second node with the same files through replicated copies.
+/// Certificate edits made on one node have the same effect on a second node, which starts from the same
+/// files, once copies of the changed files are replicated to it.
 #[test]
 fn replicated_copies_match_direct_edits() {
     let ((one, dir, _), (other, _, _)) = (compiled("copies"), compiled("copies"));
@@ -122,7 +123,8 @@ async fn certificate_responses_match_haproxy() {
         let end = if command.contains("<<") { "\n\n" } else { "\n" };
         let input = filled(&command.replace("DIR", dir)) + end;
         let answer = run_as(&context, Level::Admin, &input).await.replace(dir, "DIR");
-        // HAProxy prints two spaces after the ALPN protocol list.
+        // HAProxy prints two spaces after the ALPN protocol list, so also accept a response with a single
+        // space instead.
         if answer.trim_end() != expected.replace("  ", " ").trim_end()
             && answer.trim_end() != expected.trim_end()
         {

@@ -21,7 +21,7 @@ fn split(line: &str) -> Vec<&str> {
     line.trim_start_matches("# ").split(", ").collect()
 }
 
-/// Inserts the server name at the right position in a command.
+/// Returns the runtime API command `words` with the server name inserted at the right position.
 fn command(words: &str, name: &str) -> String {
     match words.strip_prefix("set server ") {
         Some(rest) => format!("set server {name} {rest}"),

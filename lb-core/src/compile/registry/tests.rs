@@ -11,7 +11,8 @@ fn compile(text: &str, previous: Option<&Plan>) -> Plan {
     testing::plan(&format!("{HEAD}{text}"), previous).unwrap_or_else(|errors| panic!("{errors:#?}"))
 }
 
-/// Compiles `before`, applies `change` and reloads with `after`. Returns the old and new plans.
+/// Compiles the configuration `before`, applies `change` to it and reloads with the configuration `after`.
+/// Returns the old and new compiled configurations.
 fn reload(before: &str, change: impl FnOnce(&Plan), after: &str) -> (Plan, Plan) {
     let old = compile(before, None);
     change(&old);

@@ -30,7 +30,7 @@ impl Run<'_> {
                 page.write(response);
                 write_response(response, ConnectionHeader::None, &mut self.work.out);
                 self.work.out.extend_from_slice(&page.body);
-                // Log the error's status, without the page's headers.
+                // Clear the error page's headers from the response, so that only its status is logged.
                 response.clear();
                 response.status = status;
             }
@@ -137,8 +137,8 @@ impl Run<'_> {
         }
         // A rule can close the client connection by setting `Connection: close`.
         self.close |= response.headers.take_close();
-        // If rules turned the final response into a 1xx, the client would wait forever for another,
-        // so close.
+        // Close the connection if rules changed the final response's status to 1xx, because the client
+        // would otherwise wait forever for a final response.
         self.close |= (body == Framing::UntilClose && self.client.link.stream().is_none())
             || response.status < 200
             || is_leaving;
@@ -178,7 +178,8 @@ impl Run<'_> {
         frontend.rules.http_after_response.run(exchange);
         exchange.trace_events(&[Traced::HttpHeadersResponse]);
         if exchange.request.framing != Framing::None && !self.body_read && !self.discard_buffered_body() {
-            // A client that is waiting for `100 Continue` may never send its body.
+            // A client that is waiting for `100 Continue` may never send its body, so close the connection
+            // instead of waiting for it.
             self.close |= self.connection.expect_continue;
             self.must_drain_body = true;
         }
@@ -274,8 +275,8 @@ fn write_refusal(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(&message.body);
 }
 
-/// Returns the extra bytes that HAProxy counts for the `Connection: close` header in its 400 and
-/// 408 pages.
+/// Returns the number of bytes that HAProxy adds to its count of bytes sent for the `Connection: close`
+/// header in its 400 and 408 pages.
 fn close_header_size(message: &Message) -> u64 {
     if matches!(message.status, 400 | 408) { "connectionclose".len() as u64 } else { 0 }
 }

@@ -41,7 +41,7 @@ enum NoResponse {
     Reset,
     /// The client disconnected and `option abortonclose` is on.
     Aborted,
-    /// The exchange was killed externally.
+    /// The session was terminated from outside its own task, for example by `shutdown session`.
     Killed,
 }
 
@@ -153,7 +153,8 @@ impl Run<'_> {
             (self.exchange.client_timeout(), self.exchange.server_timeout(backend));
         let abort = aborts_on_close(backend);
         let mut sent_at = upload.is_done().then(clock::now);
-        // Connection options of a response head received on an HTTP/2 stream.
+        // Connection options (such as upgrade) of a response head just received from an HTTP/2 server. Such
+        // a head is already decoded, so the next iteration skips HTTP/1 parsing.
         let mut stream_head = None;
         let mut is_head_sent = upstream.io.stream().is_none();
         loop {
@@ -294,7 +295,8 @@ impl Run<'_> {
                 }
                 let response = &mut self.exchange.response;
                 self.work.server.consume(n);
-                // Reject invalid chunks that arrived with the head before anything is forwarded.
+                // If body bytes arrived together with the response head, validate their chunked encoding
+                // now, so that an invalid response is rejected before any of it is forwarded.
                 let framing = response.framing;
                 if framing == Framing::Chunked
                     && scan_body(&mut Body::new(framing), &self.work.server).is_err()

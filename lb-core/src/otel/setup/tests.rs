@@ -1,4 +1,4 @@
-//! Tests of the YAML file's parsing and diagnostics.
+//! Tests of the parsing and diagnostics of the OpenTelemetry filter's YAML configuration file.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -104,7 +104,7 @@ fn bytes(session: Session, of: fn(&CapturedData) -> &Vec<u8>) -> Built {
     })
 }
 
-/// Compiles a fetch for the TLS secret with this key log label.
+/// Compiles a fetch for the TLS secret whose label in the key log (`SSLKEYLOGFILE` format) is `name`.
 fn secret(session: Session, name: &'static str) -> Built {
     plain(move |exchange| {
         let secrets = &session(exchange)?.captured.as_ref()?.secrets;

@@ -65,7 +65,7 @@ struct Scrape<I> {
     current: Option<FamilyCollector>,
     /// Whether the `# HELP` and `# TYPE` lines of the current family have been sent.
     has_header: bool,
-    /// The extension's metric families, which are written last.
+    /// Metric families contributed from outside this crate, such as the cluster's. They are written last.
     added: Vec<MetricFamily>,
 }
 
@@ -83,7 +83,8 @@ impl<I: Iterator<Item = Family> + Send> Pieces for Scrape<I> {
     }
 }
 
-/// Maximum batches per chunk, which bounds the time spent when batches produce little output.
+/// Maximum number of batches of statistics rows encoded per chunk of the response. Bounds the time spent on
+/// a chunk when the rows produce little output.
 const MAX_BATCHES: usize = 16;
 
 impl<I: Iterator<Item = Family>> Scrape<I> {

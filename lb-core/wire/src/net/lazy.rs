@@ -214,7 +214,8 @@ fn try_direct<T>(
     short: &impl Fn(&T) -> bool,
 ) -> Option<io::Result<T>> {
     let mut done = None;
-    // Returning `WouldBlock` clears the readiness.
+    // When the closure returns `WouldBlock`, `try_io` clears tokio's readiness flag. It also does so after
+    // a short transfer, which saves a system call that would block.
     let _ = watch.try_io(interest, |socket| match act(socket) {
         Err(error) if should_retry(&error) => Err(error),
         result => {

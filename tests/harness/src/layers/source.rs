@@ -20,7 +20,7 @@ pub(super) struct Reference {
 pub(super) struct Source {
     /// Paths of all modules, relative to the crate root.
     pub(super) modules: BTreeSet<String>,
-    /// References made by all modules except `lib.rs`.
+    /// The paths of items within this crate that each module other than `lib.rs` refers to.
     pub(super) references: Vec<Reference>,
     folder: PathBuf,
     /// Paths used in `lib.rs`, keyed by last segment, to resolve re-exports such as

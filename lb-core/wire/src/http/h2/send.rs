@@ -189,7 +189,8 @@ impl Connection {
                 // After a complete response, the rest of the request is not needed (RFC 9113
                 // section 8.1).
                 true if state.sent_request.is_none() => Code::NoError,
-                // No response was started, so let the client retry.
+                // No response was started, so reset the stream with REFUSED_STREAM, which allows the client
+                // to retry.
                 false if state.sent_request.is_none() && !state.is_response_started => Code::Refused,
                 _ => Code::Cancel,
             };
