@@ -106,7 +106,8 @@ impl Messages {
         }
     }
 
-    /// Marks startup as complete, after which the version notices are no longer printed.
+    /// Marks startup as complete. From then on, the first warning or alert is no longer preceded by the
+    /// notices that give lb's version and path.
     pub(crate) fn started(&self) {
         self.banner_printed.store(true, Ordering::Relaxed);
     }

@@ -46,7 +46,7 @@ const REDIRECTED_PREFIXES: [&str; 3] = ["/etc/", "/run/", "/var/"];
 struct Block {
     /// Line number of the opening fence.
     line: usize,
-    /// Words of the info string.
+    /// Words of the Markdown info string that follows the opening fence, such as `sh run`.
     info: Vec<String>,
     text: String,
 }

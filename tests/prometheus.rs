@@ -136,8 +136,8 @@ fn promtool_finds_no_error() {
     assert!(!said.contains("error while linting"), "{said}");
 }
 
-/// Returns whether a promtool message concerns one of HAProxy's metric names. Those are fixed; lb's
-/// own must pass the linter.
+/// Returns whether a promtool message concerns a metric name taken from HAProxy. Those names cannot be
+/// changed, whereas lb's own must pass the linter.
 fn is_haproxy_name_lint(line: &str) -> bool {
     line.starts_with("haproxy_")
 }

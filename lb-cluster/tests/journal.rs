@@ -1,5 +1,5 @@
-//! Checks that replaying the compacted journal gives the same engine state as applying every
-//! change.
+//! Checks that replaying the compacted journal of runtime API changes gives the same engine state as
+//! applying every change.
 #![allow(clippy::unwrap_used)]
 
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
@@ -127,8 +127,8 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// Asserts that three engines converge: one applies every change, one replays the final journal,
-/// and one resumes after the first `seen_by_all` changes.
+/// Asserts that three engines reach the same state: one applies every change, one replays only the final
+/// journal, and one replays the journal after the first `seen_by_all` changes and catches up at the end.
 fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
     let home = tempfile::tempdir().unwrap();
     let map = home.path().join("a.map");
@@ -147,7 +147,7 @@ fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<(), Test
             replay(&lagging, journal.after(0));
             reached = seen_by_all as u64;
         }
-        // The proposing node validates each change first.
+        // Skip invalid changes, as a real node does before proposing them to Raft.
         if change.check(&whole).is_err() {
             continue;
         }
@@ -162,7 +162,7 @@ fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<(), Test
             }
         }
     }
-    // Round-trip the journal, as a snapshot does.
+    // Serialise and deserialise the journal, as happens when it is stored in a Raft snapshot.
     let stored = postcard::to_allocvec(&journal).unwrap();
     prop_assert_eq!(&postcard::from_bytes::<Journal>(&stored).unwrap(), &journal);
     let fresh = plan(&map);

@@ -53,13 +53,14 @@ impl std::fmt::Debug for Choice {
     }
 }
 
-/// Function that resolves a selected service on the calling thread. Returns `None` outside traffic
-/// threads.
+/// Function that returns the calling thread's instance of the selected built-in service, such as the
+/// statistics page. Returns `None` outside traffic threads.
 pub(crate) type ServiceResolver = fn(&Choice) -> Option<Arc<dyn Service>>;
 
 static RESOLVER: OnceLock<ServiceResolver> = OnceLock::new();
 
-/// Installs the service resolver. Only the first call has an effect.
+/// Installs the function that looks up built-in services, such as the statistics page. Only the first call
+/// has an effect.
 pub(crate) fn set_resolver(finder: ServiceResolver) {
     let _ = RESOLVER.set(finder);
 }

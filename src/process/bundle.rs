@@ -127,7 +127,8 @@ macro_rules! real_answers {
     };
 }
 
-/// A `World` that accesses the real system and records the results in a bundle.
+/// Implementation of `World`, the parser's access to files and DNS, that uses the real system and records
+/// the results in a `Bundle`.
 pub(crate) struct Recorder {
     real: HostWorld,
     bundle: RefCell<Bundle>,
@@ -179,7 +180,8 @@ impl World for Recorder {
     }
 }
 
-/// A `World` that accesses the real system but substitutes the contents of one file.
+/// Implementation of `World`, the parser's access to files and DNS, that uses the real system but
+/// substitutes the contents of one file.
 pub(crate) struct Overlay {
     real: HostWorld,
     path: PathBuf,
@@ -212,7 +214,8 @@ impl World for Overlay {
     }
 }
 
-/// A `World` that serves files and DNS results from a bundle recorded by another process.
+/// Implementation of `World`, the parser's access to files and DNS, that serves both from a `Bundle`
+/// recorded by another process.
 pub(crate) struct Replay {
     bundle: Bundle,
     /// Source of the environment variables and build features, which are not recorded.

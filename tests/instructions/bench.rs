@@ -19,9 +19,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Allowed ratio to the recorded count, since compilers and libraries vary slightly.
+/// Maximum ratio of the measured instruction count to the recorded one. The margin allows for differences
+/// between compiler and library versions.
 const TOLERANCE: f64 = 1.02;
-/// Number of requests in the short run; `LONG_RUN_REQUESTS` is that of the long run.
+/// Numbers of requests in the short and the long run, whose instruction counts are compared.
 const SHORT_RUN_REQUESTS: u32 = 500;
 const LONG_RUN_REQUESTS: u32 = 1500;
 /// Timeout per step, allowing for a fiftyfold slowdown under Valgrind.
@@ -39,7 +40,8 @@ struct Scenario {
     name: &'static str,
     /// Lines of the `defaults` section.
     defaults: &'static str,
-    /// A frontend rule and the number of copies. `N` in the rule is replaced by the copy's index.
+    /// A frontend rule and the number of times it is repeated in the configuration. `N` in the rule is
+    /// replaced by the index of each repetition.
     rules: (&'static str, u32),
     /// Response body size in bytes.
     body: usize,
@@ -204,7 +206,8 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
             }
             Some(place) => {
                 let Some(socket) = kept.get_mut(place - 1) else { continue };
-                // The proxy resets idle connections that it discards.
+                // Treat a failed read like a close, because the proxy resets the idle server connections
+                // that it discards.
                 if !matches!(socket.peek(&mut [0]), Ok(1)) {
                     kept.remove(place - 1);
                     continue;

@@ -28,7 +28,7 @@ struct Workload {
 
 /// Results of one reload test run.
 struct Measured {
-    /// 99th percentile latency outside the reload phase.
+    /// 99th percentile request latency before the first reload and after the last.
     steady: Duration,
     /// 99th percentile latency of requests that were due during a reload.
     during: Duration,
@@ -44,8 +44,8 @@ impl Measured {
         within.map(|(_, footprint)| footprint.memory).max().unwrap()
     }
 
-    /// Returns the number of descriptors other than client and server connections, after ten
-    /// reloads and after the last.
+    /// Returns the worker's number of open descriptors, excluding client and server connections, as
+    /// measured after ten reloads and after the last reload.
     fn sockets(&self) -> (usize, usize) {
         let early = self.footprints.iter().find(|(number, _)| *number >= 10).unwrap();
         (early.1.sockets, self.footprints.last().unwrap().1.sockets)
@@ -72,8 +72,8 @@ fn reload_under_load(workload: &Workload) -> Measured {
         site.reload();
         spans.push((from, Instant::now()));
         std::thread::sleep(workload.pause);
-        // Sample every third reload only, because sampling waits for the old configurations to be
-        // freed.
+        // Measure resource usage only after every third reload and the last, because each measurement waits
+        // for the old configurations to be freed.
         if number % 3 == 0 || number == workload.reloads {
             footprints.push((number, site.footprint()));
         }

@@ -60,7 +60,7 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     {
         assert_eq!(trio.command(index, "set server b/s3 addr 127.0.0.9"), format!("{said}\n\n"));
     }
-    // A tool may prepare a map version on one node, then fill and commit it on all.
+    // A client may run `prepare map` on one node, then fill and commit the new map version on every node.
     assert_eq!(trio.command(1, &format!("prepare map {map}")), "New version created: 1\n\n");
     send_to_all(&trio, &format!("add map @1 {map} x 1"), "\n");
     send_to_all(&trio, &format!("commit map @1 {map}"), "\n");
@@ -68,7 +68,7 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     assert_same_state(&trio);
     assert!(trio.state(0).starts_with("x 1\n"), "{}", trio.state(0));
 
-    // Address a map entry by its node-local ID.
+    // Refer to a map entry by its ID, which is valid only on the node that reported it.
     let shown = trio.command(2, &format!("show map {map}"));
     let id = shown.split(' ').next().unwrap();
     assert_eq!(trio.command(2, &format!("set map {map} #{id} 2")), "\n");
@@ -103,8 +103,8 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     assert_same_state(&trio);
     assert_eq!(trio.state(0), before);
 
-    // Reloading an unchanged configuration keeps the state. A changed section is reported as a
-    // difference between nodes.
+    // Reloading an unchanged configuration keeps the changes made through the runtime API. If a section is
+    // changed on one node only, `show cluster config` reports the difference.
     trio.reload(0);
     assert_same_state(&trio);
     assert_eq!(trio.state(0), before);

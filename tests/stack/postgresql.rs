@@ -27,8 +27,8 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
             let before = writers.acknowledged();
             assert!(eventually(TIMEOUT, || writers.acknowledged() >= before + 50), "{}", demo.output());
             let ended = writers.end();
-            // Ignore connection errors: the databases' fsyncs can stall a node's Raft log long
-            // enough for the VIP to move.
+            // Ignore connection errors: the databases' fsyncs can delay a load balancer node's Raft log
+            // writes on the same disk long enough for the VIP to move.
             let is_answer = |wrong: &&String| !wrong.starts_with("Err(");
             assert_eq!(ended.unexpected.iter().filter(is_answer).collect::<Vec<_>>(), [""; 0]);
             written.extend(ended.acknowledged);

@@ -39,7 +39,8 @@ fn certificate_is_generated_for_an_unknown_name() -> TestResult {
         assert_eq!(verified_serial(&ca, &name.to_uppercase(), at)?, first, "{name} is generated once");
         assert_ne!(verified_serial(&ca, name, strict)?, first, "each bind line generates its own");
     }
-    // A configured certificate takes precedence, and an invalid host name gets the default one.
+    // No certificate is generated for a name that has a configured one, and an invalid host name gets the
+    // default certificate.
     for name in ["own.test", "_a.test", "*.site.test"] {
         assert_eq!(with_sni(name).served_name(at)?, "own.test", "{name}");
     }

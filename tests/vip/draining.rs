@@ -1,5 +1,5 @@
-//! Connections that drain on a former holder survive slow clients, small MTUs, expired neighbour
-//! entries and failures of the relaying node.
+//! Tests that connections still draining on a former VIP holder survive slow clients, small MTUs, expired
+//! neighbour entries and failures of the node that relays their packets.
 
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::takeover::{
@@ -115,8 +115,8 @@ fn draining_connections_outlive_the_relaying_node() {
     let Some(site) = site_with_sessions("dr") else { return };
     let first = site.holder();
     let mut kept = sessions(&site, 2);
-    // Move the VIPs with maintenance mode, so that they cannot return to the first holder while it drains
-    // its connections.
+    // Move the VIPs by putting their holder into maintenance mode, so that they cannot return to it while
+    // it drains its connections.
     assert_eq!(site.command(first, "cluster maintenance on"), "\n");
     let second = site.holder_among(|host| host != first);
     let third = 3 - first - second;

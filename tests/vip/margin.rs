@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 /// One node's cluster counters since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
-    /// Number of lease renewals. `narrow` counts those made with less than half of the lease left.
+    /// Number of VIP lease renewals. The next field, `narrow`, counts those made with less than half of the
+    /// lease left.
     pub(crate) renewals: f64,
     pub(crate) narrow: f64,
     pub(crate) leader_changes: f64,
@@ -39,7 +40,7 @@ impl Counts {
         (0..site.world.hosts).map(|host| Self::read(site, host)).collect()
     }
 
-    /// Returns the increase since `before`.
+    /// Returns how much each counter has increased since the snapshot `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
             renewals: self.renewals - before.renewals,

@@ -8,7 +8,8 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Number of long-lived connections. `ROUNDS` is the default for `LB_VIP_ROUNDS`.
+/// Number of long-lived connections kept open during the VIP handovers. `ROUNDS`, below, is the number of
+/// rounds unless `LB_VIP_ROUNDS` overrides it.
 const CONNECTIONS: usize = 1000;
 const ROUNDS: usize = 20;
 

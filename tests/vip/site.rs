@@ -178,7 +178,8 @@ impl Site {
     }
 
     pub(crate) fn signal(&self, index: usize, signal: Signal) {
-        // Send SIGTERM only to the parents, which stop their own children.
+        // Send SIGTERM only to the processes that the test started, which stop their own children. Other
+        // signals go to the children too.
         let asked = if signal == Signal::SIGTERM { self.running[index].len() } else { usize::MAX };
         for process in self.processes(index).into_iter().take(asked) {
             let _ = kill(process, signal);
@@ -274,8 +275,9 @@ impl Site {
         (0..self.world.hosts).find(|index| Self::name(*index) == name)
     }
 
-    /// Injects a fault into the holder under client traffic, waits for another host to respond, and
-    /// removes the fault. With keepalived, the client may never switch away from the first host.
+    /// Injects a fault into the VIP holder while a test client sends traffic, waits for another host to
+    /// respond, and removes the fault. With keepalived, the test client may keep reaching the faulty host
+    /// throughout.
     pub(crate) fn run_fault(&mut self, fault: Fault, round: usize) -> Episode {
         let first = self.holder();
         let client = Client::start(&self.world, self.is_lb());
@@ -301,7 +303,7 @@ impl Site {
         let healed = Instant::now();
         fault.heal(self, first);
         // Let the cluster settle: a restarted lb node first waits for its earlier leases to expire, and
-        // with keepalived the VRRP master returns.
+        // with keepalived the original VRRP master takes the VIP back.
         sleep(OBSERVATION_TIME * if self.is_lb() { 4 } else { 12 });
         Episode { seen: client.stop(), begun: started, healed, first, second }
     }

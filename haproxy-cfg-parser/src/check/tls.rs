@@ -14,8 +14,8 @@ pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     for bind in proxy.binds.iter().filter(|bind| bind.options.ssl) {
         let others = &bind.options.others;
         if !elsewhere && !others.iter().any(|other| CERTIFICATE_OPTIONS.contains(&other.0)) {
-            // With `strict-sni` this is only a warning: no default certificate is needed, and the
-            // runtime API can add certificates later.
+            // With `strict-sni`, a missing certificate is only a warning: no default certificate is needed,
+            // and the runtime API can add certificates later.
             let is_strict = others.iter().any(|other| other.0 == "strict-sni");
             let end = if is_strict { ", ssl connections will fail" } else { "" };
             let text = format!("no SSL certificate specified for {}{end} (use 'crt')", title(bind));

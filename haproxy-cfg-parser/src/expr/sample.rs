@@ -229,7 +229,8 @@ fn call<'t>(name: &'static str, signature: &str, text: &'t str) -> Result<(Call,
     Ok((Call { name, args }, rest))
 }
 
-/// Returns an error if the fetch is unavailable in all the stages of `site`.
+/// Returns an error if the fetch is available in none of the processing stages in which the expression is
+/// evaluated (`site`).
 pub(crate) fn check_availability(typed: &TypedExpr, site: ExprContext) -> Result<(), String> {
     if typed.reach & site.stages != 0 {
         return Ok(());
@@ -241,7 +242,8 @@ pub(crate) fn check_availability(typed: &TypedExpr, site: ExprContext) -> Result
     ))
 }
 
-/// Returns HAProxy's name for the data source required by a fetch with this stage mask.
+/// Returns HAProxy's name for the data source that a fetch requires, given the bit mask of processing
+/// stages in which the fetch is available.
 pub(crate) fn source_name(reach: u32) -> &'static str {
     use crate::language::reach::*;
     match reach {

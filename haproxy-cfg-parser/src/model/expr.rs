@@ -191,9 +191,9 @@ pub enum FormatPart {
     Text(String),
     /// An alias with its flags, e.g. `%ci` or `%{+Q}o`.
     Alias {
-        /// Name of the alias without `%`, e.g. `ci`.
+        /// Name of the log format alias without `%`, e.g. `ci`.
         name: String,
-        /// Flags in effect for this item.
+        /// Log format flags, such as `+Q`, in effect for this item.
         flags: FormatFlags,
         /// Custom name from `%(name)`, or else the arguments in braces that are not flags.
         arg: Option<String>,
@@ -202,7 +202,7 @@ pub enum FormatPart {
     Expr {
         /// Expression inside the brackets.
         expr: Expr,
-        /// Flags in effect for this item.
+        /// Log format flags, such as `+Q`, in effect for this item.
         flags: FormatFlags,
     },
 }

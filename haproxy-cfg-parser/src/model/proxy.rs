@@ -203,11 +203,11 @@ pub struct Proxy {
 /// TCP keep-alive settings. `None` selects the system default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TcpProbes {
-    /// Number of unacknowledged probes after which the connection is dropped.
+    /// Number of unacknowledged TCP keep-alive probes after which the connection is dropped.
     pub count: Option<u32>,
-    /// Idle time before the first probe.
+    /// Idle time before the first TCP keep-alive probe.
     pub idle: Option<Duration>,
-    /// Interval between probes.
+    /// Interval between TCP keep-alive probes.
     pub interval: Option<Duration>,
 }
 
@@ -324,29 +324,29 @@ pub struct Options {
 /// (`option http-restrict-req-hdr-names`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnusualNames {
-    /// Forward the headers to the server.
+    /// Forward headers with unusual characters in their names to the server.
     #[default]
     Preserve,
-    /// Remove the headers from the request.
+    /// Remove headers with unusual characters in their names from the request.
     Delete,
-    /// Reject the request with status 403.
+    /// Reject a request that has unusual characters in a header name, with status 403.
     Reject,
 }
 
 /// Parameters that `option forwarded` includes in the `Forwarded` header (RFC 7239).
 #[derive(Clone, Debug, Default)]
 pub struct Forwarded {
-    /// Whether to include the `proto` parameter.
+    /// Whether the `Forwarded` header includes the `proto` parameter.
     pub proto: bool,
-    /// The `host` parameter, enabled by `host` or `host-expr`.
+    /// The `host` parameter of the `Forwarded` header, enabled by `host` or `host-expr`.
     pub host: Option<ForwardedValue>,
-    /// The `by` parameter, enabled by `by` or `by-expr`.
+    /// The `by` parameter of the `Forwarded` header, enabled by `by` or `by-expr`.
     pub by: Option<ForwardedValue>,
-    /// Port of the `by` parameter, enabled by `by_port` or `by_port-expr`.
+    /// Port in the `by` parameter of the `Forwarded` header, enabled by `by_port` or `by_port-expr`.
     pub by_port: Option<ForwardedValue>,
-    /// The `for` parameter, enabled by `for` or `for-expr`.
+    /// The `for` parameter of the `Forwarded` header, enabled by `for` or `for-expr`.
     pub client: Option<ForwardedValue>,
-    /// Port of the `for` parameter, enabled by `for_port` or `for_port-expr`.
+    /// Port in the `for` parameter of the `Forwarded` header, enabled by `for_port` or `for_port-expr`.
     pub client_port: Option<ForwardedValue>,
     /// Location of the `option forwarded` line.
     pub place: Place,
@@ -355,7 +355,8 @@ pub struct Forwarded {
 /// Source of a parameter value in the `Forwarded` header.
 #[derive(Clone, Debug)]
 pub enum ForwardedValue {
-    /// The actual value from the request or its connection.
+    /// The `Forwarded` parameter takes its value from the request or its connection, not from an
+    /// expression.
     Own,
     /// The result of a sample expression.
     Expr(Expr),

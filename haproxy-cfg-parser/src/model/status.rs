@@ -50,7 +50,7 @@ impl Default for StatusCodes {
     fn default() -> Self {
         Self {
             errors: StatusSet::of([400..=499]),
-            // 501 and 505 are excluded because clients can trigger them.
+            // By default, 501 and 505 do not count as server failures, because clients can trigger them.
             failures: StatusSet::of([500..=500, 502..=504, 506..=599]),
         }
     }

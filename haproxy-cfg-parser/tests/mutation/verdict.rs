@@ -47,7 +47,8 @@ pub(crate) fn by_parser(case: &Case, text: &str) -> Verdict {
     Verdict { accepted: alerts.is_empty(), alerts }
 }
 
-/// A `World` that resolves paths in the case's directory and uses the case's environment.
+/// Gives the parser a test case's view of the system: paths resolve in the case's directory, and
+/// environment variables come from the case.
 struct CaseWorld<'a> {
     case: &'a Case,
     system: SystemWorld,

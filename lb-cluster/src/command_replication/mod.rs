@@ -45,7 +45,8 @@ const REQUEST_QUEUE_CAPACITY: usize = 256;
 /// Maximum time a reload waits for runtime changes to be reapplied.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// State shared by the sessions, the cluster thread and the applier.
+/// State shared by the runtime API sessions, the cluster thread and the thread that applies committed
+/// changes to the engine.
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub(crate) replica: Arc<Replica>,
@@ -56,8 +57,8 @@ pub(crate) struct SharedState {
     waiting: PendingRequests,
     /// Log index up to which changes have been applied to the engine.
     applied_index: watch::Sender<u64>,
-    /// Read index obtained at start-up. Later entries are live changes; earlier ones are replayed
-    /// history.
+    /// Raft read index obtained at start-up. Log entries after it are new changes; those up to it are
+    /// history that this node replays.
     live_after_index: AtomicU64,
     /// Names and fingerprints of the local configuration sections, or `None` until the engine has
     /// started.
@@ -72,12 +73,14 @@ impl SharedState {
     }
 }
 
-/// `Authority` of a cluster node, which replicates changes through the Raft log.
+/// Commits runtime API changes on a cluster node by replicating them through the Raft log. Implements the
+/// engine's `Authority` trait.
 pub struct CommandReplicator {
     common: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
     applier_tx: Mutex<Option<mpsc::UnboundedSender<ApplierCommand>>>,
-    /// Table, secret and configuration replication, which also need access to the engine.
+    /// Replicator of stick tables, secrets and configuration files. It is held here because, like command
+    /// replication, it needs access to the engine.
     shares: TableReplicator,
 }
 
@@ -88,7 +91,7 @@ pub(crate) struct RequestQueue {
 }
 
 impl CommandReplicator {
-    /// Creates the authority and the request queue that must be passed to [`serve`].
+    /// Creates the replicator and the request queue that must be passed to [`serve`].
     pub(crate) fn new(
         node: NodeId,
         replica: Arc<Replica>,
@@ -113,7 +116,7 @@ impl CommandReplicator {
         )
     }
 
-    /// Attaches table, secret and configuration replication.
+    /// Attaches the replicator of stick tables, secrets and configuration files.
     pub(crate) fn with_replication(self, shares: TableReplicator) -> Self {
         Self { shares, ..self }
     }
@@ -126,7 +129,8 @@ impl CommandReplicator {
         if self.requests.try_send(make(answer)).is_err() {
             return Err(Undecided::Not("this node is overloaded or stopping".to_owned()));
         }
-        // The request may already have been forwarded to the leader.
+        // If no response arrives, the outcome is unknown, because the request may already have been
+        // forwarded to the leader.
         response.await.map_err(|_| Undecided::Unknown("this node is stopping".to_owned()))
     }
 
@@ -149,7 +153,8 @@ impl CommandReplicator {
     ) -> Result<(), Failure> {
         let common = &self.common;
         if let Err(why) = change.check(plan) {
-            // Succeed if the same change was already committed through another node.
+            // A change that no longer passes validation still succeeds if the same change was already
+            // committed through another node.
             let holds = common.replica.look(|state, _| state.changes().holds(&change));
             return if holds { Ok(()) } else { Err(Failure::Refused(why)) };
         }
@@ -170,8 +175,8 @@ impl CommandReplicator {
             Undecided::Not(why) => Failure::NotCommitted(why),
             Undecided::Unknown(why) => Failure::Unknown(why),
         })?;
-        // Wait even if the change was rejected, so that a retry runs against the state that caused
-        // the rejection.
+        // Wait until this node has applied the log entry even if the change was rejected, so that a retry
+        // is checked against the state that caused the rejection.
         let reached = self.wait_applied(at, deadline + REPLAY_TIMEOUT).await;
         if let Outcome::Refused(why) = outcome {
             return Err(Failure::Refused(why));
@@ -264,7 +269,8 @@ impl Authority for CommandReplicator {
         let (done, response) = std::sync::mpsc::sync_channel(1);
         let orders = self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if orders.is_some_and(|orders| orders.send(ApplierCommand::Replay(done)).is_ok()) {
-            // On timeout, the applier continues the replay in the background.
+            // A timeout can be ignored: the applier thread continues to reapply the runtime changes in the
+            // background.
             let _ = response.recv_timeout(REPLAY_TIMEOUT);
         }
     }

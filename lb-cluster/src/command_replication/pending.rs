@@ -56,8 +56,8 @@ impl PendingRequest<'_> {
         self.waiting.requests().results.keys().next().copied().unwrap_or(self.number)
     }
 
-    /// Takes the result; call once the engine has applied the entry. A change that was superseded
-    /// before being applied yields `Ok`.
+    /// Takes the result of applying the request's change. Call it once the engine has applied the log
+    /// entry. A change that a later one superseded before it was applied yields `Ok`.
     pub(super) fn result(&self) -> Applied {
         self.waiting.requests().results.get_mut(&self.number).and_then(Option::take).unwrap_or(Ok(()))
     }

@@ -10,11 +10,12 @@ pub type PushId = (NodeId, u64);
 /// Maximum number of configuration bytes per response.
 pub const CHUNK_SIZE: usize = 512 << 10;
 
-/// Push-related request to another node. Variant order is part of the wire format: only append.
+/// Request to another node during a configuration push. Variant order is part of the wire format: only
+/// append.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ConfigRequest {
-    /// Requests validation of a configuration. The sender serves the content and polls until
-    /// validation is complete.
+    /// Requests that the receiver validate a pushed configuration. The receiver fetches the content from
+    /// the sender, which repeats this request until validation is complete.
     Check {
         /// Identifier of the push.
         push: PushId,
@@ -23,18 +24,18 @@ pub enum ConfigRequest {
         /// Length of the configuration in bytes.
         length: usize,
     },
-    /// Cancels the push on the receiver, so that it can validate another one.
+    /// Cancels a configuration push on the receiving node, so that the node can validate another one.
     Withdraw(PushId),
     /// Requests a chunk of the configuration with this digest, starting at this offset.
     Piece(Digest, usize),
-    /// Requests the receiver's running version and its health.
+    /// Requests the version number and health of the configuration that the receiver runs.
     State,
 }
 
-/// Response to a push-related request. Variant order is part of the wire format.
+/// Response to a peer's request during a configuration push. Variant order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigResponse {
-    /// The node does not accept pushes.
+    /// The node does not accept configuration pushes.
     Closed,
     /// Another push is in progress.
     Busy,
@@ -46,7 +47,7 @@ pub enum ConfigResponse {
     Noted,
     /// Chunk of the configuration, or `None` if the node does not have it or is busy.
     Piece(Option<Vec<u8>>),
-    /// The node's running version and its health.
+    /// The version number and health of the configuration that the node runs.
     State(TrialStatus),
 }
 
@@ -57,7 +58,7 @@ pub struct CheckResult {
     pub refused: Option<String>,
     /// Warnings produced by validation.
     pub said: String,
-    /// Version currently installed on the node.
+    /// Number of the configuration version currently installed on the node.
     pub version: u64,
     /// Path of the node's file, if the push would overwrite a manual edit.
     pub edited: Option<String>,
@@ -67,10 +68,11 @@ pub struct CheckResult {
 /// on trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialStatus {
-    /// Version that the node runs.
+    /// Number of the configuration version that the node runs.
     pub version: u64,
-    /// Version that the node failed to load, with the error.
+    /// Number of the configuration version that the node failed to load, with the error.
     pub failed: Option<(u64, String)>,
-    /// Description of a backend that has too few servers up on the running version.
+    /// Description of a backend that has too few servers up under the configuration version that the node
+    /// runs.
     pub low: Option<String>,
 }

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
-/// Number of slots in which the register's revisions are stored in rotation. A duplicate log entry
-/// overwrites only its own slot, so it can displace the latest revision only if it is eight revisions old.
+/// Number of slots in which successive revisions of the configuration version register are stored in
+/// rotation. A Raft log entry that is applied again, late, overwrites only its own slot, so it can displace
+/// the latest revision only if it is eight revisions old.
 const REVISION_SLOTS: u64 = 8;
 /// Maximum length of a rollback reason in bytes, so that the register fits in one log entry.
 const MAX_REASON_LENGTH: usize = 8 << 10;
@@ -55,21 +56,24 @@ pub struct Version {
     pub at: u64,
     /// Name of the node that initiated the push.
     pub asked: String,
-    /// Whether the version overwrites files that were edited manually.
+    /// Whether this configuration version overwrites a node's configuration file even if that was edited
+    /// manually.
     pub force: bool,
 }
 
-/// Configuration version on trial, with the parameters of the trial.
+/// A pushed configuration version that the nodes run on trial before it is accepted or rolled back, with
+/// the parameters of the trial.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
-    /// The version on trial.
+    /// The configuration version that is being tried before it is accepted or rolled back.
     pub version: Version,
     /// Names of the nodes that validated the version. Other nodes install it only once it is
     /// accepted.
     pub nodes: Vec<String>,
-    /// Minimum percentage of each backend's servers that must be up.
+    /// Minimum percentage of each backend's servers that must be up for the configuration on trial to be
+    /// accepted.
     pub min_up: u8,
-    /// Duration of the watch period, in seconds.
+    /// Time in seconds for which the nodes run the new configuration on trial before it is accepted.
     pub watch: u64,
 }
 
@@ -86,9 +90,9 @@ pub struct Undone {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Register {
     turn: u64,
-    /// Accepted version, which every node must run.
+    /// Latest accepted configuration version, which every node must run.
     pub kept: Option<Version>,
-    /// Version currently on trial.
+    /// Pushed configuration version that is on trial: installed, but not yet accepted or rolled back.
     pub trial: Option<Trial>,
     /// Most recently rolled-back version.
     pub undone: Option<Undone>,
@@ -109,7 +113,7 @@ impl Register {
         self.turn
     }
 
-    /// Returns the log entry that replicates this revision.
+    /// Returns the Raft log entry that replicates this revision of the configuration version register.
     pub fn decision(&self) -> Decision {
         let slot = self.turn % REVISION_SLOTS;
         let text = serde_json::to_string(self).unwrap_or_default();
@@ -125,18 +129,21 @@ impl Register {
         kept.max(trial).max(undone) + 1
     }
 
-    /// Returns the next revision, in which `trial` starts.
+    /// Returns the next revision of the register, which records that the configuration version in `trial`
+    /// is now on trial.
     pub fn tried(&self, trial: Trial) -> Self {
         Self { turn: self.turn + 1, trial: Some(trial), ..self.clone() }
     }
 
-    /// Returns the next revision, in which the version on trial is accepted.
+    /// Returns the next revision of the register, which records that the configuration version on trial was
+    /// accepted.
     pub fn settled(&self) -> Self {
         let kept = self.trial.as_ref().map(|trial| trial.version.clone()).or_else(|| self.kept.clone());
         Self { turn: self.turn + 1, kept, trial: None, undone: self.undone.clone() }
     }
 
-    /// Returns the next revision, in which the version on trial is rolled back.
+    /// Returns the next revision of the register, which records that the configuration version on trial was
+    /// rolled back.
     pub fn taken_back(&self, why: &str) -> Self {
         let end = (0..=MAX_REASON_LENGTH.min(why.len())).rev().find(|end| why.is_char_boundary(*end));
         let why = why.get(..end.unwrap_or(0)).unwrap_or_default().to_owned();
@@ -146,8 +153,9 @@ impl Register {
     }
 }
 
-/// Returns the pseudo node ID under which revision slot `slot` is stored. The slots share a map with the
-/// nodes' configuration fingerprints, and no real node has this ID or the slot's name.
+/// Returns the pseudo node ID under which slot `slot` of the configuration version register is stored. The
+/// slots are stored in the replicated map of per-node configuration fingerprints, so each uses an ID and a
+/// name that no real node has.
 fn slot_node_id(slot: u64) -> NodeId {
     NodeId(u64::MAX - slot)
 }
@@ -189,7 +197,8 @@ pub(super) mod tests {
         assert_eq!(undone.kept.as_ref().unwrap().number, 1);
         assert_eq!((undone.undone.as_ref().unwrap().number, undone.next_number()), (2, 3));
         assert!(postcard::to_allocvec(&undone.decision()).unwrap().len() < 64 << 10);
-        // `show cluster config` must not report revision slots as configuration differences.
+        // The register's slots are stored among the nodes' configuration fingerprints, but `show cluster
+        // config` must not report them as differences between nodes.
         assert!(state.files().differences(&Sections::default(), |node| node.0 < 100).is_empty());
     }
 }

@@ -1,6 +1,6 @@
-//! State machine for one server on one node. Inputs are local check results, peer reports and
-//! committed verdicts; outputs are the local server state, confirmation requests and proposals. No
-//! I/O.
+//! Health state machine for one server on one node. Its inputs are local check results, peers' results and
+//! the cluster's decisions on the server's health (rulings). Its outputs are the local server state,
+//! requests for peers to recheck the server, and proposals of new rulings to Raft. No I/O.
 
 mod confirmation;
 
@@ -12,7 +12,7 @@ use lb_core::check::Wake;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Number of peers initially requested to confirm a failure.
+/// Number of peers that are initially requested to recheck a server that has failed a local health check.
 const CONFIRMING_PEERS: usize = 2;
 /// Extra time added to timeouts measured in check intervals, to allow for the checks' duration.
 const CHECK_GRACE: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ const CHECK_GRACE: Duration = Duration::from_secs(2);
 pub struct Outputs {
     /// Messages to send, each to one peer or (`None`) to all.
     pub notes: Vec<(Option<NodeId>, Note)>,
-    /// Wake-ups for the engine's check tasks.
+    /// Wake-up signals to deliver to the health check task of each listed server.
     pub wakes: Vec<(TargetId, Wake)>,
 }
 
@@ -41,23 +41,26 @@ struct PeerResult {
     at: Duration,
 }
 
-/// Confirmation state of a server that fails locally while its verdict is up.
+/// Progress of asking peers to confirm a failure, for a server that fails local checks while the cluster
+/// still considers it up.
 #[derive(Clone, Debug)]
 struct Suspicion {
     /// Time of the first failed check.
     since: Duration,
-    /// Confirmation round started by the first failed check.
+    /// Number of the request for peers to recheck the server that was sent after the first failed check.
     first_round: u32,
-    /// Confirmation round started when the server reached `fall` consecutive failures, and the round's
-    /// start time.
+    /// Number and start time of the request for peers to recheck the server that was sent when it reached
+    /// `fall` consecutive failures.
     down_round: Option<(u32, Duration)>,
-    /// Peers queried in the latest round.
+    /// Peers included in the latest request to recheck the server.
     queried: BTreeSet<NodeId>,
-    /// Whether confirmation has been widened to all peers that have the server.
+    /// Whether the request to recheck the server has been extended from the first few peers to all peers
+    /// that have the server.
     all_queried: bool,
 }
 
-/// Health state of one server, combining local results, peer reports and the committed verdict.
+/// Health state of one server, combining local check results, peers' results and the cluster's decision as
+/// committed through Raft.
 #[derive(Clone, Debug)]
 pub struct Target {
     id: TargetId,
@@ -70,34 +73,38 @@ pub struct Target {
     /// Highest confirmation round seen so far. A round is one numbered request for peers to recheck the
     /// server.
     round: u32,
-    /// Value of `round` when the current local check started.
+    /// Value of `round` (the number of the latest request for peers to recheck the server) when the current
+    /// local check started.
     check_round: u32,
     local: Option<LocalResult>,
     peer_results: BTreeMap<NodeId, PeerResult>,
-    /// Deadline until which this node checks the server even though it is not the prober.
+    /// Deadline until which this node checks the server even though the cluster has assigned its regular
+    /// health checks to another node.
     check_until: Duration,
     suspicion: Option<Suspicion>,
     ruling: Ruling,
-    /// Time at which the current ruling was applied.
+    /// Time at which this node applied the cluster's current decision on the server's health.
     since: Duration,
     found: Found,
-    /// Whether the committed ruling has yet to be applied to the local server state.
+    /// Whether the cluster's latest decision on the server's health has yet to be applied to this node's
+    /// server state.
     ruling_pending: bool,
     flapping: FlapDetector,
     /// Start of the current run of passing local checks.
     passing_since: Option<Duration>,
     last_sent: Option<(View, u32)>,
-    /// Last ruling that this node proposed, and when.
+    /// Last cluster-wide decision on the server's health that this node proposed to Raft, and when.
     proposed: Option<(Ruling, Duration)>,
     /// Whether local checks have passed continuously since before the cluster declared the server
     /// down.
     dissents: bool,
-    /// Peers requested to check the server since the last verdict.
+    /// Peers requested to check the server since the cluster's last decision on its health.
     consulted: BTreeSet<NodeId>,
 }
 
 impl Target {
-    /// Creates the state of a server from its current ruling and the check result behind it.
+    /// Creates the health state of a server. `ruling` is the cluster's current decision on the server's
+    /// health, and `found` is the check result that led to it.
     pub fn new(
         id: TargetId,
         name: String,
@@ -129,7 +136,7 @@ impl Target {
         }
     }
 
-    /// Returns the committed ruling.
+    /// Returns the cluster's decision on the server's health, as committed through Raft.
     pub fn ruling(&self) -> Ruling {
         self.ruling
     }
@@ -149,7 +156,7 @@ impl Target {
         self.suspicion.as_ref().is_some_and(|suspicion| suspicion.down_round.is_some())
     }
 
-    /// Returns whether the last local check failed although the ruling is not down.
+    /// Returns whether the last local check failed although the cluster does not consider the server down.
     pub fn fails_locally(&self) -> bool {
         self.ruling.is_up() != Some(false) && self.local.as_ref().is_some_and(|own| !own.view.good)
     }
@@ -160,12 +167,14 @@ impl Target {
         own.chain(self.peer_results.iter().map(|(node, heard)| (*node, &heard.view)))
     }
 
-    /// Returns a check result that explains the local state `standing`, for log messages.
+    /// Returns a check result to cite in log messages as the reason why the server is in state `standing`
+    /// on this node.
     pub fn reason_for(&self, standing: Standing) -> Found {
         self.matching_result(standing.is_up()).unwrap_or_else(|| self.found.clone())
     }
 
-    /// Returns a check result that explains `ruling`, for log messages.
+    /// Returns a check result to cite in log messages as the reason for the cluster-wide health decision
+    /// `ruling`.
     pub fn reason_of(&self, ruling: Ruling) -> Found {
         self.matching_result(ruling.is_up() != Some(false)).unwrap_or_else(|| self.found.clone())
     }
@@ -187,22 +196,25 @@ impl Target {
             // The nodes disagree about the server, so each uses its own result and must keep checking.
             None => true,
             Some(_) if self.ruling == Ruling::Held => false,
-            // A node that disagrees with the ruling keeps checking.
+            // A node whose own checks contradict the cluster's decision on the server's health keeps
+            // checking.
             Some(up) => {
-                // A server ruled down may be passing locally without having reached `rise` yet.
+                // A server that the cluster considers down may be passing local checks without having
+                // reached `rise` yet.
                 let differs = |view: &View| view.standing.is_up() != up || view.good && !up;
                 self.state.is_up() != up || self.local.as_ref().is_some_and(|own| differs(&own.view))
             }
         }
     }
 
-    /// Records the confirmation round in which a local check starts.
+    /// Records that a local check starts, so that its result counts only for the peers' recheck requests
+    /// (rounds) received so far.
     pub fn start_check(&mut self) {
         self.check_round = self.round;
     }
 
-    /// Updates the local state and the rise/fall status (`counts_up`). A runtime command may have
-    /// changed either.
+    /// Copies the server's current state and rise/fall status (`counts_up`) from the proxy engine, where a
+    /// runtime command may have changed either.
     pub fn sync_state(&mut self, state: Standing, counts_up: bool) {
         self.state = state;
         self.ruling_pending &= self.ruling.is_up() != Some(state.is_up());
@@ -228,8 +240,8 @@ impl Target {
         (self.local, self.suspicion, self.passing_since, self.last_sent) = (None, None, None, None);
     }
 
-    /// Processes a local check result. Returns true if it is the first failure of a server that was
-    /// up both locally and by verdict.
+    /// Processes a local check result. Returns true if it is the first failure of a server that both this
+    /// node and the cluster considered up.
     pub fn on_check_result(
         &mut self,
         view: View,
@@ -252,12 +264,13 @@ impl Target {
         lost
     }
 
-    /// Broadcasts the local result if it changed, belongs to a new round, or contradicts the
-    /// ruling.
+    /// Sends the local check result to all peers if it changed, answers a new request to recheck the
+    /// server, or contradicts the cluster's decision on the server's health.
     fn broadcast_result(&mut self, out: &mut Outputs) {
         let Some(LocalResult { view, round }) = &self.local else { return };
         let known = self.last_sent.as_ref().is_some_and(|(told, at)| view.repeats(told) && at >= round);
-        // An unchanged result that matches the ruling need not be repeated.
+        // Do not resend an unchanged check result that agrees with the cluster's decision on the server's
+        // health.
         if known && self.ruling.is_up() == Some(view.standing.is_up()) {
             return;
         }
@@ -265,14 +278,14 @@ impl Target {
         out.notes.push((None, Note::View { target: self.id, round: *round, view: view.clone() }));
     }
 
-    /// Requests confirmation from peers on the first failed check, and again when `fall` is
-    /// reached.
+    /// Requests that peers recheck the server after its first failed local check, and again when the
+    /// failures reach `fall`.
     fn suspect(&mut self, group: &ProbeGroup, now: Duration, out: &mut Outputs) {
         let Some(LocalResult { view, .. }) = &self.local else { return };
         let down = view.standing == Standing::Down;
         if view.good {
-            // A passing check cancels the pending confirmation, unless the server is still down and
-            // counting towards `rise` after a runtime command.
+            // A passing check cancels the pending request for peers to confirm a failure, unless the server
+            // is still down and counting towards `rise` after a runtime command.
             self.suspicion.take_if(|_| !down);
             return;
         }
@@ -296,13 +309,14 @@ impl Target {
         request_confirmation(self.id, self.round, suspicion.queried.iter().copied(), out);
     }
 
-    /// Handles a peer's confirmation request by checking the server immediately.
+    /// Handles a peer's request to confirm a failed health check, by checking the server immediately.
     pub fn on_confirm_request(&mut self, round: u32, now: Duration, out: &mut Outputs) {
         self.round = self.round.max(round);
         self.check_temporarily(now, out);
     }
 
-    /// Checks the server immediately and for the next three intervals.
+    /// Makes this node check the server immediately and keep checking it for the next three check
+    /// intervals.
     pub fn check_temporarily(&mut self, now: Duration, out: &mut Outputs) {
         self.check_until = now + self.inter * 3 + CHECK_GRACE;
         out.wakes.push((self.id, Wake::Now));
@@ -325,7 +339,8 @@ impl Target {
         self.peer_results.remove(&node).is_some_and(|heard| !heard.view.good)
     }
 
-    /// Applies a changed ruling. Returns how long the server had been failing locally, if it was.
+    /// Applies a new cluster-wide decision on the server's health. Returns how long the server had been
+    /// failing this node's checks, if it was.
     pub fn apply_ruling(
         &mut self,
         ruling: Ruling,
@@ -335,7 +350,8 @@ impl Target {
         out: &mut Outputs,
     ) -> Option<Duration> {
         self.flapping.record(ruling, now);
-        // Up verdicts are not stored, so they carry no check result.
+        // The replicated state does not store decisions that a server is up, so such a decision comes
+        // without a check result.
         let found = if found == Found::default() {
             self.matching_result(ruling.is_up() != Some(false)).unwrap_or_default()
         } else {
@@ -348,14 +364,14 @@ impl Target {
         self.dissents = ruling == Ruling::Down && self.passing_since.is_some();
         match ruling.is_up() {
             Some(up) => {
-                // Keep only the peer results that contradict the new ruling; those peers continue to send
-                // updates.
+                // Keep only the peers' check results that contradict the cluster's new decision on the
+                // server's health, since only those peers continue to send updates.
                 self.peer_results.retain(|_, heard| heard.view.is_sure() == Some(!up));
                 let agrees = |own: &LocalResult| own.view.standing.is_up() == up || !up && !own.view.good;
                 match &mut self.local {
                     Some(own) if !group.is_prober() && agrees(own) => self.local = None,
-                    // Mark the server down locally too, although this node's own failure count may not have
-                    // reached `fall` yet.
+                    // The cluster considers the server down and the last local check failed, so mark it
+                    // down locally too, even if the failures have not reached `fall` yet.
                     Some(own) if !up && !own.view.good => own.view.standing = Standing::Down,
                     _ => {}
                 }
@@ -380,21 +396,23 @@ impl Target {
             (Ruling::Up | Ruling::Stopping, Some(Standing::Down)) => None,
             (Ruling::Up, Some(Standing::Stopping)) => None,
             (Ruling::Up, Some(Standing::Up)) => Some(Standing::Up),
-            // Apply the ruling only once: a runtime command may have overridden it since.
+            // Apply the cluster's decision that the server is up only once: a runtime command may have
+            // changed the server's state since.
             (Ruling::Up, None) => self.ruling_pending.then_some(Standing::Up),
             (Ruling::Stopping, _) => Some(Standing::Stopping),
             (Ruling::Down, Some(up)) if up.is_up() && good => {
                 (self.dissents || !group.is_prober()).then_some(up)
             }
-            // The server has just served traffic, so check it locally before marking it down.
+            // The cluster considers the server down, but it has just served traffic on this node, so check
+            // it locally before marking it down.
             (Ruling::Down, None) if self.served_recently(answered, now) => None,
             (Ruling::Down | Ruling::Held, _) => Some(Standing::Down),
             (Ruling::Disputed, own) => own,
         }
     }
 
-    /// Returns whether a fresh down verdict should be verified locally first, because the server
-    /// served traffic within the last interval.
+    /// Returns whether this node should check the server itself before applying the cluster's recent
+    /// decision that it is down, because the server served traffic within the last check interval.
     pub fn served_recently(&self, answered: Option<Duration>, now: Duration) -> bool {
         self.ruling == Ruling::Down
             && self.local.is_none()

@@ -1,4 +1,5 @@
-//! Health messages between nodes, and the vote counting that turns them into a ruling. No I/O.
+//! Health check messages between nodes, and the vote counting that turns the nodes' results into one
+//! cluster-wide decision (ruling) per server. No I/O.
 
 use crate::state::{Found, NodeId, Ruling, TargetId};
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,7 @@ impl Standing {
         self != Self::Down
     }
 
-    /// Returns the ruling that corresponds to this state.
+    /// Returns the cluster-wide health decision that corresponds to this local server state.
     pub fn ruling(self) -> Ruling {
         match self {
             Self::Up => Ruling::Up,
@@ -67,14 +68,15 @@ pub enum Note {
     Doubt {
         /// Server to check.
         target: TargetId,
-        /// Monotonically increasing number of the confirmation round.
+        /// Sequence number of this request to recheck the server. It increases monotonically.
         round: u32,
     },
     /// The sender's latest check result.
     View {
         /// Server that was checked.
         target: TargetId,
-        /// Highest confirmation round that the sender had seen when its check started.
+        /// Number of the latest request to recheck this server that the sender had seen when its check
+        /// started.
         round: u32,
         /// Result of the check.
         view: View,
@@ -90,32 +92,33 @@ impl Note {
     }
 }
 
-/// Shared health request or response between two nodes.
+/// Request or response that two nodes exchange to share health check results.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frame {
     /// ID of the sender.
     pub from: NodeId,
     /// Whether the sender trusts its own checks.
     pub fit: bool,
-    /// Digest of the set of servers registered on the sender.
+    /// Digest of the set of backend servers for which the sending node shares health checks.
     pub digest: u64,
-    /// Servers registered on the sender, included only on request.
+    /// Backend servers for which the sender shares health checks, included only on request.
     pub targets: Option<Vec<TargetId>>,
-    /// Whether the sender requests the receiver's server list.
+    /// Whether the sender requests the list of backend servers for which the receiver shares health checks.
     pub asks: bool,
-    /// Check results and confirmation requests.
+    /// Health check results, and requests for the receiver to recheck servers.
     pub notes: Vec<Note>,
 }
 
-/// Derives a ruling from the numbers of passing, failing and outstanding results, or returns `None`
-/// if it is too early. `whole` means that all peers have been queried.
+/// Decides a server's cluster-wide health from the numbers of passing, failing and outstanding check
+/// results, or returns `None` if more results are needed. `whole` means that all peers have been queried.
 pub fn tally(good: usize, bad: usize, pending: usize, whole: bool) -> Option<Ruling> {
     match (good, bad, pending) {
         (0, 0, _) => None,
-        // Until all peers have been queried, a down ruling must be unanimous, so one passing result makes
-        // it a dispute.
+        // Until all peers have been queried, declaring the server down requires unanimity, so one passing
+        // result makes its health disputed.
         (1.., 1.., _) if !whole => Some(Ruling::Disputed),
-        // The outstanding results cannot produce a majority of failures.
+        // Even if all outstanding checks fail, failures cannot reach a majority, so the server's health is
+        // disputed.
         (1.., 1.., pending) if bad + pending <= good => Some(Ruling::Disputed),
         (good, bad, 1..) if bad > good + pending && good > 0 => Some(Ruling::Down),
         (_, _, 1..) => None,

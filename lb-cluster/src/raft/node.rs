@@ -98,7 +98,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Waits until any lease granted before a restart has expired, then starts Raft.
+    /// Starts Raft, after waiting until any VIP lease that this node's votes supported before a restart has
+    /// expired.
     ///
     /// # Errors
     /// Fails if the stored data is corrupt or the disk fails.
@@ -234,8 +235,9 @@ impl Node {
         Status::of(&self.metrics.borrow_watched())
     }
 
-    /// Refreshes `status` if needed. Without a change notification, only a leader's acknowledgement
-    /// times or a shutdown can alter it.
+    /// Updates the cached Raft `status` if it may be stale. Unless Raft has signalled a change
+    /// (`has_changed`), that is only the case on a leader, whose acknowledgement times advance, or after a
+    /// shutdown.
     pub(crate) fn refresh_status(&self, status: &mut Status, has_changed: bool) {
         let metrics = self.metrics.borrow_watched();
         if has_changed || status.role == Role::Leader || metrics.running_state.is_err() {
@@ -264,10 +266,12 @@ impl Node {
         *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Sends a heartbeat to all followers, or to the half selected by the heartbeat schedule.
+    /// Sends a heartbeat to all followers, or only to the half of them that `heartbeat_schedule` selects
+    /// for this round.
     pub(crate) fn send_heartbeat(&self) {
         self.heartbeat_schedule.start_round(&heartbeat_schedule::others(&self.metrics.borrow_watched()));
-        // If Raft's command queue is full, it is about to contact the followers anyway.
+        // Do not wait if Raft's command queue is full, because Raft is then about to contact the followers
+        // anyway.
         let _ = self.raft.trigger().heartbeat().now_or_never();
     }
 
@@ -320,7 +324,8 @@ impl Node {
         self.machine.holder()
     }
 
-    /// Returns the health verdicts unless their revision equals `known`.
+    /// Returns the cluster's decisions on server health, or `None` if their revision number still equals
+    /// `known`.
     pub fn verdicts(&self, known: Option<u64>) -> Option<Verdicts> {
         self.machine.verdicts(known)
     }
@@ -401,8 +406,9 @@ impl Node {
         };
         let mut metrics = self.raft.metrics();
         let last = metrics.borrow_watched().last_log_index.unwrap_or(0);
-        // If the last entry has reached neither the successor nor a quorum, wait for it instead of
-        // appending another, so that repeated attempts do not fill the write queue.
+        // If the last log entry has reached neither the successor nor a quorum, wait for it instead of
+        // appending a no-op entry, so that repeated attempts at a leadership transfer do not fill the write
+        // queue.
         let is_outstanding = has_entry(&metrics.borrow_watched(), last) == (false, false);
         let write = async {
             let no_op = Decision::Released(LeaseTerm { node: NodeId::default(), term: 0 });
@@ -434,7 +440,8 @@ impl Node {
         if self.status().role != Role::Leader {
             return Err(Error::NotCommitted("this node is not the leader".to_owned()));
         }
-        // Record the successor locally as well, since it also requests this node's vote.
+        // Record the announced successor on this node too, because the successor will also request this
+        // node's vote.
         self.handover.announce(to);
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)
     }
@@ -499,7 +506,8 @@ impl Changes {
     }
 }
 
-/// Returns whether `decision` is small enough for a full batch of entries to fit in one frame.
+/// Returns whether `decision` is small enough that a full batch of Raft log entries of its size fits in one
+/// transport frame.
 pub(super) fn fits_in_entry(decision: &Decision) -> bool {
     encode(decision).is_ok_and(|bytes| bytes.len() <= MAX_DECISION_SIZE)
 }
@@ -511,8 +519,9 @@ async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> i
     if crate::sim::is_rule_disabled(5) {
         return Ok(());
     }
-    // Persist the longer of the previous and current election timeouts first, so that a crash during the
-    // wait cannot shorten the wait after the next start.
+    // The wait for old leases to expire is derived from the stored election timeout. Store the longer of
+    // the previous and current timeouts first, so that a crash during the wait cannot shorten the wait
+    // after the next start.
     writer.flush(vec![Write::Set(Fact::Election, encode(&longest)?)]).await?;
     wait.await;
     writer.flush(vec![Write::Set(Fact::Election, encode(&election)?)]).await

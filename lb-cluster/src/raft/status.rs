@@ -85,8 +85,8 @@ impl Status {
             member: member.clone(),
             voter: voters.contains(node),
         });
-        // Detect removal from the newer half of the joint configuration, because a removed node rarely
-        // receives the final configuration.
+        // Detect this node's removal from the new voter set of a joint configuration, because a removed
+        // node rarely receives the final configuration.
         let latest = metrics.membership_config.membership().get_joint_config().last();
         let left_out = latest.is_some_and(|latest| !latest.contains(&metrics.id));
         let applied = metrics.last_applied.as_ref();

@@ -83,8 +83,8 @@ fn length(name: &str, note: &Record) -> usize {
 }
 
 impl Records {
-    /// Writes a local record. `now`, in milliseconds, is the minimum version, so that a restarted
-    /// node that has not synced yet still supersedes earlier writes.
+    /// Writes a record on this node. Its version is at least `now`, the current time in milliseconds, so
+    /// that a write on a restarted node that has not synced yet still supersedes earlier writes.
     ///
     /// # Errors
     /// Fails if a size or count limit would be exceeded.
@@ -135,8 +135,8 @@ impl Records {
         self.all.iter().map(|(name, (note, _))| (name.clone(), note.version)).collect()
     }
 
-    /// Builds a sync message in reply to `received`. It contains only the digest unless the digests
-    /// differ.
+    /// Builds a sync message in reply to `received`. It carries the digest of this node's records and, if
+    /// the peer's digest differs, also their index and the records that the peer lacks.
     pub fn sync_message(&self, received: Option<&SyncMessage>) -> SyncMessage {
         let digest = self.digest;
         let Some(received) = received.filter(|received| received.digest != digest) else {

@@ -1,4 +1,4 @@
-//! Checks availability during faults. The faults of this phase accumulate and do not end on their
+//! Simulation phase that checks availability during faults. Its faults accumulate and do not end on their
 //! own, so the cluster has to serve the VIP while they last.
 
 use super::disk::FlushLatency;
@@ -8,16 +8,16 @@ use super::scenario::run_until;
 use super::world::MS;
 use super::{Sim, with};
 
-/// Number of lasting faults and repairs per run.
+/// Number of events per simulation run, each of which injects a lasting fault or repairs one.
 const EVENTS: usize = 5;
-/// Longest outage allowed while a node could serve. It covers a restarted node's wait for old leases to
-/// expire, and several elections.
+/// Longest time for which the VIP may go unserved while some node is able to serve it. It covers a
+/// restarted node's wait for old leases to expire, and several elections.
 const MAX_OUTAGE: Time = 2500 * MS;
-/// Replaces `MAX_OUTAGE` once a node has been put into maintenance, because such a node waits for a better
-/// one before it acquires the VIP.
+/// Longest allowed outage once a node has been put into maintenance. It replaces `MAX_OUTAGE`, because such
+/// a node waits for a more suitable node to acquire the VIP before doing so itself.
 const MAX_MAINTENANCE_OUTAGE: Time = 6000 * MS;
-/// Time for which the VIP must be served before the next event. It exceeds the time after which a
-/// stalled disk or a failing script starts a handover.
+/// Time for which the VIP must be served before the next fault or repair is simulated. It exceeds the time
+/// after which a stalled disk or a failing script starts a handover.
 const STABLE_TIME: Time = 1700 * MS;
 /// Time after a fault by which a holder without a quorum has lost its lease.
 const LEASE_END: Time = 400 * MS;
@@ -30,8 +30,8 @@ pub(super) fn check_during_faults() {
         let was_served = with(|sim| sim.is_served());
         let breaks_quorum = lasting::inject();
         let begun = with(|sim| sim.executor.now());
-        // Renewing a lease needs no disk, so the holder must keep serving unless the event has cost it its
-        // quorum or its ability to serve.
+        // Renewing a lease needs no disk, so the VIP holder must keep serving unless the injected fault has
+        // cost it its quorum or its ability to serve.
         let mut has_lease = was_served && !breaks_quorum;
         let (mut served, mut unserved) = (begun, begun);
         loop {
@@ -75,7 +75,8 @@ impl Sim {
         !self.world.serving_machines(self.executor.now()).is_empty()
     }
 
-    /// Copies the voters from the leader. An earlier change may have ended in either way.
+    /// Copies the set of voters from the leader, because an earlier membership change may or may not have
+    /// been committed.
     fn record_voters(&mut self) {
         let leaders = self.world.machines.iter().filter(|machine| machine.leads());
         if let Some(status) = leaders.filter_map(|machine| machine.status()).max_by_key(|status| status.term)
@@ -84,8 +85,9 @@ impl Sim {
         }
     }
 
-    /// Returns whether a majority can communicate and store its votes, and one of its nodes can
-    /// serve. For a pair that cannot communicate, one node that can serve is enough.
+    /// Returns whether a majority of the voters can communicate and persist their votes, and one of them
+    /// can serve the VIP. In a two-node cluster whose nodes cannot communicate, one node that can serve is
+    /// enough.
     fn can_elect(&self) -> bool {
         let members = self.world.machines.iter().filter(|machine| self.world.voters.contains(&machine.id()));
         let running = members.filter(|machine| machine.process.is_some());

@@ -35,7 +35,7 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn new(random: &mut fastrand::Rng) -> Self {
-        // The slowest and the fastest rate differ by 9%.
+        // Pick a random clock rate; the slowest and the fastest possible rates differ by 9%.
         let rate = 0.957 + random.f64() * 0.086;
         let ends = [0.957, 1.043];
         let rate = if random.bool() { ends[random.usize(..2)] } else { rate };
@@ -78,7 +78,8 @@ pub(super) struct Machine {
     pub(super) election: (Duration, Duration),
     pub(super) listed: Vec<Member>,
     pub(super) preferred: Vec<String>,
-    /// Latest guard deadline that the VIP state machine has requested, on this machine's clock.
+    /// Latest deadline until which the VIP state machine has requested that the packet filter admit VIP
+    /// traffic, on this machine's clock.
     pub(super) granted: Option<Moment>,
     /// Whether a graceful stop has been requested.
     pub(super) stopping: bool,
@@ -89,7 +90,7 @@ pub(super) struct Machine {
     /// Whether all connections to and from this node fail their TLS handshake.
     pub(super) certificate_expired: bool,
     pub(super) script_fails: bool,
-    /// Observations that the process's prober has yet to read.
+    /// Results of simulated network probes that the machine's lb process has yet to read.
     pub(super) probe_events: VecDeque<ProbeEvent>,
 }
 
@@ -135,7 +136,8 @@ impl Machine {
         self.status().is_some_and(|status| status.role == Role::Leader && status.settled)
     }
 
-    /// Returns whether the process is running but still in its startup quarantine.
+    /// Returns whether the process has started but is still waiting for leases from before its restart to
+    /// expire.
     pub(super) fn is_in_quarantine(&self) -> bool {
         self.process.is_some() && self.node.strong_count() == 0
     }

@@ -1,7 +1,7 @@
-//! Operator workload: proposes changes, reads them back and adds nodes.
+//! Simulated cluster operator, who proposes runtime changes, reads them back and adds nodes.
 //!
-//! Invariant I5: an acknowledged change is never lost. Invariant I6: a read after a read barrier
-//! includes every change acknowledged before it.
+//! Checks two invariants. I5: an acknowledged change is never lost. I6: a read after a read barrier
+//! includes every change acknowledged before the barrier.
 
 use super::with;
 use crate::cluster::DriverCommand;

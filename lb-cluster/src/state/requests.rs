@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// Maximum number of node incarnations (runs of a node from start to exit) whose requests are tracked.
 const MAX_INCARNATIONS: usize = 32;
-/// Maximum number of request outcomes kept for each incarnation.
+/// Maximum number of request outcomes kept for each incarnation (one run of a node from start to exit).
 const MAX_OUTCOMES_PER_INCARNATION: usize = 512;
 
 /// Outcomes of recent requests, kept while the requests may still be retried.
@@ -17,7 +17,7 @@ pub struct Requests {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Incarnation {
-    /// Log index of this incarnation's most recent request.
+    /// Log index of the most recent request from this incarnation (one run of a node's process).
     heard: u64,
     /// Requests below this number have completed.
     floor: u64,
@@ -36,7 +36,8 @@ impl Requests {
         self.lives.get(&(id.node, id.life)).is_some_and(|life| id.number < life.floor)
     }
 
-    /// Records a request's outcome and discards those that can no longer be retried.
+    /// Records a request's outcome, and discards the stored outcomes of requests that can no longer be
+    /// retried.
     pub fn note(&mut self, index: u64, proposal: &Proposal, outcome: &Outcome) {
         let id = proposal.id;
         let life = self.lives.entry((id.node, id.life)).or_default();

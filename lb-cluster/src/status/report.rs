@@ -19,7 +19,8 @@ pub struct About {
     pub me: Member,
     /// All nodes listed in the configuration.
     pub listed: Vec<Member>,
-    /// The VIPs, each with the name of its guard mechanism.
+    /// The VIPs, each with the name of the mechanism that stops this node from serving it once its lease
+    /// has expired.
     pub addresses: Vec<(IpAddr, &'static str)>,
     /// Minimum and maximum Raft election timeout.
     pub election: (Duration, Duration),
@@ -52,13 +53,14 @@ pub struct Report {
     pub is_spread: bool,
     /// Status of each VIP.
     pub addresses: Vec<Address>,
-    /// Lease length: how long a leader may serve the VIPs after a majority has acknowledged it.
+    /// Lease length in milliseconds: how long a leader may serve the VIPs after a majority has acknowledged
+    /// it.
     pub lease: u64,
-    /// Remaining lease time, if this node holds the VIPs.
+    /// Remaining lease time in milliseconds, if this node holds the VIPs.
     pub lease_left: Option<u64>,
-    /// Minimum and maximum Raft election timeout.
+    /// Minimum and maximum Raft election timeout, in milliseconds.
     pub election_timeout: [u64; 2],
-    /// Interval between the leader's heartbeats.
+    /// Interval between the leader's heartbeats, in milliseconds.
     pub heartbeat: u64,
     /// Index of the last Raft log entry.
     pub last: Option<u64>,
@@ -73,18 +75,20 @@ pub struct Report {
     /// Whether this node is no longer a member.
     #[doc(hidden)]
     pub removed: bool,
-    /// Set in pair mode.
+    /// Status of two-node failover; `None` unless `pair on` is configured.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pair: Option<PairStatus>,
 }
 
-/// Status of a node in pair mode.
+/// Failover status of a node in a two-node cluster with `pair on`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct PairStatus {
-    /// Whether the node holds the VIPs without its peer.
+    /// Whether this node of a two-node cluster holds the VIPs without a quorum, because its peer is
+    /// unreachable.
     pub alone: bool,
-    /// Whether the tie-breaker responds.
+    /// Whether the `tie-breaker` address, which a node of a two-node cluster probes to test its own
+    /// connectivity, responds.
     pub tie_breaker: bool,
 }
 
@@ -133,9 +137,10 @@ pub struct Transport {
     pub strangers: u64,
     /// Connections rejected by the per-source connection limit.
     pub crowded: u64,
-    /// Failed handshakes.
+    /// Number of failed handshakes on connections from other nodes.
     pub handshakes: u64,
-    /// Peers rejected because their `cluster` section has a different settings fingerprint.
+    /// Number of peer connections rejected because the peer's `cluster` section has different settings from
+    /// this node's.
     pub terms: u64,
     /// Malformed frames received.
     pub malformed: u64,
@@ -153,8 +158,8 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl Report {
-    /// Builds the report. `view` is `None` during the startup quarantine; `groups` are the VIP
-    /// groups that a node other than the leader may hold.
+    /// Builds the report. `view` is `None` while a starting node waits for its earlier leases to expire;
+    /// `groups` are the VIP groups that a node other than the leader may hold.
     pub(super) fn new(about: &About, view: Option<&View>, groups: &[(&[IpAddr], Option<View>)]) -> Self {
         let name = |id: NodeId| {
             let seat = view?.status.seats.iter().find(|seat| seat.node == id)?;

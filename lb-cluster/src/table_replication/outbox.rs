@@ -13,9 +13,10 @@ const MAX_QUEUED_MESSAGES: usize = 512;
 /// Replication progress between this node and a peer, in batch numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// Last batch that this node has sent.
+    /// Number of the last batch of stick table updates that this node has sent.
     pub(super) sent: u64,
-    /// The peer's incarnation and the last batch received from it.
+    /// The peer's incarnation (an ID that changes on every restart), and the number of the last batch of
+    /// updates received from it.
     pub(super) received: (u64, u64),
 }
 
@@ -30,7 +31,7 @@ struct Inner {
     messages: VecDeque<Arc<Vec<u8>>>,
     /// Whether messages were dropped, so that a full sync is needed.
     overflowed: bool,
-    /// Progress to report once all queued messages have been sent.
+    /// Replication progress (batch numbers) to report to the peer once all queued messages have been sent.
     place: Progress,
 }
 
@@ -39,7 +40,8 @@ impl Outbox {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues updates together with the progress to report after them.
+    /// Queues stick table updates for the peer. `progress` is the replication progress to report to the
+    /// peer once they have all been sent.
     pub(super) fn put(&self, updates: &[Arc<Vec<u8>>], progress: Progress) {
         let mut inner = self.lock();
         if updates.is_empty() && inner.place == progress {
@@ -54,8 +56,8 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// Dequeues one request's worth of messages. Also returns the progress if that completes the
-    /// queue without loss.
+    /// Dequeues the update messages for one request to the peer. Also returns the replication progress to
+    /// report, provided that the queue is now empty and has not overflowed.
     pub(super) fn take(&self) -> (Vec<Vec<u8>>, Option<Progress>) {
         let mut inner = self.lock();
         let (mut taken, mut length) = (Vec::new(), 0);

@@ -50,7 +50,8 @@ pub enum Error {
         /// Name that the peer presented.
         answered: String,
     },
-    /// The peer's settings fingerprint differs: another cluster, or other election timeouts.
+    /// The peer's `cluster` settings differ from this node's: it belongs to another cluster or uses other
+    /// election timeouts.
     #[error("the peer's 'cluster' section differs from this node's")]
     OtherTerms,
     /// The peer sent an invalid frame.
@@ -69,7 +70,7 @@ pub enum Error {
 struct Hello {
     /// Name of the sending node.
     name: String,
-    /// Settings fingerprint, which must be equal on all nodes of a cluster.
+    /// Fingerprint of the sender's `cluster` settings, which must be equal on all nodes of a cluster.
     terms: Vec<u8>,
 }
 

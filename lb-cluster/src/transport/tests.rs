@@ -132,7 +132,7 @@ async fn renewed_identity_applies_to_new_connections() {
     );
     let mut renewed = test_server.link("lb2", 2, named(&new, "lb2"), b"terms");
     assert_eq!(renewed.call(b"hello", TEST_TIMEOUT).await.unwrap(), b"lb2: hello");
-    // Renewal cannot switch from certificates to a secret.
+    // Renewing a node's credentials cannot switch it from certificates to a shared secret.
     let secret = Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap();
     own.renew(&secret);
     assert!(own.days_left().is_some());
@@ -142,8 +142,8 @@ async fn renewed_identity_applies_to_new_connections() {
 async fn peer_with_invalid_credentials_is_rejected() {
     let (authority, other) = (Authority::new().unwrap(), Authority::new().unwrap());
     let test_server = start_server(named(&authority, "lb1")).await;
-    // The client trusts the right CA but is signed by another, so the server is the side that
-    // rejects.
+    // The client trusts the cluster's CA, but its own certificate comes from another CA, so it is the
+    // server that rejects the handshake.
     let foreign = other.node("lb2").unwrap();
     let wrong_ca = identity(&authority, &foreign);
     let expired = identity(&authority, &authority.node_for("lb2", 0).unwrap());
@@ -154,8 +154,8 @@ async fn peer_with_invalid_credentials_is_rejected() {
         link.call(b"hello", TEST_TIMEOUT).await.unwrap_err();
         test_server.until(|counted| counted.handshakes == count).await;
     }
-    // A valid certificate fails from another member's address, and so does a name that is not in
-    // the roster.
+    // A valid certificate is rejected if it is presented from another member's address, or if it names a
+    // node that is not a member.
     test_server
         .link("lb2", 1, named(&authority, "lb2"), b"terms")
         .call(b"hello", TEST_TIMEOUT)
@@ -330,7 +330,8 @@ async fn handshake_may_outlast_the_call_timeout() {
             tokio::spawn(copy_delayed(beyond.0, near.1));
         }
     };
-    // A first call needs three round trips: TLS, identity exchange and the request.
+    // The first call on a new connection needs three round trips: the TLS handshake, the exchange of node
+    // identities and the request itself.
     let calls = async { while link.call(b"hello", DELAY * 4).await.is_err() {} };
     let reached = async {
         tokio::select! { () = way => false, () = calls => true }

@@ -17,16 +17,18 @@ use lb_core::listen::ListenLease;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// VIP backend that combines the engine's listen lease with an optional VIP agent.
+/// Implementation of `VipBackend` that lets the proxy engine listen on the VIPs until a deadline, and
+/// optionally has a VIP agent add them to network interfaces.
 #[derive(Debug)]
 pub struct DefaultVipBackend {
     listen_lease: ListenLease,
     agent: Option<Remote>,
     /// Status of the `track-script` commands, which must pass for this node to hold the VIPs.
     scripts: Option<Arc<Mutex<Watch>>>,
-    /// Whether the listen lease was revoked because it had already expired when granted.
+    /// Whether the lease to listen on the VIPs was revoked because it had already expired when granted.
     late: bool,
-    /// Number of listen leases revoked for being granted too late.
+    /// Number of times that the lease to listen on the VIPs was revoked because it had already expired when
+    /// granted.
     fenced: u64,
     graceful_drain: GracefulDrain,
     prober: Option<Box<dyn Prober>>,
@@ -46,19 +48,19 @@ impl DefaultVipBackend {
         }
     }
 
-    /// Makes the node healthy only while the scripts behind `watch` pass.
+    /// Makes the node healthy only while the `track-script` commands monitored by `watch` pass.
     pub fn watching(self, watch: Option<Watch>) -> Self {
         self.watching_with(watch.map(|watch| Arc::new(Mutex::new(watch))))
     }
 
-    /// Makes the node healthy only while the scripts behind `watch` pass, sharing them with other
-    /// VIP groups.
+    /// Makes the node healthy only while the `track-script` commands monitored by `watch` pass. The
+    /// backends of other VIP groups may share `watch`.
     pub fn watching_with(mut self, watch: Option<Arc<Mutex<Watch>>>) -> Self {
         self.scripts = watch;
         self
     }
 
-    /// Enables pair mode if `prober` is given.
+    /// Enables pair mode (failover in a two-node cluster without a quorum) if `prober` is given.
     #[doc(hidden)]
     pub fn with_prober(mut self, prober: Option<impl Prober + 'static>) -> Self {
         self.prober = prober.map(|prober| Box::new(prober) as _);
@@ -78,7 +80,8 @@ impl VipBackend for DefaultVipBackend {
     }
 
     fn guard(&mut self, until: Instant) {
-        // Start listening before the guard admits packets to the VIPs.
+        // Start listening on the VIPs before opening the guard, the packet filter that admits traffic to
+        // them.
         self.listen_lease.grant(until);
         if let Some(agent) = &mut self.agent {
             agent.guard(until);

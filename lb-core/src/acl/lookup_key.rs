@@ -41,8 +41,8 @@ pub(super) struct LookupKey {
 }
 
 impl LookupKey {
-    /// Returns the ACL's grouping key, or `None` if its sample is volatile or its match method
-    /// cannot be indexed.
+    /// Returns the key that groups this ACL with others for a single lookup, or `None` if its sample may
+    /// change between evaluations or its match method cannot be indexed.
     pub(super) fn of(test: &AclTest, matcher: &'static str) -> Option<Self> {
         let Expr { fetch, converters, text, .. } = &test.expr;
         let indexable = STABLE_FETCHES.contains(&fetch.name)

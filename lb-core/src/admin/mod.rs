@@ -37,7 +37,7 @@ use std::time::Duration;
 
 /// The state that runtime API sessions read and modify.
 pub struct Context {
-    /// Access to the active plan.
+    /// Access to the active plan, which is the compiled configuration that new requests use.
     pub stage: Arc<ActivePlan>,
     /// Returns every plan that is still in use, starting with the active one.
     pub plans: Box<dyn Fn() -> Vec<Arc<Plan>> + Send + Sync>,

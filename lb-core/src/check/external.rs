@@ -68,7 +68,7 @@ impl External {
             ServerAddress::Unix(path) | ServerAddress::Abstract(path) => {
                 (path.to_string(), UNUSED.to_owned())
             }
-            // Checks do not run until the host name is resolved.
+            // The empty address is never used, because checks do not run until the host name is resolved.
             ServerAddress::Unresolved(port) => (String::new(), port.to_string()),
             ServerAddress::Reversed => (String::new(), UNUSED.to_owned()),
         };
@@ -128,7 +128,7 @@ async fn wait_for_exit(child: &mut Child) -> Option<ExitStatus> {
 /// Sends SIGTERM to a child that timed out, and SIGKILL if it does not exit.
 async fn terminate(child: &mut Child) {
     if let Ok(id) = i32::try_from(child.id()) {
-        // The child may have just exited.
+        // Ignore errors, because the child may have just exited.
         let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
     }
     if tokio::time::timeout(KILL_GRACE_PERIOD, wait_for_exit(child)).await.is_err() {

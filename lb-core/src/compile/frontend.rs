@@ -40,7 +40,8 @@ pub(super) fn frontend(
             );
             return None;
         }
-        // The parser has already checked which fetches this section type allows.
+        // Compile the format for a stage that allows both frontend and backend fetches; the parser has
+        // already rejected those that this section type does not allow.
         let place = Place::HttpRequestBackend;
         let header = proxy.unique_id_header.as_ref().map(|name| HeaderKey::new(&raw::bytes(name)));
         Some((Format::styled(format, context, place, Style::Id)?, header))
@@ -56,8 +57,8 @@ pub(super) fn frontend(
         maxconn: limit,
         rate_limit: proxy.rate_limit_sessions.map_or(0, |max| u32::try_from(max).unwrap_or(u32::MAX)),
         timeouts: model::Timeouts {
-            // A pure frontend opens no server connections, but may inherit `timeout connect` from
-            // `defaults`.
+            // Ignore `timeout connect` in a `frontend` section, which opens no server connections but may
+            // inherit the setting from `defaults`.
             connect: proxy.timeouts.connect.filter(|_| proxy.kind.is_backend()),
             ..proxy.timeouts
         },
@@ -132,7 +133,8 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
         tcp_request_connection: Ruleset::compile(&proxy.tcp_request_connection, Kind::TcpConnection, context),
         tcp_request_session: Ruleset::compile(&proxy.tcp_request_session, Kind::TcpSession, context),
         tcp_request_content: Ruleset::compile(&proxy.tcp_request_content, Kind::TcpContent, context),
-        // The backend side runs `tcp-response content` rules, even in a `listen` section.
+        // The frontend gets no `tcp-response content` rules, because the backend runs them, even in a
+        // `listen` section.
         tcp_response_content: Ruleset::default(),
         http_request: Ruleset::compile(http(&proxy.http_request), Kind::HttpRequest, context),
         unusual_names: proxy.options.unusual_names,
@@ -209,7 +211,8 @@ fn uses_alias(format: &model::LogFormat, aliases: &[&str]) -> bool {
     })
 }
 
-/// Returns true if the format contains sample expressions, which may need any data.
+/// Returns true if the log format contains sample expressions. Unlike aliases, they may read any data of
+/// the session.
 fn has_expressions(format: &model::LogFormat) -> bool {
     format.parts.iter().any(|part| matches!(part, FormatPart::Expr { .. }))
 }

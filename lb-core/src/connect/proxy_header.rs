@@ -66,7 +66,8 @@ fn tls_details(tls: &SessionInfo, line: &ServerLine) -> Vec<u8> {
     ];
     let mut details = [&[flags][..], &verify.to_be_bytes()].concat();
     for (kind, value) in fields {
-        // An overlong value is left out, because a truncated name could be another client's.
+        // Omit a value that is too long instead of truncating it, because a truncated name could be
+        // mistaken for another client's.
         if let Some((length, value)) = value.and_then(|value| Some((u8::try_from(value.len()).ok()?, value)))
         {
             details.extend([kind, 0, length]);

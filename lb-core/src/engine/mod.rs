@@ -63,12 +63,14 @@ pub struct Hooks {
 /// State shared by all threads of an engine.
 pub(crate) struct Shared {
     pub(crate) plan: Arc<ArcSwap<Plan>>,
-    /// Serialises runtime changes with reloads.
+    /// Access to the active plan (the compiled configuration) that keeps runtime API changes and reloads
+    /// from running concurrently.
     stage: Arc<admin::ActivePlan>,
     pub(crate) threads: usize,
     /// Reload counter. Threads pick up the new plan when it changes.
     pub(crate) reloads: watch::Sender<u64>,
-    /// Sessions on plans older than this generation are terminated immediately.
+    /// Sessions that use a plan (compiled configuration) older than this generation are terminated
+    /// immediately.
     pub(crate) min_generation: AtomicU64,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) thread_start: Box<dyn Fn(usize) + Send + Sync>,
@@ -81,13 +83,13 @@ pub(crate) struct Shared {
     pub(crate) session_receiver: Mutex<Option<mpsc::Receiver<ForwardedSession>>>,
     /// The receiving end of each thread's mailbox, taken by that thread at startup.
     pub(crate) mailboxes: Vec<Mutex<Option<mpsc::Receiver<ThreadJob>>>>,
-    /// Plans replaced by reloads. They are kept until unused, so that no traffic thread pays for
-    /// dropping one.
+    /// Plans (compiled configurations) replaced by reloads. They are kept until unused, so that the slow
+    /// work of dropping one never falls on a traffic thread.
     retired_plans: Arc<Mutex<Vec<Arc<Plan>>>>,
     /// For each thread, the listening sockets that it has not picked up yet.
     pub(crate) sockets: Vec<Mutex<Sockets>>,
-    /// Closes once the control thread has passed its state to the next process. `None` if there is
-    /// no control thread.
+    /// Channel that closes once the control thread, which runs background tasks such as health checks, has
+    /// pushed the stick tables to the process that replaces this one. `None` if there is no control thread.
     handover: Mutex<Option<std::sync::mpsc::Receiver<Infallible>>>,
 }
 
@@ -200,7 +202,7 @@ impl Engine {
         });
     }
 
-    /// Returns the active plan.
+    /// Returns the active plan, which is the compiled configuration that new requests use.
     pub fn plan(&self) -> Arc<Plan> {
         self.shared.plan.load_full()
     }
@@ -220,7 +222,7 @@ impl Engine {
         let shared = &self.shared;
         let sets = sockets.split(shared.threads)?;
         self.control.start(shared, &plan)?;
-        // The remaining steps cannot fail.
+        // The rest of the reload cannot fail, so it is never left half applied.
         for (slot, set) in shared.sockets.iter().zip(sets) {
             slot.lock().unwrap_or_else(PoisonError::into_inner).extend(set);
         }
@@ -316,7 +318,8 @@ struct ThreadsExited(watch::Receiver<bool>);
 impl ShutdownSignalWatch for ThreadsExited {
     async fn recv(&self) -> ShutdownSignal {
         let mut ended = self.0.clone();
-        // An error means that the service was dropped, which also calls for shutdown.
+        // An error means that the Pingora service that runs the traffic threads was dropped, which also
+        // calls for shutdown.
         let _ = ended.wait_for(|ended| *ended).await;
         ShutdownSignal::FastShutdown
     }

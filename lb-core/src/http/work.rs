@@ -77,7 +77,7 @@ thread_local! {
     static FREE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
     /// Pool of `Work` values without buffers.
     static BARE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
-    /// Pool of client and server buffer pairs, released by waiting exchanges.
+    /// Pool of (client, server) buffer pairs, which HTTP exchanges give back while they wait for data.
     static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
     static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
     static IN_USE: Cell<usize> = const { Cell::new(0) };
@@ -99,8 +99,9 @@ pub fn take(bufsize: usize) -> Box<Work> {
     }
 }
 
-/// Takes a `Work` without buffers from the thread's pool; [`Work::resume`] adds them. This keeps a burst of
-/// HTTP/2 requests from holding buffers before their tasks run.
+/// Takes a `Work` (the working memory of one HTTP exchange) without buffers from the thread's pool;
+/// [`Work::resume`] adds them. This keeps a burst of HTTP/2 requests from holding buffers before their
+/// tasks run.
 #[inline]
 pub fn take_bare() -> Box<Work> {
     IN_USE.set(IN_USE.get() + 1);
@@ -139,8 +140,8 @@ fn buffers(bufsize: usize) -> (Buffer, Buffer) {
 }
 
 impl Work {
-    /// Releases the buffers until [`Self::resume`], keeping only the received bytes. A client may
-    /// take a long time to send a head.
+    /// Returns both buffers to the pool until [`Self::resume`], keeping only the bytes received so far.
+    /// This saves memory while waiting for a slow client to send its request head.
     pub fn pause(&mut self) {
         let mut small = Buffer::new(self.client.len());
         small.fill(self.client.filled());
@@ -148,8 +149,9 @@ impl Work {
         release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
     }
 
-    /// Releases empty buffers while the exchange waits, until [`Self::ensure_buffers`] is called. Does
-    /// nothing on a thread with few exchanges, whose pool would retain the buffers anyway.
+    /// Returns empty buffers to the thread's pool while the HTTP exchange waits, until
+    /// [`Self::ensure_buffers`] is called. Does nothing on a thread with few exchanges, where this would
+    /// save no memory because the pool would keep the buffers allocated.
     #[inline]
     pub fn release_idle_buffers(&mut self, bufsize: usize) {
         let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;

@@ -46,13 +46,14 @@ impl Builtin {
     }
 }
 
-/// Returns the format string that configurations can reference through this environment variable.
+/// Returns the built-in log format that configurations can reference through the environment variable
+/// `variable`.
 fn named(variable: &str) -> &'static str {
     format::DEFAULTS.iter().find(|(name, _)| *name == variable).map_or("", |(_, text)| text)
 }
 
-/// Parses a built-in format string. Supports only aliases, the `Q` flag and expressions without
-/// arguments.
+/// Parses a built-in log format string. Supports only aliases such as `%ci`, the `Q` flag and sample
+/// expressions without arguments.
 fn parts(text: &'static str) -> Vec<FormatPart> {
     let mut parts = Vec::new();
     let mut default_quote = false;

@@ -27,7 +27,7 @@ pub struct Format {
     binary: bool,
 }
 
-/// Rendering rules of a format.
+/// How a log-format string is rendered, which depends on where its output is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
     /// Log line: missing values become `-`, and consecutive spaces are merged.
@@ -231,7 +231,8 @@ impl Format {
         let text =
             sample.and_then(|sample| sample.cast(Type::Str)).map(Sample::into_bytes).unwrap_or_default();
         if self.style.encodes() {
-            // HAProxy applies neither `+Q` nor `+M` to expressions in HTTP messages.
+            // As in HAProxy, the `+Q` (quote) and `+M` (mandatory) flags have no effect on expressions that
+            // are written into HTTP messages.
             if !flags.escape {
                 return HTTP_ESCAPES.push(&text, out);
             }

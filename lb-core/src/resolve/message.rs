@@ -100,7 +100,8 @@ pub(super) fn reply(bytes: &[u8], name: &str, question: Question) -> Reply {
 }
 
 fn records(message: &Message, name: &str, question: Question) -> Reply {
-    // CNAMEs may appear in any order. Bounding the steps by the record count breaks loops.
+    // Follow the CNAME chain, whose records may appear in any order. Taking at most one step per record
+    // guards against CNAME loops.
     let mut owner = canonical(name);
     let mut aliased = false;
     for _ in 0..message.answers.len() {

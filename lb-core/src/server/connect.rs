@@ -136,7 +136,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         let moved = attempts.count(backend, &server, clock::at(now));
         waiter.on_server_selected(&server);
         let exchange = waiter.exchange();
-        // Retries on the same server do not count as queue time.
+        // Set the dequeue time only on the first attempt or after a change of server, so that retries on
+        // the same server do not count as queue time.
         if moved || exchange.times.dequeued.is_none() {
             exchange.times.dequeued = Some(now);
         }
@@ -167,7 +168,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         let opening = ConnectParams::of(&server, waiter.exchange());
         // This deadline never expires, because `wait_watching_client` below enforces the connect timeout.
         let mut never = Deadline::default();
-        // Send the request while connecting only for HTTP/1; HTTP/2 needs its preface first.
+        // Pass request bytes to send during connection setup only if the server uses HTTP/1; HTTP/2 must
+        // send its connection preface first.
         let first = if server.way.speech.requires_h2(waiter.exchange()) == Some(false) { first } else { b"" };
         let opened = {
             // Pin the connect future here and pass a reference, so that the future of
@@ -219,14 +221,15 @@ pub(crate) async fn connect_to_server<W: Waiter>(
     }
 }
 
-/// Updates the exchange's stage in the session table.
+/// Records the request's current processing stage in the table of live sessions.
 fn set_stage(waiter: &impl Waiter, stage: Stage) {
     if let Some(entry) = waiter.entry() {
         entry.enter(stage);
     }
 }
 
-/// Bundles a connection with its slot and kill handle.
+/// Bundles a server connection with its reserved `maxconn` slot and the handle that shuts it down when the
+/// server's state changes.
 fn upstream<P: ServerConnection>(
     exchange: &mut Exchange,
     server: &Arc<Server>,
@@ -239,7 +242,7 @@ fn upstream<P: ServerConnection>(
     Box::new(Upstream { tie, io, in_use, slot, reused })
 }
 
-/// Obtains a slot on a server, queueing if necessary.
+/// Reserves one of a server's `maxconn` connection slots, queueing the request if none is free.
 async fn acquire_slot<W: Waiter>(
     waiter: &mut W,
     backend: &Backend,

@@ -329,8 +329,8 @@ fn typed_lines_match_haproxy() {
     }
 }
 
-/// Normalises a typed line by removing the column position, which varies with HAProxy's modules,
-/// and any time-dependent value.
+/// Normalises a line of `show stat typed` output by removing the column position, which depends on the
+/// modules built into HAProxy, and any time-dependent value.
 fn shape(line: &str) -> String {
     let mut parts: Vec<&str> = line.splitn(6, '.').collect();
     parts.remove(3);
@@ -392,8 +392,8 @@ fn json_has_haproxys_shape() {
     assert!(text.contains("{\"field\":{\"pos\":3,\"name\":\"Nbthread\"},\"processNum\":1,\"tags\":{\"origin\":\"Config\",\"nature\":\"Gauge\",\"scope\":\"Service\"},\"value\":{\"type\":\"u32\",\"value\":1}}"));
 }
 
-/// Known differences: lb does not count patterns yet, and prints `description` even when it is
-/// unset.
+/// Known differences from HAProxy's `show info`: lb does not count patterns yet, and prints `description`
+/// even when it is unset.
 #[test]
 fn info_has_haproxys_lines_in_its_order() {
     let text = print_info(&plan(), &process(), Style::default());

@@ -51,13 +51,15 @@ pub(crate) const OPTIONS: SslOptions =
 /// Options that enforce the server's cipher preference.
 pub(crate) const SERVER_CIPHER_ORDER: SslOptions = SslOptions::CIPHER_SERVER_PREFERENCE;
 
-/// Empty, because AWS-LC's session tickets are always reusable.
+/// TLS options that make session tickets reusable. Empty, because AWS-LC's tickets always are.
 pub(crate) const REUSABLE_TICKETS: SslOptions = SslOptions::empty();
 
-/// Does nothing: `ssl-security-level` is rejected with this library.
+/// Does nothing, because a configuration that uses `ssl-security-level` is rejected when lb is built with
+/// AWS-LC.
 pub(crate) fn set_security_level(_: &mut SslContextBuilder, _: u32) {}
 
-/// Does nothing: `client-sigalgs` is rejected with this library.
+/// Does nothing, because a configuration that uses `client-sigalgs` is rejected when lb is built with
+/// AWS-LC.
 pub(crate) fn set_client_signatures(_: &mut SslContextBuilder, _: &str) -> Result<(), ErrorStack> {
     Ok(())
 }
@@ -127,7 +129,8 @@ pub(crate) fn choose_by_hello(
     context: &mut SslContextBuilder,
     choose: impl Fn(&mut SslRef) -> Result<bool, ErrorStack> + Send + Sync + 'static,
 ) {
-    /// Ex-data index under which a context owns the callback for its whole lifetime.
+    /// Index of the TLS context's application data (ex-data) slot that owns the ClientHello callback, so
+    /// that the callback lives as long as the context.
     static PLACE: OnceLock<Option<Index<SslContext, Box<Choose>>>> = OnceLock::new();
     let Some(place) = *PLACE.get_or_init(|| SslContext::new_ex_index().ok()) else { return };
     let choose: Box<Choose> = Box::new(Box::new(choose));
@@ -142,8 +145,8 @@ unsafe extern "C" fn chosen(
     alert: *mut libc::c_int,
     choose: *mut libc::c_void,
 ) -> libc::c_int {
-    // SAFETY: the session is valid for this call and keeps alive its initial context, which owns
-    // the closure.
+    // SAFETY: the session is valid for this call. It keeps alive the TLS context that it was created with,
+    // which owns the closure behind `choose`.
     let chosen = unsafe { (*choose.cast::<Choose>())(SslRef::from_ptr_mut(session)) };
     if let Ok(false) = chosen {
         // SAFETY: the library provides a valid `alert` pointer for this call.
@@ -171,8 +174,8 @@ pub(crate) fn cipher_name(_: &SslRef, number: &[u8]) -> Option<String> {
 
 /// Returns the negotiated key exchange group in OpenSSL's numbering, or 0 if there is none.
 pub(crate) fn negotiated_group(session: &SslRef) -> i64 {
-    /// First TLS group id for which OpenSSL has no NID and reports the id with a marker bit
-    /// instead.
+    /// Lowest TLS group ID for which OpenSSL has no numeric identifier (NID). For such groups it reports
+    /// the group ID with a marker bit set.
     const NEW: u16 = 0x1000;
     // SAFETY: the session is borrowed for both calls, which only read an integer from it.
     unsafe {

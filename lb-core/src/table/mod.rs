@@ -54,7 +54,7 @@ pub struct Table {
     pub spec: StickTable,
     /// Layout of the data stored in each entry.
     pub layout: Layout,
-    /// Whether `stick` rules store servers in this table.
+    /// Whether `stick` rules record the selected server in this table's entries.
     stores_servers: bool,
     parts: Box<[Mutex<Partition>]>,
     /// Number of entries across all partitions.
@@ -77,7 +77,7 @@ pub struct Table {
 /// How the rest of the configuration uses a table.
 #[derive(Default)]
 pub(crate) struct Usage<'b> {
-    /// Whether `stick` rules store servers in the table.
+    /// Whether `stick` rules record the selected server in this table's entries.
     pub(crate) stores_servers: bool,
     /// Notifies the replication task of changes; `None` if the table is not replicated.
     pub(crate) notify: Option<&'b Arc<watch::Sender<()>>>,

@@ -76,7 +76,8 @@ impl Trust {
                     .chain(&*self.verify_only_cas)
                     .map(|one| crate::sys::der_with_trust(one));
                 let contents = authorities.chain(self.revoked.iter().map(|list| list.to_der()));
-                // If encoding fails, hash random bytes so that the digest matches no other.
+                // If a CA or CRL cannot be encoded as DER, hash random bytes instead, so that the resulting
+                // digest never equals another one.
                 contents.for_each(|der| {
                     digest.update(der.unwrap_or_else(|_| fastrand::u128(..).to_ne_bytes().into()))
                 });
@@ -172,7 +173,8 @@ fn finish(
         };
     }
     match settings.cache {
-        // For OpenSSL, a size of 0 means "unlimited".
+        // Turn the session cache off explicitly, because OpenSSL takes a cache size of 0 to mean
+        // "unlimited".
         Some(0) => drop(context.set_session_cache_mode(openssl::ssl::SslSessionCacheMode::OFF)),
         Some(size) => drop(context.set_session_cache_size(size)),
         None => {}
@@ -189,8 +191,8 @@ fn finish(
     Ok(())
 }
 
-/// Returns the verification mode. Servers always present a certificate, so only clients can be
-/// required to.
+/// Returns the TLS peer verification mode. The flag that demands a peer certificate applies only when
+/// verifying clients, since a server always presents one.
 pub(crate) fn mode(settings: &Settings, side: Role) -> SslVerifyMode {
     match (settings.verify.unwrap_or_default(), side) {
         (Verify::None, _) => SslVerifyMode::NONE,

@@ -28,15 +28,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Creates TLS sessions for the clients of a `bind` line.
 pub(crate) struct Endpoint {
-    /// Initial context of every session. Like the session tickets, it lasts as long as the `bind`
-    /// line.
+    /// TLS context in which every handshake starts, before SNI selects a certificate. Like the session
+    /// ticket keys, it lasts as long as the `bind` line.
     context: SslContext,
     /// The certificates. Runtime API changes do not affect sessions that have already selected one.
     table: Arc<ArcSwap<CertificateTable>>,
     pub(crate) line: BindLine,
     /// Session ticket keys.
     tickets: Arc<TicketKeys>,
-    /// Whether sessions capture extra data for sample fetches.
+    /// Whether TLS sessions record handshake data for later use by sample fetches.
     captures: bool,
     /// Whether a runtime API command has changed the conditions under which handshakes are accepted
     /// ([`CertificateTable::admission`]) since the `bind` line was compiled.
@@ -46,7 +46,8 @@ pub(crate) struct Endpoint {
 /// The TLS configuration of a `bind` line.
 pub(crate) struct BindLine {
     pub(crate) settings: Arc<Settings>,
-    /// Whether lb terminates HTTP itself, rather than tunnelling to a server.
+    /// Whether lb itself parses HTTP on this `bind` line's connections, rather than forwarding the
+    /// decrypted bytes to a server.
     pub(crate) speaks_http: bool,
     pub(crate) sources: Vec<Source>,
     /// The CA that signs certificates for `generate-certificates`.
@@ -84,9 +85,11 @@ impl fmt::Debug for Endpoint {
 pub(crate) enum EndpointError {
     /// An invalid keyword or referenced file.
     Keyword(String),
-    /// An error in the line as a whole: the message parts before and after the line's description.
+    /// An error in the `bind` line as a whole. Holds the message text that precedes, and the text that
+    /// follows, the description of the line.
     BindLine(String, &'static str),
-    /// A missing prerequisite; the message includes its location.
+    /// `generate-certificates` lacks a usable signing CA. The message already includes the location in the
+    /// configuration.
     Prerequisite(String),
 }
 
@@ -213,15 +216,15 @@ impl Endpoint {
     /// # Errors
     /// Returns HAProxy's error message if the files are incompatible with the `bind` line.
     pub(crate) fn rebuild(&self, files: &Files, store: &Store) -> Result<CertificateTable, String> {
-        // The DH parameters were cached when the line was first compiled.
+        // This reads no file: the DH parameters were cached when the `bind` line was first compiled.
         let parameters = store.parameters(&haproxy_cfg_parser::SystemWorld::default())?;
         let table =
             CertificateTable::build(&self.line, files, &store.defaults, (&parameters, &store.generated));
         table.map_err(|wrong| self.describe_error(wrong))
     }
 
-    /// Rebuilds the table for a single replaced certificate. Returns `None` if a full rebuild is
-    /// needed.
+    /// Rebuilds the `bind` line's certificate table after one certificate was replaced. Returns `None` if
+    /// the whole table must be rebuilt instead.
     ///
     /// # Errors
     /// Returns HAProxy's error message if the certificate is incompatible with the `bind` line.
@@ -252,7 +255,8 @@ impl Endpoint {
         self.table.store(Arc::new(table));
     }
 
-    /// Returns true if `next` would accept every handshake that this endpoint has accepted.
+    /// Returns true if the replacement endpoint `next` would accept every handshake that this endpoint has
+    /// accepted.
     pub(crate) fn admits_like(&self, next: &Self) -> bool {
         !self.admission_changed.load(Ordering::Relaxed)
             && self.table.load().admission == next.table.load().admission
@@ -281,8 +285,8 @@ impl Endpoint {
     }
 }
 
-/// Builds the initial context. The ClientHello callback switches each session to its certificate's
-/// context.
+/// Builds the TLS context in which every handshake starts. Its ClientHello callback then switches the
+/// session to the context of the selected certificate.
 fn initial_context(
     line: &BindLine,
     table: Arc<ArcSwap<CertificateTable>>,
@@ -296,8 +300,8 @@ fn initial_context(
     };
     let mut context = new_builder(&line.settings, Role::Server, &Trust::default())
         .map_err(|reason| EndpointError::BindLine(format!("{reason} for"), "."))?;
-    // Leave the TLS versions unrestricted in the initial context, because the certificate selected later
-    // may allow different versions than its `bind` line.
+    // Leave the TLS versions unrestricted in the context with which every handshake starts, because the
+    // certificate selected later by SNI may allow different versions than its `bind` line.
     context.set_min_proto_version(None).map_err(|error| wrong(&error))?;
     context.set_max_proto_version(None).map_err(|error| wrong(&error))?;
     sys::ticket::set_ticket_key_provider::<SessionTicketKeys>(&mut context);

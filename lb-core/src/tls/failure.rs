@@ -21,7 +21,7 @@ pub(crate) enum Failure {
     Certificate,
     /// The server's certificate does not match the SNI (`true`) or `verifyhost` (`false`).
     Name(bool),
-    /// Any other library error, with its code and reason.
+    /// A TLS library error that no other variant covers, with its code and reason.
     Refused(String),
     /// The `maxsslconn` limit was reached.
     Full,

@@ -66,8 +66,8 @@ impl CrtListEntry {
             return Ok(None);
         }
         let (file, rest) = text.split_at(text.find([' ', '\t', '[']).unwrap_or(text.len()));
-        // Like HAProxy, accept the bracketed options even after an SNI filter. If `[verify required]` were
-        // parsed as further filters, client certificates would silently go unverified.
+        // Like HAProxy, accept a crt-list line's bracketed options even after an SNI filter. If `[verify
+        // required]` were parsed as further filters, client certificates would silently go unverified.
         let (before, (inside, after)) = match rest.split_once('[') {
             None => (rest, ("", "")),
             Some((before, rest)) => {
@@ -96,7 +96,8 @@ impl CrtListEntry {
         Ok(Some(Self { certificate: file.to_owned(), options, names, line }))
     }
 
-    /// Returns the companion files named in the options.
+    /// Returns the files that accompany the certificate, such as its key or OCSP response, as named in the
+    /// entry's options.
     pub(crate) fn files(&self) -> Vec<(CompanionFile, String)> {
         let part =
             |name: &str| CompanionFile::ALL.iter().find(|(end, _)| *end == name).map(|(_, part)| *part);

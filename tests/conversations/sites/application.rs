@@ -22,7 +22,7 @@ pub(super) const PERSONAL: &[&str] = &[
 pub(super) struct Application {
     /// Request count per target, used to distinguish cache hits from misses.
     serials: Mutex<HashMap<String, usize>>,
-    /// Targets of the long polls that are being held.
+    /// Request targets of the long-poll requests whose responses are currently being withheld.
     polls: Mutex<HashSet<String>>,
     released: Condvar,
 }

@@ -62,7 +62,8 @@ pub struct Requirements {
     /// Required build options. Each inner list is a set of alternatives, one of which must be
     /// present.
     options: Vec<Vec<String>>,
-    /// Required services. Each inner list is a set of alternatives, one of which must be present.
+    /// Built-in HAProxy services that the regression test requires. Each inner list is a set of
+    /// alternatives, one of which must be present.
     services: Vec<Vec<String>>,
     excluded_targets: Vec<String>,
 }

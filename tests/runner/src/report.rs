@@ -28,7 +28,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Creates the report of a run of `tests` that leaves out `ignored` tests.
+    /// Creates an empty report for a run of `tests`. `ignored` is the number of ignored tests that the run
+    /// leaves out.
     pub fn new(tests: &[Test], ignored: usize) -> Self {
         let mut report = Self { ignored, ..Self::default() };
         for test in tests {

@@ -351,7 +351,8 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         Some(range) => (true, range),
         None => (false, text),
     };
-    // `1/1-4` selects threads 1 to 4 of group 1. Without a slash, the range selects groups.
+    // In `cpu-map`, `1/1-4` selects threads 1 to 4 of thread group 1. Without a slash, the range selects
+    // thread groups.
     let parts = range.split_once('/');
     let (wrong, count) = match (parts, thread_range(parts.map_or(range, |parts| parts.0))) {
         (Some((_, threads)), Ok(_)) => (threads, thread_range(threads)),
@@ -387,7 +388,8 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         cx.error(args, 1, text);
         return;
     }
-    // A range of groups, without a thread part, selects all threads.
+    // A `cpu-map` range that names only thread groups, without a `/THREADS` part, selects all threads of
+    // those groups.
     let (first, last) = if parts.is_some() { (first, last) } else { (1, MAX_THREADS) };
     let place = cx.place.clone();
     cx.config.global.cpu_map.push(CpuMap { auto, first, last, cpus, place });

@@ -76,14 +76,16 @@ impl Driver {
         } else {
             pair.holds_alone &= self.holder.held_until().is_some() || !backend.settled;
             // Do not reacquire the VIPs during a leadership transfer. The VIP state machine cannot enforce
-            // this, because `continue_in` has cleared its record of the transfer.
+            // this itself: its `continue_in` method, which keeps the VIPs across a change of Raft term,
+            // clears its record of the transfer.
             inputs.leads = inputs.leads.filter(|_| !is_transferring);
         }
         self.report_pair(has_lease, inputs.now);
     }
 
-    /// Makes a new lease start no later than the last query to which the peer responded that it does not
-    /// hold the VIPs. Returns true if the peer does hold them and must therefore become the leader.
+    /// Keeps both nodes of a pair from holding the VIPs at once: a new lease is measured from no later than
+    /// the last query that the peer answered with "not holding the VIPs". Returns true if the peer does
+    /// hold them and must therefore become the leader.
     fn await_clearance(&self, status: &Status, holds: bool, inputs: &mut Inputs) -> bool {
         let Some(peer) = only_peer(status).filter(|_| inputs.leads.is_some()) else { return false };
         if holds && self.pair.as_ref().is_none_or(|pair| !pair.holds_alone) {
@@ -99,8 +101,8 @@ impl Driver {
         must_yield
     }
 
-    /// Steps the pair state machine. Returns the time until which this node may hold the VIPs without a
-    /// quorum.
+    /// Steps the state machine for two-node failover. Returns the time until which this node may hold the
+    /// VIPs without a quorum.
     fn step_pair(
         &mut self,
         status: &Status,
@@ -117,7 +119,8 @@ impl Driver {
             pair.machine.observe(event, inputs.now);
         }
         let is_pair = match status.seats.iter().filter(|seat| seat.voter).count() {
-            // A node may serve before the cluster is created, but not while it waits to be added.
+            // With no voters yet, a node may serve the VIPs if the cluster has not been created, but not if
+            // it has found an existing cluster and waits to be added.
             0 => holds || !self.node.has_found_cluster.load(Ordering::Relaxed),
             voters => voters <= 2 && !status.removed,
         };

@@ -1,4 +1,5 @@
-//! Tick scheduling for the driver. An idle node wakes only to send or receive heartbeats.
+//! Schedules the ticks of the cluster thread's event loop. An idle node wakes only to send or receive
+//! heartbeats.
 
 use super::Driver;
 use crate::raft::{Role, Status};
@@ -7,18 +8,21 @@ use std::time::{Duration, Instant};
 
 /// Tick interval while a VIP transition may be in progress.
 pub(super) const ACTIVE_TICK: Duration = Duration::from_millis(4);
-/// Tick interval of a node that neither leads nor holds the VIPs, while it drains, relays or has no
-/// leader.
+/// Tick interval of a node that neither leads nor holds the VIPs but is not idle: it is draining or
+/// relaying connections after a handover, or has no leader.
 const PASSIVE_TICK: Duration = Duration::from_millis(40);
 /// Maximum tick interval of a stable VIP holder. Heartbeat responses, which renew its lease, also
 /// wake it.
 const HOLDER_TICK: Duration = Duration::from_millis(50);
-/// Delay from a heartbeat to an idle follower's next tick. The tick uses a coarse timer, which fires on the
-/// thread's next wake-up, so the following heartbeat triggers it.
+/// Delay from a received heartbeat to an idle follower's next tick. The tick uses a coarse timer that fires
+/// when the thread next wakes up, so it normally runs when the following heartbeat arrives and costs no
+/// extra wake-up.
 const IDLE_TICK_DELAY: Duration = Duration::from_millis(75);
-/// Interval at which an idle follower runs the driver's full step, which it skips on other ticks.
+/// Interval at which an idle follower steps its VIP and handover state machines. On the ticks in between,
+/// it only publishes the time of the last leader contact.
 const FULL_STEP_INTERVAL: Duration = Duration::from_millis(500);
-/// Time after a health query from the leader during which a follower steps on every tick.
+/// Time for which a follower steps the VIP state machine on every tick after the leader has queried whether
+/// it can hold the VIPs.
 const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
 /// Minimum delay before an idle follower's next tick.
 const MIN_TICK_DELAY: Duration = Duration::from_millis(10);
@@ -36,8 +40,9 @@ impl Driver {
         let leads = status.role == Role::Leader;
         self.node.rest(leads || heard.is_some());
         if leads {
-            // Forget the previous leader, or its long silence would make this node campaign against its own
-            // successor after a step-down.
+            // Clear the time of the last contact with the previous leader. Otherwise, after stepping down,
+            // this node would take that old time for an election timeout and campaign against its
+            // successor.
             self.node.forget_leader_contact();
         }
         if leads && now >= self.next_heartbeat {
@@ -47,14 +52,15 @@ impl Driver {
         heard
     }
 
-    /// Handles the leader's health query: refreshes the backend's status and runs full steps
-    /// briefly to pick up the result.
+    /// Handles the leader's query whether this node can hold the VIPs: requests a fresh status from the VIP
+    /// backend, and skips no tick for `HEALTH_QUERY_WINDOW` so that the result is picked up promptly.
     pub(super) fn on_health_query(&mut self) {
         self.config.backend.look();
         self.full_step_times.1 = now() + HEALTH_QUERY_WINDOW;
     }
 
-    /// Returns whether an idle follower with recent leader contact can skip the full step.
+    /// Returns whether this tick can skip stepping the VIP and handover state machines, which is usually
+    /// the case for an idle follower with recent leader contact.
     pub(super) fn can_skip_step(&mut self, status: &Status, heard: Option<Instant>) -> bool {
         let now = now();
         let dozes =
@@ -111,13 +117,14 @@ impl Driver {
             && self.is_handover_idle()
     }
 
-    /// Returns whether this node, in pair mode, is probing the VIPs and the tie-breaker because its peer is
-    /// silent.
+    /// Returns whether this node of a two-node cluster is probing the VIPs and the `tie-breaker` address
+    /// because its peer has stopped responding.
     fn is_probing(&self) -> bool {
         self.pair.as_ref().is_some_and(|pair| pair.machine.is_probing())
     }
 
-    /// Returns whether this node is neither handing over, draining nor taking over.
+    /// Returns whether no VIP handover involves this node: it is neither handing the VIPs over, draining
+    /// connections nor taking the VIPs over.
     fn is_handover_idle(&self) -> bool {
         self.outgoing.machine.is_idle()
             && self.predecessor().is_none()

@@ -29,7 +29,8 @@ pub fn pair() -> io::Result<(Remote, OwnedFd)> {
 pub struct Service(JoinHandle<()>);
 
 impl Service {
-    /// Spawns an agent that never opens the guard for longer than `lease`.
+    /// Spawns the VIP agent's thread. The agent never opens the guard (the VIP packet filter) for longer
+    /// than `lease` at a time.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
@@ -86,8 +87,8 @@ pub(crate) fn report<K: Kernel>(orders: &OwnedFd, agent: &VipAgent<K>, last: &mu
     if report != *last {
         match send(orders.as_raw_fd(), &encode(&report), MsgFlags::MSG_NOSIGNAL) {
             Ok(_) => *last = report,
-            // The socket is full, so retry on the next iteration. If the cluster thread has stopped
-            // reading, its VIP lease expires anyway.
+            // The socket to the cluster thread is full, so send the status on the next iteration. If that
+            // thread has stopped reading, its VIP lease expires anyway.
             Err(Errno::EAGAIN) => {}
             Err(error) => return Err(error.into()),
         }

@@ -18,7 +18,7 @@ struct FakeKernel {
     now: Moment,
     done: Vec<String>,
     broken: bool,
-    /// Duration of successive `open` calls, taken from the end.
+    /// Simulated durations of the next `open` calls. Each call consumes the last element.
     slow: Vec<Duration>,
     remove_fails: bool,
     no_carrier: bool,
@@ -131,7 +131,7 @@ fn drain_lasts_until_its_extended_deadline() {
     agent.obey(Order::Drain(ms(2000)));
     assert_eq!(done(&mut agent), ["drain 1000", "add"]);
     assert_eq!((agent.due(), agent.report().guarded), (Some(ms(2000)), true));
-    // Announcements are ignored while draining.
+    // While connections are draining, the agent ignores orders to announce the VIPs on the network.
     agent.obey(Order::Announce);
     agent.kernel().now = ms(1900);
     agent.obey(Order::Drain(ms(9999)));
@@ -172,7 +172,8 @@ fn agent_releases_vips_when_the_lease_expires() {
     agent.tick();
     assert_eq!(done(&mut agent), ["close", "remove"]);
     assert!(!agent.report().guarded);
-    // The guard must be rebuilt before it can be opened again.
+    // After the lease has expired, the agent refuses to open the guard (the VIP packet filter) until it is
+    // rebuilt.
     agent.obey(Order::Guard(ms(1300)));
     assert_eq!(done(&mut agent), [""; 0]);
     agent.obey(Order::Rebuild);

@@ -1,4 +1,5 @@
-//! Index for exact matching: a plain hash map with an overlay of later changes.
+//! Index for exact matching: a plain hash map, plus a separate map of later changes that takes precedence
+//! over it.
 
 use super::bucket::Bucket;
 use crate::acl::strings::FoldedText;
@@ -9,14 +10,16 @@ use std::sync::Arc;
 /// Persistent hash map, whose clones share structure.
 type Changes<T> = imbl::GenericHashMap<Arc<[u8]>, Bucket<T>, RandomState, imbl::shared_ptr::DefaultSharedPtr>;
 
-/// Minimum size that the overlay reaches before it is merged into the base map.
+/// Minimum number of changed keys that are collected separately before they are merged into the main map.
 const MIN_MERGE_THRESHOLD: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub(super) struct ExactIndex<T> {
-    /// Base map, which the overlay overrides. Modified in place as long as no clone shares it.
+    /// Main map, consulted for keys that are not in `changes`. Modified in place as long as no clone of the
+    /// index shares it.
     base: Arc<HashMap<Arc<[u8]>, Bucket<T>, RandomState>>,
-    /// Overlay of keys whose entries have changed. An empty bucket marks a deleted key.
+    /// Keys whose entries have changed since `base` was built; they take precedence over `base`. An empty
+    /// bucket marks a deleted key.
     changes: Changes<T>,
     ignore_case: bool,
     /// Length of the longest key ever inserted.
@@ -48,7 +51,8 @@ impl<T: Clone> ExactIndex<T> {
         let mut bucket = self.bucket(&key).cloned().unwrap_or_default();
         change(&mut bucket);
         self.changes.insert(key, bucket);
-        // A threshold proportional to the base map amortises the cost of copying it.
+        // Merging the pending changes copies the base map, so use a threshold proportional to its size to
+        // amortise that cost.
         if self.changes.len() > MIN_MERGE_THRESHOLD.max(self.base.len() / 4) {
             let mut base = HashMap::clone(&self.base);
             base.extend(std::mem::take(&mut self.changes));

@@ -1,5 +1,5 @@
-//! Fast path for the simple regexes that make up most lists. Skipping the full parser loads them
-//! about ten times faster.
+//! Fast parser for the simple regexes that make up most pattern lists. Skipping the full regex parser loads
+//! them about ten times faster.
 
 /// Returns the required literals of a regex made only of text, dots, simple classes and the
 /// quantifiers `*`, `+` and `?`. Such a regex is always valid. Returns `None` for any other regex,
@@ -39,7 +39,8 @@ pub(super) fn required_literals(expression: &str) -> Option<Vec<Vec<u8>>> {
         let repeated = rest.bytes().next().filter(|byte| matches!(byte, b'*' | b'+' | b'?'));
         if repeated.is_some() {
             rest = rest.get(1..)?;
-            // A second quantifier could make the repetition lazy or possessive.
+            // A second quantifier could make the repetition lazy or possessive, so leave such a regex to
+            // the full parser.
             if rest.starts_with(['*', '+', '?']) {
                 return None;
             }
@@ -57,8 +58,8 @@ pub(super) fn required_literals(expression: &str) -> Option<Vec<Vec<u8>>> {
     Some(pieces)
 }
 
-/// Returns the length of a simple class: letters, digits, their full ranges and a few punctuation
-/// characters.
+/// Returns the length of a character class, provided that it contains only letters, digits, the ranges
+/// `a-z`, `A-Z` and `0-9`, and a few punctuation characters.
 fn simple_class_len(text: &str) -> Option<usize> {
     let end = text.find(']')?;
     let mut inside = text.get(1..end)?;
@@ -70,7 +71,8 @@ fn simple_class_len(text: &str) -> Option<usize> {
         let range = ["a-z", "A-Z", "0-9"].iter().any(|range| inside.starts_with(range));
         let single = first.is_ascii_alphanumeric() || matches!(first, b'/' | b'.' | b'_');
         let rest = inside.get(if range { 3 } else { 1 }..)?;
-        // Leave any other use of a dash to the full parser.
+        // Only the ranges `a-z`, `A-Z` and `0-9` are recognised here; leave any other dash in a character
+        // class to the full regex parser.
         if !(range || single) || rest.starts_with('-') {
             return None;
         }
@@ -95,8 +97,9 @@ mod tests {
             if let Some(found) = required_literals(&text) {
                 let expression = pattern::parse(&text, false);
                 prop_assert!(expression.is_some(), "{} is wrong", text);
-                // The full parser merges a single-letter class with the literals around it, so a literal
-                // from the fast path need only be a substring of an expected one.
+                // The full regex parser merges a single-letter class such as `[a]` with the literals around
+                // it, which the simple parser does not. Each literal from the simple parser therefore need
+                // only be a substring of one from the full parser.
                 let expected = expression.map(|expression| parsed(&expression)).unwrap_or_default();
                 let known = |piece: &Vec<u8>| expected.iter().any(|all| memmem::find(all, piece).is_some());
                 prop_assert!(found.iter().all(known), "{} {:?} {:?}", text, found, expected);

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Mock authority that applies changes like a cluster node and records each proposal. With `stale`,
-/// catching up fails.
+/// Mock cluster node that records each proposed runtime API change and applies it. With `stale`, its
+/// attempts to catch up with the leader fail.
 #[derive(Default)]
 struct Cluster {
     stale: bool,

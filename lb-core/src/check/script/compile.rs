@@ -17,7 +17,8 @@ use haproxy_cfg_parser::model::{
 };
 use haproxy_cfg_parser::raw;
 
-/// Check expressions have the same scope as response rules: the response, server and backend.
+/// Expressions in health checks can use the same fetches as `http-response` rules: those for the response,
+/// the server and the backend.
 const PLACE: Place = Place::HttpResponse;
 
 /// Compiles the health check script for a proxy's servers.
@@ -42,7 +43,8 @@ pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script 
                 let number = steps.len() + 1;
                 steps.push(Step { action: Action::Expect(Box::new(expect)), comment: None, number });
             } else if request.is_some() {
-                // Step numbers do not count the request that `option httpchk` inserted.
+                // Renumber the steps, because reported step numbers must not count the request step that
+                // `option httpchk` inserted.
                 steps.iter_mut().for_each(|step| step.number = step.number.saturating_sub(1).max(1));
             }
             steps
@@ -68,8 +70,9 @@ fn script(mut steps: Vec<Step>, http: bool, is_tcp_check: bool, disable_on_404: 
     Script { steps, http, is_tcp_check, is_dynamic, disable_on_404 }
 }
 
-/// Sets the step at which each `expect` restarts matching when more data arrives: the first inverted (`!`)
-/// `expect` among the consecutive ones before it, or else the step itself.
+/// Sets the step from which each `expect` is re-evaluated when more data arrives. Within a run of
+/// consecutive `expect` steps, this is the first inverted (`!`) one before it, because new data may make
+/// that one fail; otherwise it is the step itself.
 fn set_restart_points(steps: &mut [Step]) {
     let (mut head, mut chain) = (None, false);
     for (index, step) in steps.iter_mut().enumerate() {

@@ -44,7 +44,7 @@ pub(super) fn read(input: &[u8], last: bool, method: Method, max_headers: usize)
         Parsed::Partial if !last => return ParseOutcome::More,
         Parsed::Partial | Parsed::Invalid(..) => return ParseOutcome::Invalid,
     };
-    // An interim response is treated as final, because checks never request one.
+    // An interim (1xx) response is treated as final, because health checks never request one.
     match collect(input.get(head..).unwrap_or_default(), &answer.response, &mut answer.body) {
         Some(whole) => answer.done = whole || last,
         None => return ParseOutcome::BadBody,

@@ -14,7 +14,8 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Reason why response rules ended without a verdict.
+/// Reason why the evaluation of `http-response` rules was interrupted before they allowed or denied the
+/// response.
 pub(super) enum Interrupted {
     /// The exchange is already finished.
     Done(After),
@@ -105,7 +106,8 @@ impl Run<'_> {
                 while !upload_over {
                     match upload.poll(cx, &mut client.link, &mut work.client, &mut upstream.io) {
                         Poll::Ready(Err(PumpError::WriteFailed)) => upload.discard(),
-                        // An upload error is detected again when the response is forwarded.
+                        // An error in sending the request body can be ignored here, because it is detected
+                        // again when the response is forwarded.
                         Poll::Ready(_) => upload_over = true,
                         Poll::Pending => break,
                     }

@@ -4,15 +4,15 @@ use super::Pump;
 use crate::net::Buffer;
 
 impl Pump {
-    /// Starts keeping a copy of the input, beginning with the already buffered `read`, up to `max_len`
-    /// bytes.
+    /// Starts keeping a copy of up to `max_len` bytes of the request body, so that a retry can resend it.
+    /// `read` is the part that is already buffered.
     pub fn with_copy(mut self, read: &[u8], max_len: usize) -> Self {
         self.copy = Some((read.to_vec(), max_len));
         self
     }
 
-    /// Restores all consumed bytes to `buffer`. Returns `false` if they were not copied or do not
-    /// fit.
+    /// Puts the body bytes consumed so far back into `buffer`, for a retry. Returns `false` if no copy of
+    /// them was kept or they do not fit.
     pub fn rewind(&mut self, buffer: &mut Buffer) -> bool {
         let (taken, rest) = (self.taken as usize, buffer.len() - self.data);
         let room = self.saved_buffer.as_ref().map_or(buffer.capacity(), Buffer::capacity);
@@ -26,7 +26,8 @@ impl Pump {
         true
     }
 
-    /// Appends `read` to the copy, or drops the copy if that would exceed its limit.
+    /// Appends `read` to the copy of the body that is kept for retries, or discards the copy if it would
+    /// exceed its size limit.
     #[cold]
     pub(super) fn append_to_copy(&mut self, read: &[u8]) {
         self.copy = self.copy.take().filter(|(kept, max_len)| kept.len() + read.len() <= *max_len);

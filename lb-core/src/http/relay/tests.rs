@@ -6,7 +6,8 @@ use std::future::poll_fn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-/// Sends `input` through a pump. Returns the output and the bytes left for the next message.
+/// Relays `input` through a `Pump`, which forwards one message body. Returns the output and the bytes left
+/// for the next message.
 async fn pump(framing: Framing, input: Vec<u8>, body_is_whole: usize) -> (Vec<u8>, Vec<u8>) {
     let (mut client, from) = UnixStream::pair().unwrap();
     let (to, mut server) = UnixStream::pair().unwrap();
@@ -96,7 +97,7 @@ async fn rewind_restores_consumed_bytes() {
     assert_eq!(buffer.filled(), b" next");
     assert!(pump.rewind(&mut buffer));
     assert_eq!(buffer.filled(), b"one two four next");
-    // A pump without a copy cannot rewind.
+    // A `Pump` that keeps no copy of the body it has forwarded cannot rewind to send the body again.
     let mut pump = Pump::new(Framing::Length(17), false, Vec::new(), Instant::now());
     poll_fn(|cx| pump.poll(cx, &mut from, &mut buffer, &mut to)).await.unwrap();
     assert!(!pump.rewind(&mut buffer));

@@ -42,7 +42,8 @@ impl RotatingFile {
             Some((name, written, _)) if *name == now && !is_full(*written) => None,
             Some((name, ..)) if *name == now => {
                 self.number = (self.number + 1) % file.files;
-                // Overwrite the oldest file.
+                // The current file is full, so truncate and reuse the next one in the rotation, which is
+                // the oldest.
                 Some(true)
             }
             _ => Some(false),

@@ -26,7 +26,8 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for a peer to resync from before this process considers itself up to date.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections opened by both sides within this window count as simultaneous.
+/// If this process and a peer each open a connection to the other within this time, the two count as a
+/// simultaneous open.
 const SIMULTANEOUS_OPEN_WINDOW: Duration = Duration::from_secs(2);
 /// Time for which a stopping process tries to send its stick tables to the process that replaces it.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,8 +66,8 @@ impl UpdateLog {
             self.entries.insert(self.last, entry);
         }
         if self.entries.len() > 2 * self.table.used() + 1024 {
-            // Most entries in the update log have been removed from the stick table, so drop those from the
-            // log too.
+            // The update log has grown to over twice the stick table's size, so drop the entries that have
+            // since been removed from the table.
             self.entries.retain(|_, entry| !entry.is_removed());
             let entries = &self.entries;
             self.update_ids.retain(|_, number| entries.contains_key(number));
@@ -78,7 +79,8 @@ impl UpdateLog {
 /// Progress of this process's initial resync from its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Resync {
-    /// Waiting since this instant for a peer to resync from.
+    /// A resync is needed, and this process has been waiting since the given instant for a peer to provide
+    /// it.
     Wanted(Instant),
     /// Resyncing from the peer with this index.
     From(usize),
@@ -141,8 +143,8 @@ impl SectionState {
         number
     }
 
-    /// Returns whether the outgoing connection wins a simultaneous open. The connection from the
-    /// peer whose name sorts first is kept.
+    /// Returns whether to keep this process's outgoing connection when both sides have connected to each
+    /// other at once. The connection opened by the side whose peer name sorts first is kept.
     fn outgoing_wins(&self, peer: usize) -> bool {
         let called = self.dialled_at.borrow().get(&peer).copied();
         let fresh = called.is_some_and(|called| called.elapsed() < SIMULTANEOUS_OPEN_WINDOW);
@@ -173,7 +175,8 @@ impl SectionState {
         self.peer(peer).is_some_and(|peer| peer.name == self.section.local)
     }
 
-    /// Records a partial resync and moves on to the next peer, if any is left.
+    /// Records that `peer` could supply only part of the stick table contents, and moves on to
+    /// resynchronise from the next peer, if any is left.
     fn resynced_partly(&self, peer: usize) {
         self.partial.borrow_mut().push(peer);
         let more =
@@ -232,7 +235,8 @@ impl SectionState {
         loop {
             let mut wakeup = self.wakeup.subscribe();
             while self.session_of(index) != 0 {
-                // This only fails once the section, and with it this task, has been dropped.
+                // Ignore the error: it occurs only once the `peers` section has been dropped, which also
+                // drops this task.
                 let _ = wakeup.changed().await;
             }
             let Some(peer) = self.peer(index) else { return };
@@ -241,8 +245,8 @@ impl SectionState {
                     if std::mem::take(&mut failure_logged) {
                         tracing::info!(peer = peer.name, "peer is reachable again");
                     }
-                    // If the peer has connected to this process in the meantime, both sides keep the
-                    // connection opened by the one whose name sorts first.
+                    // If the peer has connected to this process in the meantime, there are two connections.
+                    // Both sides keep the one opened by the side whose peer name sorts first.
                     if self.session_of(index) == 0 || self.section.local < peer.name {
                         self.dialled_at.borrow_mut().insert(index, Instant::now());
                         self.run_session(index, io, &rest).await;
@@ -335,7 +339,8 @@ pub(crate) async fn push_to_successor(section: Arc<Section>) {
                 }
             }
             Ok(Err(handshake::HandshakeError::Connection(_))) => return,
-            // Retry: this process may have accepted its own connection while closing its listener.
+            // Retry after a failed handshake or a timeout: while closing its listener, this process may
+            // have accepted the connection that was meant for its successor.
             Ok(Err(_)) | Err(_) => {}
         }
         tokio::time::sleep(HANDOVER_RETRY_DELAY).await;

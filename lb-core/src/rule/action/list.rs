@@ -46,7 +46,8 @@ fn change(build: &mut ActionBuilder<'_, '_>, change: Change) -> BuildResult {
         |(list, key, value, change): &(LazyList, Format, Option<Format>, Change), exchange: &mut Exchange| {
             let key = key.text(exchange);
             let value = value.as_ref().map(|value| value.text(exchange));
-            // If no expression uses the list, changing it would have no effect.
+            // Skip the action if no expression uses this map or ACL file, since changing it would have no
+            // effect.
             if let Some(list) = list.get() {
                 change(list, &raw::text(&key), value.as_deref().map(raw::text).as_deref());
             }

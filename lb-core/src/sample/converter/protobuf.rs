@@ -11,8 +11,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("ungrpc", Type::Bin, Type::Bin, ungrpc),
 ];
 
-/// Compiles `ungrpc`. Each message has a one-byte compression flag, which HAProxy ignores, and a
-/// four-byte length (gRPC over HTTP/2, "Length-Prefixed-Message").
+/// Compiles `ungrpc`. Each gRPC message is prefixed with a one-byte compression flag, which HAProxy
+/// ignores, and a four-byte length (gRPC over HTTP/2, "Length-Prefixed-Message").
 fn ungrpc(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
     with(Field::new(args)?, |field, input, _| {
         let bytes = input.into_bytes();

@@ -19,8 +19,8 @@ use std::collections::HashMap;
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("http_auth", Type::Bool, Request, |args, context| {
         let users = Users::compile(args.userlist(0, context)?)?;
-        // Yield no value without credentials, so that neither `-m found` nor the `not` converter
-        // matches.
+        // If the request has no credentials, return no sample instead of false, so that neither `-m found`
+        // nor the `not` converter matches.
         with(users, |users, exchange| {
             let (user, password) = basic(exchange)?;
             Some(Sample::Bool(users.find(&user, &password).is_some()))

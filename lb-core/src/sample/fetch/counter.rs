@@ -12,9 +12,9 @@ use std::sync::Arc;
 /// Operation that a fetch or converter performs on a stick table entry.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sample) enum EntryOp {
-    /// Reads a stored value.
+    /// Reads a value stored in the stick table entry.
     Read(Data),
-    /// Reads a byte count, divided by 1,024.
+    /// Reads a byte counter of the stick table entry, in units of 1,024 bytes.
     Kilobytes(Data),
     /// Increments a counter and its rate, and yields the new value.
     Increment(Data, Data),
@@ -128,7 +128,7 @@ pub(super) const ARRAYS: &[FetchSpec] = arrays![
 ];
 
 pub(super) const OTHERS: &[FetchSpec] = &[
-    // HAProxy has this fetch only for sticky counter 1.
+    // HAProxy has `sc1_clr_gpc` but no `sc0_` or `sc2_` equivalent.
     fetch("sc1_clr_gpc", Type::Int, Nothing, |args, context| {
         tracked(args, context, (1, element(args)?, 1), EntryOp::Clear(Data::Gpc))
     }),
@@ -175,7 +175,8 @@ fn number(args: &Args<'_>, index: usize) -> Result<usize, String> {
 /// Parses the array index in the first argument.
 pub(in crate::sample) fn element(args: &Args<'_>) -> Result<u32, String> {
     let index = number(args, 0)?;
-    // Saturate: an oversized index is out of range for every array anyway.
+    // Saturate instead of failing: an index above `u32::MAX` is out of range for every stick table array
+    // anyway.
     Ok(u32::try_from(index).unwrap_or(u32::MAX))
 }
 

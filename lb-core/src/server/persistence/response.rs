@@ -39,7 +39,8 @@ pub fn on_response(
     let value = set_cookie(cookie, found, server, now);
     response.headers.append_key(&SET_COOKIE, &value);
     if cookie.nocache && is_cacheable(method, response) {
-        // HTTP/1.0 caches store cookies too.
+        // Mark the response private, because shared caches such as HTTP/1.0 ones would store the
+        // persistence cookie along with it.
         response.headers.append_key(&CACHE_CONTROL, b"private");
     }
     if direct && value::of(server).is_some() { b'U' } else { b'I' }

@@ -84,7 +84,7 @@ pub enum Framing {
 /// A request head and the framing of its body.
 #[derive(Debug, Default)]
 pub struct Request {
-    /// Headers, whose arena also stores the start line.
+    /// The request's headers. Their byte storage also holds the request line.
     pub headers: Headers,
     /// Parsed method.
     pub method: Method,
@@ -142,7 +142,7 @@ impl Request {
         }
     }
 
-    /// Stores the name of a non-HTTP protocol.
+    /// Stores the protocol field of a request line that names a protocol other than HTTP.
     #[inline]
     pub(crate) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);
@@ -172,7 +172,7 @@ impl Request {
     pub(crate) fn h1_target(&self) -> &[u8] {
         match self.is_abridged {
             false => self.target(),
-            // Only a server-wide OPTIONS request has no path.
+            // Without a path, the target is `*`; only a server-wide OPTIONS request has no path.
             true => Some(self.path_and_query()).filter(|path| !path.is_empty()).unwrap_or(b"*"),
         }
     }
@@ -318,7 +318,7 @@ pub fn path_start(target: &[u8]) -> usize {
 /// A response head and the framing of its body.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// Headers, whose arena also stores the start line.
+    /// The response's headers. Their byte storage also holds the status line.
     pub headers: Headers,
     /// The status code.
     pub status: u16,
@@ -364,7 +364,7 @@ impl Response {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
     }
 
-    /// Stores the name of a non-HTTP protocol.
+    /// Stores the protocol field of a status line that names a protocol other than HTTP.
     #[inline]
     pub(crate) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);

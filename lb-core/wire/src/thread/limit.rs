@@ -86,7 +86,8 @@ impl Limit {
             wakers.push(cx.waker().clone());
         }
         self.waiting.store(true, Ordering::SeqCst);
-        // Check again: if the count dropped just before `waiting` was set, no wake-up will follow.
+        // Check the count again: if it dropped just before the `waiting` flag was set, no wake-up will
+        // follow.
         if self.current.load(Ordering::SeqCst) < self.max() { Poll::Ready(()) } else { Poll::Pending }
     }
 }

@@ -73,7 +73,8 @@ fn sinks(rings: &[Arc<Ring>]) -> String {
         let _ = writeln!(out, "    {name:<10} : type=fd, 0 dropped, {description}");
     }
     for ring in rings {
-        // The oldest messages are overwritten, so the drop count is always 0.
+        // A full ring overwrites its oldest messages instead of dropping new ones, so the drop count is
+        // always 0.
         let _ = writeln!(out, "    {:<10} : type=buffer, 0 dropped, {}", ring.name, ring.description);
     }
     out

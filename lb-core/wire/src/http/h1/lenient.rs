@@ -34,7 +34,7 @@ impl Lenience {
         self.allowed
     }
 
-    /// Returns whether violations are accepted, and if so records one at offset `at`.
+    /// Returns whether violations of HTTP syntax are accepted, and if so records one at offset `at`.
     #[cold]
     pub(super) fn tolerate(&mut self, at: usize) -> bool {
         if self.allowed {
@@ -73,7 +73,7 @@ fn split_before(text: &[u8], ends: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|byte| ends(*byte)).unwrap_or(text.len()))
 }
 
-/// Parses a request line that has a fragment, non-ASCII bytes or another protocol. Returns
+/// Parses a request line that has a URI fragment, non-ASCII bytes or a protocol other than HTTP. Returns
 /// `Some(true)` if the protocol is missing, so that the line is the whole request (HTTP/0.9).
 pub(super) fn request_line(text: &[u8], request: &mut Request) -> Option<bool> {
     let (method, rest) = split_before(text, |byte| TOKEN[usize::from(byte)] == 0);
@@ -98,15 +98,15 @@ pub(super) fn request_line(text: &[u8], request: &mut Request) -> Option<bool> {
     Some(is_whole)
 }
 
-/// Parses a status line with another protocol or a status that is not three digits long. Returns
-/// the number of digits.
+/// Parses a status line whose protocol is not HTTP or whose status is not three digits long. Returns the
+/// number of digits in the status.
 pub(super) fn status_line(text: &[u8], response: &mut Response) -> Option<usize> {
     let (name, rest) = split_before(text, is_blank);
     let (gap, rest) = split_before(rest, |byte| !is_blank(byte));
     let (digits, reason) = split_before(rest, |byte| !byte.is_ascii_digit());
     let status: u16 = std::str::from_utf8(digits).ok()?.parse().ok()?;
     let apart = reason.first().is_none_or(|byte| is_blank(*byte));
-    // HAProxy reserves 65534 and 65535 for internal use.
+    // Status codes 65534 and 65535 are rejected because HAProxy reserves them for internal use.
     if name.is_empty() || gap.is_empty() || !apart || !(100..65534).contains(&status) {
         return None;
     }
@@ -126,7 +126,7 @@ pub(super) enum InvalidName {
     Dropped(usize),
     /// More bytes are needed.
     Partial,
-    /// The head is rejected. Holds the offset of the offending byte.
+    /// The whole message is rejected. Holds the offset of the invalid byte in the header name.
     Refused(usize),
 }
 
@@ -147,7 +147,8 @@ pub(super) fn header(text: &[u8]) -> InvalidName {
     }
 }
 
-/// Returns whether another parser might interpret `name` as a framing header.
+/// Returns whether another HTTP parser might mistake `name` for a header that delimits the body, such as
+/// `Content-Length`.
 fn resembles_framing_header(name: &[u8]) -> bool {
     let known: Vec<u8> =
         name.iter().map(|byte| TOKEN[usize::from(*byte)]).filter(|byte| *byte != 0).collect();

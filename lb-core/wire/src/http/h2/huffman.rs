@@ -27,7 +27,8 @@ const LONG_CODE_COUNT: usize = {
     count
 };
 
-/// A long code, left-aligned in 32 bits, with its length and symbol.
+/// A Huffman code that is too long for the lookup table, left-aligned in 32 bits, with its length and
+/// symbol.
 #[derive(Clone, Copy)]
 struct Code {
     bits: u32,
@@ -36,9 +37,10 @@ struct Code {
 }
 
 struct Tables {
-    /// Decoded byte and code length for each bit prefix. A length of 0 marks a long code.
+    /// Lookup table from the next `LOOKUP_BITS` bits of input to the decoded byte and its code length. A
+    /// length of 0 means that the code is too long for this table.
     short: [(u8, u8); 1 << LOOKUP_BITS],
-    /// Long codes in ascending order.
+    /// Huffman codes that are too long for the lookup table, in ascending order.
     long: [Code; LONG_CODE_COUNT],
 }
 

@@ -27,7 +27,8 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// Returns the number of glitches to count for excessive fragmentation.
+    /// Returns the number of glitches (HAProxy's term for protocol anomalies) to count because this header
+    /// block is split into too many frames.
     fn glitches(&self) -> u32 {
         let is_glitch = self.frames > MAX_BLOCK_FRAMES && self.frames > self.bytes.len() / 1024;
         if is_glitch { self.frames.div_ceil(FRAMES_PER_GLITCH) as u32 } else { 0 }
@@ -127,8 +128,8 @@ impl Connection {
                 let code = u32::from_be_bytes([a, b, c, d]);
                 let turn = self.poll_count;
                 if let Some((_, state)) = self.find(id) {
-                    // Rapid reset: a stream cancelled before its task could start only generates
-                    // load, so count a glitch.
+                    // Defence against rapid reset attacks: a stream cancelled before its task could start
+                    // only generates load, so count it as a glitch (a protocol anomaly, as in HAProxy).
                     let is_glitch =
                         !state.is_aborted() && state.sent_request.is_none() && state.opened_at_poll == turn;
                     state.on_reset(code);
@@ -351,7 +352,8 @@ impl Connection {
         let mut state = StreamState::new(id, (self.allowed.window, self.limits.window), length, ends);
         state.opened_at_poll = self.poll_count;
         if self.streams.capacity() == 0 {
-            // Most clients only have one stream open at a time.
+            // Allocate room for just one stream at first, because most clients have only one open at a
+            // time.
             self.streams.reserve_exact(1);
         }
         let slot = self.streams.insert(state);

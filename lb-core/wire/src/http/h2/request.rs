@@ -19,7 +19,7 @@ pub(super) enum RequestOutcome {
     Malformed,
 }
 
-/// Request pseudo-headers (section 8.3.1).
+/// Request pseudo-headers (RFC 9113 section 8.3.1).
 #[derive(Default)]
 struct Pseudo {
     method: Option<Span>,
@@ -43,12 +43,12 @@ pub(super) struct RequestBuilder {
     malformed: bool,
 }
 
-/// Returns whether `value` is free of NUL, CR and LF (section 8.2.1).
+/// Returns whether `value` is free of NUL, CR and LF (RFC 9113 section 8.2.1).
 pub(super) fn is_value(value: &[u8]) -> bool {
     memchr::memchr3(0, b'\r', b'\n', value).is_none()
 }
 
-/// Returns whether a value in the arena is free of NUL, CR and LF.
+/// Returns whether a header value stored in `headers` is free of NUL, CR and LF.
 fn is_stored_value(headers: &Headers, value: Span) -> bool {
     headers.first_in(value, |bytes| is_eq(bytes, 0) | is_eq(bytes, b'\r') | is_eq(bytes, b'\n')).is_none()
 }
@@ -82,7 +82,7 @@ impl RequestBuilder {
                         |bytes| is_within(bytes, 0, b' ') | is_eq(bytes, 0x7f) | is_eq(bytes, b'#');
                     headers.first_in(value, is_unusual).is_none()
                 }
-                // `:authority` must not contain userinfo (section 8.3.1).
+                // `:authority` must not contain userinfo (RFC 9113 section 8.3.1).
                 b":authority" => {
                     is_stored_value(headers, value)
                         && headers.first_in(value, |bytes| is_eq(bytes, b'@')).is_none()
@@ -262,7 +262,7 @@ impl RequestBuilder {
         Some(is_valid)
     }
 
-    /// Joins the `cookie` fields, which clients may send separately (section 8.2.3).
+    /// Joins the `cookie` fields, which clients may send separately (RFC 9113 section 8.2.3).
     fn join_cookies(&self, headers: &mut Headers) {
         let Some(first) = self.cookie else { return };
         let mut value = first;
@@ -292,8 +292,8 @@ pub(super) fn length(value: &[u8]) -> Option<u64> {
     numbers.all(|number| number == Some(first)).then_some(first)
 }
 
-/// Appends a trailer field as an HTTP/1 line. Returns `None` if it is not allowed in trailers
-/// (section 8.1).
+/// Appends a trailer field as an HTTP/1 line. Returns `None` if the field is not allowed in trailers (RFC
+/// 9113 section 8.1).
 pub(super) fn trailer(headers: &Headers, name: Span, value: Span, lines: &mut Vec<u8>) -> Option<()> {
     let (name, value) = (headers.bytes(name), headers.bytes(value));
     let is_foreign = matches!(

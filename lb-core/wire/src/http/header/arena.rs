@@ -1,5 +1,5 @@
-//! Byte storage of a header block. Spare capacity stays initialised, so that the next head can be
-//! copied into it directly.
+//! Byte storage of a header block. Spare capacity stays initialised, so that the next HTTP message's head
+//! can be copied into it without zeroing it first.
 
 use std::ops::Range;
 
