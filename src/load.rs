@@ -34,7 +34,8 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    /// Returns whether there is a reason to run: a listener, a stats socket or the witness role.
+    /// Returns whether the configuration gives the process anything to do: it has a listener or a stats
+    /// socket, or makes the process a cluster witness.
     pub(crate) fn listens(&self) -> bool {
         let proxies = &self.config.proxies;
         self.is_witness
@@ -55,7 +56,8 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns the message that the caller still has to print.
+    /// Returns the error message, which has not been printed yet. It is empty if no configuration file was
+    /// found.
     pub(crate) fn text(&self) -> &str {
         match self {
             Self::NoFiles => "",
@@ -70,8 +72,8 @@ impl Failure {
 pub(crate) enum Stage<'a> {
     /// Initial load, before anything runs.
     Start,
-    /// Reload, with the engine's thread count (0 in a process that carries no traffic), the running
-    /// plan and the running cluster settings.
+    /// A reload. Holds the number of traffic threads (0 in a process that carries no traffic), and the
+    /// compiled configuration and cluster settings currently in use.
     Reload { threads: usize, previous: Option<&'a Plan>, cluster: Option<&'a Cluster> },
 }
 
@@ -321,7 +323,8 @@ pub(crate) fn reason(error: &io::Error) -> String {
 /// Options for which `enabled()` is true on Linux, unless they are disabled on the command line.
 const DEFAULT_ENABLED: [&str; 6] = ["EPOLL", "POLL", "SPLICE", "FAST-FORWARD", "GETADDRINFO", "REUSEPORT"];
 
-/// The parser's view of the real system, with this build's features and the command-line switches.
+/// Gives the configuration parser access to the real system, and reports this build's features and the
+/// options enabled on the command line.
 pub(crate) struct HostWorld {
     system: SystemWorld,
     disabled: Vec<&'static str>,

@@ -9,7 +9,8 @@ use nix::sys::resource::{Resource, setrlimit};
 
 /// Lowest real-time priority.
 pub(crate) const PRIORITY: i32 = 1;
-/// Nice value -20 on the scale of [`Resource::RLIMIT_NICE`].
+/// The [`Resource::RLIMIT_NICE`] value that permits a nice value of -20. The limit is expressed as 20 minus
+/// the nice value.
 const MAX_NICE_RLIMIT: u64 = 40;
 
 /// Raises the resource limits so that threads can call [`raise_priority`] after the process has dropped its

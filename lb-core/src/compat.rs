@@ -1,8 +1,8 @@
-//! Released names of items that have been renamed, as hidden, deprecated aliases.
+//! Hidden, deprecated aliases that keep the previously released names of renamed items working.
 //!
-//! Each submodule is glob-imported by the module that it is named after, which keeps the old paths
-//! valid. Enums, traits and functions are re-exported, because a type alias cannot replace them in
-//! every position; the compiler does not warn about the use of a deprecated re-export.
+//! Each submodule is glob-imported by the module that it is named after, which keeps the old paths valid.
+//! Enums, traits and functions are re-exported, because a type alias cannot replace them in every position.
+//! Using their old names causes no warning, because the compiler ignores deprecation on a re-export.
 
 pub(crate) mod admin {
     #[doc(hidden)]

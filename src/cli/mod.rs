@@ -109,7 +109,7 @@ pub(crate) enum VersionForm {
 /// Old processes that this one replaces.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Predecessors {
-    /// Whether to stop them gracefully (`-sf`) rather than immediately (`-st`).
+    /// Whether to stop the old processes gracefully (`-sf`) rather than immediately (`-st`).
     pub(crate) graceful: bool,
     pub(crate) pids: Vec<i32>,
 }

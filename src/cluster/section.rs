@@ -65,7 +65,8 @@ pub(crate) fn vip_guards(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
     cluster.addresses.iter().map(guard).collect()
 }
 
-/// Returns the VIPs of `group` that are added to an interface, that is, not `bind-only`.
+/// Returns the VIPs of `group` that lb adds to a network interface, which are all except the `bind-only`
+/// ones.
 fn placed(group: &AddressGroup<'_>) -> Vec<InterfaceAddress> {
     let placed = |address: &VirtualAddress| match &address.holding {
         Holding::BindOnly => None,
@@ -268,7 +269,8 @@ impl Membership {
         self.notify.clone().map(|notify| Command { addresses, ..notify })
     }
 
-    /// Returns the command that verifies the effect of `notify`.
+    /// Returns the `notify-verify` command, which checks that the VIPs lead to this node after the `notify`
+    /// command has run.
     pub(crate) fn verification(&self) -> Option<Verification> {
         self.options.verify.clone().map(|(program, interval)| Verification { program, interval })
     }

@@ -38,7 +38,7 @@ pub(crate) struct Session {
     pub(crate) socket: OwnedFd,
     /// Access level of the session.
     pub(crate) level: Level,
-    /// Input already read from the client.
+    /// Input already read from the runtime API client, which the worker must process first.
     pub(crate) buffered: Vec<u8>,
 }
 
@@ -51,7 +51,8 @@ const PART: &[u8] = b"part";
 const GO: &[u8] = b"go";
 /// Final packet of a hard reload, which closes existing sessions immediately.
 const HARD: &[u8] = b"hard";
-/// Prefix of a session handover, followed by the level byte and the buffered input.
+/// Prefix of a packet that hands a runtime API session to the worker. One byte with the access level
+/// follows, then the input already read from the client.
 const SESSION: &[u8] = b"session ";
 
 /// Maximum descriptors per packet; the kernel's limit is 253.
@@ -119,7 +120,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Sends a reload request with its bundle and listening sockets to the worker.
+    /// Sends a reload request to the worker, with a descriptor for the bundle of files that the monitor has
+    /// read and with the listening sockets.
     ///
     /// # Errors
     /// As for [`Self::send_ready`].

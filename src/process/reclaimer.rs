@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// Interval between checks of whether an old plan is still in use.
+/// Interval between checks of whether a configuration replaced by a reload is still in use.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Low-priority thread that frees old plans. It is started by the first reload and sleeps while
-/// there are none.
+/// Low-priority thread that frees the compiled configurations that reloads have replaced. It is started by
+/// the first reload and sleeps while there is nothing to free.
 pub(super) struct PlanReclaimer {
     engine: Arc<Engine>,
     wake: Option<SyncSender<()>>,
@@ -22,7 +22,7 @@ impl PlanReclaimer {
         Self { engine, wake: None }
     }
 
-    /// Wakes the thread, starting it if necessary, after a reload has replaced a plan.
+    /// Wakes the thread that frees old configurations, starting it if necessary. Called after each reload.
     pub(super) fn reloaded(&mut self) {
         if let Some(wake) = &self.wake {
             // If the channel is full, a wake-up is already pending.
@@ -41,7 +41,8 @@ impl PlanReclaimer {
         });
         match thread {
             Ok(_) => self.wake = Some(wake),
-            // No thread could be spawned: sweep once here and retry on the next reload.
+            // The reclaimer thread could not be spawned. Free the unused old configurations here instead,
+            // and try to spawn it again on the next reload.
             Err(_) => _ = self.engine.sweep(),
         }
     }

@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Length of a pause, enough for the proxy to read the data before and after it separately.
+/// Length of a pause step in the server's script. It is long enough that the proxy receives the data sent
+/// before and after the pause in separate reads.
 const PAUSE: Duration = Duration::from_millis(60);
 /// Read timeout, after which an idle connection is closed.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);

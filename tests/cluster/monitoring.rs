@@ -101,11 +101,11 @@ fn dashboard_expressions_are_valid_promql() {
     let mut rules = Vec::new();
     for (index, expression) in expressions.iter().enumerate() {
         let name = format!("dashboard:query{index}");
-        // Grafana substitutes its variables before it sends a query.
+        // Replace the dashboard's variables with sample values, as Grafana does before it sends a query.
         let expression = expression.replace("$__rate_interval", "5m").replace("$job", "lb");
         rules.push(json!({ "record": name, "expr": expression }));
     }
-    // JSON is valid YAML.
+    // `promtool` expects a YAML rule file. Write JSON, which is valid YAML.
     let groups = json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("rules.yml");

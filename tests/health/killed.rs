@@ -24,7 +24,8 @@ fn killed_server_fails_no_more_requests_than_on_haproxy() -> TestResult {
     let theirs = haproxy.map(|haproxy| run(&haproxy)).transpose()?;
     let ours = run(&lb)?;
     println!("haproxy {theirs:?}\nlb {ours:?}");
-    // Requests in flight on the killed server fail: at most one per client.
+    // Allow one failure per client more than HAProxy had, because each client may have a request in flight
+    // on the server when it is killed.
     let allowed = theirs.as_ref().map_or(0, |theirs| theirs.errors) + CLIENTS;
     let Outcome { errors, requests, .. } = ours;
     assert!(errors <= allowed, "{errors} of {requests} requests failed; the limit is {allowed}");
@@ -45,7 +46,7 @@ struct Outcome {
     /// Number of failed requests.
     errors: usize,
     requests: usize,
-    /// Normalised log lines about the server.
+    /// Log lines about the killed server, with their variable parts removed.
     lines: Vec<String>,
     /// Requests served by the restarted server. `other` counts the second server over the same
     /// period.

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::{env, fs};
 
-/// Number of rules and of backends.
+/// Number of `use_backend` rules, and of backends, in the generated configuration.
 const COUNT: usize = 10_000;
 /// Number of servers per backend.
 const SERVERS: usize = 5;

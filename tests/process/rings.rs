@@ -119,7 +119,8 @@ fn reload_keeps_connections_to_unchanged_servers() {
     running.signal(nix::sys::signal::Signal::SIGUSR2);
     let mut comes = accept(&two);
     request(sandbox.front, 1);
-    // The added server does not receive messages logged before the reload.
+    // Each server receives exactly one new message: the server added by the reload gets none that were
+    // logged before it.
     for stream in [&mut stays, &mut comes] {
         assert_eq!(read(stream, false, 1).len(), 1);
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();

@@ -244,7 +244,7 @@ fn threads_and_descriptors_are_shown() {
     let fixture = Fixture::new(2);
     let (_client, _served) = fixture.served(fixture.sandbox.front, &get("/a"));
     let activity = fixture.cli("show activity");
-    // The two sessions are the request and this runtime API session.
+    // Expect two sessions: the pending HTTP request and the runtime API session that ran `show activity`.
     assert!(activity.contains("\nsessions: 2 [ "), "{activity}");
     assert!(!fixture.cli("show activity 0").contains('['));
     assert_eq!(fixture.cli("show threads").matches("stuck=0").count(), 2);

@@ -116,7 +116,7 @@ fn inputs() -> Vec<Vec<u8>> {
 /// connection was closed.
 fn send_until_closed(mut socket: UnixStream, bytes: &[u8], piece: usize) -> bool {
     for part in bytes.chunks(piece) {
-        // The proxy may have closed the connection already.
+        // A write error is expected if the proxy has already closed the connection; stop sending.
         if socket.write_all(part).is_err() {
             break;
         }
@@ -193,7 +193,7 @@ fn idle_clients_time_out() {
     let sandbox = Sandbox::new();
     let _running = start(&sandbox, " stats timeout 1s\n");
     let silent: Vec<_> = (0..100).map(|_| connect(&sandbox)).collect();
-    // Active clients are still served.
+    // While 100 idle clients are connected, a client that sends a command is still served.
     assert!(command(&sandbox.path("cli"), "show info").contains("\nPid: "));
     for mut socket in silent {
         let mut answer = Vec::new();

@@ -89,8 +89,8 @@ listen l
         Ok(Self { _proxy: proxy, front, server })
     }
 
-    /// Makes the server respond with `bytes`. Returns the client's status and the error that the
-    /// proxy sends to the server.
+    /// Makes the server respond with `bytes`. Returns the status that the client receives, and any HTTP/2
+    /// error that the proxy sends to the server.
     pub(crate) fn verdict(&self, bytes: &[u8]) -> io::Result<String> {
         let front = self.front;
         let client = thread::spawn(move || get_status(front));

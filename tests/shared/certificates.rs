@@ -53,7 +53,8 @@ fn committed_certificate_is_served_by_all_nodes() {
     trio.start_node(2);
     trio.reload(0);
     assert!(eventually(TIMEOUT, || all_show("new.test")));
-    // A node is ready only once it has the certificate, so a rolling restart cannot lose it.
+    // Restart the nodes one by one. A node reports ready only once it has received the replicated
+    // certificate, so a rolling restart cannot lose that certificate.
     for index in ALL {
         trio.kill(index);
         trio.start_node(index);
@@ -82,7 +83,8 @@ fn tls_session_resumes_on_another_node() {
         trio.command(0, &format!("set server through/s addr {} port {}", to.ip(), to.port()));
         http_request(through[0], "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.text() == "1")
     };
-    // The leader only distributes ticket keys after it has been stable for a while.
+    // Retry until sessions resume on all nodes, because the leader distributes TLS ticket keys only after
+    // it has been leader for a while.
     assert!(eventually(TIMEOUT, || {
         resumes(at[0]);
         resumes(at[0]) && resumes(at[1]) && resumes(at[2])

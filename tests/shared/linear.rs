@@ -96,7 +96,7 @@ mod tests {
         // Stale read: an old value is read after a newer one.
         let back = history(&[(Write(1), 0, Some(9)), (Read(1), 1, Some(2)), (Read(0), 3, Some(4))]);
         assert!(!is_linearizable(&back, 0));
-        // An acknowledged write is not visible to a later read.
+        // Not linearizable: a read that starts after a write was acknowledged still returns the old value.
         assert!(!is_linearizable(&history(&[(Write(1), 0, Some(1)), (Read(0), 2, Some(3))]), 0));
     }
 

@@ -42,7 +42,7 @@ fn soak(name: &str, hosts: usize) {
         let stretch = Instant::now();
         while stretch.elapsed() < Duration::from_secs(60) && begun.elapsed() < length {
             let fault = faults[below(u32::try_from(faults.len()).unwrap()) as usize];
-            // Usually target the holder, where a fault has the most effect.
+            // Usually inject the fault on the host that holds the VIP, where it has the most effect.
             let holder = site.holder();
             let host = if below(3) == 0 { below(u32::try_from(hosts).unwrap()) as usize } else { holder };
             fault.inject(&mut site, host, suffered);

@@ -30,7 +30,7 @@ pub struct Note {
     pub id: String,
     pub title: String,
     pub body: String,
-    /// Starts at 1 and is incremented by every update.
+    /// Version of the note. It starts at 1 and every update increments it.
     pub version: i64,
     /// Creation time, in milliseconds since the Unix epoch.
     pub created: i64,
@@ -41,9 +41,9 @@ pub struct Note {
 /// The client-supplied fields of a note.
 #[derive(Debug, Deserialize)]
 pub struct Draft {
-    /// At most 200 characters; must not be blank.
+    /// Title of the note, at most 200 characters and not blank.
     pub title: String,
-    /// At most 10,000 characters.
+    /// Text of the note, at most 10,000 characters.
     #[serde(default)]
     pub body: String,
 }
@@ -108,7 +108,7 @@ pub async fn list(database: &Client, after: Option<&str>, search: &str, limit: u
         r" FROM notes WHERE id < $1 AND (lower(title) LIKE $2 ESCAPE '\' OR lower(body) LIKE $2 ESCAPE '\')",
         " ORDER BY id DESC LIMIT $3"
     );
-    // "g" sorts after every ID, because IDs are hexadecimal.
+    // Without a cursor, start at the newest note: IDs are hexadecimal, so every ID sorts before "g".
     let after = after.unwrap_or("g");
     let (pattern, limit) = (like_pattern(search), usize::from(limit));
     // Fetch one extra row to detect whether there is a next page.

@@ -213,8 +213,8 @@ impl Session {
             }
         }
         if let Err(error) = self.finish() {
-            // PostgreSQL commits before it responds to the last statement, so a commit error
-            // replaces that result.
+            // The implicit transaction failed to commit. Replace the last statement's result with that
+            // error, because PostgreSQL commits before it responds to the last statement.
             outcomes.pop();
             outcomes.push(Err(error));
         }

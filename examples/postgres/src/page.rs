@@ -22,7 +22,8 @@ pub enum Role {
     },
 }
 
-/// The last observed role and the time of the observation.
+/// State behind the health check endpoints: the server's last observed role (primary or standby) and when
+/// it was observed.
 #[derive(Clone, Debug, Default)]
 pub struct HealthPage(Arc<Mutex<Option<(Role, Instant)>>>);
 

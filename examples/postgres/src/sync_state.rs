@@ -24,10 +24,11 @@ pub struct StandbyStatus {
 pub enum SyncAction {
     /// Rewrite the list of in-sync servers.
     List {
-        /// Whether to list the standby in addition to the primary.
+        /// Whether the list of in-sync servers includes the standby in addition to the primary.
         standby: bool,
     },
-    /// Enable or disable synchronous replication to the standby.
+    /// Makes commits wait for the standby (`true`, synchronous replication) or stop waiting for it
+    /// (`false`).
     Await(bool),
 }
 

@@ -82,7 +82,8 @@ pub(crate) struct Cx<'w> {
     pub(crate) invalid_sections: HashSet<Place>,
     /// Names of proxies that have an invalid `bind` line.
     pub(crate) invalid_bind_proxies: HashSet<String>,
-    /// Objects named in fetch and converter arguments, resolved after parsing.
+    /// Proxies, servers, stick tables and userlists named in fetch and converter arguments. The names are
+    /// resolved after all lines are parsed.
     pub(crate) references: Vec<Reference>,
     /// Process count from `nbproc`, which is translated to a thread count.
     pub(crate) processes: u32,
@@ -255,7 +256,8 @@ impl<'w> Cx<'w> {
         });
     }
 
-    /// Records an edit that comments out the current line, which has no effect.
+    /// Records an edit for `--modernise` that comments out the current line, because that line has no
+    /// effect.
     pub(crate) fn comment_out_line(&mut self) {
         self.edits.push((self.place.clone(), Edit::Comment));
     }

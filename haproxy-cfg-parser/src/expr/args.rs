@@ -112,7 +112,8 @@ fn parse_arg(param: Param, text: &str, index: usize) -> Result<Arg, String> {
             }
             Arg::Str(text.into())
         }
-        // Variable names are handled by the caller, `typed`.
+        // The caller, `typed`, parses arguments that are variable names; the other kinds here are plain
+        // strings.
         Param::Variable
         | Param::NumberOrVariable
         | Param::Str

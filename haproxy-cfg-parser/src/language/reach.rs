@@ -77,29 +77,35 @@ const fn columns(text: &str) -> u32 {
     mask
 }
 
-/// Stage mask of constants and values that are fixed at start-up.
+/// Bitmask of the processing stages in which constants and values fixed at start-up are available.
 pub const CONSTANT: u32 = columns("YYYYYYYYYYYYYYYYYYYYYY");
-/// Stage mask of fetches that only need the process's run-time state.
+/// Bitmask of the processing stages in which fetches that only need the process's run-time state are
+/// available.
 pub const ALWAYS: u32 = columns("YYYYYYYYYYYYYYYYYYYY.Y");
-/// Stage mask of fetches that need the client connection.
+/// Bitmask of the processing stages in which fetches that need the client connection are available.
 pub const CONNECTION: u32 = columns("YYYYYYYYYYYYYYYYYYYY..");
-/// Stage mask of fetches that need the client session, which starts after the TLS handshake.
+/// Bitmask of the processing stages in which fetches that need the client session are available. The
+/// session starts after the TLS handshake.
 pub const CONNECTION_TLS: u32 = columns(".YYYYYYYYYYYYYYYYYY...");
-/// Stage mask of fetches that need the frontend.
+/// Bitmask of the processing stages in which fetches that need the frontend are available.
 pub const FRONTEND: u32 = columns("YYYYYYYYYYYYYYYYYYY...");
-/// Stage mask of fetches that need the request before it is forwarded.
+/// Bitmask of the processing stages in which the request has not been forwarded yet, for fetches that read
+/// it.
 pub const REQUEST: u32 = columns("..YYYYYYYYY...........");
-/// Stage mask of fetches that need a request or response buffer.
+/// Bitmask of the processing stages in which fetches that need a request or response buffer are available.
 pub const BUFFER: u32 = columns("..YYYYYYYYYYYYYYYY.Y..");
-/// Stage mask of fetches that need a transaction, from the request headers until logging.
+/// Bitmask of the processing stages in which fetches that need a transaction are available: from the
+/// request headers until logging.
 pub const TRANSACTION: u32 = columns("..YYYYYYYYYYYYYYYYY...");
-/// Stage mask of fetches that need the backend.
+/// Bitmask of the processing stages in which fetches that need the backend are available.
 pub const BACKEND: u32 = columns("......YYYYYYYYYYYYYY..");
-/// Stage mask of fetches that are available from server selection until logging.
+/// Bitmask of the processing stages from server selection until logging, for fetches that are available
+/// only then.
 pub const FORWARDED: u32 = columns(".........YYYYYYYYYY...");
-/// Stage mask of fetches that need the selected server.
+/// Bitmask of the processing stages in which fetches that need the selected server are available.
 pub const SERVER: u32 = columns("..........YYYYYYYYYY..");
-/// Stage mask of fetches that need the server connection.
+/// Bitmask of the processing stages in which fetches that need the server connection are available.
 pub const SERVER_SIDE: u32 = columns("...........YYYYYYYYY..");
-/// Stage mask of fetches that need the response before it is forwarded.
+/// Bitmask of the processing stages in which the response has not been forwarded yet, for fetches that read
+/// it.
 pub const RESPONSE: u32 = columns("...........YYYYYYY.Y..");

@@ -52,7 +52,7 @@ pub enum OtelOther {
     Instrument,
     /// `log-record`: an OpenTelemetry log record.
     LogRecord,
-    /// `inject` or `extract` with `use-vars`.
+    /// The `use-vars` option of an `inject` or `extract` line, which keeps the span context in variables.
     UseVars,
 }
 

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 
 /// Interval between configuration comparisons.
 pub(super) const DRIFT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Timeout for committing this node's fingerprints; the next comparison retries.
+/// Timeout for committing this node's configuration fingerprints through Raft. After a timeout, the next
+/// drift check tries again.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of differences listed in one warning.
 const MAX_LISTED_DIFFERENCES: usize = 8;
@@ -30,8 +31,9 @@ impl DriftDetector {
         Self { reported: BTreeSet::new(), sections: common.sections.subscribe(), last_compared: None }
     }
 
-    /// Compares the configurations of all nodes if anything has changed. Local changes are
-    /// published first.
+    /// Compares the configurations of all nodes, unless nothing has changed since the last comparison. If
+    /// this node's current fingerprints are not in the replicated state yet, publishes them instead and
+    /// leaves the comparison to the next call.
     pub(super) async fn check(&mut self, node: &Node, common: &SharedState) {
         let status = node.status();
         let place = common.replica.look(|_, place| place);
@@ -45,7 +47,8 @@ impl DriftDetector {
         let own = Sections::new(status.node, seat.member.name.clone(), sections);
         let is_known = common.replica.look(|state, _| state.files().of(own.node) == Some(&own));
         if !is_known {
-            // If the commit fails, the next comparison retries.
+            // Ignore a failure to commit the fingerprints through Raft, because the next drift check
+            // publishes them again.
             let _ = node.agree(Decision::Sections(own), now() + COMMIT_TIMEOUT).await;
             return;
         }

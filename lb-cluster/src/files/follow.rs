@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Delay before a failed step is retried.
+/// Delay before a failed attempt to bring the local configuration in line with the cluster's is retried.
 const STEP_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Delay before a failed fetch of the configuration is retried.
 const FETCH_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -53,9 +53,10 @@ pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
     }
 }
 
-/// Result of one reconciliation step.
+/// Result of one step towards bringing this node's configuration in line with the version that the cluster
+/// has committed.
 enum Progress {
-    /// Nothing more to do until the replicated register of configuration versions changes.
+    /// Nothing more to do until the cluster commits a change to its list of configuration versions.
     Done,
     /// Another step can follow immediately.
     More,
@@ -205,7 +206,8 @@ async fn check(node: &Node, files: &Files, candidate: &Candidate) -> CheckResult
     let text = loop {
         match fetch(node, files, Some(from), digest, *length).await {
             Ok(text) => break text,
-            // A node that has just joined may not have received the membership yet.
+            // Retry until the deadline: a node that has just joined may not have received the cluster
+            // membership yet, so it has no peer to fetch from.
             Err(_) if now() < deadline => sleep(FETCH_RETRY_DELAY).await,
             Err(why) => return refused(format!("cannot fetch the configuration from {from}: {why}")),
         }

@@ -1,5 +1,6 @@
-//! Tracks whether a node trusts its own checks. If more than half of the servers it probes fail at
-//! once, the node is more likely partitioned than the servers dead. No I/O.
+//! Tracks whether a node trusts its own health checks. If more than half of the servers that it checks fail
+//! at once, it is more likely that the node is partitioned than that the servers are down, so the node
+//! distrusts its results. This module performs no I/O.
 
 use crate::state::TargetId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,8 @@ const MIN_DISTRUST_INTERVALS: u32 = 3;
 /// Recent check failures on this node, and the resulting trust state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// Expiry of each recent failure, one check interval after it occurred.
+    /// For each server that recently failed this node's check, the time until which that failure counts as
+    /// recent: one check interval after it occurred.
     losses: BTreeMap<TargetId, Duration>,
     distrust: Option<Distrust>,
 }
@@ -65,8 +67,8 @@ impl Trust {
         begins
     }
 
-    /// Returns true if this node now trusts its own checks again. `lost` reports whether a server still
-    /// fails locally without being ruled down.
+    /// Returns true if this node now trusts its own health checks again. `lost` returns whether a server
+    /// still fails this node's checks although the cluster has not declared it down.
     pub fn reevaluate(&mut self, lost: impl Fn(TargetId) -> bool, now: Duration) -> bool {
         let Some(distrust) = self.distrust.as_mut().filter(|distrust| distrust.until <= now) else {
             return false;
@@ -98,7 +100,7 @@ mod tests {
         assert!(!trust.record_failure(TargetId(2), INTER, 3, at(2500)), "the first failure has expired");
         assert!(trust.record_failure(TargetId(3), INTER, 3, at(3000)));
         assert!(!trust.is_trusted() && trust.is_suspect(TargetId(2)) && !trust.is_suspect(TargetId(1)));
-        // Distrust lasts until half of the failed servers have recovered.
+        // The node keeps distrusting its own health checks until half of the failed servers have recovered.
         assert!(!trust.reevaluate(|_| false, at(4000)), "too early to trust again");
         assert!(!trust.reevaluate(|_| true, at(9000)));
         assert!(trust.reevaluate(|target| target == TargetId(2), at(9001)));

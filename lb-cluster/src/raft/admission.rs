@@ -25,9 +25,9 @@ use std::net::SocketAddr;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// Interval between membership queries while there is no leader.
+/// Interval at which a node without a leader queries its peers for their member lists.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
-/// Poll interval while a leader is reachable.
+/// Interval at which the task checks for loss of the leader while one is reachable.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Maximum number of nodes admitted because peers list them as members.
@@ -35,8 +35,8 @@ const MAX_VOUCHED_NODES: usize = 64;
 
 type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 
-/// Keeps the roster in sync with the Raft membership and warns where that differs from the
-/// configuration.
+/// Keeps the list of nodes allowed to connect in sync with the Raft membership, and warns if the membership
+/// differs from the configured nodes.
 pub(super) async fn follow_membership(
     (metrics, mut changes): (Metrics, WatchReceiverOf<Types, RaftServerMetrics<Types>>),
     roster: Roster,
@@ -79,8 +79,9 @@ pub(super) async fn discover_members(
         let status = Status::of(&metrics.borrow_watched());
         let last = *heard.lock().unwrap_or_else(PoisonError::into_inner);
         let has_leader = status.role == Role::Leader || last.is_some_and(|last| since(last) < election);
-        // Non-members query too: a node waiting to be added must admit the leader, which its
-        // configuration may not list.
+        // Without a leader, query the peers for their member lists frequently. A node that is not a member
+        // yet does so too, because it must accept connections from the leader, which its configuration may
+        // not list.
         tick.set_period(if has_leader { IDLE_INTERVAL } else { QUERY_INTERVAL });
         if has_leader {
             links.clear();

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// Interval between bootstrap attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Number of consecutive attempts that must hit the same obstacle before it is logged.
+/// Number of consecutive bootstrap attempts that must fail for the same reason before that reason is
+/// logged.
 const ATTEMPTS_BEFORE_WARNING: u32 = 5;
 /// Timeout for a peer's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,7 +79,8 @@ pub(super) async fn bootstrap_cluster(
     let others = me.listed.iter().filter(|member| member.name != caller.me.name);
     let mut links: Vec<_> =
         others.map(|member| (member.clone(), Link::new(caller.clone(), member.clone()))).collect();
-    // Most recent obstacle and the number of consecutive times it occurred.
+    // Reason why the last bootstrap attempt failed, and the number of consecutive attempts that failed for
+    // that reason.
     let mut last = (None, 0);
     while !raft.is_initialized().await.unwrap_or(true) {
         let mut answers = vec![(caller.me.clone(), me.clone())];
@@ -95,7 +97,8 @@ pub(super) async fn bootstrap_cluster(
         let why = match &verdict {
             BootstrapCheck::Ready(founders) => {
                 if complete && first(founders, &preferred) == Some(me.node) {
-                    // Fails harmlessly if another node has initialised this one in the meantime.
+                    // Ignore the error: `initialize` fails if another node has already made this one a
+                    // cluster member, which is harmless.
                     let _ = raft.initialize(founders.clone()).await;
                 }
                 None
@@ -111,8 +114,8 @@ pub(super) async fn bootstrap_cluster(
             )),
         };
         last = if why == last.0 { (last.0, last.1 + 1) } else { (why, 1) };
-        // Warn only after several attempts: the obstacle may be a newly created cluster that is about to
-        // include this node.
+        // Warn only if several attempts fail for the same reason. A peer may report an existing cluster
+        // merely because that cluster was just created and is about to include this node.
         if let (Some(why), ATTEMPTS_BEFORE_WARNING) = &last {
             events.tell(Severity::Warning, format!("{why}."));
         }

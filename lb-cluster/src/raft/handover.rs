@@ -19,7 +19,8 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    /// Creates an empty record. Each announcement remains valid for `valid`.
+    /// Creates a record with no leadership transfer announced. Each later announcement remains valid for
+    /// the duration `valid`.
     pub(super) fn new(valid: Duration) -> Self {
         Self { named: watch::Sender::new(None), valid }
     }

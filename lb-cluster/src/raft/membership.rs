@@ -23,8 +23,8 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
         Err(error) => return Err(failed(format!("{}: {error}", member.name))),
     };
     let seats = Status::of(&raft.metrics().borrow_watched()).seats;
-    // The node must be empty or already a member. It can be a member if an earlier attempt lost its leader
-    // while the node was still a learner.
+    // The node being added must have no Raft state or already be a member. It can already be a member if an
+    // earlier attempt to add it was interrupted by a leader change while it was still a learner.
     if !census.empty && seats.iter().all(|seat| seat.node != census.node) {
         return Err(failed(format!(
             "{} belongs to another cluster or was removed; empty its data-dir first",
@@ -47,7 +47,8 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
     }
 }
 
-/// Returns the reason why the cluster could not serve after removing `node`, if there is one.
+/// Returns the reason why removing `node` would leave the cluster unable to operate, or `None` if the
+/// removal is safe.
 fn removal_hazard(status: &Status, node: NodeId, election: Duration) -> Option<String> {
     let remaining: Vec<&Seat> = status.seats.iter().filter(|seat| seat.voter && seat.node != node).collect();
     let is_reachable = |seat: &Seat| {
@@ -63,7 +64,7 @@ fn removal_hazard(status: &Status, node: NodeId, election: Duration) -> Option<S
     (!has_server).then(|| format!("without {name} no reachable node could hold the VIPs"))
 }
 
-/// Removes a voter, unless the remaining ones could not serve. Leader only.
+/// Removes a voter, unless that would leave the cluster unable to operate. Must be called on the leader.
 pub(super) async fn remove(raft: &Raft, node: NodeId, election: Duration) -> Result<(), Error> {
     let status = Status::of(&raft.metrics().borrow_watched());
     if let Some(hazard) = removal_hazard(&status, node, election).filter(|_| status.role == Role::Leader) {
@@ -97,7 +98,8 @@ pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) ->
     }
 }
 
-/// Converts the result of a forwarded change to the leader's response.
+/// Converts the result of a membership change into the response that the leader sends to the follower that
+/// forwarded it.
 pub(super) fn response(result: Result<NodeId, Error>) -> Response {
     match result {
         Ok(node) => Response::MembershipChanged(node),

@@ -26,8 +26,8 @@ const ENTRIES_PER_REQUEST: u64 = 15;
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of entries retained for lagging followers.
 const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
-/// Lower limit of the maximum election timeout. With less, a loaded machine would miss lease renewals and
-/// drop the VIPs.
+/// Smallest allowed value for the upper end of the election timeout range. With less, a loaded machine
+/// would miss lease renewals and drop the VIPs.
 pub const MIN_ELECTION: Duration = Duration::from_millis(300);
 
 /// Configuration of a cluster node.
@@ -51,7 +51,8 @@ pub struct Settings {
     /// Delay before a new leader acquires the VIPs, in case the previous holder keeps responding on them
     /// after its lease has expired. Must be equal on all nodes.
     pub succession: Duration,
-    /// Names of the nodes that reclaim the VIPs once healthy, best first.
+    /// Names of the preferred VIP holders, most preferred first. Such a node takes the VIPs back once it is
+    /// healthy.
     pub preferred: Vec<String>,
     /// Log for cluster events.
     pub events: Events,
@@ -79,7 +80,8 @@ pub struct Prepared {
 pub(crate) struct NodeSetup {
     pub(crate) settings: Settings,
     pub(crate) config: Arc<Config>,
-    /// Identity of the Raft instance. Peers must agree on it and on the timeouts to connect.
+    /// Name that identifies this Raft instance, derived from the cluster name and the VIP group. Two nodes
+    /// can only connect if they have the same name here and the same timeouts.
     pub(super) raft_identity: String,
     pub(super) node: NodeId,
     pub(super) contents: Contents,
@@ -120,8 +122,8 @@ impl Prepared {
         Ok(self)
     }
 
-    /// Takes the additional VIP groups and returns them with the shared listener's service
-    /// registry.
+    /// Takes the additional VIP groups. Also returns the registry of services on the cluster port, which
+    /// the Raft instances of all groups share.
     pub(crate) fn take_groups(&mut self) -> (Vec<PreparedGroup>, ServiceRegistry<Service>) {
         (std::mem::take(&mut self.groups), self.doors.clone())
     }
@@ -149,9 +151,9 @@ impl NodeSetup {
         Ok(Self { raft_identity: settings.cluster.clone(), settings, config, node, contents })
     }
 
-    /// Returns the longest lease that this node may have granted, considering the election timeout of its
-    /// previous run too. A restarted voter has forgotten its leases, so it must stay out of elections until
-    /// they have expired, even on a slow clock.
+    /// Returns the longest leader lease that this node may have granted by acknowledging a leader, also
+    /// considering the election timeout configured in its previous run. A restarted voter has forgotten
+    /// those leases, so it must stay out of elections until they have expired, even on a slow clock.
     pub(super) fn longest_lease(&self) -> io::Result<Duration> {
         let before = self.contents.fact(Fact::Election).map(decode::<Duration>).transpose()?;
         Ok(before.unwrap_or_default().max(self.settings.election.1))
@@ -204,8 +206,8 @@ fn config(settings: &Settings) -> Result<Config, Error> {
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         backoff: "20ms 50ms 100ms ...200ms".to_owned(),
-        // A leader that can send but not receive must fall silent from time to time, or its
-        // heartbeats would keep the other nodes from electing a new one.
+        // Make a leader that has lost its quorum pause its heartbeats periodically. Otherwise a leader that
+        // can send but not receive would keep the other nodes from electing a new one.
         quorum_loss_probe_interval: Some(2 * millis(max)),
         max_payload_entries: ENTRIES_PER_REQUEST,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_INTERVAL_ENTRIES),

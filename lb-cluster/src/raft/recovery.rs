@@ -27,19 +27,20 @@ use std::time::Duration;
 const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 /// ID of the non-existent leader in whose name recovery appends log entries. Real IDs are never zero.
 const FICTITIOUS_LEADER: NodeId = NodeId(0);
-/// Interval between attempts to fence former members. It is shorter than the time that restarted
-/// nodes need to elect a leader.
+/// Interval between attempts to notify former members that the cluster was recovered without them. It is
+/// shorter than the time that restarted nodes need to elect a leader, so that they are notified first.
 const FENCE_INTERVAL: Duration = Duration::from_millis(100);
 const FENCE_TIMEOUT: Duration = Duration::from_millis(250);
-/// Interval at which a node that has nothing to fence rechecks its membership.
+/// Interval at which a node that has no former members to notify of a recovery checks again whether there
+/// are any.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of election timeouts for which `recover` waits for the loss of quorum to be certain.
+/// Number of election timeouts that `recover` waits to be certain that the quorum is lost.
 const CONFIRMATION_TIMEOUTS: u32 = 5;
 
 /// Notice to a former member that the cluster was recovered without it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Fence {
-    /// Term in which the sender's membership was written.
+    /// Raft term of the log entry that holds the sender's current membership.
     term: u64,
     members: BTreeMap<NodeId, Member>,
 }
@@ -48,7 +49,8 @@ fn membership_term(metrics: &RaftMetrics<Types>) -> u64 {
     metrics.membership_config.log_id().as_ref().map_or(0, |id| id.committed_leader_id().term)
 }
 
-/// Returns whether the node's membership dates from a recovery or later.
+/// Returns whether the node's cluster has been through a disaster recovery (`cluster recover`), judging by
+/// the Raft term of its membership entry.
 pub(super) fn is_recovered(metrics: &RaftMetrics<Types>) -> bool {
     membership_term(metrics) >= TERMS_PER_EPOCH
 }
@@ -99,8 +101,9 @@ pub(super) async fn handle_fence(raft: &Raft, fence: Fence) -> Result<(), String
     force_membership(raft, term, fence.members, None).await
 }
 
-/// Durably appends an entry of `term` that makes `members` the voters. With `decision`, appends that
-/// first and commits both.
+/// Durably appends a membership entry with Raft term `term` to the local log, making `members` the voters.
+/// If `decision` is given, it is appended first as a normal entry, and both entries are marked as
+/// committed.
 async fn force_membership(
     raft: &Raft,
     term: u64,
@@ -151,8 +154,8 @@ pub(super) async fn fence_former_members(
                 .collect();
         }
         if status.removed || links.is_empty() {
-            // After a restart, the log entry that lists the former members may not have been applied yet,
-            // so recheck soon.
+            // After a restart, the list of former members to notify may be empty only because its log entry
+            // has not been applied yet. In that case, check again soon.
             let is_behind =
                 is_recovered(&metrics) && metrics.last_applied.map(|id| id.index) < metrics.last_log_index;
             sleep_coarse(if is_behind && !status.removed { FENCE_INTERVAL } else { IDLE_INTERVAL }).await;

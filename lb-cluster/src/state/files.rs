@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 /// Maximum size of one node's section list in bytes, so that it fits in one log entry.
 const MAX_SIZE: usize = 48 << 10;
-/// Name of the combined entry for the sections that exceed `MAX_SIZE`.
+/// Name of the single entry that stands for all the sections that do not fit in a fingerprint list of
+/// `MAX_SIZE` bytes.
 const OVERFLOW_SECTION: &str = "(all others)";
 
 /// Fingerprints of one node's configuration sections.
@@ -89,8 +90,8 @@ impl Files {
         self.nodes.values()
     }
 
-    /// Lists the differences between `own` and the nodes selected by `counts`. Nodes without proxy
-    /// sections, such as witnesses, are skipped.
+    /// Lists the configuration sections that differ between this node (`own`) and each node for which
+    /// `counts` returns true. Nodes without proxy sections, such as witnesses, are skipped.
     pub fn differences(&self, own: &Sections, counts: impl Fn(NodeId) -> bool) -> Vec<Difference> {
         let mut found = Vec::new();
         let others = self.nodes.values().filter(|other| other.node != own.node && counts(other.node));
@@ -141,7 +142,8 @@ mod tests {
         ];
         assert_eq!(found, expected);
         assert!(files.differences(&own, |node| node != NodeId(2)).is_empty());
-        // A wiped node has a new ID and replaces its former entry.
+        // A node whose data directory was wiped has a new ID but the same name, so its fingerprints replace
+        // those stored under its old ID.
         let mut again = fingerprints(2, &[("backend a", 1), ("backend b", 2)]);
         again.node = NodeId(7);
         files.insert(&again);

@@ -218,7 +218,7 @@ fn events(events: &[Event]) -> String {
 
 #[derive(serde::Serialize)]
 struct JsonEvent {
-    /// Seconds since the Unix epoch.
+    /// Time of the event, in seconds since the Unix epoch.
     at: f64,
     severity: &'static str,
     text: String,

@@ -43,7 +43,7 @@ pub(super) fn need_leader(report: &Report) -> Result<(), String> {
     if report.leader.is_some() { Ok(()) } else { require_leadership(report) }
 }
 
-/// Submits a command to the driver immediately and returns a future for its result.
+/// Sends a command to the cluster's event loop immediately and returns a future for its result.
 pub(super) fn submit(
     observer: &Observer,
     order: impl FnOnce(CommandReply) -> DriverCommand,

@@ -6,12 +6,13 @@ use crate::files::{MIN_UP, PushRequest, WATCH};
 use std::ops::RangeInclusive;
 use tokio::sync::oneshot;
 
-/// Valid range of the `watch` argument, in seconds.
+/// Valid range of the `watch SECONDS` argument of `cluster config push`.
 const WATCH_RANGE: RangeInclusive<u64> = 1..=3600;
 
 /// Handles `cluster config push [min-up PERCENT] [watch SECONDS] [force] <<`.
 pub(super) fn push(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
-    // Only the payload can contain a newline, which distinguishes it from an argument.
+    // The last argument must be the payload with the configuration file. It is recognised by being empty or
+    // containing a newline, which an ordinary argument cannot.
     let Some((text, mut words)) =
         args.split_last().filter(|(text, _)| text.is_empty() || text.contains('\n'))
     else {

@@ -1,12 +1,12 @@
-//! Durable storage of a node's ID, vote and log, in one redb file in the data directory. Metadata
-//! values and log entries are opaque bytes to this module.
+//! Durable storage of a node's ID, Raft vote and Raft log, in one redb database file in the data directory.
+//! Metadata values and log entries are opaque bytes to this module.
 //!
-//! A node that lost its vote could vote twice in one term, producing two leaders and thus two VIP
-//! holders. Commits are therefore flushed in two phases, so that the file never references
-//! unwritten pages. All checksums are verified at start-up, and a corrupt file prevents the node
-//! from starting.
+//! A node that lost its stored vote could vote twice in one term, producing two leaders and thus two VIP
+//! holders. Database transactions are therefore flushed in two phases, so that the file never references
+//! unwritten pages. All checksums are verified at start-up, and a corrupt file prevents the node from
+//! starting.
 //!
-//! The whole log is also kept in memory, and a dedicated thread writes it, so that no heartbeat
+//! The whole log is also kept in memory, and a dedicated thread writes it to the file, so that no heartbeat
 //! waits for the disk.
 
 mod backend;
@@ -38,7 +38,7 @@ const CACHE_SIZE: usize = 1 << 20;
 /// Error opening, reading or writing the store.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another process holds the lock.
+    /// Another process holds the lock on the data directory or the database file.
     #[error("'{}' is in use by another process.", path.display())]
     Locked {
         /// Path of the locked data directory or file.
@@ -111,8 +111,8 @@ pub enum Fact {
     Purged = 4,
     /// Latest snapshot of the state machine.
     Snapshot = 5,
-    /// Maximum election timeout of the node's previous run, which determines how long it stays out of
-    /// elections after a restart.
+    /// Maximum election timeout configured in the node's previous run. It determines how long the restarted
+    /// node stays out of elections.
     Election = 6,
 }
 
@@ -152,8 +152,8 @@ impl Contents {
 pub struct Store {
     path: PathBuf,
     reservation: Arc<Reservation>,
-    /// Size of the last snapshot plus all entries since, in bytes: an upper bound for the next
-    /// snapshot.
+    /// Upper bound on the size of the next snapshot, in bytes: the size of the last snapshot plus that of
+    /// all log entries since.
     snapshot_size_bound: AtomicU64,
     database: Database,
 }
@@ -184,14 +184,15 @@ impl Store {
         Ok(store)
     }
 
-    /// Tries to reserve space for the next growth and returns true if the disk is too full for
-    /// that.
+    /// Tries to reserve the disk space that the database file needs to store its next snapshot. Returns
+    /// true if the disk is too full for that.
     fn is_low_on_space(&self) -> bool {
         self.reservation.reserve_for_value(self.snapshot_size_bound.load(Ordering::Relaxed));
         self.reservation.is_low_on_space()
     }
 
-    /// Closes the file and returns the argument for `reopen`.
+    /// Closes the database file and returns what `reopen` needs: the path and the upper bound on the
+    /// snapshot size.
     fn close(self) -> (PathBuf, u64) {
         (self.path, self.snapshot_size_bound.into_inner())
     }

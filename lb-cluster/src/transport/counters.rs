@@ -18,7 +18,7 @@ pub struct Counters {
 pub struct Counted {
     /// Connections rejected because their source address belongs to no member.
     pub strangers: u64,
-    /// Connections rejected by the per-source limit.
+    /// Connections rejected because their source address had reached its connection limit.
     pub crowded: u64,
     /// Handshakes that failed on a missing or invalid certificate, a wrong name or a timeout.
     pub handshakes: u64,

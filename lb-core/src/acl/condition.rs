@@ -45,9 +45,10 @@ impl Condition {
 }
 
 impl Condition {
-    /// Returns a set of indexable ACLs, at least one of which must match for the condition to be true. ACLs
-    /// evaluated after one with side effects are excluded, because skipping the condition would lose those
-    /// effects. Returns `None` if there is no such set.
+    /// Returns ACLs that a lookup index can evaluate, at least one of which must match for the condition to
+    /// be true, so that the condition can be skipped if none does. ACLs evaluated after one with side
+    /// effects are excluded, because skipping the condition would lose those effects. Returns `None` if
+    /// there is no such set.
     pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
         let mut tests = Vec::new();
         for terms in self.any_of.iter().filter(|_| self.result_on_match) {
@@ -144,8 +145,8 @@ impl Term {
     }
 }
 
-/// Compiles the section's `acl` lines of that name, or else the predefined ACL. Results are cached
-/// by name and place.
+/// Compiles the ACL called `name`, from the current section's `acl` lines or, if there are none, from the
+/// predefined ACL. Results are cached by name and by where the condition is evaluated (`place`).
 fn compile_named_acl(
     name: &str,
     condition: &model::Condition,

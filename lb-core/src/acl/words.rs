@@ -2,7 +2,8 @@
 
 use haproxy_cfg_parser::raw;
 
-/// Set of patterns that only match between delimiters.
+/// Set of `-m dir` or `-m dom` patterns, which match only a substring that is bounded by delimiters or by
+/// the ends of the input.
 #[derive(Debug)]
 pub struct Words {
     words: Vec<Box<[u8]>>,

@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// A change that an ACME task applies to the running plan.
+/// A change that an ACME task applies to the running configuration.
 pub(crate) enum AcmeAction {
     /// Adds an `http-01` response: map name, token and account key thumbprint.
     AddChallenge(String, String, String),
@@ -27,7 +27,7 @@ pub(crate) enum AcmeAction {
     Event(String),
 }
 
-/// Callback that applies a change to the running plan.
+/// Callback that applies an ACME task's change, such as a new certificate, to the running configuration.
 pub(crate) type ApplyAction = Rc<dyn Fn(AcmeAction) -> Pin<Box<dyn Future<Output = Result<(), String>>>>>;
 
 /// Callback that returns whether this node orders certificates on behalf of the cluster.
@@ -37,22 +37,24 @@ pub(crate) type IsLeader = Rc<dyn Fn() -> bool>;
 const STARTUP_DELAY: Duration = Duration::from_secs(1);
 /// Maximum interval between checks for a due renewal, in seconds.
 const MAX_CHECK_INTERVAL: u64 = 12 * 3600;
-/// Interval in seconds at which a follower checks whether it must take over a due order.
+/// Interval, in seconds, at which a follower checks whether it has become the cluster leader and must
+/// therefore order a certificate that is due.
 const TAKEOVER_CHECK_INTERVAL: u64 = 5;
 /// Seconds until a failed write of a certificate is repeated.
 const WRITE_RETRY: u64 = 60;
 
-/// Renewal tasks for the `acme` sections of a plan.
+/// Certificate renewal tasks for the `acme` sections of the running configuration.
 #[derive(Default)]
 pub(crate) struct Tasks {
     generation: Option<u64>,
     running: Vec<JoinHandle<()>>,
-    /// Renewal state of each `acme` section in the current plan.
+    /// Renewal state of each `acme` section in the running configuration.
     states: Vec<Arc<Progress>>,
 }
 
 impl Tasks {
-    /// Starts the tasks for a new plan and aborts those of the previous plan.
+    /// Starts the certificate renewal tasks for a newly loaded configuration and aborts those of the
+    /// previous one.
     pub(crate) fn serve(
         &mut self,
         generation: u64,
@@ -140,7 +142,8 @@ async fn run_renewals(
         let may_order =
             is_leader() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
         let mut wait = match due <= unix_seconds() {
-            // The running order wakes this task when it ends.
+            // An order for this certificate is already running. It wakes this task when it ends, so the
+            // longest wait is safe.
             true if lock(&section.progress.running).contains_key(&certificate.name) => MAX_CHECK_INTERVAL,
             true if may_order => {
                 let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&apply)));
@@ -333,7 +336,8 @@ impl ChallengeSolver for SectionSolver<'_> {
     }
 
     async fn wait_ready(&self) {
-        // Let other orders proceed: deploying a DNS record may have to wait for an operator.
+        // Release the lock so that other certificate orders can proceed, because deploying the challenge's
+        // DNS record may have to wait for an operator.
         drop(self.server_lock.take());
         self.section.progress.pending_records.wait_all(self.name).await;
         let next = self.section.progress.server_lock.lock().await;
@@ -347,7 +351,7 @@ impl SectionSolver<'_> {
         self.section.progress.pending_records.forget(self.name);
         let ChallengeType::Http { map: Some(map) } = &self.section.proof else { return };
         for token in self.tokens.take() {
-            // A runtime API command may already have deleted the entry.
+            // Ignore failure: a runtime API command may already have deleted the challenge's map entry.
             let _ = (self.apply)(AcmeAction::RemoveChallenge(map.clone(), token)).await;
         }
     }

@@ -26,16 +26,17 @@ pub struct Arrival {
     pub io: Io,
     /// Timer for the I/O timeouts of the connection's task.
     pub deadline: Deadline,
-    /// Per-connection state. Moved into the running exchange and back.
+    /// Per-connection state. It is moved into each request's `Exchange` while that runs, and moved back
+    /// afterwards.
     pub session: Option<Box<Session>>,
-    /// Plan that was current when the connection was accepted.
+    /// Compiled configuration that was current when the connection was accepted.
     pub plan: Arc<Plan>,
     /// Frontend that accepted the connection.
     pub frontend: Arc<Frontend>,
     /// Guard that keeps the connection in the connection counters.
     pub counted: Counted,
-    /// VIP lease term during which the connection may be served. `None` if the destination is not a
-    /// VIP.
+    /// The period of holding the VIP lease in which the connection was accepted; the connection may only be
+    /// served until that period ends. `None` if the destination is not a VIP.
     pub tenure: Option<LeaseTerm>,
 }
 
@@ -102,8 +103,8 @@ impl Arrival {
     }
 }
 
-/// Guard that counts a connection for the process, listener and frontend until dropped. Holds no
-/// reference to the plan, because an idle connection may outlive it.
+/// Guard that counts a connection for the process, listener and frontend until dropped. It holds no
+/// reference to the compiled configuration, because an idle connection may outlive that configuration.
 pub struct Counted {
     process: Arc<Limit>,
     listener: Arc<Limit>,

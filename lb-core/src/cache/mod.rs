@@ -110,7 +110,8 @@ impl Cache {
         (store.objects().cloned().collect(), free)
     }
 
-    /// Returns how many exchanges are sending an object that [`Self::content`] returned.
+    /// Returns how many responses are currently being served from `object`. The object must come from
+    /// [`Self::content`], because the count excludes that one reference and the cache's own.
     pub(crate) fn readers(object: &Arc<Object>) -> usize {
         Arc::strong_count(object).saturating_sub(Store::REFERENCES + 1)
     }
@@ -129,7 +130,8 @@ pub struct Caching {
     pub(crate) draft: Option<Box<PendingObject>>,
     /// Cached object to respond with, unless a later rule intercepts the request.
     pub(crate) hit: Option<Arc<Object>>,
-    /// Request headers at the time of the lookup; later rules may change the request.
+    /// Request headers that select a `Vary` variant, copied at the time of the cache lookup because later
+    /// rules may change the request.
     selectors: Selectors,
 }
 

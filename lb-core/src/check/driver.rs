@@ -43,8 +43,8 @@ impl Drivers {
         Self { policy, started: Instant::now(), tasks: JoinSet::new(), running: HashMap::new() }
     }
 
-    /// Switches to `plan`: keeps the tasks of retained servers, aborts those of removed servers and
-    /// starts new ones.
+    /// Switches to a newly loaded configuration: keeps the check tasks of servers that remain, aborts those
+    /// of removed servers and starts tasks for new ones.
     pub(crate) fn serve(&mut self, plan: &Arc<Plan>) {
         let mut before = std::mem::take(&mut self.running);
         let mut new = Vec::new();
@@ -148,12 +148,14 @@ impl Driver<'_> {
                 continue;
             }
             let busy = InProgressGuard::new(probe);
-            // `early` is set by the callback below. The check's future is boxed so that idle tasks stay
-            // small and successive checks reuse the same memory.
+            // The callback below sets `early` if this check is an extra one that does not replace the next
+            // scheduled check. The check's future is boxed so that idle tasks stay small and successive
+            // checks reuse the same memory.
             let mut early = false;
             let report = Box::pin(self.check(&config, watch, |mut report| {
-                // An on-demand check is early only if it repeats the previous outcome and finishes before
-                // the next scheduled check is due. Otherwise it replaces the scheduled check.
+                // An on-demand check counts as an extra (`early`) check only if it has the same outcome as
+                // the previous check and finishes before the next scheduled one is due. Otherwise it
+                // replaces the scheduled check.
                 early = Instant::now() < counts_from && probe.last().outcome == report.status.outcome();
                 report.early = early;
                 // Apply an agent's reply before closing the connection, because the agent may treat the
@@ -185,8 +187,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Waits until `due`, or until traffic or the policy requests an earlier check. Returns the due
-    /// time, which traffic errors may have advanced.
+    /// Waits until `due`, or until live traffic or the cluster's check policy requests an earlier check.
+    /// Returns the due time, which errors observed in traffic may have moved earlier.
     async fn wait(&self, mut due: Instant, policy: &dyn ProbePolicy) -> Instant {
         let probe = self.probe;
         loop {
@@ -280,8 +282,9 @@ impl Driver<'_> {
         let new = |status, info: String| Report { duration, ..Report::new(status, info) };
         match (words.health, words.unknown, warning) {
             (Some((word, up)), unknown, warning) => {
-                // The description shows an unknown word or a warning if there is one, except that the
-                // comment of a "down" reply takes precedence.
+                // Choose the text for the check's description. An unknown word or a warning from parsing
+                // the agent's reply replaces the reply's comment, unless the reply reports the server down
+                // and has a comment.
                 let odd = unknown.or(warning).filter(|_| up || words.comment.is_empty());
                 let text = odd.unwrap_or(words.comment);
                 let text = if text.is_empty() { String::new() } else { format!(" ({text})") };
@@ -294,7 +297,8 @@ impl Driver<'_> {
     }
 }
 
-/// Returns the next due time of a skipped check, preserving its offset from other checks.
+/// Returns when a check that was skipped is next due. Advancing by a whole interval keeps the checks of
+/// different servers staggered.
 fn next_due_after_skip(due: Instant, inter: Duration) -> Instant {
     let now = Instant::now();
     if due > now { due } else { (due + inter).max(now) }

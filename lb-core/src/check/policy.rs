@@ -19,8 +19,9 @@ pub struct CheckContext<'a> {
 /// Decides whether this node checks a server, and handles the results. Called on the control
 /// thread.
 pub trait ProbePolicy: Send + Sync {
-    /// Returns whether results are shared with other nodes. If so, `observe` results also pass
-    /// through [`Self::found`], and [`Server::answered`] and [`Server::unreached`] are maintained.
+    /// Returns whether check results are shared with other cluster nodes. If so, health results derived
+    /// from traffic (the `observe` option) are also passed to [`Self::found`], and lb keeps
+    /// [`Server::answered`] and [`Server::unreached`] up to date.
     fn is_shared(&self) -> bool {
         false
     }

@@ -8,8 +8,7 @@ use haproxy_cfg_parser::model::{Acme, Config};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compiles all `acme` sections, keeping the certificates that the previous plan obtained from a
-/// CA.
+/// Compiles all `acme` sections. On a reload, certificates already obtained from a CA are kept.
 pub(super) fn sections(
     config: &Config,
     store: &Arc<Store>,
@@ -48,8 +47,8 @@ pub(super) fn sections(
             let exists = options.world.read(Path::new(&written_path)).is_ok();
             let on_disk = store.certificate(&name).filter(|_| exists).map(|pair| pair.certificate.clone());
             if let Some(previous) = options.previous {
-                // A file that was replaced externally takes precedence over the certificate in
-                // memory.
+                // On a reload, keep the certificate in memory only if its file is missing or unchanged. A
+                // file that was replaced externally takes precedence.
                 let mut before = previous.acmes.iter().flat_map(|section| &section.certificates);
                 if !exists || before.any(|before| before.name == name && *lock(&before.on_disk) == on_disk) {
                     store.inherit(&previous.store, &name);

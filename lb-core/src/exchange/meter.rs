@@ -9,7 +9,7 @@ use crate::table::Event;
 pub(crate) struct Meter {
     bytes_in: u64,
     bytes_out: u64,
-    /// Sum of both directions' byte counts up to which [`Self::update`] does nothing.
+    /// [`Self::update`] does nothing until the total of bytes received and sent exceeds this value.
     threshold: u64,
 }
 
@@ -45,7 +45,8 @@ impl Meter {
         (bytes_in.saturating_sub(self.bytes_in), bytes_out.saturating_sub(self.bytes_out))
     }
 
-    /// Adds the uncounted bytes to the statistics and to the tracked stick-table entries.
+    /// Adds the bytes transferred since the last update to the statistics and to the tracked stick-table
+    /// entries.
     #[inline(never)]
     pub(crate) fn flush(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
         let (bytes_in, bytes_out) = self.uncounted(bytes_in, bytes_out);

@@ -123,7 +123,8 @@ impl Compressor {
         self
     }
 
-    /// Takes the copy of the body, if it is complete.
+    /// Takes the uncompressed copy of the body that was kept for the cache. Returns `None` if the body is
+    /// incomplete.
     pub(super) fn take_copy(&mut self) -> Option<Vec<u8>> {
         self.copy.take().filter(|_| self.is_finished).map(|(copy, _)| copy)
     }
@@ -189,7 +190,8 @@ impl Compressor {
     ) -> Poll<io::Result<usize>> {
         loop {
             let output = self.out.get(self.read..).unwrap_or_default();
-            // Coalesce small outputs with later data, unless the input would block.
+            // Return output here only if it fills a chunk or the body has ended. Smaller amounts are held
+            // back and combined with later output, unless reading more input would block.
             if !output.is_empty() && (self.is_finished || output.len() >= space.len().min(CHUNK_SIZE)) {
                 return Poll::Ready(Ok(self.read_output(space)));
             }

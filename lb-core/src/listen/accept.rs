@@ -132,7 +132,8 @@ impl Acceptor {
             resumed(|| obstacle().is_some()).await;
             return Ok(Some(self));
         };
-        // Deregister from the poller, which would otherwise keep reporting the socket as shut down.
+        // Deregister the socket from the event loop while it is paused. Otherwise the event loop would keep
+        // reporting it as shut down.
         let socket = Socket::from(listener.into_inner());
         lease.stop_listening(&socket);
         loop {
@@ -179,16 +180,18 @@ async fn resumed(mut is_paused: impl FnMut() -> bool) {
     poll_fn(|_| if is_paused() { Poll::Pending } else { Poll::Ready(()) }).await;
 }
 
-/// Ties a listening socket to the listen lease of its VIP, if it has one.
+/// Makes a socket that is bound to a VIP listen only while this node holds the lease on that VIP.
 struct LeaseBinding {
     permit: Option<ListenLease>,
-    /// The listening socket, registered so that revoking the lease can shut it down.
+    /// The listening socket, registered with the VIP lease so that it is shut down when the lease is
+    /// revoked.
     listening: Option<Arc<Socket>>,
     /// The bound socket, while the only reason for not listening is that this node lacks the VIP's lease.
     /// It starts listening as soon as the lease is granted.
     awaiting_lease: Option<Arc<Socket>>,
-    /// Number of the lease term in which the socket started listening. If it differs from the current term,
-    /// the lease was lost in between and `listen` must be called again.
+    /// Number of the VIP lease term (one uninterrupted period of holding the lease) in which the socket
+    /// started listening. If it differs from the current term, the lease was lost in between and `listen`
+    /// must be called again.
     tenure: Option<u64>,
 }
 
@@ -202,13 +205,14 @@ impl LeaseBinding {
         self.listening = None;
     }
 
-    /// Registers the socket to listen as soon as the lease is granted, or cancels that
-    /// registration.
+    /// Registers the socket to start listening as soon as this node obtains the lease on its VIP or, if
+    /// `expects` is false, cancels that registration.
     fn listen_on_grant(&mut self, socket: &Socket, expects: bool) {
         match &self.permit {
             Some(permit) if expects => {
-                // Registration fails if the descriptor cannot be duplicated. The socket then starts
-                // listening slightly later, when its accept loop is notified of the grant.
+                // Registering the socket with the VIP lease fails if its descriptor cannot be duplicated.
+                // The socket then starts listening slightly later, when its accept loop is notified that
+                // the lease was granted.
                 self.awaiting_lease = self
                     .awaiting_lease
                     .take()
@@ -218,7 +222,7 @@ impl LeaseBinding {
         }
     }
 
-    /// Starts listening. Returns false if the lease was revoked in the meantime.
+    /// Starts listening. Returns false if this node has lost the lease on the socket's VIP in the meantime.
     fn listen(&mut self, socket: &Socket) -> io::Result<bool> {
         let Some(permit) = &self.permit else { return socket.listen(RESUMED_BACKLOG).map(|()| true) };
         self.tenure = permit.tenure();
@@ -227,8 +231,8 @@ impl LeaseBinding {
         Ok(self.listening.is_some())
     }
 
-    /// Returns true if no lease is needed or the lease term in which the socket started listening
-    /// is still current.
+    /// Returns true if the socket is not bound to a VIP, or if this node has held the VIP's lease without
+    /// interruption since the socket started listening.
     fn is_valid(&self) -> bool {
         self.permit.as_ref().is_none_or(|permit| self.tenure.is_some_and(|tenure| !permit.is_over(tenure)))
     }
@@ -236,8 +240,9 @@ impl LeaseBinding {
 
 async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let mut acceptor = acceptor.register(&listener);
-    // Register a wildcard socket with its VIPs' leases, so that a handover can block new connections to
-    // those VIPs. If that fails, they are accepted until the VIP is removed from this node.
+    // A socket bound to a wildcard address also accepts connections to VIPs. Register it with the leases of
+    // those VIPs, so that a VIP handover can block new connections to them. If registration fails, such
+    // connections are accepted until the VIP is removed from this node.
     let _shared = listener.covered.as_ref().and_then(|covered| covered.share(acceptor.fd()).ok());
     let mut lease =
         LeaseBinding { permit: listener.permit.clone(), listening: None, awaiting_lease: None, tenure: None };
@@ -246,7 +251,8 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     loop {
         let accepted = poll_fn(|cx| match phase() {
             Phase::Paused | Phase::Stopped => Poll::Ready(None),
-            // A VIP listener has no accept queue to drain: its queued connections have already been reset.
+            // On a soft stop, a listener bound to a VIP has no accept queue to drain, because its queued
+            // connections have already been reset.
             Phase::Draining if listener.permit.is_some() && !listener.outlasts_draining() => {
                 Poll::Ready(None)
             }
@@ -303,7 +309,8 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             Some(Ok((io, source))) => {
                 let frontend = Listener::current(&mut listener);
                 let (Some(frontend), Some(plan)) = (frontend, current::plan()) else { continue };
-                // Only a wildcard socket needs a system call to find the local address.
+                // Find the address that the client connected to. It is the bound address, except on a
+                // wildcard socket, which needs a system call.
                 let reached = listener.bound.or_else(|| source.and_then(|_| io.near()));
                 if is_probe(&listener, source, reached) {
                     io.abandon();
@@ -311,7 +318,8 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                 }
                 let tenure = listener.permit_for(reached).map(LeaseTerm::of);
                 if matches!(tenure, Some(None)) {
-                    // The connection arrived during a lease term that has since ended.
+                    // The connection is to a VIP whose lease this node has lost since the connection
+                    // arrived, so reset it.
                     io.abandon();
                     continue;
                 }
@@ -333,7 +341,8 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                     _ => tcp::spawn(arrival),
                 }
                 if is_rated {
-                    // Let the session's task run so that it is counted against the rate limit.
+                    // Yield so that the new session's task runs and is counted against the session rate
+                    // limit before the next connection is accepted.
                     tokio::task::yield_now().await;
                 }
             }
@@ -438,7 +447,8 @@ fn is_probe(listener: &Listener, source: Option<SocketAddr>, reached: Option<Soc
     }
 }
 
-/// Returns true if the listener needs no lease or this node currently holds it.
+/// Returns true if the listener is not bound to a VIP, or if this node currently holds the lease on that
+/// VIP.
 fn has_lease(listener: &Listener) -> bool {
     listener.permit.as_ref().is_none_or(ListenLease::is_granted)
 }

@@ -24,8 +24,8 @@ pub fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<
     let admin = Arc::clone(admin);
     match Io::adopt(socket) {
         Ok(io) => {
-            // Clients of the master socket have full control of the process, including
-            // `cluster-write`.
+            // Clients of the master socket have full control of the process, so they may also make
+            // cluster-wide changes, as `cluster-write` allows on a stats socket.
             let by = Requester { socket: "master CLI".to_owned(), peer: peer(&io, None) };
             let client = ClientInfo { level, shares: true, by };
             crate::task::spawn(session(io, None, 0, (client, false), admin, buffered));

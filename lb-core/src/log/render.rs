@@ -74,7 +74,7 @@ impl Render<'_> {
                     out.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
                 }
             }),
-            // Writing to a vector cannot fail.
+            // The result of `write!` is ignored, because writing to a vector cannot fail.
             IpAddr::V6(ip) => quoted(self.flags.quote, out, |out| {
                 let _ = write!(out, "{ip}");
             }),

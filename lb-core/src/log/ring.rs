@@ -12,11 +12,12 @@ const BUILT_IN: [(&str, &str); 2] = [("buf0", "in-memory ring buffer"), (EVENTS_
 const EVENTS_RING: &str = "dpapi";
 /// Message terminator within a ring. Not a newline, because a message may span several lines.
 const TERMINATOR: u8 = 0;
-/// Default ring size and maximum message length, in bytes.
+/// Default for both a ring's `size` and its `maxlen` (maximum message length), in bytes.
 const DEFAULT_SIZE: u64 = 16_384;
 /// Maximum ring size in bytes.
 const MAX_SIZE: u64 = 1 << 30;
-/// Bytes copied out of a ring per lock acquisition, extended to the end of a message.
+/// Number of bytes that a reader copies out of a ring each time it takes the lock. A copy continues past
+/// this limit to the end of the current message.
 const READ_CHUNK_SIZE: usize = 1 << 16;
 
 /// A ring buffer of the most recent messages. It persists across reloads if its section is
@@ -153,7 +154,7 @@ impl Ring {
         let mut arrived = self.arrived.subscribe();
         loop {
             arrived.borrow_and_update();
-            // The sender lives as long as the ring.
+            // `changed` cannot fail in practice, because the channel's sender lives as long as the ring.
             if self.end() > offset || arrived.changed().await.is_err() {
                 return;
             }

@@ -19,7 +19,7 @@ pub(super) struct Counts {
 #[derive(Debug)]
 pub(super) struct Queue {
     spans: Sender<Span>,
-    /// Remaining capacity at which the export task is woken.
+    /// The export task is woken when the number of free slots in the queue falls to this value.
     wake_threshold: usize,
     wakeup: Arc<Notify>,
     pub(super) counts: Arc<Counts>,
@@ -39,7 +39,7 @@ pub(super) struct SpanReceiver {
 impl Queue {
     pub(super) fn new(pace: BatchConfig) -> Self {
         let (spans, end) = channel(pace.queue);
-        // Wake the exporter at a full batch or at half the capacity, whichever is smaller.
+        // Wake the export task once the queue holds a full batch or is half full, whichever comes first.
         let wake_threshold = pace.queue - pace.batch.min(pace.queue.div_ceil(2));
         Self {
             spans,

@@ -8,7 +8,8 @@ use crate::exchange::Exchange;
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
     max_size: usize,
-    /// Lower bound on the free bytes, recomputed whenever a rewrite needs more.
+    /// Lower bound on the number of bytes by which the head may still grow. It is recomputed from the
+    /// head's actual size when a rewrite needs more than this.
     spare: usize,
 }
 

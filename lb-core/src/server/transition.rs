@@ -88,7 +88,7 @@ impl Server {
         }
         self.change_admin(from, to, cause);
         drop(turning);
-        // Tracking servers inherit maintenance and drain.
+        // Servers that `track` this one inherit its maintenance and drain states.
         let inherit = |bits: u8, inherited: u8| if to & bits != 0 { (inherited, 0) } else { (0, inherited) };
         let (set_maint, clear_maint) = inherit(admin::MAINT, admin::INHERITED_MAINT);
         let (set_drain, clear_drain) = inherit(admin::DRAIN, admin::INHERITED_DRAIN);
@@ -212,7 +212,8 @@ impl Server {
         format!("('{}') ", self.hostname().as_deref().map_or("", String::as_str))
     }
 
-    /// Maps running to starting if the server has `slowstart`.
+    /// Returns the starting state instead of the running state if the server has `slowstart`. Other states
+    /// are returned unchanged.
     fn with_slow_start(&self, to: Operational) -> Operational {
         match to {
             Operational::Running if self.config.slowstart.is_some() => Operational::Starting,

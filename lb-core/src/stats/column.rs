@@ -19,7 +19,7 @@ pub struct Column {
     pub name: &'static str,
     /// The origin, nature and scope for typed output.
     pub tags: Tags,
-    /// The description printed with `desc`.
+    /// The column's description, printed by `show stat` with the `desc` option.
     pub doc: &'static str,
     /// Whether the column requires level `operator` or higher.
     pub private: bool,
@@ -120,7 +120,8 @@ macro_rules! counter {
     };
 }
 
-/// Defines a column for the average, or the maximum, of the timer at the given index.
+/// Defines a column that shows the average or, with `max`, the maximum of one request timer. `$index`
+/// selects the timer in the counters' array.
 macro_rules! time {
     ($name:literal, $doc:literal, $index:literal) => {
         column($name, b"MaP", $doc)
@@ -158,7 +159,7 @@ macro_rules! rate {
         let now = clock::millis();
         Value::u32($counters.sum(|c| c.$field.read(now)))
     }};
-    // Maxima are tracked per thread, so their sum is an upper bound.
+    // Each thread tracks its own maximum, so their sum is only an upper bound on the process-wide maximum.
     (max $counters:expr, $field:ident) => {
         Value::u32($counters.sum(|c| c.$field.max()))
     };

@@ -57,7 +57,8 @@ impl Tags {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
-    /// Returns the name of the origin in JSON output.
+    /// Returns the name of the tag's origin (where the value comes from, such as `Metric` or `Config`) as
+    /// shown in JSON output.
     pub fn origin(&self) -> &'static str {
         match self.0[0] {
             b'M' => "Metric",
@@ -68,7 +69,8 @@ impl Tags {
         }
     }
 
-    /// Returns the name of the nature in JSON output.
+    /// Returns the name of the tag's nature (the kind of quantity, such as a counter or a gauge) as shown
+    /// in JSON output.
     pub fn nature(&self) -> &'static str {
         match self.0[1] {
             b'A' => "Age",
@@ -86,7 +88,8 @@ impl Tags {
         }
     }
 
-    /// Returns the name of the scope in JSON output.
+    /// Returns the name of the tag's scope (what the value applies to, such as `Process` or `Cluster`) as
+    /// shown in JSON output.
     pub fn scope(&self) -> &'static str {
         match self.0[2] {
             b'C' => "Cluster",

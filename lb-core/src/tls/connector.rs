@@ -36,7 +36,8 @@ const NO_CA_FILE: &str = "verify is enabled by default but no CA file specified.
 /// The most recent TLS session and its SNI, kept for resumption.
 type LastSession = Arc<Mutex<Option<(Option<String>, SslSession)>>>;
 
-/// Sources of the SNI that are not literal values on the `server` line.
+/// Expressions and other sources from which the SNI sent to a server is derived when it is not a literal
+/// value on the `server` line.
 #[derive(Default)]
 pub(crate) struct SniSources {
     /// The `sni` expression.
@@ -61,7 +62,7 @@ pub(crate) struct HttpUse {
 /// The TLS context, which is replaced when its files change.
 struct ClientContext {
     context: SslContext,
-    /// The session to resume, which is valid only with this context.
+    /// The most recent TLS session, kept for resumption. It is valid only with this `SslContext`.
     latest: LastSession,
 }
 
@@ -69,7 +70,7 @@ struct ClientContext {
 pub struct Connector {
     ready: ArcSwap<ClientContext>,
     settings: Settings,
-    /// Store names of the client certificates.
+    /// Names under which the client certificates are kept in the certificate store.
     certificates: Vec<String>,
     /// Whether sessions capture extra data for sample fetches.
     captures: bool,
@@ -81,7 +82,8 @@ pub struct Connector {
     /// Whether checks use TLS: with `check-ssl`, or with `ssl` if checks use the traffic address
     /// and port.
     pub(crate) for_checks: bool,
-    /// See [`SniSources::omits_ip_sni`].
+    /// Whether a server name that is an IP address is left out of the SNI; see
+    /// [`SniSources::omits_ip_sni`].
     omits_ip_sni: bool,
     /// Whether the server's certificate is verified.
     verifies: bool,
@@ -290,8 +292,8 @@ impl Connector {
         Ok((Io::Tls(Box::new(tls)), taken))
     }
 
-    /// Returns whether the resumed session's ALPN protocol is offered again, which early data
-    /// requires.
+    /// Returns whether this handshake offers the ALPN protocol that the resumed session negotiated. Early
+    /// data may only be sent if it does.
     fn offers_resumed_alpn(&self, session: &SslRef) -> bool {
         let before = session.session().map_or(&[][..], library::session_alpn);
         before.is_empty() || self.settings.alpn.as_ref().is_some_and(|protocols| protocols.has(before))

@@ -36,8 +36,8 @@ impl<T: Copy + Eq + Hash> SniIndex<T> {
         }
     }
 
-    /// Returns the certificates for a name, exact matches first. A client that supports none of
-    /// those may get a wildcard match.
+    /// Returns the certificates for a server name: exact matches first, then wildcard matches, for clients
+    /// that support none of the exact ones.
     pub(crate) fn find(&self, name: &str) -> Vec<T> {
         let name = name.to_ascii_lowercase();
         let whole = self.exact.get(&name).map_or(&[][..], Vec::as_slice);

@@ -41,7 +41,8 @@ pub(crate) fn check(response: &[u8], id: &OcspCertId) -> Result<(), &'static str
 pub(crate) fn verify(response: &[u8], issuer: &X509) -> Result<(), ErrorStack> {
     let mut trusted = X509StoreBuilder::new()?;
     trusted.add_cert(issuer.clone())?;
-    // The issuer is usually an intermediate whose root is not available.
+    // Trust the issuer without a chain to a root, because it is usually an intermediate CA whose root is
+    // not available.
     trusted.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
     let mut signers = Stack::new()?;
     signers.push(issuer.clone())?;

@@ -157,7 +157,8 @@ impl CertificateDraft {
     pub(crate) fn find_issuer(&self) -> Option<&X509> {
         let certificate = self.certificate.as_ref()?;
         let has_signed = |authority: &&X509| authority.issued(certificate) == X509VerifyResult::OK;
-        // An explicit issuer is not checked here; a mismatching OCSP response is rejected later.
+        // A certificate from the `.issuer` file is not verified here. If it is the wrong issuer, the OCSP
+        // response does not match and is rejected later.
         self.chain.iter().find(has_signed).or(self.issuer.as_ref())
     }
 
@@ -266,7 +267,8 @@ pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result
     let has_key = draft.key.is_some();
     draft.files.key = Some(file.to_owned()).filter(|_| has_key);
     for (end, part) in CompanionFile::ALL {
-        // The issuer is only needed for OCSP.
+        // Read a `.key` file only if the certificate file had no key, and an `.issuer` file only if an OCSP
+        // response needs an issuer that is not in the chain.
         let is_wanted = match part {
             CompanionFile::Key => !has_key,
             CompanionFile::Issuer => draft.ocsp.is_some() && draft.find_issuer().is_none(),
@@ -312,7 +314,8 @@ pub(crate) fn read_named(
     let text = world.read(Path::new(file)).map_err(|_| format!("cannot open the file '{file}'."))?;
     let mut draft = CertificateDraft::read(&text, file)?;
     draft.files.certificate = Some(file.to_owned());
-    // A file that ACME wrote holds its own key; a separate key file may be older.
+    // A certificate file written by lb's ACME client contains its own key. Ignore a separate key file in
+    // that case, because it may hold an older key.
     let has_own_key = draft.provenance.is_some() && draft.key.is_some();
     for (part, path) in named.iter().filter(|(part, _)| !has_own_key || *part != CompanionFile::Key) {
         let content = world.read(Path::new(path));

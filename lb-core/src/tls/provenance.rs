@@ -9,7 +9,7 @@ const PREFIX: &str = "# acme: ";
 pub(crate) struct Provenance {
     /// URL of the ACME directory.
     pub(crate) directory: String,
-    /// The ordered names, sorted.
+    /// Domain names that the ACME order requested, sorted.
     pub(crate) domains: Vec<String>,
 }
 

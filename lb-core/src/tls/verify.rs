@@ -44,7 +44,8 @@ pub(crate) fn parse_ignored(option: &str, list: &str) -> Result<Ignored, String>
     Ok(Ignored(set))
 }
 
-/// The first verification errors of a peer's chain, including ignored ones; 0 means none.
+/// Records the first verification error in a peer's leaf certificate and in its CA chain, even if the error
+/// is configured to be ignored. 0 means no error.
 #[derive(Debug, Default)]
 pub(crate) struct VerifyErrorRecorder {
     /// First error in the leaf certificate.
@@ -53,7 +54,8 @@ pub(crate) struct VerifyErrorRecorder {
     ca: AtomicI32,
     /// Chain depth of the first CA error.
     depth: AtomicI32,
-    /// The peer's certificate, which the library does not keep after a failed handshake.
+    /// The peer's certificate, saved here because the TLS library does not keep it after a failed
+    /// handshake.
     peer: OnceLock<X509>,
 }
 
@@ -65,7 +67,7 @@ pub(crate) struct VerifyErrors {
     pub(crate) depth: i32,
 }
 
-/// Returns the ex-data index under which a session stores its verification errors.
+/// Returns the OpenSSL `ex_data` index under which a TLS session stores its verification errors.
 fn ex_index() -> Result<Index<Ssl, VerifyErrorRecorder>, ErrorStack> {
     static PLACE: OnceLock<Index<Ssl, VerifyErrorRecorder>> = OnceLock::new();
     match PLACE.get() {

@@ -1,13 +1,13 @@
-//! Per-thread table of active exchanges, TCP sessions and runtime API sessions, which operators can
+//! Per-thread table of active HTTP exchanges, TCP sessions and runtime API sessions, which operators can
 //! list and kill.
 //!
-//! Only a thread's own tasks access its table, so an entry needs no lock or reference count and
-//! reuses its memory. Entries refer to proxies and servers by memory address ([`Identity`]), which
-//! readers resolve to names through the plans. Idle connections have no entry.
+//! Only a thread's own tasks access its table, so an entry needs no lock or reference count and reuses its
+//! memory. Entries refer to proxies and servers by memory address ([`Identity`]), which readers resolve to
+//! names by searching the compiled configurations. Idle connections have no entry.
 //!
-//! Commands reach a table through its thread's mailbox. A killed session is marked and woken, and
-//! notices at its current wait, because every wait polls its `Deadline`. It therefore ends through
-//! its normal code path and writes its log line.
+//! Runtime API commands reach a table through its thread's mailbox. Killing a session marks its entry and
+//! wakes its task. The task notices the mark whatever it is waiting for, because every wait also polls the
+//! task's `Deadline`. The session therefore ends through its normal code path and writes its log line.
 
 use crate::clock::whole_millis;
 #[doc(hidden)]
@@ -99,7 +99,8 @@ pub struct SessionSummary {
     pub stage: Stage,
     /// Connection attempts after the first.
     pub retries: u32,
-    /// Generation of the plan that the session uses.
+    /// Generation number of the compiled configuration that the session uses; each reload creates a new
+    /// generation.
     pub generation: u64,
     /// The frontend. Unset for a runtime API session.
     pub frontend: Identity,
@@ -128,8 +129,8 @@ enum KillState {
 
 /// Means of waking a session's task.
 enum Wake {
-    /// Wakes the client connection's task through the waker that it registered for thread phase changes,
-    /// identified by its `PhaseWatch` key.
+    /// Wakes a client connection's task. Holds the key of the `PhaseWatch` with which that task has already
+    /// registered a waker, to be notified when its thread pauses or stops.
     Connection(usize),
     Session(Waker),
 }
@@ -144,7 +145,8 @@ struct Record {
 #[derive(Debug)]
 pub struct Entry(KillWatch);
 
-/// Copyable handle for checking whether an entry was killed. The default refers to no entry.
+/// Copyable handle for checking whether a session in the session table was killed. The default value refers
+/// to no session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KillWatch(u32);
 
@@ -219,7 +221,7 @@ impl Entry {
 }
 
 impl SessionSummary {
-    /// Creates a row with the given start time and default values otherwise.
+    /// Creates a session summary with the given start time and default values in all other fields.
     #[inline]
     pub fn new(began: Instant, began_at: SystemTime) -> Self {
         Self {
@@ -258,8 +260,8 @@ impl KillWatch {
         });
     }
 
-    /// Returns `true` exactly once after the session is killed, so that the current wait is
-    /// aborted.
+    /// Returns `true` on the first call after the session was killed, and `false` otherwise. The caller
+    /// then aborts the operation that it is waiting for.
     #[inline]
     pub fn take_cut(self) -> bool {
         self != Self::default()

@@ -1,4 +1,4 @@
-//! Runs conversations against one proxy and records the responses.
+//! Runs scripted sequences of HTTP requests (conversations) against one proxy and records the responses.
 
 use super::application::Application;
 use super::config::{SiteConfig, USERS};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Number of conversations that run concurrently.
 const THREADS: usize = 4;
-/// Headers that depend on timing or on how a body is framed.
+/// Headers left out of the comparison, because they depend on timing or on how the body is framed.
 const IGNORED_HEADERS: [&str; 3] = ["age", "content-length", "transfer-encoding"];
 
 pub(super) struct Stage {
@@ -107,7 +107,7 @@ struct Conversation<'a> {
     design: &'a SiteConfig,
     address: SocketAddr,
     application: &'a Application,
-    /// TLS client settings of each visitor.
+    /// TLS client settings of each of the three simulated users.
     tls: [Option<Tls>; 3],
     connections: [Option<Connection>; 3],
     transcript: Transcript,

@@ -31,7 +31,8 @@ pub struct Vtest {
     pub program: PathBuf,
     /// Proxy binary that the tests' `haproxy` commands start.
     pub proxy: PathBuf,
-    /// Maps a test's name to extra proxy flags, which precede vtest's own.
+    /// Returns extra command-line flags for the proxy under test, given the test's name. They are placed
+    /// before the flags that vtest passes.
     pub proxy_arguments: fn(&str) -> &'static str,
     /// Base directory for relative paths in the tests.
     pub base_dir: PathBuf,
@@ -75,7 +76,8 @@ impl Vtest {
                 None => thread::sleep(Duration::from_millis(10)),
             }
         };
-        // vtest leaves the proxy running if it started too slowly or daemonised.
+        // Kill leftover processes: vtest leaves the proxy running if the proxy started too slowly or
+        // daemonised.
         leftovers::kill_by_tmpdir(scratch.path());
         let text = String::from_utf8_lossy(&fs::read(&log_path)?).into_owned();
         Ok(outcome(status, &text))
@@ -149,8 +151,8 @@ fn outcome(status: Option<ExitStatus>, log: &str) -> Outcome {
 fn reason(log: &str) -> String {
     let find = |mark: &str| log.lines().find(|line| line.contains(mark));
     let refused = log.lines().find(|line| {
-        // The master's report of a worker exit and the zero-warning alert are consequences, not
-        // causes.
+        // Skip the alerts that only follow from an earlier error: the master's report that a worker exited,
+        // and the `zero-warning` alert.
         line.contains("[ALERT]") && !line.contains("Current worker") && !line.contains("zero-warning")
     });
     let warning = find("zero-warning").and_then(|_| find("[WARNING]"));

@@ -162,7 +162,7 @@ fn reload_adds_and_removes_listeners() {
     sandbox.write("lb.cfg", &config_returning(&sandbox, "three"));
     assert!(reload(&sandbox).starts_with("Success=1"));
     assert!(eventually(TIMEOUT, || TcpStream::connect(more).is_err()), "the removed listener is still open");
-    // The removed listener's idle connection is closed.
+    // A reload that removes a listener also closes that listener's idle connection.
     assert_eq!(idle.read(&mut [0; 16]).unwrap(), 0);
     // The listener can be added again.
     sandbox.write("lb.cfg", &with);

@@ -23,7 +23,8 @@ Runs the tests whose names contain a FILTER, or all tests.
 
 /// Default number of concurrent tests per CPU core. Most tests spend their time waiting.
 pub const JOBS_PER_CORE: usize = 4;
-/// Default upper bound of concurrent tests. More would only wait for the longest test.
+/// Upper bound on the default number of concurrent tests. More would not shorten a run, which lasts at
+/// least as long as its longest test.
 const MAX_DEFAULT_JOBS: usize = 32;
 
 /// Treatment of tests marked `#[ignore]`.
@@ -64,7 +65,8 @@ impl Options {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let mut options = Self { jobs: MAX_DEFAULT_JOBS.min(JOBS_PER_CORE * cores), ..Self::default() };
         loop {
-            // `cargo test` needs `--` before the harness's flags. Here it is allowed and has no effect.
+            // Skip a `--` argument. `cargo test` requires it before test harness flags, so this runner
+            // accepts it too.
             if let Some(mut raw) = arguments.try_raw_args() {
                 raw.next_if(|word| word == "--");
             }

@@ -1,4 +1,4 @@
-//! One test: its name, the command that runs it and its place in the schedule.
+//! Description of one test: its name, the command that runs it, and when it starts relative to other tests.
 
 use crate::Result;
 use crate::cargo::Binary;
@@ -18,9 +18,9 @@ const CPU_BOUND: &[&str] = &[
     "lb_cluster::sim::tests::",
 ];
 
-/// Name prefixes of the tests that need an idle CPU. Reloads under load run at the lowest priority,
-/// a planned VIP handover drops connections if the leadership transfer misses its deadline, and the
-/// wire tests replay dozens of conversations at once with sub-second timeouts.
+/// Name prefixes of the tests that run alone because they need an idle CPU. lb reloads at the lowest thread
+/// priority; a planned VIP handover drops connections if the leadership transfer misses its deadline; and
+/// the `wire` tests replay dozens of recorded exchanges at once with sub-second timeouts.
 const ALONE: &[&str] = &[
     "process::reload::load::",
     "reloads::no_request_fails",
@@ -33,7 +33,8 @@ const ALONE: &[&str] = &[
 /// Third-party tests whose expectations depend on timing, one per line.
 const RACY: &str = include_str!("../../regression/racy.txt");
 
-/// Returns a scheduling prefix that matches none of `tests`, as happens after a test is renamed.
+/// Returns an entry of `START_FIRST`, `CPU_BOUND` or `ALONE` that matches none of `tests`, as happens after
+/// a test is renamed.
 pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
     let mut prefixes = START_FIRST.iter().chain(CPU_BOUND).chain(ALONE).copied();
     prefixes.find(|prefix| !tests.iter().any(|test| test.name.starts_with(prefix)))
@@ -142,7 +143,8 @@ impl Test {
         }
     }
 
-    /// Returns the sort key of the schedule.
+    /// Returns the key by which tests are sorted before a run: the longest tests (`START_FIRST`) start
+    /// first.
     pub fn start_order(&self) -> usize {
         START_FIRST.iter().position(|prefix| self.name.starts_with(prefix)).unwrap_or(START_FIRST.len())
     }

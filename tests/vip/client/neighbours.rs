@@ -14,7 +14,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
-/// A host that responds again within this time cannot have lost and regained the VIP in between.
+/// Maximum gap between two responses of one host for which it counts as holding the VIP throughout. A host
+/// cannot lose and regain the VIP in less time.
 const OVERLAP_WINDOW: Duration = Duration::from_millis(250);
 
 /// A reply or announcement in which a host claims the VIP.
@@ -26,7 +27,7 @@ struct Claim {
     mac: Mac,
 }
 
-/// All claims, in order of arrival.
+/// All replies and announcements in which a host claimed the VIP, in order of arrival.
 pub(crate) struct Claims(Vec<Claim>);
 
 /// Probes from the current thread's network namespace until cancelled.

@@ -132,7 +132,8 @@ fn validate_ignored_line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, ro
     let mut scratch = draft.scratch_copy(cx);
     (row.parse)(cx, &mut scratch, args);
     draft.acls = scratch.acls;
-    // HAProxy stores ignored rules too, so they still count for the warnings about rule order.
+    // Keep the record of rule order: HAProxy also stores rules that have no effect in this kind of proxy,
+    // so they still count for its warnings about misordered rules.
     draft.order = scratch.order;
     cx.config.uses.truncate(uses);
     cx.references.truncate(references);

@@ -18,7 +18,8 @@ fn haproxy(hangs: bool) -> Duration {
 
 /// Returns the detection time allowed with shared health: HAProxy's plus the coordination overhead.
 fn allowed(hangs: bool) -> Duration {
-    // The model steps every 5 ms, and nodes apply a commit a few steps later.
+    // Allow a margin on top of HAProxy's detection time, because the simulation advances in 5 ms steps and
+    // nodes apply a Raft commit a few steps late.
     haproxy(hangs) + Duration::from_millis(200) + COMMIT
 }
 
@@ -74,8 +75,8 @@ fn a_dead_server_is_found_in_time_and_comes_back() {
         let hangs = world.servers[victim].hangs;
         world.servers[victim].alive = false;
         let died = world.now;
-        // Extra checks triggered by traffic or peers must not shorten the time that `fall` checks
-        // take.
+        // No node may mark the server down before `fall` checks at their normal interval could have failed,
+        // even if traffic or peers trigger extra checks.
         world.run(FAST * (FALL - 1), |world| {
             let up = world.nodes.iter().all(|node| node.state[victim] == Standing::Up);
             assert!(up, "seed {seed}: marked down {:?} after it failed", world.now - died);
@@ -112,7 +113,8 @@ fn partitioned_prober_does_not_affect_other_nodes() {
         if duties > 2 {
             assert!(distrusts(&world, false), "seed {seed}");
         }
-        // Failed traffic makes the partitioned node mark every server down locally.
+        // The partitioned node marks every server down locally, because the traffic that it sends to them
+        // fails.
         assert!(world.nodes[cut].state.iter().all(|state| *state == Standing::Down), "seed {seed}");
         world.set_reach(cut, Reach::Good);
         world.run(SECOND * 12, |_| ());
@@ -150,7 +152,8 @@ fn a_prober_that_is_killed_in_mid_failure_is_replaced() {
         let while_it_fails = INTER.mul_f64(world.rng.f64() * 1.5);
         world.run(while_it_fails, |_| ());
         world.set_alive(prober, false);
-        // Allow extra time to detect the loss of the prober.
+        // Allow an extra 1.3 s for the cluster to notice that the node that was checking the failed server
+        // has died too.
         world.run(Duration::from_millis(1300) + allowed(hangs), |world| assert_none_lost(world, seed));
         for (index, node) in world.nodes.iter().enumerate().filter(|(_, node)| node.alive) {
             assert_eq!(node.state[victim], Standing::Down, "seed {seed}, node {index}");
@@ -179,7 +182,8 @@ fn differing_check_definitions_are_not_shared() {
         world.set_reach(odd, Reach::Refused);
         world.reach[odd][0] = Reach::Good;
         world.run(SECOND * 10, |world| assert_none_lost(world, seed));
-        // No other node shares that check, so the last node decides alone.
+        // The last node's check of server 3 differs from the other nodes' check, so its result is not
+        // shared and that node alone marks the server down.
         assert_eq!(world.nodes[odd].state[3], Standing::Down, "seed {seed}");
         assert!(world.nodes[..odd].iter().all(|node| node.state[3] == Standing::Up), "seed {seed}");
     });
@@ -266,7 +270,7 @@ fn frame_size_and_tick_work_are_bounded_at_scale() {
     let count = 5000;
     let mut world = World::new(7, 3, count);
     (world.traffic, world.max_findings) = (false, 150);
-    // Use all 128 bits, so that the IDs encode to a realistic size.
+    // Spread the check IDs over all 128 bits, so that their encoded size in messages is realistic.
     let ids = world.nodes.iter_mut().flat_map(|node| &mut node.ids);
     ids.for_each(|id| id.0 = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
     world.run(SECOND * 4, |_| ());
@@ -284,7 +288,8 @@ fn frame_size_and_tick_work_are_bounded_at_scale() {
         world.nodes[node].state.iter().filter(|state| **state == Standing::Down).count()
     };
     assert_eq!([0, 1, 2].map(|node| down(&world, node)), [count * 2 / 5; 3]);
-    // Kill a node: its checks move to the other nodes, and after its restart it must relearn all verdicts.
+    // Kill a node. The other nodes must take over its health checks, and after its restart it must relearn
+    // the cluster's up or down verdict on every server.
     world.set_alive(2, false);
     world.run(SECOND * 2, |_| ());
     world.set_alive(2, true);
@@ -318,8 +323,8 @@ fn random_faults_never_take_down_a_reachable_server() {
                     world.servers[server].alive = false;
                     world.run(SECOND * 4, |world| assert_none_lost(world, seed));
                     world.servers[server].alive = true;
-                    // Skip the invariant check: the revived server stays marked down until it has passed
-                    // enough checks.
+                    // Run without asserting that reachable servers are up, because the revived server stays
+                    // marked down until it has passed enough checks.
                     world.run(SECOND * 4, |_| ());
                 }
                 1 => {
@@ -335,7 +340,8 @@ fn random_faults_never_take_down_a_reachable_server() {
                     world.run(SECOND * 10, |_| ());
                 }
                 3 => {
-                    // This node's configuration temporarily differs from the others'.
+                    // For a few seconds, give this node a different check definition for the server than
+                    // the other nodes have.
                     let id = world.nodes[node].ids[server];
                     world.nodes[node].ids[server].0 += 1_000_000;
                     world.run(SECOND * 6, |world| assert_none_lost(world, seed));

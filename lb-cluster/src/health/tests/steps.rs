@@ -90,7 +90,8 @@ fn failure_confirmed_by_two_peers_is_ruled_down() {
     for core in &mut nodes {
         assert_eq!(core.resolve_state(ID, Standing::Up, None, at(17)), None);
         core.apply_verdicts(state.health(), at(17));
-        // A client connection failed just before the verdict took effect.
+        // Simulate a failed traffic connection to the server just before this node acts on the cluster's
+        // down verdict.
         core.on_connect_failure(ID, at(17));
         let (to, _) = core.resolve_state(ID, Standing::Up, None, at(17)).unwrap();
         assert_eq!(to, Standing::Down);
@@ -157,7 +158,8 @@ fn recent_traffic_defers_down_verdict_until_local_check() {
     core.wakes.clear();
     assert_eq!(core.resolve_state(ID, Standing::Up, Some(at(100)), at(17)), None);
     assert!(core.wakes.iter().any(|(id, _)| *id == ID) && core.should_check(ID, Standing::Up, at(18)));
-    // The local check, triggered by the down verdict on a server that had just served traffic, fails too.
+    // The cluster declared the server down although it had just served this node's traffic, so this node
+    // ran its own check first. That check fails too, so the node must now accept the verdict.
     core.on_check_result(ID, View { standing: Standing::Up, ..view(false) }, Standing::Up, at(20));
     let later = at(17) + INTER;
     assert_eq!(
@@ -176,8 +178,8 @@ fn orphaned_verdict_is_deleted() {
     for other in (0..3).filter(|other| *other != first) {
         nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
-    // The peers' checks did not start in response to the confirmation request, so their failures do not
-    // confirm anything.
+    // The peers reported failures without first being prompted to start a check by the first node's
+    // confirmation request. Those failures do not count as confirmations, so no verdict is proposed yet.
     exchange(&mut nodes, at(16));
     assert!(nodes[first].tick(9, 0, at(16)).is_empty());
     let findings = nodes[first].tick(9, 0, at(16) + INTER * 4);
@@ -233,7 +235,8 @@ fn full_verdict_table_falls_back_to_local_checks() {
             Some(Standing::Down)
         );
     }
-    // Another server recovers, which frees a slot in the verdict table.
+    // The cluster's table of server health verdicts is full. Marking another server as up frees a slot in
+    // it.
     let up = Finding { target: TargetId(2), verdict: verdict(Ruling::Up) };
     state.apply(0, &Decision::Health(vec![up]));
     let mut wants = 0;

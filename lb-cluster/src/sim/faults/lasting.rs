@@ -6,8 +6,8 @@ use crate::sim::machine::{self, Machine};
 use crate::sim::{Sim, with};
 use tokio::sync::oneshot;
 
-/// Applies a random fault, repair or command. Returns whether it may cost the holder its lease or
-/// its ability to serve.
+/// Applies a random fault, repair or operator command. Returns whether it may cause the node that holds the
+/// VIP to lose its lease or stop serving.
 pub(in crate::sim) fn inject() -> bool {
     let (index, kind) = with(|sim| {
         let index = std::iter::repeat_with(|| sim.target()).take(100).collect::<Vec<_>>();
@@ -56,7 +56,8 @@ fn repair() {
 }
 
 impl Sim {
-    /// Applies an event that never justifies an outage.
+    /// Injects a fault that the cluster must survive without a VIP outage, such as a stalled disk or a
+    /// failing track script.
     fn inject_harmless(&mut self, index: usize, kind: u32) {
         let stall = |machine: &mut Machine| machine.disk.latency = FlushLatency::Stuck;
         match kind {
@@ -89,8 +90,9 @@ impl Sim {
         }
     }
 
-    /// Removes a member through the leader, however few voters remain. The command is issued only while the
-    /// change can complete, so that the availability check can rely on the resulting membership.
+    /// Requests that the leader remove another member, however few voters would remain. Does nothing unless
+    /// all members are healthy, so that the removal is certain to complete and the simulation's
+    /// availability check can assume the new membership.
     fn remove_any(&mut self, index: usize) {
         let is_sound = |machine: &Machine| {
             let is_connected =

@@ -41,8 +41,8 @@ const FAULTS: &[(u32, Fault)] = &[
     (3, process::restart_others),
 ];
 
-/// Picks the faults enabled for this run. A random subset lets one run hit a fault often that
-/// another run never sees.
+/// Picks the fault kinds enabled for this simulation run. Using a random subset makes each enabled kind
+/// occur more often, and different runs cover different combinations.
 pub(super) fn pick_faults() -> Vec<(u32, Fault)> {
     with(|sim| {
         let all = sim.world.one_in(3);
@@ -109,9 +109,9 @@ fn start_later(index: usize, least: f64, most: f64) {
     });
 }
 
-/// Returns whether the machine is exempt from process faults: it is outside the cluster, or it has the VIP
-/// without a guard. In the latter case a fault would leave the VIP unprotected, which the protocol cannot
-/// prevent.
+/// Returns whether the machine is exempt from process faults: it is not a cluster member, or it holds the
+/// VIP without the packet filter that disables the VIP when the lease expires. In the latter case a fault
+/// would leave the VIP active, which the protocol cannot prevent.
 fn is_exempt(index: usize) -> bool {
     with(|sim| sim.world.machines[index].kernel.is_unguarded() || sim.world.machines[index].outside)
 }

@@ -27,7 +27,7 @@ const MAX_SIZE: usize = 8 << 20;
 /// Maximum number of tombstones for deleted dynamic servers, kept for lagging nodes and repeated
 /// commands.
 const MAX_TOMBSTONES: usize = 1024;
-/// Bytes accounted per entry in addition to its change.
+/// Bytes that each entry counts towards the journal's size limit, in addition to the size of its change.
 const ENTRY_OVERHEAD: usize = 48;
 
 /// Returns the error message for a full journal.
@@ -44,14 +44,16 @@ fn journal_full_message() -> String {
 pub struct Entry {
     /// ID of the request that proposed the change.
     pub id: RequestId,
-    /// Fingerprint of the affected setting in the proposer's configuration.
+    /// Fingerprint of the configured value that the change overrides, as it was on the proposing node. It
+    /// reveals whether the configuration has changed that value since.
     pub base: u64,
     /// Change to apply.
     pub change: Change,
     /// For a pattern list edit: the list version that it targets.
     version: u32,
-    /// Whether this change put a server into maintenance and thereby cleared a health override. Such an
-    /// entry is kept even after the maintenance ends, for lagging nodes that applied the override.
+    /// Whether this change put a server into maintenance and thereby cleared a health state forced through
+    /// the runtime API. Such an entry is kept even after the maintenance ends, so that a lagging node that
+    /// applied the forced state also clears it.
     ends: bool,
 }
 
@@ -61,11 +63,12 @@ pub struct Entry {
 pub struct Journal {
     /// Retained changes by log index.
     entries: BTreeMap<u64, Entry>,
-    /// Version numbers of each pattern list.
+    /// Version numbers (as in `prepare map` and `commit map`) of each map or ACL pattern list, by list
+    /// name.
     lists: BTreeMap<String, ListVersions>,
     /// Tombstones of deleted dynamic servers: log index of the deletion, backend and server.
     gone: VecDeque<(u64, String, String)>,
-    /// Log index of the newest discarded tombstone.
+    /// Log index of the newest server deletion whose tombstone has been discarded.
     horizon: u64,
     #[serde(skip)]
     index: Index,
@@ -173,7 +176,8 @@ impl Journal {
 
     fn admit(&self, change: &Change, related: &[u64]) -> Admission {
         match change {
-            // Counters are not state that a lagging node needs to catch up on.
+            // `clear counters` is not journalled, because a lagging or restarted node does not need to
+            // replay it.
             Change::ClearCounters { .. } => Admission::Skip,
             Change::AddServer { words, .. } => self.admit_add_server(words, related),
             Change::Patterns { list, edit } => self.admit_edit(list, edit),
@@ -206,8 +210,9 @@ impl Journal {
         if superseded { Compaction::Remove } else { Compaction::Keep }
     }
 
-    /// Returns the changes after log index `place` with their indexes, oldest first. Deletions may
-    /// be missing if [`Journal::reaches`] returns false.
+    /// Returns the changes after log index `place` with their indexes, oldest first. Server deletions may
+    /// be missing if their tombstones have been discarded, in which case [`Journal::reaches`] returns
+    /// false.
     pub fn after(&self, place: u64) -> Vec<(u64, Entry)> {
         let from = place.saturating_add(1);
         let kept = self.entries.range(from..).map(|(at, entry)| (*at, entry.clone()));
@@ -221,7 +226,8 @@ impl Journal {
         all
     }
 
-    /// Returns whether all tombstones after log index `place` are still available.
+    /// Returns whether the journal still has the record (tombstone) of every dynamic server deleted after
+    /// log index `place`.
     pub fn reaches(&self, place: u64) -> bool {
         place >= self.horizon
     }

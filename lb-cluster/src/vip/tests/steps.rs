@@ -113,7 +113,8 @@ fn repeated_guard_loss_backs_off_exponentially() {
     let pauses: Vec<_> = taken.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert_eq!(pauses[..5], [20, 110, 210, 410, 810]);
     assert_eq!(pauses.iter().max(), Some(&5010));
-    // The backoff resets after a stable period.
+    // After the VIP packet filter has stayed in place for a while, the delay before reacquiring the VIPs
+    // drops back to its minimum.
     let mut last = None;
     for now in (50_000..62_000).step_by(10) {
         let inputs = Inputs { guarded: now != 61_000, ..leader(now, now - 5) };
@@ -179,7 +180,8 @@ fn announcements_burst_then_back_off() {
     let sent: Vec<u64> = (0..100_000).step_by(10).filter(|now| announcer.due(ms(*now))).collect();
     assert_eq!(sent[..9], [0, 50, 100, 150, 200, 250, 750, 1750, 3750]);
     assert_eq!(sent.windows(2).map(|pair| pair[1] - pair[0]).max(), Some(30_000));
-    // Even continuous bursts are limited to fifty announcements per second.
+    // Even if a burst of VIP announcements is requested every millisecond, at most fifty are sent per
+    // second.
     let mut stirred = Announcer::default();
     let count = (0..1000).filter(|now| {
         stirred.burst();

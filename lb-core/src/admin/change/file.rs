@@ -23,7 +23,8 @@ impl Change {
             Self::Address { .. } | Self::Fqdn { .. } => of(|server| fingerprint(&server.config.address)),
             Self::Checks { agent: false, .. } => of(|server| fingerprint(&server.config.check.enabled)),
             Self::Aim { .. } => of(|server| fingerprint(&server.config.check)),
-            // A server added at runtime has no configured value to override, so its fingerprint is 0.
+            // Deleting a server overrides its configured `server` line. A server added at runtime has no
+            // such line, so its fingerprint is 0.
             Self::DeleteServer { .. } => {
                 of(|server| if server.dynamic { 0 } else { fingerprint(&server.config) })
             }

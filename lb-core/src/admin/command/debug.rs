@@ -3,7 +3,7 @@
 use super::{Call, Command, Outcome};
 use crate::log::process_logger;
 
-/// Syslog severity of the message.
+/// Syslog severity (`info`) at which `debug dev log` writes its message.
 const INFO: u8 = 6;
 
 pub(super) const LOG: Command = Command::admin(

@@ -1,4 +1,4 @@
-//! Tests of commands that arrive while a reload replaces the plan.
+//! Tests of runtime API commands that arrive while a reload is replacing the configuration.
 
 use super::{context_for, run_as};
 use crate::admin::Level;

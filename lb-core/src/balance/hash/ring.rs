@@ -100,8 +100,9 @@ impl<'a> LoadBound<'a> {
         Self { table, total_weight, slots: ((served + 1) * u64::from(factor)).div_ceil(100) }
     }
 
-    /// Returns whether `server` has fewer active requests than its share of the backend's total allowance.
-    /// Shares are proportional to weight, and the rounding remainder is distributed by cumulative weight.
+    /// Returns whether `server` has fewer active requests than its limit under `hash-balance-factor`. The
+    /// backend's total limit is divided among the servers in proportion to their weights, and the rounding
+    /// remainder is distributed by cumulative weight.
     fn allows(&self, index: u32, server: &Server) -> bool {
         let members = || self.table.members.iter();
         let before: u64 =

@@ -101,7 +101,8 @@ impl Key {
     /// Like [`Key::hash`], for keys that need only the request and the source address.
     pub(super) fn hash_of(&self, request: &Request, src: Option<IpAddr>, function: &Function) -> Option<u32> {
         match self {
-            // The address is already a number, so the hash function is skipped.
+            // `balance source` uses the numeric value of the client address directly, without applying the
+            // hash function.
             Self::Source => src.map(|src| function.finish(source::number(src))),
             Self::Uri(part) => Some(function.of(part.of(request.target()))),
             Self::UrlParam(name) => url_param::value(request.target(), name).map(|value| function.of(value)),

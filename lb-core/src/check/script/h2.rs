@@ -61,7 +61,8 @@ impl H2Check {
                 if !body.is_empty() {
                     match stream.poll_write(cx, &[IoSlice::new(body)]) {
                         Poll::Ready(Ok(length)) => body = &body[length..],
-                        // Reading the response will report the error.
+                        // Ignore a write error here, because the subsequent read of the response reports
+                        // it.
                         Poll::Ready(Err(_)) => return Poll::Ready(Ok(())),
                         Poll::Pending => {}
                     }

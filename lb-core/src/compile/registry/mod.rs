@@ -1,12 +1,12 @@
-//! State that survives reloads. A new plan takes over the active plan's counters, limits, queues,
-//! servers, pattern lists and resolvers, matched by name.
+//! State that survives reloads. A newly compiled configuration (a plan) takes over the active plan's
+//! counters, limits, queues, servers, pattern lists and resolvers, matched by name.
 //!
 //! Compilation never modifies this state, so a plan that is never activated has no side effects.
 //! [`succeed`] applies the differences once the reload can no longer fail.
 //!
-//! A server whose line is unchanged is reused. A changed line creates a new server, which inherits
-//! runtime state for the settings that are the same (`server::inherit`). A pattern list keeps its
-//! runtime changes as long as its file is unchanged.
+//! A server whose line is unchanged is reused. A changed line creates a new server, which inherits runtime
+//! state for the settings that are the same (`server::inherit`). A pattern list keeps its runtime changes
+//! as long as its file is unchanged.
 
 #[cfg(test)]
 mod tests;
@@ -26,12 +26,14 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 
-/// Returns the process-wide connection limit, reusing the previous plan's.
+/// Returns the process-wide connection limit. A reload reuses the existing one, so that open connections
+/// stay counted.
 pub(super) fn connections(previous: Option<&Plan>, maxconn: u32) -> Arc<Limit> {
     previous.map_or_else(|| Arc::new(Limit::new(maxconn)), |plan| Arc::clone(&plan.connections))
 }
 
-/// Builds a process-wide rate limit that continues from the previous plan's.
+/// Builds a process-wide rate limit that takes over the state of the same limit in the previous
+/// configuration, so that a reload does not reset it.
 pub(super) fn rate_limit(
     options: &Options<'_>,
     wanted: Option<u64>,
@@ -81,15 +83,16 @@ pub(super) fn listener_stats(
     stats.unwrap_or_else(|| Arc::new(ProxyStats::new(threads)))
 }
 
-/// Returns the listener self-test for `at`, reusing the previous one so that probes in flight are
-/// still recognised.
+/// Returns the self-test with which this node checks its listener at `at`. A reload reuses the existing
+/// one, so that test connections in flight are still recognised.
 pub(super) fn probe(previous: Option<&Plan>, at: SocketAddr) -> Arc<Probe> {
     let mut known =
         previous.into_iter().flat_map(|plan| &plan.binds).filter_map(|spec| spec.listener.probe.as_ref());
     known.find(|known| known.at() == at).map_or_else(|| Arc::new(Probe::new(at)), Arc::clone)
 }
 
-/// Returns the VIP listen leases. The grouping of VIPs is fixed for the lifetime of the process.
+/// Returns the leases that allow listening on the VIPs. The grouping of VIPs is fixed for the lifetime of
+/// the process.
 pub(super) fn permits(previous: Option<&Plan>, config: &Config) -> ListenLeases {
     let groups = || {
         let groups = config.cluster.iter().flat_map(Cluster::groups);
@@ -112,13 +115,14 @@ pub(super) fn frontend_stats(options: &Options<'_>, name: &str) -> Arc<ProxyStat
     }
 }
 
-/// Finds the backend called `name` in the previous plan.
+/// Finds the backend called `name` in the configuration that a reload replaces.
 pub(super) fn backend(previous: Option<&Plan>, name: &str) -> Option<Arc<Backend>> {
     previous?.backends.find(name)
 }
 
-/// Compiles a backend's `discover` lines. An unchanged line is reused; a changed one starts with
-/// the servers of the previous line at the same position.
+/// Compiles a backend's `discover` (service discovery) lines. On a reload, an unchanged line keeps its
+/// running state; a changed one starts with the servers that the old line at the same position had
+/// discovered.
 pub(super) fn discoveries(
     config: &Config,
     proxy: &model::Proxy,
@@ -186,8 +190,8 @@ pub(super) fn keeps_address(known: &Server, line: &ServerLine) -> bool {
         && (!is_name || line.resolve.resolvers.is_some())
 }
 
-/// Initialises the first plan: restores saved states, links tracking servers, configures backends
-/// and sets process variables.
+/// Initialises the configuration loaded at start-up: restores saved server states, links tracking servers,
+/// configures backends and sets process variables.
 pub(super) fn initialise(plan: &Plan) {
     restore(plan);
     link_tracking(plan);
@@ -201,9 +205,9 @@ fn restore(plan: &Plan) {
     saved.iter().for_each(|(saved, server)| saved.restore(server));
 }
 
-/// Transfers runtime state from `previous` to `plan`. Applies changed settings to the objects that
-/// both plans share, and lets rebuilt servers inherit from their predecessors of the same name.
-/// This cannot fail.
+/// On a reload, transfers runtime state from the old compiled configuration (`previous`) to the new one
+/// (`plan`). Applies changed settings to the objects that both share, and lets each rebuilt server inherit
+/// from the old server of the same name. This cannot fail.
 pub fn succeed(previous: &Plan, plan: &Plan) {
     if plan.maxconn != previous.maxconn {
         plan.connections.set_max(plan.maxconn);
@@ -234,8 +238,8 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
             if let Some(known) = known.get(&*server.name).filter(|known| known.uid != server.uid) {
                 let stays = keeps_address(known, &server.config);
                 if stays {
-                    // The runtime API or DNS may have changed the address since the plan was
-                    // compiled.
+                    // Copy the old server's current address, because the runtime API or DNS may have
+                    // changed it since the new configuration was compiled.
                     server.set_address(known.address());
                     server.set_hostname(known.hostname().map(|name| (*name).clone()));
                 }
@@ -250,7 +254,8 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
     for server in all_servers(previous) {
         server.retired.store(!kept.contains(&server.uid), Relaxed);
     }
-    // Revive configured servers that a command deleted after the plan was compiled.
+    // A runtime API command may have deleted a server after the new configuration was compiled. Clear the
+    // deleted flag, because the new configuration declares that server.
     all_servers(plan).iter().for_each(|server| server.retired.store(false, Relaxed));
     inherit_lists(previous, plan);
     link_tracking(plan);
@@ -278,7 +283,8 @@ fn link_tracking(plan: &Plan) {
         server.set_trackers(trackers.remove(&server.uid).unwrap_or_default());
         server.set_tracked(tracked.get(&server.uid).map(|leader| Arc::clone(leader)));
     }
-    // Each round propagates state at least one step along a tracking chain.
+    // Copy each tracked server's state to its trackers until nothing changes. Each round advances at least
+    // one link along a `track` chain, which bounds the number of rounds.
     for _ in 0..plan.tracking.len() {
         let changes =
             plan.tracking.iter().filter(|(follower, leader)| follower.copy_tracked_state(leader)).count();
@@ -288,7 +294,8 @@ fn link_tracking(plan: &Plan) {
     }
 }
 
-/// Carries runtime edits over to pattern lists whose source and contents are unchanged.
+/// On a reload, carries runtime API edits over to the maps and ACL pattern lists whose source and contents
+/// are unchanged.
 fn inherit_lists(previous: &Plan, plan: &Plan) {
     let mut known: HashMap<_, Vec<_>> = HashMap::new();
     for list in previous.references.iter().rev().filter(|list| list.is_edited()) {

@@ -10,7 +10,8 @@ pub(super) const BIND: &[&str] = &[
     "expose-fd",
     "gid",
     "group",
-    // Assigns GUIDs to listeners, which only have counters with `option socket-stats`.
+    // `guid-prefix` assigns GUIDs to listeners for saving their counters. Listeners only have counters with
+    // `option socket-stats`.
     "guid-prefix",
     "id",
     "interface",
@@ -166,7 +167,7 @@ pub(super) const SERVER_TLS: &[&str] = &[
     "ciphers",
     "ciphersuites",
     "client-sigalgs",
-    // lb never allows TLS renegotiation.
+    // `no-renegotiate` needs no implementation, because lb never allows TLS renegotiation.
     "no-renegotiate",
     "no-ssl-reuse",
     "no-verifyhost",

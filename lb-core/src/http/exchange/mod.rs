@@ -60,7 +60,7 @@ pub(super) enum After {
     Multiplexed,
 }
 
-/// A running exchange with its client connection and buffers.
+/// State of one HTTP request and response in progress, with its client connection and buffers.
 struct Run<'a> {
     client: &'a mut Client,
     work: &'a mut Work,
@@ -81,7 +81,8 @@ struct Run<'a> {
     /// Whether the server connection has connection-level authentication, and so is private to this
     /// client.
     has_connection_auth: bool,
-    /// Reuse key of the server connection. `None` if any request may reuse it.
+    /// Key that a later request must match to reuse the server connection from the idle pool. `None` if any
+    /// request may reuse it.
     reuse_key: Option<Box<[u8]>>,
     /// Whether the client has closed its sending side.
     client_ended: bool,
@@ -106,7 +107,7 @@ struct Run<'a> {
 /// Result of the request's persistence cookie lookup, kept for the response.
 struct Persistence {
     found: Found,
-    /// Server selected by the cookie or by a rule.
+    /// Server selected by a persistence cookie or by a rule, bypassing load balancing.
     direct: Option<Arc<Server>>,
 }
 
@@ -147,10 +148,10 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
         prelude.apply_to(&mut run.exchange);
     }
     let after = run.run(wake).await;
-    // Some exit paths skip `finish`, which normally ends the traces.
+    // End the OpenTelemetry traces here, because some exit paths skip `finish`, which normally does so.
     run.exchange.end_traces();
-    // Destructure `run` in place, because moving the large struct would cost more than clearing its
-    // allocations for reuse below.
+    // Take `run` apart to clear its buffers for reuse by the next request. Destructure it in place, because
+    // moving the large struct would cost more than the clearing itself.
     let Run { client, work, exchange, close, .. } = run;
     let Exchange {
         session,
@@ -279,7 +280,7 @@ impl Run<'_> {
         &self.exchange.frontend
     }
 
-    /// Updates the stage shown in the session table.
+    /// Updates the processing stage that `show sess` reports for this exchange.
     #[inline]
     fn set_stage(&self, stage: sessions::Stage) {
         if let Some(entry) = &self.entry {

@@ -37,7 +37,7 @@ pub(super) async fn send(outlet: &ExportConfig, http: &Http, spans: &[Span]) -> 
     let why = format!("status {}", response.status);
     match (response.status, response.retry_after()) {
         (200..300, _) => Ok(rejected_spans(&response).unwrap_or(0)),
-        // OTLP 1.9, "Retryable Response Codes".
+        // OTLP 1.9, "Retryable Response Codes", allows a retry after these HTTP statuses.
         (429 | 502..=504, Some(delay)) => Err(Failure::Throttled(why, delay)),
         (429 | 502..=504, None) => Err(Failure::Unavailable(why)),
         _ => Err(Failure::Refused(why)),
@@ -51,7 +51,8 @@ fn rejected_spans(response: &Response) -> Option<u64> {
         let count = body.get("partialSuccess")?.get("rejectedSpans")?;
         return count.as_u64().or_else(|| count.as_str()?.parse().ok());
     }
-    // `partial_success` and `rejected_spans` are both field 1, which encoders write first.
+    // Decode the protobuf response by hand. `partial_success` and its member `rejected_spans` both have
+    // field number 1, so encoders write each at the start of its message.
     let (_, partial_success) = varint(response.body.strip_prefix(&[0x0a])?)?;
     varint(partial_success.strip_prefix(&[0x08])?).map(|(count, _)| count)
 }

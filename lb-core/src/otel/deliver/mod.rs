@@ -24,7 +24,7 @@ const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration:
 /// Time allowed for exporting the remaining spans at shutdown.
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Limit on the delay that a collector may request.
+/// Upper limit on the retry delay that an overloaded OpenTelemetry collector may request.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 /// Reason why an export failed.
@@ -50,8 +50,8 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// Spawns export tasks for a plan's filters on the calling thread's `LocalSet`. A task ends
-    /// once its filter is dropped and its queue is empty.
+    /// Spawns an export task for each tracing filter of the configuration, on the calling thread's
+    /// `LocalSet`. A task ends once its filter is dropped and its queue is empty.
     pub(crate) fn serve(&mut self, plan: &Plan) {
         self.running.retain(|task| !task.is_finished());
         for filter in filters(plan) {
@@ -79,7 +79,8 @@ impl Tasks {
     }
 }
 
-/// Returns a plan's filters. Those of a `listen` section appear twice.
+/// Returns the tracing filters of all proxies. A `listen` section is both a frontend and a backend, so its
+/// filters appear twice.
 fn filters(plan: &Plan) -> Vec<Arc<super::Filter>> {
     let of_frontends = plan.frontends.iter().flat_map(|frontend| frontend.filters.iter().cloned());
     let of_backends = plan.backends.load();
@@ -87,7 +88,7 @@ fn filters(plan: &Plan) -> Vec<Arc<super::Filter>> {
     of_frontends.chain(of_backends).collect()
 }
 
-/// Returns whether the plan has any tracing filter.
+/// Returns whether the configuration has any OpenTelemetry tracing filter.
 pub(crate) fn is_needed(plan: &Plan) -> bool {
     !filters(plan).is_empty()
 }

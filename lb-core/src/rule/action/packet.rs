@@ -57,7 +57,7 @@ fn server(exchange: &mut Exchange) -> &mut Marking {
     &mut exchange.server_marking
 }
 
-/// Sets the mark, truncated to 32 bits as in HAProxy.
+/// Records the packet mark (`SO_MARK`) to set on the socket, truncated to 32 bits as in HAProxy.
 fn set_mark(marking: &mut Marking, number: u64) {
     marking.mark = Some(number as u32);
 }

@@ -76,7 +76,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
 /// joined by a separator.
 fn chunks(args: &Args<'_>, max_size: usize, print: fn(&[u8], &mut Vec<u8>)) -> Built {
     let separator = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
-    // Without a chunk size, `be2hex` prints the input as one chunk.
+    // `be2hex`, which has no maximum chunk size, prints the whole input as one chunk if no size is given.
+    // `be2dec` requires a size.
     let whole = if max_size == usize::MAX { i64::MAX } else { 0 };
     let given = args.int(1)?.unwrap_or(whole);
     let size = usize::try_from(given).ok().filter(|size| (1..=max_size).contains(size));

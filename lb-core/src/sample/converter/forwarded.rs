@@ -17,7 +17,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
             "host" => |element| element.host,
             "for" => |element| element.client,
             "by" => |element| element.proxy,
-            // HAProxy accepts an unknown field name and yields no value.
+            // As in HAProxy, an unknown field name is accepted and the converter then yields no value.
             _ => |_| None,
         };
         with(field, |field, input, _| {

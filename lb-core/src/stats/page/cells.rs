@@ -17,7 +17,7 @@ pub(super) enum CellFormat {
     Duration,
     /// A flag for a server (a mark for 1, a dash for 0), or a count for a backend.
     Mark,
-    /// Text, or a number that is not a quantity.
+    /// Text, or a number that is not a quantity and is therefore shown without formatting.
     Text,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Cell {
 /// One line of a cell's tooltip.
 pub(super) struct Detail {
     pub(super) text: &'static str,
-    /// The statistics shown together on this line.
+    /// The statistics columns whose values appear on this line of the tooltip.
     pub(super) columns: Vec<&'static Column>,
 }
 
@@ -205,7 +205,8 @@ pub(super) fn of_last_check() -> [Option<&'static Column>; 2] {
     *OF_CHECK
 }
 
-/// Returns every column name that the page uses, so that a test can check that they exist.
+/// Returns the names of all statistics columns that the HTML page uses, so that a test can check that they
+/// exist.
 #[cfg(test)]
 pub(super) fn names() -> Vec<&'static str> {
     let of_lines =

@@ -96,8 +96,8 @@ impl Page {
                     let in_scope = |name: &str| self.has_in_scope(name);
                     let Submission { outcome, changes, end } = form::read(body, &render.plan, in_scope);
                     if !end.is_empty() {
-                        // The traffic threads terminate the sessions; the response does not wait
-                        // for them.
+                        // Request that the selected sessions be shut down, and drop the future: the traffic
+                        // threads do the work, and the HTTP response does not wait for them.
                         drop(render.admin.end_sessions(&end));
                     }
                     if !changes.is_empty() {

@@ -82,7 +82,8 @@ impl Table {
             }
         }
         let anchor = format!("{}/{name}", escaped(row.proxy()));
-        // Narrow screens show the state next to the name.
+        // Store the status in a `data-state` attribute, so that it can be shown next to the name on narrow
+        // screens.
         let status = cells::status().map_or(Value::None, |column| column.read(row));
         let _ =
             write!(out, "<th scope=\"row\" id=\"{anchor}\" data-state=\"{}\">", escaped(&status.text(false)));

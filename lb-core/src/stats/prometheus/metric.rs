@@ -9,7 +9,7 @@ pub(super) struct Metric {
     /// The metric name without the `haproxy_<scope>_` prefix.
     pub(super) name: &'static str,
     pub(super) counter: bool,
-    /// Bitmask of the scopes that have this metric.
+    /// Bitmask of the object types (frontend, listener, backend, server) that have this metric.
     pub(super) scopes: u8,
     /// The `show stat` column that provides the value.
     pub(super) column: &'static str,
@@ -17,7 +17,7 @@ pub(super) struct Metric {
     pub(super) missing: Missing,
 }
 
-/// The conversion from a column's value to samples.
+/// How the value of a `show stat` column is converted to Prometheus samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// One sample with the unchanged value.
@@ -26,9 +26,9 @@ pub(super) enum Form {
     Millis,
     /// One sample per HTTP status class.
     Codes,
-    /// One sample per state.
+    /// One Prometheus sample for each possible state, distinguished by a label.
     Status,
-    /// One sample per health check result.
+    /// One Prometheus sample for each possible health check result, distinguished by a label.
     CheckStatus,
     /// The number of a backend's servers in each state.
     AggregatedStatus,
@@ -39,11 +39,11 @@ pub(super) enum Form {
 /// The value exported when a column is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// Export 0, for events that have not occurred.
+    /// Export 0. Used where an empty column means that the event has not occurred yet.
     Zero,
-    /// Export NaN, for an absent limit, check or server.
+    /// Export NaN. Used where an empty column means that there is no such limit, check or server.
     Nan,
-    /// Omit the sample, for servers without checks.
+    /// Omit the sample. Used where an empty column means that the server has no checks.
     Skip,
     /// Export 0 if the server has active checks, otherwise omit the sample.
     Checked,

@@ -46,13 +46,15 @@ impl Deadline {
         self.at = timeout.filter(|timeout| !timeout.is_zero()).and_then(|timeout| now.checked_add(timeout));
     }
 
-    /// Makes the deadline also fire once when the session identified by `mark` is killed.
+    /// Links the deadline to the session identified by `mark`, so that it also fires, once, if an operator
+    /// kills that session.
     #[inline]
     pub fn watch(&mut self, mark: KillWatch) {
         self.mark = mark;
     }
 
-    /// Returns `true` once after the session is killed, without checking the time.
+    /// Returns `true` on the first call after the task's session was killed, for example by `shutdown
+    /// session`. Does not check the expiry time.
     #[inline]
     pub fn take_cut(&self) -> bool {
         self.mark.take_cut()

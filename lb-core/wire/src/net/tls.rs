@@ -36,7 +36,7 @@ thread_local! {
 #[derive(Debug, Default)]
 struct Early {
     bytes: Vec<u8>,
-    /// Number of bytes already read.
+    /// Number of buffered early data bytes that the application has already read.
     read: usize,
     /// Whether all early data has been received.
     complete: bool,
@@ -86,7 +86,7 @@ impl Tls {
         done
     }
 
-    /// Buffers all early data, whose size the session limits.
+    /// Reads all TLS early data (0-RTT) into a buffer. The session's early data limit bounds its size.
     fn poll_early(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ssl::Error>> {
         let Some(early) = self.early.as_mut().filter(|early| !early.complete) else {
             return Poll::Ready(Ok(()));
@@ -151,7 +151,7 @@ impl Tls {
         self.stream.get_ref()
     }
 
-    /// Moves the connection to the calling thread; see [`Io::move_here`].
+    /// Moves the connection to the calling thread's event loop; see [`Io::move_here`].
     pub(super) fn move_here(&mut self) -> io::Result<()> {
         self.drained = false;
         self.stream.get_mut().move_here()
@@ -256,7 +256,8 @@ impl Drop for Tls {
     fn drop(&mut self) {
         live().tls_now.fetch_sub(1, Relaxed);
         if !*self.silent.get_mut() {
-            // Best effort: if the socket buffer is full, no task is left to wait for space.
+            // Try once to send `close_notify`. If the socket buffer is full it is not sent, because a
+            // destructor cannot wait for space.
             let _ = self.poll_shutdown(&mut Context::from_waker(Waker::noop()));
         }
     }

@@ -136,8 +136,8 @@ impl Connection {
         Some(self.streams.insert(state))
     }
 
-    /// Sends a request head; `ends` means that it has no body. Returns `false` if the request
-    /// cannot be expressed for this server.
+    /// Sends a request head; `ends` means that the request has no body. Returns `false` for an extended
+    /// CONNECT request that has a body or that the server does not support.
     pub(super) fn send_request(&mut self, slot: usize, request: &Request, ends: bool) -> bool {
         let id = if self.last_stream_id == 0 { 1 } else { self.last_stream_id + 2 };
         let (is_over, window) =
@@ -244,7 +244,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Enlarges the connection window when DATA arrives, if several streams may need it.
+    /// Enlarges the connection-level flow-control window when DATA arrives, if lb is the client or several
+    /// streams share the window.
     pub(super) fn enlarge_window_if_needed(&mut self) {
         if self.is_client || self.streams.len() > 1 {
             self.enlarge_window();
@@ -254,8 +255,8 @@ impl Connection {
     /// Enlarges the connection window once, so that only the stream windows limit the peer.
     pub(super) fn enlarge_window(&mut self) {
         if !std::mem::replace(&mut self.is_window_enlarged, true) {
-            // A connection window that covers all stream windows is safe: those still bound the buffered
-            // data, even if every stream's reader stalls.
+            // Make the connection window as large as all stream windows together. This is safe because the
+            // stream windows still bound the buffered data, even if every stream's reader stalls.
             let streams = u64::from(self.limits.streams) * u64::from(self.limits.window.max(DEFAULT_WINDOW));
             let more = (streams + u64::from(MAX_WINDOW_GROWTH)).min(u64::from(MAX_STREAM_ID - DEFAULT_WINDOW))
                 as u32;
