@@ -15,7 +15,8 @@ pub struct Counts {
     pub acquired: Count,
     /// Number of times this node released the VIPs.
     pub released: Count,
-    /// Number of times a lease renewal came too late and the guard was closed again.
+    /// Number of times this node fenced itself off from the VIPs because a lease renewal could not be
+    /// applied in time.
     pub fenced: Count,
     /// Time remaining on the VIP lease at each renewal.
     pub margin: Histogram,
@@ -38,11 +39,12 @@ pub struct Counts {
 pub struct Proposals {
     /// Changes committed and applied locally.
     pub made: Count,
-    /// Changes rejected, either locally or by the state machine because of an earlier change.
+    /// Runtime API changes that were rejected, either by this node before proposing them or by the
+    /// replicated state machine because they conflict with an earlier change.
     pub refused: Count,
     /// Changes that were definitely not committed.
     pub uncommitted: Count,
-    /// Changes whose outcome is unknown.
+    /// Proposed runtime API changes for which this node could not learn whether they were committed.
     pub unknown: Count,
     /// Latency of each proposal.
     pub took: Histogram,
@@ -55,15 +57,16 @@ pub struct HealthCounts {
     pub made: Count,
     /// Health checks skipped because another node runs them.
     pub saved: Count,
-    /// Locally failing servers on which the cluster then committed a verdict.
+    /// Number of times the cluster committed a decision on the health of a server whose checks were failing
+    /// on this node.
     pub confirmations: Count,
     /// Number of times the nodes began to disagree about a server's health.
     pub disputes: Count,
-    /// Time from a server's first local failure to the cluster's down verdict.
+    /// Time from a server's first failed check on this node until the cluster marks it down.
     pub latency: Histogram,
-    /// Commit latency of health verdicts.
+    /// Time taken to commit a decision on a server's health to the Raft log.
     pub commits: Histogram,
-    /// Proposals of health verdicts that failed to commit.
+    /// Proposed decisions on a server's health that were not committed to the Raft log.
     pub uncommitted: Count,
 }
 

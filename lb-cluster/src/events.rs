@@ -29,8 +29,8 @@ pub struct Events {
 }
 
 impl Events {
-    /// Creates a sink that only logs at debug level, for components whose events would duplicate
-    /// the main node's.
+    /// Creates an event sink that only logs at debug level and keeps no history. It is for components such
+    /// as additional VIP groups, whose events would duplicate those of the main Raft node.
     pub(crate) fn quiet() -> Self {
         Self { quiet: true, ..Self::default() }
     }

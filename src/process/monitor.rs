@@ -32,7 +32,8 @@ const SIGNALS: &[Signal] = &[
     Signal::SIGTTIN,
 ];
 
-/// Externally visible behaviour of the monitor process.
+/// Whether the monitor (the process that supervises the worker) presents itself as HAProxy's master or as a
+/// single process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MonitorMode {
     /// `-W`: behaves like HAProxy's master process, with the same messages and exit codes.
@@ -80,7 +81,7 @@ impl Monitor<'_> {
             // replies, which are read where the request is made.
             let channel = ready.as_ref().map(|_| self.channel.as_fd());
             let read = |fd| (fd, PollFlags::POLLIN);
-            // Defer config writer requests until the worker is ready.
+            // Until the worker is ready, do not read requests to rewrite the configuration file.
             let clerk =
                 self.config_writer.as_ref().filter(|_| ready.is_none()).map(|clerk| read(clerk.as_fd()));
             let mut sources = vec![Some(read(signals.as_fd())), channel.map(read), clerk];
@@ -126,7 +127,8 @@ impl Monitor<'_> {
                 }
             }
             if let Some(ending) = self.reap()? {
-                // Wait for the helpers to remove the VIPs before the worker's exit becomes visible.
+                // Wait for the privileged helpers to remove the VIPs, so that the addresses are gone by the
+                // time the monitor exits.
                 std::mem::take(&mut self.helpers).wait();
                 match self.decide_exit(ending, stop_signal) {
                     MonitorExit::End(code) => return Ok(code),

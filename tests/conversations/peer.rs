@@ -116,7 +116,8 @@ impl Connection {
         }
     }
 
-    /// Reads tunnel data until the client's final request (opaque bytes here) or EOF.
+    /// Reads tunnelled bytes until EOF, or until they end with the client's final `GET /last` request,
+    /// which is not parsed as HTTP inside a tunnel.
     fn tunnel(&mut self) {
         while !self.bytes.windows(11).any(|part| part == b"GET /last H") || !self.bytes.ends_with(b"\r\n\r\n")
         {

@@ -29,12 +29,12 @@ pub(crate) struct LoadReport {
     pub(crate) p99: Option<Duration>,
 }
 
-/// Applies load to the proxy on `port` for `seconds`, or transfers the huge body stored in the
-/// given directory.
+/// Runs a scenario's load generator against the proxy on `port`: for `seconds`, or, in a huge-body
+/// scenario, until the body stored in `folder` is transferred.
 ///
 /// # Errors
-/// Fails if the load generator cannot run or reports a failed connection or non-2xx response, which
-/// would invalidate the result.
+/// Fails if the load generator cannot run or reports a failed connection or non-2xx response, which would
+/// invalidate the result.
 pub(crate) fn run(
     loads: &LoadGenerators,
     folder: &Path,

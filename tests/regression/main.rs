@@ -96,7 +96,8 @@ fn run(options: &Options) -> io::Result<bool> {
     }
 
     if options.program.is_some() {
-        // For another binary, only print the report: `passing.txt` applies to lb.
+        // When testing a binary other than lb, only print the report, because `passing.txt` lists the tests
+        // that lb must pass.
         println!("\n{}", suite::report(&outcomes));
         return Ok(true);
     }

@@ -35,13 +35,15 @@ impl Ratchet {
         self.0.contains(name)
     }
 
-    /// Returns the listed and selected tests that did not pass, including skipped and missing ones.
+    /// Returns the tests that are in `passing.txt` and satisfy `wanted` but did not pass, including skipped
+    /// and missing ones.
     pub(crate) fn regressions(&self, outcomes: &Outcomes, wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let lost = |name: &&String| wanted(name) && outcomes.get(*name) != Some(&Outcome::Passed);
         self.0.iter().filter(lost).cloned().collect()
     }
 
-    /// Rewrites `passing.txt` with the tests that passed and the listed tests that were not run.
+    /// Rewrites `passing.txt` with the tests that passed, keeping its existing entries for tests that were
+    /// not run.
     pub(crate) fn write(&self, outcomes: &Outcomes) -> io::Result<()> {
         let passed =
             outcomes.iter().filter(|(_, outcome)| **outcome == Outcome::Passed).map(|(name, _)| name);

@@ -67,7 +67,8 @@ fn address_conflict_is_logged() {
     ] {
         let Some(site) = Site::start(name, LB) else { return };
         let (holder, client) = (site.holder(), site.world.client());
-        // Changing the MAC address makes the kernel announce the conflicting IP address.
+        // Give the client host the VIP, then change its MAC address, which makes its kernel announce the
+        // conflicting address.
         site.world.sh(&format!(
             "ip netns exec {client} sh -c 'echo 1 >/proc/sys/net/{tells}'\nip -n {client} addr add {address} dev eth0
              ip -n {client} link set eth0 address 02:4c:42:00:00:98"
@@ -91,8 +92,9 @@ fn losing_the_vip_closes_its_connections_on_wildcard_binds() {
     assert_eq!(connections(&site, holder), "3");
     let wire = |state: &str| site.world.sh(&format!("ip -n {} link set p{holder} {state}", site.world.net()));
     wire("down");
-    // The holder loses the VIPs with its link, and must close the two connections to them without any
-    // packet from the client. Only the connection to its own address remains.
+    // With its network link down, the holder loses the VIPs and must close the two client connections to
+    // them without receiving any packet from the client. Only the third connection, to the host's own
+    // address, remains.
     eventually("connections outlive the address", || connections(&site, holder) == "1");
     wire("up");
     assert!(responds(&mut kept[0]));

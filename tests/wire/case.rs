@@ -61,7 +61,7 @@ pub(crate) enum ClientAction {
     Drip(Block),
     /// Sleeps for `PAUSE`.
     Pause,
-    /// Waits for these bytes to arrive after the previously awaited ones.
+    /// Waits until these bytes have been received, searching only after the match of the previous `Await`.
     Await(String),
     /// Shuts down the write side.
     HalfClose,

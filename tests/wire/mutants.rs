@@ -77,8 +77,8 @@ pub(crate) fn seed() -> u64 {
     env::var("LB_WIRE_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or_else(time)
 }
 
-/// Generates and runs `number` mutants, and returns a report of those on which HAProxy and `lb`
-/// differ.
+/// Generates and runs `number` random mutations of recorded test cases, and returns a report of those on
+/// which HAProxy and `lb` differ.
 pub(crate) fn differences(records: &Records, haproxy: &Path, lb: &Path, number: usize, seed: u64) -> String {
     println!("LB_WIRE_SEED={seed}");
     let simple = |case: &&Case| case.config == "plain" && matches!(case.client[..], [ClientAction::Send(_)]);

@@ -1,4 +1,4 @@
-//! The cases that lb does not match yet.
+//! The test cases in which lb does not yet behave like HAProxy.
 
 use crate::wire::records::{self, Records};
 use std::collections::BTreeSet;
@@ -29,7 +29,8 @@ impl Pending {
         self.contains(LOG_BYTES)
     }
 
-    /// Returns whether lb is still allowed to differ in the case `name`.
+    /// Returns whether the test case `name` is listed in `pending.txt`, which allows lb to differ from
+    /// HAProxy in it.
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.contains(name)
     }

@@ -176,9 +176,9 @@ pub enum Guard {
 pub struct TrackedScript {
     /// Executable and its arguments.
     pub words: Vec<String>,
-    /// Interval between runs.
+    /// Interval between executions of the command.
     pub interval: Duration,
-    /// Time after which a run counts as failed.
+    /// Time after which one execution of the command counts as failed.
     pub timeout: Duration,
     /// Consecutive successes needed to become healthy.
     pub rise: u32,

@@ -34,7 +34,8 @@ backend a
     server b 127.0.0.1:80 check
 ";
 
-/// The real system plus a mock `otel.cfg`, which one example references.
+/// Parser environment that uses the real system but adds a mock `otel.cfg` file, which one keyword example
+/// references.
 struct ExampleWorld(SystemWorld);
 
 impl World for ExampleWorld {

@@ -10,12 +10,13 @@ use std::time::Duration;
 /// Weak reference to the main cluster node, set once that node has started.
 pub(super) type MainNode = Arc<OnceLock<Weak<Node>>>;
 
-/// Interval between comparisons of the group's and the cluster's membership.
+/// Interval at which the Raft membership of a VIP group is compared with that of the main cluster.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a node that responds in the main cluster but not in the VIP group is suspected of
 /// having lost its disk.
 const SILENCE_THRESHOLD: Duration = Duration::from_secs(3);
-/// Timeout for probing, through the main cluster, a node that is silent in the group.
+/// Timeout for checking whether a node that has stopped responding in a VIP group's Raft instance still
+/// responds in the main cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Membership change that the VIP group needs.
@@ -25,7 +26,8 @@ enum Change {
     Remove(NodeId),
 }
 
-/// Reconciles the group's membership with the cluster's whenever this node leads the group.
+/// Keeps the Raft membership of a VIP group equal to that of the main cluster. Acts only while this node
+/// leads the group.
 pub(super) async fn reconcile(group: Arc<Node>, cluster: MainNode) {
     let mut tick = interval(RECONCILE_INTERVAL);
     loop {
@@ -62,8 +64,8 @@ fn change(group: &Status, cluster: &[Seat]) -> Option<Change> {
     admit.or_else(|| remove().map(|seat| Change::Remove(seat.node)))
 }
 
-/// Finds a member that responds in the cluster but not in the group. Such a node was re-added to
-/// the cluster after losing its disk and must be re-added to the group too.
+/// Finds a member that responds in the main cluster but not in this VIP group's Raft instance. Such a node
+/// was re-added to the cluster after losing its disk and must be re-added to the group too.
 async fn find_rejoined(group: &Status, members: &[Seat], cluster: &MainNode) -> Option<Change> {
     let is_silent = |seat: &&Seat| {
         seat.node != group.node && group.acked.get(&seat.node).is_none_or(|at| since(*at) > SILENCE_THRESHOLD)

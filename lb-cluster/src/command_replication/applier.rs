@@ -36,7 +36,8 @@ pub struct Applier {
 /// Result of applying one change.
 enum ApplyResult {
     Done(Applied),
-    /// Skipped because the local configuration differs from the one the change was based on.
+    /// The change was skipped because this node's configuration of the setting differs from that of the
+    /// node that proposed the change.
     Superseded,
     Delayed,
 }
@@ -99,7 +100,8 @@ impl Applier {
             if !reaches {
                 self.remove_unknown(plan);
             }
-            // Skip deletions of dynamic servers on a freshly started engine, which never had those servers.
+            // Skip `del server` changes if the proxy has just started, because it never had the dynamically
+            // added servers that they delete.
             let fresh = made == 0;
             let entries = entries.into_iter().filter(|(_, entry)| !fresh || !is_gone(entry));
             let present_from = self.common.live_after_index.load(Ordering::Acquire);
@@ -185,7 +187,8 @@ impl Applier {
         }
         let results = admin::settle_patterns(plan, list, edits);
         for ((entry, is_new), result) in counted.into_iter().zip(results) {
-            // Ignore errors on replay: an edit that failed originally fails again.
+            // Do not report errors when replaying an old edit: one that failed when it was first applied is
+            // expected to fail again.
             let result = if is_new { result } else { Ok(()) };
             self.record_result(entry, ApplyResult::Done(result));
         }

@@ -1,5 +1,5 @@
-//! Derives a node's next action on its configuration file from the register and the state on disk.
-//! No I/O.
+//! Derives a node's next action on its configuration file from the replicated record of configuration
+//! versions and the state on disk. No I/O.
 
 use super::register::{Digest, Register, Version};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub struct Standing {
     pub mark: Option<Mark>,
 }
 
-/// Next action of a node on its configuration file.
+/// Action that a node must take next to bring its configuration file in line with the cluster's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Nothing to do.
@@ -49,7 +49,8 @@ impl Standing {
         match &self.mark {
             None => (0, false),
             Some(mark) if mark.digest == self.digest => (mark.number, false),
-            // The node stopped after writing the record but before replacing the file.
+            // The node stopped after writing the install record but before replacing the configuration
+            // file.
             Some(mark) if !mark.done && mark.before == self.digest => {
                 (mark.previous.as_ref().map_or(0, |previous| previous.number), false)
             }
@@ -63,7 +64,8 @@ impl Standing {
     }
 }
 
-/// Returns the next action of node `me`. `failed` is the version that it could not load, if any.
+/// Returns the next action of node `me` on its configuration file. `failed` is the configuration version
+/// that the node could not load, if any.
 pub fn next(register: &Register, me: &str, standing: &Standing, failed: Option<u64>) -> Step {
     let trial = register.trial.as_ref().filter(|trial| trial.nodes.iter().any(|node| node == me));
     let trial = trial.map(|trial| &trial.version);
@@ -105,7 +107,8 @@ mod tests {
         let fresh = standing("old", None);
         assert_eq!(next(&tried, "lb1", &fresh, None), Step::Install(version(1, "a")));
         assert_eq!(next(&tried, "lb1", &fresh, Some(1)), Step::Idle);
-        // A node that did not validate the version installs it only once it is accepted.
+        // `lb4` did not take part in validating the new configuration version, so it installs the version
+        // only after the cluster has accepted it.
         assert_eq!(next(&tried, "lb4", &fresh, None), Step::Idle);
         assert_eq!(next(&tried.settled(), "lb4", &fresh, None), Step::Install(version(1, "a")));
         let has = standing("a", Some(mark(1, "a", "old")));
@@ -143,9 +146,11 @@ mod tests {
         let pushed = |force| first.tried(trial(Version { force, ..version(2, "b") }));
         assert!(matches!(next(&pushed(false), "lb1", &edited, None), Step::Edited(_)));
         assert!(matches!(next(&pushed(true), "lb1", &edited, None), Step::Install(_)));
-        // Manually restoring the previous content also counts as an edit.
+        // Manually restoring the file's previous content also counts as a manual edit, so the node does not
+        // reinstall the cluster's version.
         assert_eq!(next(&first, "lb1", &standing("old", Some(mark(1, "a", "old"))), None), Step::Idle);
-        // Pushing the edited file itself overwrites no edit.
+        // Pushing the manually edited content itself loses no edit, so the node installs it without
+        // `force`.
         let same = first.tried(trial(version(2, "mine")));
         assert_eq!(next(&same, "lb1", &edited, None), Step::Install(version(2, "mine")));
     }

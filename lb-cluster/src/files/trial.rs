@@ -1,33 +1,35 @@
-//! Decides whether a version on trial is kept or rolled back. This runs on the leader, so that a
-//! push survives the loss of the initiating node.
+//! Decides whether a newly pushed configuration version is kept or rolled back after its trial period. This
+//! runs on the leader, so that a push survives the loss of the initiating node.
 
 use super::messages::TrialStatus;
 use super::register::Trial;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Maximum time for all nodes to load the version. A large configuration can take minutes.
+/// Maximum time for all nodes to load a pushed configuration. A large configuration can take minutes.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
-/// A node that is unreachable for longer than this may have crashed because of the new version.
+/// A node that is unreachable for longer than this during a configuration trial may have crashed because of
+/// the new configuration.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Availability may stay low for 1/6 of the watch period, because some servers count as up only
-/// after their first checks.
+/// During a configuration trial, the number of available servers may stay low for 1/6 of the trial's watch
+/// period, because some servers count as up only after their first checks.
 const LOW_AVAILABILITY_DIVISOR: u32 = 6;
 
 /// Outcome of a configuration trial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All nodes keep the version.
+    /// All nodes keep the new configuration version.
     Keep,
     /// All nodes roll back to their previous configuration, for the given reason.
     Undo(String),
 }
 
-/// The leader's observations during one trial. A new leader starts from scratch.
+/// The leader's observations of the nodes while a pushed configuration is on trial. A new leader starts
+/// from scratch.
 #[derive(Debug)]
 pub struct TrialMonitor {
     begun: Instant,
-    /// Time at which all nodes were first found healthy on the new version.
+    /// Time at which all nodes were first found healthy on the new configuration version.
     loaded: Option<Instant>,
     last_response: BTreeMap<String, Instant>,
     low_since: BTreeMap<String, Instant>,
@@ -38,8 +40,8 @@ impl TrialMonitor {
         Self { begun: now, loaded: None, last_response: BTreeMap::new(), low_since: BTreeMap::new() }
     }
 
-    /// Evaluates the nodes' reports, where `None` is an unreachable node. Returns a verdict once
-    /// the trial is decided.
+    /// Evaluates each node's report on a newly pushed configuration, where `None` is an unreachable node.
+    /// Returns whether to keep or roll back the configuration, or `None` while that is undecided.
     pub fn evaluate(
         &mut self,
         trial: &Trial,

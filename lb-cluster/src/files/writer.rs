@@ -25,13 +25,14 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Request from the node to the config writer.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// Returns the file's digest and its install record.
+    /// Requests the configuration file's digest and the record of the last version that this node
+    /// installed.
     Look,
     /// Returns the file's content.
     Read,
     /// Validates this configuration without changing anything.
     Check(Vec<u8>),
-    /// Installs and loads this version number and content.
+    /// Writes the given content to the configuration file as the given version number, and reloads.
     Install(u64, Vec<u8>),
     /// Restores and loads the previous configuration.
     Restore,
@@ -40,7 +41,7 @@ pub enum Order {
 /// Response from the config writer.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
-    /// The file's digest and its install record.
+    /// The configuration file's digest, and the record of the last version that this node installed.
     Standing(Standing),
     /// The file's content.
     Text(Vec<u8>),

@@ -17,12 +17,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// Interval between the leader's queries.
+/// Interval at which the leader queries the other nodes about their ability to hold the VIPs.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between queries while the leader has a decision to make about the VIPs.
+/// Shorter interval at which the leader queries the other nodes while it has to decide which node should
+/// hold the VIPs.
 const URGENT_QUERY_INTERVAL: Duration = Duration::from_millis(50);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
-/// Age after which a peer's report expires.
+/// Age after which a peer's report on its ability to hold the VIPs is disregarded.
 const REPORT_TTL: Duration = Duration::from_millis(2500);
 
 /// Suitability of a node as the VIP holder, worst first. A node holds the VIPs in preference to any
@@ -36,7 +37,8 @@ pub(crate) enum Rank {
     Maintenance,
     /// The node's `notify` command keeps failing.
     NotifyFailing,
-    /// The node can serve, but one of its own checks fails.
+    /// The node could hold the VIPs, but a check of its own health fails, such as the self-test of its
+    /// listeners.
     Degraded,
     Healthy,
 }
@@ -51,14 +53,14 @@ pub(crate) struct SelfReport {
     pub(crate) serving: bool,
 }
 
-/// A peer's report, with the send time of the query that it answered.
+/// A peer's report on its ability to hold the VIPs, with the send time of the query that it answered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerReport {
     pub(crate) report: SelfReport,
     pub(crate) queried: Instant,
 }
 
-/// Shared handle to this node's report and those of its peers.
+/// Shared handle to the reports in which this node and its peers state their ability to hold the VIPs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Eligibility(Arc<Shared>);
 
@@ -83,13 +85,15 @@ impl Eligibility {
         self.0.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets this node's report. With `urgent`, a leader polls its peers frequently.
+    /// Stores this node's report on its ability to hold the VIPs. While `urgent` is set and this node is
+    /// the leader, it polls its peers for their reports at a shorter interval.
     pub(crate) fn publish(&self, own: SelfReport, urgent: bool) {
         self.lock().own = own;
         self.0.urgent.send_if_modified(|before| std::mem::replace(before, urgent) != urgent);
     }
 
-    /// Returns this node's report for a peer's query, and triggers a refresh for the next query.
+    /// Answers a peer's query with this node's report on its ability to hold the VIPs, and triggers a
+    /// refresh of the report for the next query.
     pub(super) fn handle_query(&self) -> SelfReport {
         self.0.queried.notify_one();
         let mut reports = self.lock();
@@ -97,7 +101,8 @@ impl Eligibility {
         reports.own
     }
 
-    /// Returns the time at which this node last answered a query.
+    /// Returns the time at which this node last answered the leader's query about its ability to hold the
+    /// VIPs.
     pub(crate) fn last_query(&self) -> Option<Instant> {
         self.lock().last_query
     }
@@ -112,7 +117,8 @@ impl Eligibility {
         self.0.updated.notified().await;
     }
 
-    /// Returns the unexpired report of `node`. Only the leader has reports.
+    /// Returns `node`'s report on its ability to hold the VIPs, unless it has expired. Only the leader
+    /// collects these reports.
     pub(crate) fn peer(&self, node: NodeId) -> Option<PeerReport> {
         self.lock().peers.get(&node).copied().filter(|peer| since(peer.queried) < REPORT_TTL)
     }
@@ -149,8 +155,9 @@ pub(super) async fn poll_peers(
             eligibility.lock().peers.clear();
             continue;
         }
-        // Stop polling without a quorum. In pair mode, a query counts as contact and keeps the peer from
-        // taking over the VIPs, which a leader that receives no responses must not prevent.
+        // Stop polling peers once this leader has lost its quorum. In two-node (`pair`) mode, receiving a
+        // query keeps the peer from taking over the VIPs, and a leader that gets no responses must not
+        // block that takeover.
         if status.settled && status.quorum_acked.is_none_or(|acked| since(acked) > election) {
             continue;
         }

@@ -1,13 +1,14 @@
-//! VIP groups with independent holders (`spread`). Each group is a separate Raft instance on the
-//! same nodes.
+//! VIP groups with independent holders (`spread`). Each group is a separate Raft instance on the same
+//! nodes.
 //!
-//! A VIP has at most one holder even while nodes restart with a different grouping. A holder needs
-//! a quorum of nodes with its grouping; any two quorums share a node, and that node stays
-//! quarantined after its restart for longer than any lease.
+//! A VIP has at most one holder even while nodes restart with a different grouping. A holder needs a quorum
+//! of nodes that use its grouping, and any two quorums share a node. That node must have restarted to
+//! change its grouping, and it then stays quarantined for longer than any lease, so the old holder's lease
+//! expires before a new holder can be elected.
 //!
-//! The cluster's leader cannot grant these leases, because they must survive its failure. All
-//! groups share one thread and one port; the settings fingerprint in the handshake selects the
-//! group. Their membership follows the cluster's (`cluster::members`).
+//! The main cluster's leader cannot grant the groups' leases, because they must survive its failure. All
+//! groups share one thread and one port; the settings fingerprint in the handshake selects the group. Their
+//! membership follows the main cluster's (`cluster::members`).
 
 use super::prepared::NodeSetup;
 use super::{Error, Node, Replica, Service, Settings};
@@ -38,8 +39,8 @@ impl Group {
         addresses.join(" and ")
     }
 
-    /// Returns the identity of the group's Raft instance, which is part of the handshake's settings
-    /// fingerprint.
+    /// Returns a string that identifies this VIP group's Raft instance. It is hashed into the connection
+    /// handshake, so that a peer's connection reaches the right group.
     pub(super) fn raft_identity(&self, cluster: &str) -> String {
         let mut addresses = self.addresses.clone();
         addresses.sort_unstable();
@@ -73,7 +74,8 @@ impl PreparedGroup {
             election: cluster.election,
             succession: cluster.succession,
             preferred: group.preferred.clone(),
-            // The main node already reports missing peers and disk problems.
+            // Suppress this group's events, because the main cluster's Raft node already reports missing
+            // peers and disk problems.
             events: Events::quiet(),
             counts: Arc::clone(&cluster.counts),
             health: Health::new(false, Events::quiet(), Arc::clone(&cluster.counts)),

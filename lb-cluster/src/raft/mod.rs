@@ -1,9 +1,10 @@
-//! Integration with openraft. This is the only module that uses its types; it implements openraft's
-//! traits on this crate's store and state.
+//! Integration with openraft. This is the only module that uses its types; it implements openraft's traits
+//! on this crate's store and state.
 //!
-//! The openraft version is pinned, because its types are part of the stored and transmitted formats
-//! and its leases keep the VIPs on one node. 0.9 lacks pre-vote and the time of the last quorum
-//! acknowledgement.
+//! The openraft version is pinned exactly, because its types are part of the stored and transmitted formats
+//! and its leader leases keep the VIPs on one node. lb uses a 0.10 pre-release because it needs two
+//! features that 0.9 lacks: pre-vote, so that a rejoining node does not depose a healthy leader, and the
+//! time of the last quorum acknowledgement, from which the VIP lease is computed.
 
 mod admission;
 mod bootstrap;

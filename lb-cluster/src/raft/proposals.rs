@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// Reason for refusing proposals while the leader's write queue is filling up. A full queue would
 /// block Raft, and with it the heartbeats that renew the VIP lease.
 pub(super) const DISK_STALLED: &str = "the disk of the leader's data-dir is stalled";
-/// Delay between attempts.
+/// Delay before retrying a failed proposal or read index query.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum number of idle connections to leaders kept for reuse.
 const MAX_IDLE_LINKS: usize = 8;
@@ -223,7 +223,7 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
     }
     match raft.client_write(decision).await {
         Ok(done) => Attempt::Done((done.log_id.index, done.data)),
-        // The entry was never appended.
+        // This node is no longer the leader and never appended the entry, so retrying is safe.
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
             Attempt::Retryable("the leader has changed".to_owned())
         }

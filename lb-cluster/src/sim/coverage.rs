@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Number of times that each situation was reached.
+/// Number of times that the simulation reached each named situation, such as "all disks stall".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Coverage(BTreeMap<&'static str, u64>);
 

@@ -88,8 +88,8 @@ async fn write(node: Arc<Node>, thing: usize, number: u32, op: usize) {
     };
     match node.agree(Decision::Change(Box::new(proposal)), now() + REQUEST_TIMEOUT).await {
         Ok((_, Outcome::Done)) => record_response(thing, op, Act::Write(number.into())),
-        // The write definitely failed: move its invocation to the end of time, so that any read of
-        // its value is a violation.
+        // The write definitely failed. Set its start time to the maximum, so that the linearizability check
+        // reports any read of its value as a violation.
         Ok((_, Outcome::Refused(_))) | Err(Undecided::Not(_)) => {
             with(|sim| sim.world.history.registers[thing][op].called = Time::MAX);
         }

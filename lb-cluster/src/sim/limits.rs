@@ -1,7 +1,8 @@
-//! Rate limit workload: clients hit random nodes, which count them in a cluster-wide stick table.
+//! Rate limit workload: clients send requests to random nodes, which count them in a cluster-wide stick
+//! table.
 //!
-//! Invariant I7: the live processes together admit at most the limit, plus one node's share for
-//! each process that started later (its table starts empty) and for each removed node.
+//! Invariant I7: the live processes together admit at most the limit, plus one node's share of the limit
+//! for each process that started later (its table starts empty) and for each removed node.
 
 use super::with;
 use haproxy_cfg_parser::{Source, SystemWorld, parse};

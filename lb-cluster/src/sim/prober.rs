@@ -1,10 +1,10 @@
-//! Simulated probes of pair mode. The VIP's network segment and the tie-breaker are reachable
-//! whenever a machine has carrier; cuts affect only the cluster port.
+//! Simulated probes of two-node (`pair`) mode. The VIP's network segment and the tie-breaker are reachable
+//! whenever a machine has carrier; simulated network partitions affect only the cluster port.
 
 use super::with;
 use crate::vip::pair::{Probe, ProbeEvent, Prober};
 
-/// One machine's prober.
+/// Simulated sender of one machine's tie-breaker and VIP probes, which two-node mode uses.
 #[derive(Debug)]
 pub(super) struct SimProber(pub(super) usize);
 

@@ -63,7 +63,7 @@ impl Drop for Sleep {
     }
 }
 
-/// Spawns a task in the running process. Returns `None` if no process is running.
+/// Spawns a task in the simulated process that is currently executing. Returns `None` if there is none.
 fn spawn(future: impl Future<Output = ()> + Send + 'static) -> Option<u64> {
     with(|sim| Some(sim.executor.spawn(sim.executor.current()?, Box::pin(future))))
 }

@@ -1,7 +1,7 @@
-//! The members that `cluster recover` dropped, which are fenced when they return.
+//! The members that `cluster recover` removed from the cluster, which are fenced if they return.
 //!
-//! Like a maintenance flag, the list is stored as a [`Decision::Sections`] under an ID that no real
-//! node has, so that the stored format is unchanged.
+//! The list is stored as a [`Decision::Sections`] under an ID that no real node has. Reusing that kind of
+//! log entry, as the maintenance flags also do, keeps the stored format unchanged.
 
 use super::{Decision, Member, NodeId, Sections, State};
 use xxhash_rust::xxh3::xxh3_64;

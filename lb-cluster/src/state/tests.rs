@@ -86,7 +86,8 @@ fn pattern_list_edits_are_compacted() {
         let entries = pairs.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned())));
         patterns(PatternEdit::Add { version: None, entries: entries.collect() })
     };
-    // Adding an entry again is a no-op until another edit touches its key.
+    // Adding an identical map entry again is not recorded, unless another edit has touched its key in
+    // between.
     let (one, other) = (pairs(&[("a", "1"), ("a", "2")]), pairs(&[("b", "1")]));
     let both = pairs(&[("b", "1"), ("a", "2"), ("b", "1")]);
     assert_eq!(journal(&[one.clone(), other.clone(), both]), [one.clone(), other.clone()]);
@@ -162,7 +163,7 @@ fn deleted_dynamic_server_leaves_only_a_tombstone() {
     assert!(matches!(journal.record(3, &proposal(3, &add(&[]))), Outcome::Refused(_)));
     journal.record(4, &proposal(4, &delete));
     assert!(journal.holds(&delete) && journal.size() == (0, 0) && journal.reaches(0));
-    // A lagging node still receives the deletion.
+    // A node that has applied only the first two log entries must still receive the server's deletion.
     assert_eq!(journal.after(2).into_iter().map(|(_, entry)| entry.change).collect::<Vec<_>>(), [delete]);
     assert!(journal.after(4).is_empty());
 }

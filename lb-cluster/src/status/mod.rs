@@ -42,7 +42,8 @@ pub struct Observer {
     pub(crate) replica: Arc<Replica>,
     pub(crate) health: Health,
     pub(crate) files: Files,
-    /// Flags of the main cluster's driver.
+    /// Status flags published by the event loop of the main cluster, as opposed to that of an additional
+    /// VIP group.
     pub(crate) flags: Arc<DriverFlags>,
 }
 
@@ -80,7 +81,8 @@ impl Observer {
         std::iter::once(&self.orders).chain(self.groups.iter().map(|group| &group.orders))
     }
 
-    /// Returns a copy of the current view, because holding a borrow would block the driver.
+    /// Returns a copy of the latest status that the node's event loop has published. Holding a borrow of
+    /// the watch channel instead would block that loop.
     fn view(&self) -> Option<View> {
         self.view.borrow().clone()
     }

@@ -2,9 +2,9 @@
 //! milliseconds. Updates bypass the Raft log and never delay a request.
 //!
 //! Nodes also acknowledge each other's batches, which lets limits apply cluster-wide
-//! (`lb_core::table::AckTracker`): a node assumes that each peer may have counted as much as the node
-//! itself has in its unacknowledged updates. After a timeout, a node stops waiting for a dead peer's
-//! acknowledgements, but only if it has a quorum.
+//! (`lb_core::table::AckTracker`). When checking a limit, a node assumes that each peer has counted as much
+//! as the node's own unacknowledged updates contain, to allow for updates that have not arrived yet. After
+//! a timeout, a node stops waiting for a dead peer's acknowledgements, but only if it has a quorum.
 
 mod outbox;
 
@@ -39,9 +39,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without contact after which a peer's connection counts and its share of the limits are
 /// dropped.
 const PEER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time without a quorum after which this node considers itself isolated. Longer than a leader
-/// change seen by one poll, and shorter than [`PEER_TIMEOUT`], after which it would treat its peers as
-/// dead.
+/// Time without a quorum after which this node considers itself isolated. It is long enough that a single
+/// status poll during a leader change does not trigger it, and shorter than [`PEER_TIMEOUT`], so that an
+/// isolated node never treats its peers as dead.
 const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Batch of stick table updates sent to a peer.
@@ -63,15 +63,17 @@ pub struct TableUpdates {
 pub struct TableUpdatesWithAck {
     /// The table updates.
     pub parcel: TableUpdates,
-    /// Number of the last batch that the sender has now sent completely, or 0 if unknown.
+    /// Number of the sender's last batch of table updates that is sent completely with this message, or 0
+    /// if unknown.
     pub told: u64,
-    /// Acknowledgement: the receiver's incarnation (its ID for this run) and the last batch that the sender
-    /// received from it. The sender has sent all updates that it counted before receiving that batch.
+    /// Acknowledgement, as a pair: the ID of the receiver's current run, and the number of the last batch
+    /// that the sender got from that run. It also confirms that the sender has sent all updates that it
+    /// counted before that batch arrived.
     pub heard: (u64, u64),
 }
 
-/// Shared handle to this node's stick table replication. It also owns the secret replication and
-/// configuration push state.
+/// Shared handle to this node's stick table replication. It also owns the state for replicating
+/// certificates and configuration files.
 #[derive(Clone, Default)]
 pub struct TableReplicator(Option<Arc<Inner>>);
 
@@ -85,10 +87,11 @@ struct Inner {
     /// Signalled when a peer's batch number or acknowledgement advances.
     peer_progress: Notify,
     stage: Mutex<Option<Arc<ActivePlan>>>,
-    /// Tables used by tests that run a node without an engine.
+    /// Stick tables for tests in which a cluster node runs without a proxy.
     #[cfg(test)]
     test_tables: Mutex<Option<Arc<Tables>>>,
-    /// Peers, indexed by their node number in the tables minus one.
+    /// State of each peer. The stick tables number the nodes with this node as 0, so the peer at index `i`
+    /// is their node `i + 1`.
     nodes: Mutex<Vec<Option<PeerState>>>,
 }
 
@@ -98,15 +101,16 @@ struct PeerState {
     incarnation: u64,
     /// Time of the peer's last message.
     last_received: Instant,
-    /// Generation of the local shared tables when the peer's current full sync started.
+    /// Generation number that this node's set of replicated tables had when the peer's current full sync
+    /// started.
     sync_generation: u64,
-    /// Generation of the local shared tables covered by the peer's last completed full sync, or 0
-    /// if none.
+    /// Generation number that this node's set of replicated tables had during the peer's last completed
+    /// full sync, or 0 if none has completed.
     synced_generation: u64,
-    /// Last batch received completely from the peer.
+    /// Number of the last batch of table updates that was received completely from the peer.
     received_batch: u64,
-    /// Last local batch acknowledged by the peer, or `None` if its version sends no
-    /// acknowledgements.
+    /// Number of the last batch of this node's updates that the peer has acknowledged, or `None` if the
+    /// peer runs an lb version that sends no acknowledgements.
     acked_batch: Option<u64>,
     /// Queued messages that give a restarted peer back the counts that it had before its restart.
     restore: Vec<Vec<u8>>,
@@ -137,7 +141,7 @@ impl TableReplicator {
         })))
     }
 
-    /// Creates the replication state for a test node without an engine.
+    /// Creates the replication state for a test node that has stick tables but runs no proxy.
     #[cfg(test)]
     pub(crate) fn of(tables: Arc<Tables>, others: usize) -> Self {
         let shares = Self::new(others, Events::default());
@@ -153,12 +157,13 @@ impl TableReplicator {
         self.0.as_ref().map(|inner| &inner.secrets)
     }
 
-    /// Returns the configuration push state.
+    /// Returns the state of the mechanism that distributes configuration files to the cluster's nodes.
     pub fn files(&self) -> Option<&Files> {
         self.0.as_ref().map(|inner| &inner.files)
     }
 
-    /// Returns whether replication is enabled, which it is except for the `Default` value.
+    /// Returns whether table replication is enabled. It is disabled only in an instance created with
+    /// `Default`.
     pub(crate) fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
@@ -176,10 +181,12 @@ impl TableReplicator {
             && peers.all(|peer| inner.secrets.is_synced_with(peer) && (tables.is_none() || has_tables(peer)))
     }
 
-    /// Attaches the engine once it has started.
+    /// Gives table, secret and configuration replication access to the proxy's running configuration, once
+    /// the proxy has started.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
         if let Some(inner) = &self.0 {
-            // Until the membership is known, divide the limits among the configured nodes.
+            // Until the Raft membership is known, divide cluster-wide limits among the nodes listed in the
+            // configuration.
             stage.plan().tables.heard.expect(inner.listed);
             *lock(&inner.stage) = Some(Arc::clone(stage));
             inner.secrets.attach_engine(stage);
@@ -266,7 +273,7 @@ fn free_slot(nodes: &mut Vec<Option<PeerState>>) -> Option<usize> {
 }
 
 impl Inner {
-    /// Returns the engine's tables if any of them is shared.
+    /// Returns the proxy's stick tables if at least one of them is replicated across the cluster.
     fn tables(&self) -> Option<Arc<Tables>> {
         #[cfg(test)]
         if let Some(tables) = lock(&self.test_tables).clone() {
@@ -277,14 +284,15 @@ impl Inner {
         (tables.newest_shared() != 0).then_some(tables)
     }
 
-    /// Returns each peer's incarnation and the last batch received from it.
+    /// Returns, for each peer, the ID of its current run and the number of the last batch of updates
+    /// received from it.
     fn received_batches(&self) -> BTreeMap<NodeId, (u64, u64)> {
         let nodes = lock(&self.nodes);
         nodes.iter().flatten().map(|known| (known.node, (known.incarnation, known.received_batch))).collect()
     }
 
-    /// Returns the last batch acknowledged by all peers. A silent peer is excluded after `PEER_TIMEOUT`,
-    /// but only while this node has a quorum.
+    /// Returns the number of the last batch of this node's updates that all peers have acknowledged. An
+    /// unresponsive peer is excluded after `PEER_TIMEOUT`, but only while this node has a quorum.
     fn acked_by_all(&self, peers: &BTreeMap<NodeId, PeerTask>, quorum: bool, made: u64) -> u64 {
         let nodes = lock(&self.nodes);
         let heard = |(id, talk): (&NodeId, &PeerTask)| {
@@ -319,8 +327,9 @@ impl Inner {
             .map(|known| access(&mut known.restore))
     }
 
-    /// Drops the state of removed peers and the connection counts of silent ones. The remaining node
-    /// with the lowest ID adopts a removed peer's totals.
+    /// Drops the state of peers that were removed from the cluster, and the connection counts of
+    /// unresponsive peers. The remaining node with the lowest ID adds a removed peer's cumulative counters
+    /// to its own, so that the cluster-wide sums are preserved.
     fn expire_peers(&self, tables: &Tables, me: NodeId, others: &BTreeMap<NodeId, Member>) {
         for (number, slot) in (1..).zip(lock(&self.nodes).iter_mut()) {
             let Some(known) = slot else { continue };
@@ -382,7 +391,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 if is_in {
                     inner.expire_peers(&tables, me, &others);
                 }
-                // A node that is not a member keeps using the configured node count.
+                // Cluster-wide limits are divided among the nodes. Until this node is a member, it divides
+                // them by the node count in the configuration instead of the actual membership.
                 if is_in {
                     is_member = true;
                     tables.heard.expect(others.len());
@@ -405,8 +415,9 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 }
             }
         }
-        // Read the batch numbers to acknowledge before collecting local updates, so that each
-        // acknowledgement is sent after all updates counted before it.
+        // Note which of the peers' batches will be acknowledged before collecting the local updates. An
+        // acknowledgement then follows every local update that was counted before the acknowledged batch
+        // arrived.
         let received = inner.received_batches();
         let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
         let sent = tables.heard.made();
@@ -462,7 +473,8 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
             parcel.lesson = Some((std::mem::take(first), parcel.messages.is_empty()));
         }
         let ends = parcel.lesson.is_some_and(|(_, last)| last);
-        // Batch numbers are meaningful only once the full sync is complete.
+        // Send batch numbers only once the full sync is complete, because until then the peer may still
+        // lack earlier updates.
         let place = place.filter(|_| full_sync.is_none() || ends).unwrap_or_default();
         let tally = TableUpdatesWithAck { parcel, told: place.sent, heard: place.received };
         match line.send_table_updates(tally, REQUEST_TIMEOUT).await {

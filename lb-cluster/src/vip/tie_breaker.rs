@@ -20,7 +20,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Number of probes whose echo replies are still accepted.
+/// Number of most recent ICMP echo requests to the tie-breaker whose replies are still accepted.
 const MAX_OUTSTANDING: usize = 16;
 /// Interval at which the default gateway and the interfaces are looked up again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +73,8 @@ impl Prober for RemoteProber {
     }
 }
 
-/// The privileged end of the channel, with the raw sockets.
+/// Privileged side of the prober for two-node mode. It owns the raw sockets and sends probes at the node's
+/// request.
 #[derive(Debug)]
 pub struct ProbeService {
     channel: OwnedFd,
@@ -155,8 +156,8 @@ impl ProbeService {
         let sources = sockets.map(AsFd::as_fd).chain([self.channel.as_fd()]);
         let mut sources: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let _ = poll(&mut sources, PollTimeout::NONE);
-        // Report address conflicts before echo replies, because the node takes a reply as evidence that no
-        // conflict was seen before it.
+        // Report address conflicts before ICMP echo replies. The node takes a reply as evidence that no
+        // other host had claimed a VIP by then, so it must already know of any earlier conflict.
         if self.report_frames() {
             self.report_replies();
         }
@@ -180,7 +181,8 @@ impl ProbeService {
         send(self.channel.as_raw_fd(), &packet, MsgFlags::MSG_NOSIGNAL).is_ok()
     }
 
-    /// Reports conflicts and intents. Returns false if some may be unread or unreported.
+    /// Reads ARP and NDP frames and reports other hosts that use a VIP or announce their intent to acquire
+    /// one. Returns false if some frames may remain unread or unreported.
     fn report_frames(&self) -> bool {
         let mut frame = [0; 128];
         self.listeners.iter().all(|socket| {
@@ -243,7 +245,8 @@ impl ProbeService {
         }
         let (kind, _) = if target.is_ipv4() { ECHO_V4 } else { ECHO_V6 };
         let mut request = [[kind, 0], [0, 0], self.identifier, sequence];
-        // The kernel computes the ICMPv6 checksum itself.
+        // This checksum is only valid for ICMPv4. For ICMPv6, the kernel overwrites it with the correct
+        // one.
         request[1] = frames::checksum(request.as_flattened()).to_be_bytes();
         icmp.send_to(request.as_flattened(), &SocketAddr::new(*target, 0).into()).map(drop)
     }

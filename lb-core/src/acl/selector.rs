@@ -24,14 +24,14 @@ const MIN_GROUP_SIZE: usize = 8;
 /// Index over a list of conditions, grouped by sample expression and match method.
 pub struct Selector {
     groups: Box<[Arc<Group>]>,
-    /// Positions of the conditions that belong to no group, in ascending order.
+    /// Positions in the rule list of the conditions that no shared index covers, in ascending order.
     ungrouped: Box<[u32]>,
 }
 
 /// ACLs that differ only in their patterns.
 struct Group {
     key: LookupKey,
-    /// Each ACL with the position of its condition in the list.
+    /// The ACLs that share this index, each with the position of its condition in the rule list.
     tests: Vec<(u32, Arc<Acl>)>,
     /// Index from all patterns to condition positions; `None` if any pattern cannot be indexed.
     index: ArcSwapOption<Index<()>>,
@@ -48,7 +48,8 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// Discards the cached candidates. Call this whenever samples may have changed.
+    /// Discards the cached list of conditions that may be true. Call this whenever sample values may have
+    /// changed.
     #[inline]
     pub fn forget(&mut self) {
         self.found = None;
@@ -63,8 +64,8 @@ impl fmt::Debug for Selector {
 }
 
 impl Selector {
-    /// Builds a selector that identifies conditions by position. Returns `None` if it would save no
-    /// work.
+    /// Builds a prefilter over the `conditions` of a rule list, which it identifies by their position in
+    /// the list. Returns `None` if the prefilter would save no work.
     pub fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
         let tests: Vec<Option<Vec<&Arc<Acl>>>> =
             conditions.map(|condition| condition.and_then(Condition::required_acls)).collect();
@@ -97,7 +98,8 @@ impl Selector {
         Some(Box::new(Self { groups, ungrouped: others.into() }))
     }
 
-    /// Returns the first position at or after `from` whose condition may be true.
+    /// Returns the position of the first rule, at or after `from`, whose condition may be true for
+    /// `exchange`.
     pub fn next(&self, from: usize, walk: &mut Walk, exchange: &Exchange) -> Option<usize> {
         let found = walk.found.get_or_insert_with(|| self.find(exchange));
         let after = |positions: &[u32]| {
@@ -121,8 +123,8 @@ impl Selector {
     }
 }
 
-/// Returns the first candidate position at or after `from` in a list of `length` conditions.
-/// Without a selector, every position is a candidate.
+/// Returns the position of the first condition, at or after `from` in a list of `length`, that may be true.
+/// Without a `selector` to filter the list, every condition may be true.
 #[inline]
 pub fn next(
     selector: Option<&Selector>,

@@ -61,7 +61,7 @@ impl Exact {
                 if self.ignore_case { pattern.eq_ignore_ascii_case(text) } else { **pattern == *text }
             });
         }
-        // Checking the length first bounds the cost of lowercasing by the longest pattern.
+        // Check the length first, so that text longer than the longest pattern is never lowercased.
         text.len() <= self.longest
             && if self.ignore_case {
                 self.many.contains(&*FoldedText::lower(text))

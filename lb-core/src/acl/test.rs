@@ -15,8 +15,8 @@ use std::sync::Arc;
 pub struct Acl {
     expr: Expr,
     patterns: Patterns,
-    /// Key for grouping with similar ACLs in a selector. `None` if the ACL cannot be indexed or has
-    /// many patterns of its own.
+    /// Key under which this ACL can share one lookup with ACLs that have the same sample and match method.
+    /// `None` if the ACL cannot be indexed or has many patterns of its own.
     lookup_key: Option<LookupKey>,
     /// Whether evaluating the expression has side effects.
     has_side_effects: bool,
@@ -87,7 +87,8 @@ impl Acl {
         }
     }
 
-    /// Returns the key under which a selector can group this ACL with others, if any.
+    /// Returns the key that identifies this ACL's sample and match method, if it has one. ACLs with equal
+    /// keys can share a single lookup in a long rule list.
     pub(super) fn lookup_key(&self) -> Option<&LookupKey> {
         self.lookup_key.as_ref()
     }

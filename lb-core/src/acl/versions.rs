@@ -1,5 +1,5 @@
-//! Versioned entries of a pattern list, the runtime API operations on them, and the changes not yet
-//! applied to the list's views.
+//! Versioned entries of a pattern list (an ACL or map), the runtime API operations on them, and the changes
+//! not yet applied to the lookup structures compiled from the list.
 //!
 //! The cost of a change depends only on the entries it touches, not on the size of the list.
 
@@ -35,12 +35,13 @@ struct Entries {
     by_key: HashMap<Arc<str>, SmallVec<[u64; 1]>>,
 }
 
-/// Changes to the current version since the views were last updated.
+/// Changes to the list's current version that have not been applied yet to the lookup structures compiled
+/// from it.
 #[derive(Clone, Debug)]
 pub(super) enum PendingChanges {
     /// Individual edits, in order.
     Edits(Vec<Edit>),
-    /// Any entry may have changed, so views must be rebuilt.
+    /// Any entry may have changed, so the lookup structures compiled from the list must be rebuilt.
     All,
 }
 
@@ -159,7 +160,8 @@ impl Versions {
         std::mem::take(&mut self.pending)
     }
 
-    /// Loads initial entries into the current version. Must be called before any view is attached.
+    /// Loads initial entries into the current version. The entries are not recorded as pending changes, so
+    /// this must be called before any lookup structure is compiled from the list.
     pub fn fill(&mut self, entries: impl IntoIterator<Item = (String, Option<String>)>) {
         for (key, value) in entries {
             self.push(self.current, &key, value.as_deref());
@@ -243,7 +245,8 @@ impl Versions {
         }
     }
 
-    /// Prepares all versions up to `version`. Versions that are already prepared are unaffected.
+    /// Makes all version numbers up to `version` available for new entries, like `prepare map`. Versions
+    /// that are already prepared are unaffected.
     pub fn prepare(&mut self, version: u32) {
         self.next = self.next.max(version);
     }

@@ -22,7 +22,8 @@ use tokio::task::AbortHandle;
 /// The ACME challenge type used to validate domains.
 #[derive(Debug)]
 pub(crate) enum ChallengeType {
-    /// `http-01` (RFC 8555 8.3), answered from entries in `map`.
+    /// `http-01` (RFC 8555 8.3). The challenge responses are stored in the HAProxy map named by `map`, from
+    /// which the proxy serves them.
     Http { map: Option<String> },
     /// `dns-01` (RFC 8555 8.4). An operator or external program creates the TXT record.
     Dns {
@@ -51,7 +52,7 @@ pub struct Section {
     pub(crate) progress: Arc<Progress>,
 }
 
-/// A certificate that a section manages.
+/// A certificate that an `acme` section manages.
 #[derive(Debug)]
 pub(crate) struct Certificate {
     /// Name in the certificate store.
@@ -71,7 +72,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The state of a section, which survives reloads.
+/// Renewal state of an `acme` section, which survives reloads.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The orders in progress, by certificate name.
@@ -97,7 +98,7 @@ impl Section {
         Provenance::new(&self.directory, &certificate.domains)
     }
 
-    /// Returns when a certificate is ordered next, in seconds since 1970.
+    /// Returns the time at which `certificate` is next due to be ordered, in seconds since 1970.
     fn due(&self, certificate: &Certificate) -> Option<i64> {
         let pair = self.store.certificate(&certificate.name)?;
         let current = Current {

@@ -37,7 +37,8 @@ pub(crate) fn status_text(server: &Server) -> String {
             (Some(agent), _) if agent.health.value() == 0 => "DOWN (agent)".into(),
             (_, Some(check)) if check.health.value() == 0 => "DOWN".into(),
             (None, None) => "DOWN".into(),
-            // Show the health check's counter, even if that check is disabled or absent.
+            // Print `DOWN <counter>/<rise>` from the health check, even if that check is disabled. Without
+            // a health check, use 0 and the default `rise`.
             _ => {
                 let check = followed.check.as_deref().map(|probe| probe.last().health);
                 let (value, rise) = check.map_or((0, DEFAULT_RISE), |health| (health.value(), health.rise()));

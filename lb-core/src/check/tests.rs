@@ -83,7 +83,8 @@ fn agreed_state_is_adopted_with_its_report() {
 /// Policy that requests another check as soon as one ends, until `checks` have run.
 struct BackToBackPolicy {
     checks: AtomicUsize,
-    /// For each check: whether it counted, and the health counter afterwards.
+    /// For each health check: whether it counted towards `rise` or `fall`, and the server's health counter
+    /// afterwards.
     found: Mutex<Vec<(bool, u32)>>,
     done: tokio::sync::Notify,
 }

@@ -108,7 +108,7 @@ pub(super) fn peers_listeners(
         previous,
         vips: None,
         stats_threads: None,
-        // The `peers` section's own task performs the TLS handshake.
+        // The listener itself has no TLS, because the `peers` section's task performs the handshake.
         tls: None,
         peers: Some(Arc::clone(section)),
     };
@@ -116,7 +116,8 @@ pub(super) fn peers_listeners(
     specs
 }
 
-/// Reports `cluster-write` on `bind` lines and `ssl` on `stats socket` lines.
+/// Returns errors for two misplaced options: `cluster-write` on a `bind` line and `ssl` on a `stats socket`
+/// line.
 pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic> {
     let lines = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let wrong = lines.filter(|line| line.options.cluster_write);
@@ -130,7 +131,8 @@ pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic
         ),
         help: None,
     };
-    // Serving such a socket in clear text would skip the client certificate check that it requires.
+    // Reject `ssl` on a `stats socket`: serving the socket in clear text instead would skip the client
+    // certificate check that the line requires.
     let encrypted =
         config.global.stats_sockets.iter().map(|socket| &socket.bind).filter(|line| line.options.ssl);
     let refusal = |line: &model::Bind| Diagnostic {
@@ -222,7 +224,7 @@ struct BindContext<'a> {
     backlog: u32,
     level: Option<model::Level>,
     previous: Option<&'a Plan>,
-    /// The VIPs and their listen leases.
+    /// The VIPs, and the leases that determine whether this node may listen on them.
     vips: Option<(&'a [Vip], &'a ListenLeases)>,
     /// The number of threads, if listeners have their own counters (`option socket-stats`).
     stats_threads: Option<usize>,
@@ -254,8 +256,8 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                 }
                 _ => (None, None),
             };
-            // The listener self-test connects locally, which does not work for a socket bound to an
-            // `interface`.
+            // Choose the address for the listener's self-test. The test connects from this host, which does
+            // not work for a socket bound to an `interface`, so such a listener is not tested.
             let probed = bound.filter(|_| held.is_some()).or_else(|| {
                 let held = side.vips.filter(|_| other.is_some()).map(|(held, _)| held)?;
                 wildcard_probe_address(&address, &line.options, held)

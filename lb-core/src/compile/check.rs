@@ -155,7 +155,8 @@ pub(super) fn announcer(
 
 /// Compiles the settings shared by all checks.
 pub(crate) fn settings(config: &Config, options: &Options<'_>) -> Settings {
-    // Expressions in checks need a frontend and a listener, so create internal ones.
+    // Sample expressions in health checks can only be evaluated with a frontend and a listener, so create
+    // internal placeholders.
     let side =
         model::Proxy { kind: ProxyKind::Frontend, name: "CHECKS-FE".into(), ..model::Proxy::default() };
     let mut context = Context::new(config, Some(&side));
@@ -174,7 +175,8 @@ pub(super) fn enable_session_shutdown(backend: &Backend) {
     let backups = servers.iter().any(|server| server.config.check.shutdown_backup_sessions);
     for server in servers.iter() {
         if server.config.check.shutdown_sessions || (backups && server.config.backup) {
-            // Already set if the server was carried over from the previous plan.
+            // Ignore the error: the connection registry is already set if the server was carried over from
+            // before a reload.
             let _ = server.ties.set(KillRegistry::default());
         }
     }

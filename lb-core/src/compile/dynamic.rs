@@ -201,8 +201,8 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
     wrong
 }
 
-/// Carries discovered servers over to a new plan. A server whose settings are unchanged is reused;
-/// otherwise it is rebuilt and inherits state like a configured server.
+/// Carries servers found by service discovery over to a reloaded configuration. A server whose settings are
+/// unchanged is reused; otherwise it is rebuilt and inherits state like a configured server.
 pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
     for new in plan.backends.load().iter().filter(|new| !new.discoveries.is_empty()) {
         let Some(before) = previous.backends.find(&new.name) else { continue };
@@ -280,9 +280,9 @@ fn insert_servers(plan: &Plan, backend: &Backend, pending_servers: Vec<PendingSe
 /// The reason why a server or backend cannot be deleted at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeleteBlocker {
-    /// The condition persists until the operator intervenes.
+    /// Deletion stays blocked until the operator intervenes.
     Permanent(&'static str),
-    /// The condition clears by itself, for example when connections finish.
+    /// Deletion will become possible without intervention, for example when connections finish.
     Transient(&'static str),
 }
 

@@ -18,7 +18,7 @@ pub(super) fn sections(
 ) -> Vec<(Arc<Section>, Option<Bind>)> {
     let local = peers::local(config);
     let mut sections = Vec::new();
-    // The parser has already warned about sections without the local peer.
+    // Skip `peers` sections that do not list the local peer; the parser has already warned about them.
     for peers in peers::local_sections(config) {
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else { continue };
         let bind = peers.bind.clone().or_else(|| local_bind(own, &peers.default_bind));
@@ -80,7 +80,8 @@ fn peer(
     });
     match found {
         Ok(peer) => Some(peer),
-        // The local address may be a file descriptor, which cannot be connected to.
+        // Ignore an address error for the local peer: its `bind` address may be a file descriptor, which is
+        // valid for listening but cannot be connected to.
         Err(_) if is_own => Some(Peer::new(line.name.clone(), None, (TransportOptions::default(), None), 0)),
         Err(reason) => {
             context.error(&line.place, format!("'peer {}' : {reason}.", line.name));

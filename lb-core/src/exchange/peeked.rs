@@ -16,8 +16,8 @@ pub struct Peeked {
     pub request: Buffer,
     /// Bytes received from the server.
     pub response: Buffer,
-    /// Whether this is the final evaluation: the inspect delay has expired, the peer has closed, or
-    /// the buffer is full.
+    /// Whether content rules are being evaluated for the last time, because the inspect delay has expired,
+    /// the peer has closed, or the buffer is full.
     pub last: bool,
     /// Result of parsing the client's bytes as HTTP.
     http: Http,
@@ -53,7 +53,8 @@ impl Peeked {
         }
     }
 
-    /// Returns whether `unsettle` requested more data since the last call, and clears the flag.
+    /// Returns whether a sample fetch has requested more data, by calling `unsettle`, since the last call.
+    /// Clears that request.
     pub fn take_unsettled(&self) -> bool {
         // Avoid an atomic swap: only this session's task writes the flag, and it is usually clear.
         let unsettled = self.unsettled.load(Ordering::Relaxed);

@@ -104,7 +104,7 @@ impl<'a> Request<'a> {
     /// Sends the request and reads a response body of at most `max_body` bytes.
     ///
     /// # Errors
-    /// A description of the failure. Error statuses are responses, not failures.
+    /// Returns a description of the failure. A response with an HTTP error status is returned as `Ok`.
     pub(crate) async fn send(self, max_body: usize) -> Result<Response, String> {
         let exchange = async {
             let (head, session) = self.follow_redirects().await?;

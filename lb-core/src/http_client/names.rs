@@ -19,9 +19,9 @@ pub(crate) struct NameSources {
     /// Whether to fall back to the C library's resolver for names that the other sources cannot
     /// resolve.
     pub(crate) falls_back_to_libc: bool,
-    /// `httpclient.resolvers.prefer`.
+    /// Preferred address family of DNS lookups (`httpclient.resolvers.prefer`).
     pub(crate) prefer: Lookup,
-    /// `dns-accept-family`.
+    /// Address families accepted in DNS responses (`dns-accept-family`).
     pub(crate) families: Families,
 }
 

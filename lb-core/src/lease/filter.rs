@@ -1,5 +1,5 @@
-//! A BPF socket filter that silently drops SYN packets. The client retransmits after a second and
-//! then reaches the new VIP holder.
+//! A BPF socket filter that silently drops SYN packets on a node that is giving up a VIP. The client
+//! retransmits after a second and then reaches the new VIP holder.
 
 use socket2::{SockFilter, Socket};
 use std::io;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-/// Time allowed for a probe to be accepted before checking whether the traffic threads still
-/// respond.
+/// Time allowed for a listener to accept a self-test connection. After that, the node checks whether the
+/// traffic threads still respond.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens self-test connections to one listener and recognises them when they are accepted.

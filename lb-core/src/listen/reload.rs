@@ -21,7 +21,8 @@ struct ListenerDiff<'a> {
 }
 
 impl<'a> ListenerDiff<'a> {
-    /// Compares two plans. An address that is listed several times is paired in order.
+    /// Compares the listeners of the running and the new configuration by address. If an address occurs
+    /// several times, its old and new listeners are paired in order.
     fn between(running: &'a Plan, plan: &'a Plan) -> Self {
         let mut before: HashMap<String, Vec<&BindSpec>> = HashMap::new();
         for spec in running.binds.iter().rev() {
@@ -38,7 +39,8 @@ impl<'a> ListenerDiff<'a> {
     }
 }
 
-/// Returns the keys by which [`super::bind_new`] compares a plan's listening addresses.
+/// Returns one key per listening address of the configuration `plan`. [`super::bind_new`] compares these
+/// keys to find the addresses that a reload adds.
 pub fn addresses(plan: &Plan) -> Vec<String> {
     plan.binds.iter().map(key).collect()
 }
@@ -68,8 +70,8 @@ fn key(spec: &BindSpec) -> String {
     format!("{:?} {:?} {family:?} {level} {peers} {:?}", spec.address, options.interface, options.nbconn)
 }
 
-/// Links each listener of the `running` plan to its successor in `plan`, and retires those without
-/// one.
+/// Links each listener of the `running` configuration to its replacement in the new configuration `plan`,
+/// and retires listeners that have no replacement.
 pub fn hand_over(running: &Plan, plan: &Plan) {
     let all = ListenerDiff::between(running, plan);
     let (admitted, admitting) = (Admission::of(running), Admission::of(plan));
@@ -82,7 +84,8 @@ pub fn hand_over(running: &Plan, plan: &Plan) {
             before.closing.store(true, Ordering::Release);
         }
         before.successor.store(Some(Arc::clone(&spec.listener)));
-        // Connections switch to the successor when they find this listener's frontend unset.
+        // Unsetting the old listener's frontend makes its connections switch to the listener that replaces
+        // it.
         before.frontend.store(None);
     }
     for gone in all.gone {

@@ -23,7 +23,8 @@ pub(super) struct Context {
     pub(super) baggage: Vec<u8>,
 }
 
-/// Names of the headers that carry a context, for one prefix.
+/// Names of the `traceparent`, `tracestate` and `baggage` headers that carry a span context, with the
+/// configured prefix applied.
 #[derive(Debug)]
 pub(super) struct Carrier {
     parent: HeaderKey,
@@ -80,8 +81,8 @@ impl Carrier {
         }
     }
 
-    /// Removes the prefixed headers of a finished context. Standard W3C headers are kept for the
-    /// next hop.
+    /// Removes the `<prefix>-traceparent` and related headers of a span context that is no longer needed.
+    /// Standard W3C headers are kept for the next hop.
     pub(super) fn remove(&self, headers: &mut Headers) {
         if !self.is_standard {
             for key in [&self.parent, &self.state, &self.baggage] {

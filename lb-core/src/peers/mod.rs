@@ -29,7 +29,7 @@ pub struct Section {
     pub tables: Vec<Arc<Table>>,
     /// TLS settings for incoming connections.
     pub(crate) endpoint: Option<Arc<Endpoint>>,
-    /// Fingerprint of the section's settings.
+    /// Hash of the `peers` section's settings, used to detect whether a reload changed them.
     pub(crate) fingerprint: u64,
     /// Signalled when a table has changed.
     table_changed: watch::Receiver<()>,

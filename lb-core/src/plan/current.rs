@@ -1,7 +1,8 @@
-//! Each traffic thread's view of the active plan, and cancellation of work on replaced plans.
+//! Each traffic thread's view of the active plan (the compiled configuration), and cancellation of work on
+//! replaced plans.
 //!
-//! After a reload, running exchanges and TCP sessions keep their plan, at most until
-//! `hard-stop-after`. An HTTP connection switches to the active plan at its next request.
+//! After a reload, running exchanges and TCP sessions keep their plan, at most until `hard-stop-after`. An
+//! HTTP connection switches to the active plan at its next request.
 
 use super::Plan;
 use crate::clock;
@@ -19,16 +20,18 @@ type CachedPlan = Cache<Arc<ArcSwap<Plan>>, Arc<Plan>>;
 
 thread_local! {
     static PLAN: RefCell<Option<CachedPlan>> = const { RefCell::new(None) };
-    /// Work on plans older than this generation must end because `hard-stop-after` has expired.
+    /// Sessions that use a configuration older than this generation must end, because `hard-stop-after` has
+    /// expired.
     static MIN_GENERATION: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Sets the source from which the calling thread loads the active plan.
+/// Sets the shared pointer from which the calling thread loads the active compiled configuration.
 pub(crate) fn attach(plan: Arc<ArcSwap<Plan>>) {
     PLAN.set(Some(Cache::new(plan)));
 }
 
-/// Marks work on plans older than `generation` as ended. Returns false if it was already marked.
+/// Records on this thread that `hard-stop-after` has expired for all configurations older than
+/// `generation`. Returns false if that was already recorded.
 pub(crate) fn end_before(generation: u64) -> bool {
     let changed = generation > MIN_GENERATION.get();
     if changed {
@@ -37,13 +40,13 @@ pub(crate) fn end_before(generation: u64) -> bool {
     changed
 }
 
-/// Returns true once `hard-stop-after` has passed for the plan of that generation.
+/// Returns true once `hard-stop-after` has expired for the replaced configuration numbered `generation`.
 pub(crate) fn has_ended(generation: u64) -> bool {
     generation < MIN_GENERATION.get()
 }
 
-/// Returns the active plan and releases this thread's cached previous one. Returns `None` outside
-/// traffic threads.
+/// Returns the active compiled configuration, and drops this thread's cached reference to the previous one
+/// if a reload has replaced it. Returns `None` outside traffic threads.
 pub(crate) fn plan() -> Option<Arc<Plan>> {
     PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| Arc::clone(plan.load())))
 }

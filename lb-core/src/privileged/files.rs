@@ -17,7 +17,8 @@ const MAX_LINKS: usize = 40;
 pub(super) fn execute(operation: Operation, path: &Path, content: &[u8]) -> io::Result<Vec<u8>> {
     let (directory, name) = resolve(path)?;
     match operation {
-        // Opening a FIFO must not block the only thread that serves requests.
+        // Use `O_NONBLOCK`, because the path may be a FIFO and opening it would otherwise block the only
+        // thread that serves file requests.
         Operation::Read => read(open(&directory, &name, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?.into()),
         Operation::Create | Operation::Replace => {
             write(operation, &directory, &name, content).map(|()| Vec::new())

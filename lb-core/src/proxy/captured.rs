@@ -14,7 +14,8 @@ pub struct Capture {
     pub event: u64,
     /// Time at which the message was received.
     pub at: SystemTime,
-    /// Name and ID of the frontend, for a response. `None` for a request, which has no backend yet.
+    /// For a captured response, the name and ID of the frontend that received the request. `None` for a
+    /// captured request, which has no second proxy because no backend has been selected yet.
     pub other: Option<(String, u32)>,
     /// Name and ID of the server that sent the response.
     pub server: Option<(String, u32)>,

@@ -156,28 +156,32 @@ pub struct Column {
     offset: usize,
     /// Index of the column's first value among all values of an entry.
     first: u32,
-    /// Location of the other cluster nodes' counts for this column; all zero if the column is not summed
-    /// over nodes.
+    /// Location, within an entry, of the counts that other cluster nodes contribute to this column. All
+    /// fields are zero if the column is not summed over nodes.
     blocks: NodeBlocks,
 }
 
-/// Per-node layout of an entry in a cluster table: this node's block of words, followed by one
-/// block per other node.
+/// Layout of an entry in a table that is replicated across the cluster. The entry is an array of 32-bit
+/// words: this node's own values come first, followed by one fixed-size area with the counts of each other
+/// node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeBlocks {
-    /// Size of this node's block in words; 0 if the table is not shared by a cluster.
+    /// Number of 32-bit words that an entry uses for this node's own data; 0 if the table is not replicated
+    /// across a cluster.
     own: u32,
-    /// Size of each other node's block in words.
+    /// Number of 32-bit words that an entry uses for the counts of each other cluster node.
     other: u32,
 }
 
 impl NodeBlocks {
-    /// Returns the offset of a node's block. Node 0 is this node.
+    /// Returns the offset, in 32-bit words, at which an entry stores the values of cluster node `node`.
+    /// Node 0 is this node.
     pub(super) fn begin(self, node: usize) -> usize {
         if node == 0 { 0 } else { self.own as usize + self.other as usize * (node - 1) }
     }
 
-    /// Returns the number of nodes for which an entry has a block.
+    /// Returns the number of cluster nodes, including this one, whose counts are stored in the entry
+    /// `words`.
     fn nodes(self, words: &[u32]) -> usize {
         1 + words.len().saturating_sub(self.own as usize).checked_div(self.other as usize).unwrap_or(0)
     }
@@ -191,8 +195,8 @@ pub struct Cell {
     period: u32,
     /// Index of the value among all values of an entry.
     number: u32,
-    /// Location of the other cluster nodes' counts that are added to this value; all zero if the value is
-    /// not summed over nodes.
+    /// Location, within an entry, of the counts that other cluster nodes contribute to this value. All
+    /// fields are zero if the value is not summed over nodes.
     blocks: NodeBlocks,
 }
 
@@ -200,20 +204,23 @@ pub struct Cell {
 #[derive(Debug)]
 pub struct Layout {
     columns: [Option<Column>; DATA_TYPE_COUNT],
-    /// Size of an entry in 32-bit words, excluding the blocks of other cluster nodes.
+    /// Size of an entry in 32-bit words, excluding the counts that it stores for other cluster nodes.
     pub words: usize,
-    /// Per-node block sizes, for a cluster table.
+    /// Sizes of the areas in which an entry stores each node's values, if the table is replicated across
+    /// the cluster.
     pub(super) blocks: NodeBlocks,
     /// Offset of the bitmap that records which values were overwritten rather than incremented, for
     /// replication to other cluster nodes.
     marks: usize,
-    /// Offset of the counts that other nodes have not acknowledged yet (see the `acks` module).
+    /// Offset within an entry, in 32-bit words, of this node's counts that other cluster nodes have not
+    /// acknowledged yet (see the `acks` module).
     pub(super) unacked: usize,
 }
 
 impl Layout {
-    /// Computes the layout for the data types in `store`. `servers` adds `server_id` and
-    /// `server_key`; `shared` adds the bookkeeping of a cluster table.
+    /// Computes the entry layout for the data types in `store`. `servers` adds `server_id` and
+    /// `server_key`. `shared` is set for a table that is replicated across the cluster, and adds space for
+    /// per-node counts and replication state.
     pub fn new(store: &[Stored], servers: bool, shared: bool) -> Self {
         let mut layout = Self {
             columns: [None; DATA_TYPE_COUNT],
@@ -268,12 +275,14 @@ impl Layout {
 }
 
 impl Layout {
-    /// Returns the words of an entry that hold its unacknowledged counts.
+    /// Returns the part of an entry that stores this node's counts that other cluster nodes have not
+    /// acknowledged yet.
     pub(super) fn unacked_words<'w>(&self, words: &'w mut [u32]) -> Option<&'w mut [u32]> {
         words.get_mut(self.unacked..self.blocks.begin(1))
     }
 
-    /// Resets a value for all nodes, including its unacknowledged counts.
+    /// Resets one value of an entry to zero, including other cluster nodes' counts and this node's counts
+    /// that they have not acknowledged yet.
     pub(super) fn reset(&self, cell: Cell, words: &mut [u32]) {
         cell.reset(words);
         if let Some(unheard) = self.unacked_words(words).filter(|_| cell.is_summed()) {
@@ -281,15 +290,16 @@ impl Layout {
         }
     }
 
-    /// Records that a value was overwritten, as opposed to incremented.
+    /// Records that a value was overwritten rather than incremented, so that the overwrite can be
+    /// replicated to other cluster nodes.
     pub(super) fn mark(&self, words: &mut [u32], cell: Cell) {
         if let Some(word) = words.get_mut(self.marks + (cell.number / u32::BITS) as usize) {
             *word |= 1 << (cell.number % u32::BITS);
         }
     }
 
-    /// Returns and clears the list of overwritten values, as peers protocol data type and array
-    /// index.
+    /// Returns the values of an entry that were overwritten rather than incremented, and clears that
+    /// record. Each is identified by its data type number in the peers protocol and its array index.
     pub(super) fn take_marks(&self, words: &mut [u32]) -> Vec<(u32, u32)> {
         let Some(marks) =
             words.get_mut(self.marks..self.unacked).filter(|marks| marks.iter().any(|word| *word != 0))
@@ -356,7 +366,8 @@ impl Cell {
             .fold(0, |sum: u64, node| sum.saturating_add(self.for_node(node).own(words, now)))
     }
 
-    /// Returns the location of a node's copy of this value. Node 0 is this node.
+    /// Returns the location at which an entry stores cluster node `node`'s count for this value. Node 0 is
+    /// this node.
     pub(super) fn for_node(self, node: usize) -> Self {
         Self { offset: self.offset + self.blocks.begin(node), ..self }
     }

@@ -253,7 +253,7 @@ impl Table {
 
     fn store(&self, key: &Key, left: Option<u32>, values: &[ReceivedValue], wanted: impl Fn(Data) -> bool) {
         let now = Timestamp::now();
-        // Drop the update if the table is full.
+        // Drop the peer's update if its key is new and the table is full.
         let Some(entry) = self.find_or_add(key, now, false) else { return };
         let due = match left.filter(|left| *left > 0 && self.spec.expire.is_some()) {
             Some(left) => now.0 + u64::from(left) * 1000,
@@ -320,7 +320,8 @@ fn value(
     Some(match form {
         StorageFormat::Number | StorageFormat::Long => Value::Number(take_varint(bytes)?),
         StorageFormat::Rate => {
-            // Truncate to 32 bits, because the sender's clock may have wrapped.
+            // Truncate the rate's fields to 32 bits instead of rejecting larger values, which a sender can
+            // produce when its clock wraps.
             let mut number = || take_varint(bytes).map(|number| number as u32);
             Value::Rate([number()?, number()?, number()?])
         }

@@ -127,8 +127,8 @@ impl Stream {
         }
     }
 
-    /// Serves the session. Returns `true` if it is upgraded to HTTP, in which case nothing has been
-    /// logged or traced.
+    /// Serves the TCP session. Returns `true` if it is upgraded to HTTP, in which case no TCP log line or
+    /// trace has been emitted for it.
     async fn serve(&mut self) -> bool {
         match self.route().await {
             Routed::Relayed => self.forward().await,
@@ -214,7 +214,8 @@ impl Stream {
         counters.sess_rate.add(1, clock::at(self.exchange.times.began));
     }
 
-    /// Returns whether the client failed or timed out during inspection, and counts that.
+    /// Returns whether the client's connection failed or timed out during content inspection. If so,
+    /// increments the request error and client abort counters.
     fn client_lost(&mut self) -> bool {
         let cause = self.exchange.termination.cause;
         if !matches!(cause, Cause::Client | Cause::ClientTimeout) {

@@ -1,5 +1,5 @@
-//! Certificate table of a `bind` line: maps SNI names to certificates, with a TLS context for each
-//! choice.
+//! Certificate table of a `bind` line: maps each SNI name to a set of certificates and the TLS context that
+//! serves them.
 
 use super::capture;
 use super::context::{Role, Trust, add_certificates, enable_stapling, mode, new_builder};
@@ -52,7 +52,7 @@ pub(crate) struct CertificateTable {
     names: Arc<SniIndex<u32>>,
     choices: HashMap<Arc<[u32]>, Arc<CertificateChoice>>,
     default: Option<Arc<CertificateChoice>>,
-    /// Generator for names without a certificate (`generate-certificates`).
+    /// Generates certificates for SNI names that have none (`generate-certificates`).
     generator: Option<CertificateGenerator>,
     /// Whether any entry verifies client certificates.
     pub(crate) verifies: bool,
@@ -68,7 +68,8 @@ pub(crate) struct CertificateChoice {
     settings: Arc<Settings>,
     trust: Trust,
     parameters: Arc<Dh<Params>>,
-    /// Built on first use, because most of a large certificate set is not requested soon.
+    /// TLS context, built on first use because most certificates of a large set are not requested soon
+    /// after loading.
     context: OnceLock<Option<SslContext>>,
 }
 
@@ -269,7 +270,8 @@ impl CertificateChoice {
         }
     }
 
-    /// Returns a copy of this choice with `pair` replacing the certificate of the same name.
+    /// Returns a copy of this set of certificates in which `pair` replaces the certificate of the same
+    /// name.
     fn with(&self, pair: &Arc<CertifiedKey>) -> Self {
         let other = |one: &Arc<CertifiedKey>| Arc::clone(if one.name == pair.name { pair } else { one });
         self.with_certificates(self.pairs.iter().map(other).collect())
@@ -279,7 +281,7 @@ impl CertificateChoice {
         &self.pairs
     }
 
-    /// Returns a copy of this choice with different certificates.
+    /// Returns a copy with the same TLS settings but with the certificates `pairs`.
     pub(crate) fn with_certificates(&self, pairs: Vec<Arc<CertifiedKey>>) -> Self {
         Self {
             pairs,
@@ -298,7 +300,8 @@ impl CertificateChoice {
         session.set_verify(mode(&self.settings, Role::Server));
         let takes_early = self.settings.early == Some(true);
         library::set_early_data(session, if takes_early { MAX_EARLY_DATA } else { 0 })?;
-        // A session copies its version range at creation, so switching contexts does not update it.
+        // Set the TLS version range explicitly: an `SSL` object copies the range from its context at
+        // creation, so switching to another context does not update it.
         if let Some(range) = self.settings.versions.range() {
             session.set_min_proto_version(Some(range.min))?;
             session.set_max_proto_version(Some(range.max))?;

@@ -24,7 +24,8 @@ pub(crate) const OUTCOMES: [&str; 6] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct UpdateSetting {
     on: bool,
-    /// Whether a `crt-store` section set it, in which case lines without the option inherit it.
+    /// Whether the `ocsp-update` setting comes from a `crt-store` section. If so, other lines that use the
+    /// certificate without the option inherit the setting.
     is_from_crt_store: bool,
     /// The certificate's position in configuration order.
     position: usize,

@@ -1,7 +1,8 @@
-//! Keeps another node informed of the connections that drain on this one.
+//! Keeps another node informed of the connections that are still draining on this node after it released
+//! the VIPs.
 //!
-//! Every node that could hold the VIPs has the list in advance, so the connections survive if the
-//! holder changes, restarts or dies.
+//! Every node that could hold the VIPs gets the list in advance and can relay the packets of those
+//! connections to this node, so they survive if the holder changes, restarts or dies.
 
 use crate::raft::{ConnectionUpdate, HandoverMessage, Line};
 use crate::runtime::sleep;
@@ -19,7 +20,8 @@ const CONNECTIONS_PER_MESSAGE: usize = 1000;
 
 pub(super) type ConnectionList = Arc<HashSet<Connection>>;
 
-/// Sends `list` and its changes to the peer until the list's sender is dropped.
+/// Sends this node's `list` of draining connections to one peer, then each change to it, until the sending
+/// half of the `list` channel is dropped.
 pub(super) async fn register(
     mut line: Line,
     places: Vec<VipLocation>,
@@ -40,12 +42,13 @@ pub(super) async fn register(
             () = sleep(KEEPALIVE_INTERVAL) => {}
         }
     }
-    // Best effort: without this message, the peer's relay times out.
+    // Tell the peer that draining has ended. Errors are ignored, because without this message the peer
+    // stops relaying packets after a timeout.
     let _ = line.send_handover(HandoverMessage::Over, MESSAGE_TIMEOUT).await;
 }
 
-/// Sends the difference between `known` and `current`, then a keepalive. Returns false if the peer
-/// has no list from this node.
+/// Sends a peer the changes to this node's list of draining connections, from `known` to `current`, then a
+/// keepalive. Returns false if the peer has no earlier list to apply them to.
 async fn send_changes(
     line: &mut Line,
     places: &[VipLocation],

@@ -16,7 +16,7 @@ pub(super) const RISE: u32 = 2;
 pub(super) const FALL: u32 = 3;
 /// Duration of a check that receives no response.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(400);
-/// Maximum commit latency.
+/// Maximum simulated time to commit a Raft log entry.
 pub(super) const COMMIT: Duration = Duration::from_millis(30);
 
 /// Connectivity from one node to one server.
@@ -43,7 +43,8 @@ pub(super) struct Server {
 struct Task {
     health: Health,
     due: Duration,
-    /// Time before which a repeat of the previous result does not advance `rise` or `fall`.
+    /// Until this time, a health check with the same result as the previous one does not count towards
+    /// `rise` or `fall`.
     counts: Duration,
     /// Whether the last check passed.
     good: Option<bool>,
@@ -60,7 +61,7 @@ pub(super) struct Node {
     pub(super) alive: bool,
     /// Per server: the state used for load balancing.
     pub(super) state: Vec<Standing>,
-    /// Per server: its target ID in this node's configuration.
+    /// For each server, the ID by which this node identifies it in shared health checks.
     pub(super) ids: Vec<TargetId>,
     tasks: Vec<Task>,
     revision: Option<u64>,
@@ -76,19 +77,20 @@ pub(super) struct World {
     pub(super) servers: Vec<Server>,
     /// Connectivity, indexed by node and then by server.
     pub(super) reach: Vec<Vec<Reach>>,
-    /// Frames from the first node to the second are lost.
+    /// A pair of nodes `(from, to)` between which all health messages are lost in that direction.
     pub(super) lost: Option<(usize, usize)>,
     pub(super) state: State,
     pub(super) entries: usize,
     pub(super) traffic: bool,
-    /// Maximum number of verdicts per log entry.
+    /// Maximum number of decisions on server health in one Raft log entry.
     pub(super) max_findings: usize,
-    /// Size of the largest frame in bytes.
+    /// Size in bytes of the largest health message sent between nodes.
     pub(super) max_frame_size: usize,
-    /// Highest number of servers evaluated in one tick.
+    /// Highest number of servers that a node has evaluated in one step of the simulation.
     pub(super) max_tick_work: usize,
     commits: Vec<(Duration, usize, Vec<Finding>)>,
-    /// Frames in flight: arrival time, destination, frame, and whether it is a request.
+    /// Health messages in flight between nodes: arrival time, destination node, message, and whether it is
+    /// a request.
     frames: Vec<(Duration, usize, Frame, bool)>,
 }
 
@@ -269,7 +271,8 @@ impl World {
         self.wake(node);
     }
 
-    /// Delivers the core's wake-ups to the check tasks and records its events.
+    /// Delivers the wake-ups that `node`'s shared-health logic has requested to its simulated check tasks,
+    /// and records the events that it has emitted.
     fn wake(&mut self, node: usize) {
         let own = &mut self.nodes[node];
         for (id, wake) in std::mem::take(&mut own.core.wakes) {
@@ -393,7 +396,8 @@ impl World {
         }
     }
 
-    /// Returns the committed ruling on a server, identified by the first node's target ID.
+    /// Returns the health state of `server` that the cluster has committed to the Raft log, or `Up` if it
+    /// has committed none.
     pub(super) fn ruling(&self, server: usize) -> Ruling {
         self.state.health().get(self.nodes[0].ids[server]).map_or(Ruling::Up, |verdict| verdict.ruling)
     }

@@ -90,8 +90,8 @@ pub(super) fn enable_promote_secondaries(placed: &mut InterfaceAddress) {
 pub(super) fn set_arp_announce(placed: &InterfaceAddress) {
     let file = format!("/proc/sys/net/ipv4/conf/{}/arp_announce", placed.interface);
     if placed.ip.is_ipv4() && !std::fs::read(&file).is_ok_and(|value| value.trim_ascii() == b"2") {
-        // On failure, the guard drops ARP requests sent from the VIP, so a long-idle neighbour may
-        // become unreachable.
+        // Errors are ignored. If the sysctl is not set, ARP requests may be sent from a released VIP and
+        // dropped by the VIP packet filter, so a long-idle neighbour may become unreachable.
         let _ = std::fs::write(&file, "2");
     }
 }
@@ -168,7 +168,7 @@ fn parse_link(link: &LinkMessage) -> Link {
         LinkAttribute::Address(bytes) => Mac::try_from(bytes.as_slice()).ok(),
         _ => None,
     });
-    // The loopback interface has an all-zero MAC address.
+    // Treat an all-zero MAC address, which the loopback interface has, as no address.
     let mac = mac.filter(|mac| *mac != Mac::default());
     let carrier = link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp);
     Link { index: link.header.index, mac, carrier }

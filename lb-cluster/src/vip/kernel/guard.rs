@@ -14,10 +14,11 @@ use super::nftables::{
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-/// Hook priority of the guard, ahead of other chains on the interface.
+/// Netfilter hook priority of the VIP packet filter, which runs ahead of other chains on the interface.
 pub(super) const GUARD_PRIORITY: u32 = -500_i32 as u32;
 
-/// Packet match of one guard rule: the protocol and the position of the address to check.
+/// Packets that one rule of the VIP packet filter applies to: the protocol, and the position of the address
+/// that is compared with the VIPs.
 struct PacketMatch {
     /// EtherType to match.
     protocol: u16,
@@ -54,8 +55,8 @@ const fn icmp(message: u8, base: u32, offset: u32) -> PacketMatch {
 /// Ingress matches: packets to a VIP, and ARP requests or neighbour solicitations for one.
 const INGRESS_MATCHES: [PacketMatch; 4] =
     [packets(IPV4, 16), arp(24), packets(IPV6, 24), icmp(SOLICITATION, TRANSPORT_HEADER, 8)];
-/// Egress matches: packets from a VIP and advertisements of one. A solicitation sent from a VIP
-/// also advertises it.
+/// Outgoing packets that the VIP packet filter checks: those sent from a VIP and those that advertise one.
+/// A neighbour solicitation sent from a VIP also advertises it.
 const EGRESS_MATCHES: [PacketMatch; 5] = [
     packets(IPV4, 12),
     arp(14),
@@ -77,7 +78,8 @@ impl Guard {
         Self { table: format!("lb_{cluster}"), interfaces, addresses }
     }
 
-    /// Returns a batch that tests whether the kernel supports the guard, leaving no state behind.
+    /// Returns an nftables batch that tests whether the kernel supports the VIP packet filter, leaving no
+    /// state behind.
     pub(super) fn probe(&self) -> Vec<u8> {
         let trial = Self { table: format!("{}_trial", self.table), ..self.clone() };
         batch(|batch| {
@@ -86,18 +88,20 @@ impl Guard {
         })
     }
 
-    /// Returns a batch that installs the guard in the closed state, replacing any existing table.
+    /// Returns an nftables batch that installs the VIP packet filter, initially blocking all VIP traffic.
+    /// It replaces any existing table.
     pub(super) fn build(&self) -> Vec<u8> {
         batch(|batch| {
             self.table().table_message(batch, msg_type::NEW_TABLE, CREATE);
             self.table().table_message(batch, msg_type::DELETE_TABLE, 0);
             self.write(batch);
-            // Only the last message requests an acknowledgement, which confirms the whole batch.
+            // Only the last netlink message requests an acknowledgement, which confirms the whole nftables
+            // batch.
             self.table().table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
     }
 
-    /// Returns a batch that deletes the guard's table.
+    /// Returns an nftables batch that deletes the table of the VIP packet filter.
     pub(super) fn uninstall(&self) -> Vec<u8> {
         batch(|batch| {
             self.table().table_message(batch, msg_type::NEW_TABLE, CREATE);
@@ -105,7 +109,8 @@ impl Guard {
         })
     }
 
-    /// Returns a batch that opens the guard for `time` from now, or closes it if `time` is zero.
+    /// Returns an nftables batch that lets VIP traffic pass for `time` from now, or blocks it if `time` is
+    /// zero.
     pub(super) fn open(&self, time: Duration) -> Vec<u8> {
         self.admit(time, Duration::ZERO)
     }
@@ -235,7 +240,8 @@ fn admit_packet_too_big(list: &mut MessageBuffer, family: IpFamily) {
     verdict(list, ACCEPT);
 }
 
-/// Appends a rule that replaces a draining VIP as the source of a neighbour solicitation.
+/// Appends a rule that rewrites the source of an IPv6 neighbour solicitation to the interface's own address
+/// if that source is a released VIP whose connections are draining.
 fn rewrite_solicitation(list: &mut MessageBuffer) {
     icmp(SOLICITATION, NETWORK_HEADER, 8).load_address(list);
     lookup(list, REGISTER, &drained(IpFamily::V6), true);
@@ -243,7 +249,7 @@ fn rewrite_solicitation(list: &mut MessageBuffer) {
     write_ipv6_source(list);
 }
 
-/// Returns the name of the set of guarded VIPs.
+/// Returns the name of the nftables set that lists the VIPs whose traffic is filtered.
 fn addresses(kind: IpFamily) -> String {
     format!("addresses{}", kind.version())
 }

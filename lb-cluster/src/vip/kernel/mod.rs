@@ -1,5 +1,5 @@
-//! Kernel interface of the VIP agent: addresses, nftables, announcements and events. Needs
-//! `CAP_NET_ADMIN` and `CAP_NET_RAW`.
+//! Kernel interface of the privileged agent that manages the VIPs: addresses, nftables, ARP and NDP
+//! announcements, and netlink events. Needs `CAP_NET_ADMIN` and `CAP_NET_RAW`.
 
 mod address;
 mod connections;
@@ -68,9 +68,10 @@ pub fn places(placed: &[InterfaceAddress]) -> Vec<VipLocation> {
 /// Mechanism that stops this node from responding on a VIP after its lease has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardKind {
-    /// nftables rules, accurate to the millisecond.
+    /// nftables rules block the VIP's traffic when the lease expires, accurate to the millisecond.
     Kernel,
-    /// Only the address's lifetime, which can expire up to 1.6 s late.
+    /// No packet filter: the VIP only disappears when its address lifetime in the kernel expires, which can
+    /// be up to 1.6 s after the lease.
     Weak,
 }
 
@@ -83,11 +84,12 @@ impl GuardKind {
         }
     }
 
-    /// Returns how long a holder may keep responding after its lease, which its successor must wait
-    /// out.
+    /// Returns how long a node may keep responding on the VIPs after its lease has expired. The next VIP
+    /// holder must wait this long.
     pub fn lateness(self) -> Duration {
         match self {
-            // The lease length already allows for the nftables delay.
+            // No extra wait is needed: the lease is already shortened by the maximum delay with which
+            // nftables starts to block traffic.
             Self::Kernel => Duration::ZERO,
             Self::Weak => Duration::from_millis(1750),
         }
@@ -103,31 +105,33 @@ pub trait Kernel {
     /// # Errors
     /// Fails if the guard cannot be installed.
     fn build(&mut self) -> io::Result<()>;
-    /// Opens the guard for `time` from now.
+    /// Makes the VIP packet filter pass VIP traffic for `time` from now.
     ///
     /// # Errors
-    /// Fails if the guard could not be opened.
+    /// Fails if the filter could not be updated.
     fn open(&mut self, time: Duration) -> io::Result<()>;
-    /// Closes the guard, blocking VIP traffic.
+    /// Makes the VIP packet filter block all VIP traffic.
     fn close(&mut self);
-    /// Closes the guard except for TCP packets, which pass for `time` from now.
+    /// Makes the VIP packet filter block everything except TCP packets, which pass for `time` from now so
+    /// that existing connections can drain.
     ///
     /// # Errors
-    /// On failure, the guard is unchanged.
+    /// On failure, the filter is unchanged.
     fn drain(&mut self, time: Duration) -> io::Result<()>;
-    /// Starts relaying packets of non-local connections to the previous holder at `places`.
+    /// Starts relaying VIP packets that belong to no local connection to the previous VIP holder, whose MAC
+    /// addresses are in `places`.
     ///
     /// # Errors
     /// On failure, those packets are delivered locally.
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()>;
-    /// Registers connections that the previous holder still serves, so that their packets continue to be
-    /// relayed after `settle`.
+    /// Registers connections that the previous VIP holder still serves, so that their packets continue to
+    /// be relayed to it after `settle` restricts relaying to registered connections.
     ///
     /// # Errors
     /// On failure, their packets are delivered locally.
     fn name(&mut self, connections: &[Connection]) -> io::Result<()>;
-    /// Marks the previous holder's connection list as complete. From then on, only the packets of
-    /// registered connections are relayed.
+    /// Marks the list of connections that still drain on the previous VIP holder as complete. From then on,
+    /// only the packets of connections in that list are relayed to it.
     fn settle(&mut self);
     /// Stops relaying to the node at `places`, or to all nodes if the list is empty.
     fn relay_no_more(&mut self, places: &[VipLocation]);
@@ -138,11 +142,12 @@ pub trait Kernel {
     fn add(&mut self) -> io::Result<()>;
     /// Removes the VIPs from their interfaces. Returns false if one may remain.
     fn remove(&mut self) -> bool;
-    /// Uninstalls the guard.
+    /// Uninstalls the VIP packet filter.
     fn demolish(&mut self);
-    /// Returns the number of frames in one announcement of all VIPs.
+    /// Returns the number of ARP and neighbour advertisement frames needed to announce all VIPs once.
     fn frames(&self) -> usize;
-    /// Sends the announcement frame with index `frame`.
+    /// Sends one of the ARP or neighbour advertisement frames that announce the VIPs, selected by the index
+    /// `frame`.
     fn announce(&mut self, frame: usize);
     /// Returns whether all interfaces have carrier.
     fn carrier(&self) -> bool;
@@ -151,10 +156,11 @@ pub trait Kernel {
     fn vip_carrier(&self) -> bool {
         self.carrier()
     }
-    /// Starts (`relays`) or stops relaying `connections` to the node at `places`.
+    /// Starts relaying the packets of `connections` to the node at `places` if `relays` is true, and stops
+    /// otherwise.
     ///
     /// # Errors
-    /// On failure, their packets may be delivered locally.
+    /// On failure, those packets may be delivered locally.
     #[doc(hidden)]
     fn route(
         &mut self,
@@ -169,7 +175,8 @@ pub trait Kernel {
 /// Kernel events observed since the last poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KernelEvents {
-    /// Another process modified the guard, or nftables events were lost.
+    /// Another process modified the nftables table that filters VIP traffic, or may have because nftables
+    /// events were lost.
     pub guard_lost: bool,
     /// Another process removed a VIP, or address events were lost.
     pub address_lost: bool,
@@ -203,13 +210,14 @@ pub struct Linux {
     filter_events: Socket,
     /// Packet socket for sending announcements.
     announce_socket: OwnedFd,
-    /// Whether the guard is in drain mode: `drain` was called and `open` has not been called since.
+    /// Whether the VIP packet filter is in drain mode, passing only TCP: `drain` was called and `open` has
+    /// not been called since.
     draining: bool,
 }
 
 impl Linux {
-    /// Opens the required sockets and checks that the kernel supports the guard, without changing
-    /// any state.
+    /// Opens the required sockets and checks that the kernel supports the VIP packet filter, without
+    /// changing any state.
     ///
     /// # Errors
     /// Fails if an interface, a kernel feature or a privilege is missing.
@@ -295,7 +303,7 @@ impl Linux {
         self
     }
 
-    /// Returns the descriptors to poll before calling [`Self::told`].
+    /// Returns the descriptors that become readable when [`Self::told`] has kernel events to return.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let receiver = self.interfaces.iter().flat_map(|interface| &interface.conflict_sockets);
         [self.route_events.as_fd(), self.filter_events.as_fd()].into_iter().chain(receiver.map(AsFd::as_fd))
@@ -391,7 +399,8 @@ impl Linux {
         self.addresses.iter().any(|placed| placed.interface == interface.name)
     }
 
-    /// Makes neighbour solicitations for draining connections use the interface's own address.
+    /// Makes IPv6 neighbour solicitations for draining connections use the interface's own address as their
+    /// source, instead of the released VIP.
     fn redirect_solicitations(&mut self) {
         let vips: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
         let source = |placed: &InterfaceAddress| match placed.ip {
@@ -440,7 +449,7 @@ impl Kernel for Linux {
     }
 
     fn build(&mut self) -> io::Result<()> {
-        // A recreated interface has a new index.
+        // Look up each interface again, because one that was deleted and recreated has a new index.
         for interface in &mut self.interfaces {
             let link = address::link(&mut self.routes, &interface.name);
             let is_needed = self.addresses.iter().any(|placed| placed.interface == interface.name);
@@ -546,7 +555,7 @@ impl Kernel for Linux {
 
     fn demolish(&mut self) {
         if self.kind == GuardKind::Kernel {
-            // On failure the table remains, with the guard closed.
+            // Errors are ignored: on failure the nftables table remains, but it blocks VIP traffic.
             let _ = self.filter.execute(&self.guard.uninstall());
         }
     }

@@ -7,13 +7,14 @@ use crate::acl::words;
 /// Position in the text at which a key must occur.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Anchor {
-    /// At the start. The longest match wins.
+    /// A key matches at the start of the text. The longest match wins.
     Beginning,
-    /// At the end. The first match in list order wins.
+    /// A key matches at the end of the text. The first match in list order wins.
     End,
-    /// At any position. The first match in list order wins.
+    /// A key matches at any position in the text. The first match in list order wins.
     Anywhere,
-    /// Bounded by these delimiters or the ends of the text. The first match in list order wins.
+    /// A key matches a part of the text that is bounded by these delimiters or by the ends of the text. The
+    /// first match in list order wins.
     Between(&'static [u8]),
 }
 

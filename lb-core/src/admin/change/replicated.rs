@@ -63,8 +63,9 @@ impl Change {
         match self {
             Self::DeleteServer { backend, server } => {
                 let Ok(found) = find(plan, backend, server) else { return Ok(()) };
-                // Deletion requires maintenance mode. The proposing node has already verified it, so force
-                // it here in case this node's state differs.
+                // A server must be in maintenance mode to be deleted. The proposing node has already
+                // checked that, so force maintenance mode here in case the server's state differs on this
+                // node.
                 found.set_admin(admin::FORCED_MAINT, 0);
                 compile::delete_server(plan, &*super::backend(plan, backend)?, server)
             }

@@ -57,7 +57,7 @@ fn set_state(
         || call.plan.config.proxies.iter().any(|proxy| proxy.kind.is_frontend() && proxy.name == name);
     let now = match found {
         Some(frontend) => frontend.gate.get(),
-        // A frontend disabled in the configuration was never started.
+        // A frontend disabled in the configuration was never started, so treat it as shut down.
         None if disabled() => FrontendState::Shut,
         None => return Err("No such frontend.".into()),
     };

@@ -267,8 +267,8 @@ fn commit(call: &Call<'_>, kind: ListKind) -> CommandResult {
     let (Some(version), args) = version(call) else { return Err("Missing version number.".into()) };
     let reference = list(call, kind, args.first())?;
     let versions = reference.versions();
-    // In a cluster, committing the current version again succeeds: another node may have committed
-    // it first.
+    // In a cluster, `commit map` or `commit acl` for the version that is already current succeeds, because
+    // the same command may have been run on another node first.
     let repeated = call.shared && version == versions.current() && version != 0;
     if !repeated && (version <= versions.current() || version > versions.next()) {
         return Err("Version number out of range.".into());

@@ -30,8 +30,8 @@ const REPLICATED: &[&[&str]] = &[
     &["wait"],
 ];
 
-/// Commands whose output can carry a staleness warning, because it is meant for people or its
-/// parsers skip comment lines.
+/// Commands whose output may get a warning that this node's replicated state is stale. The extra line is
+/// harmless because the output is read by people, or by parsers that skip comment lines.
 const WARN_IF_STALE: &[&[&str]] = &[&["get"], &["show", "acl"], &["show", "backend"], &["show", "map"]];
 
 /// Returns true if the command reads or modifies replicated state.

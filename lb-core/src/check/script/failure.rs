@@ -8,8 +8,8 @@ use nix::errno::Errno;
 use std::io;
 
 impl Script {
-    /// Returns the report for an empty response, or `None` if the `expect` step evaluates it as
-    /// usual.
+    /// Returns the failure report for an empty response from the server, or `None` if the `expect` rule
+    /// should be matched against the empty data like any other response.
     pub(super) fn empty_response(&self, step: &Step, expect: &Expect) -> Option<Report> {
         match &expect.pattern {
             _ if self.http => Some(Report::new(Status::SocketError, "")),

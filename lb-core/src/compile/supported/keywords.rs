@@ -384,10 +384,11 @@ const PEERS: &[&str] =
 const RESOLVERS: &[&str] =
     &["accepted_payload_size", "hold", "nameserver", "parse-resolv-conf", "resolve_retries", "timeout"];
 
-/// The `global` directives in [`INERT`].
+/// The `global` directives that have no effect unless an unsupported feature is also used; part of
+/// [`INERT`].
 const INERT_GLOBAL: &[&str] = &["key-base", "limited-quic", "lua-prepend-path"];
 
-/// The `global` directives in [`IGNORED`].
+/// The `global` directives that lb accepts but ignores; part of [`IGNORED`].
 const IGNORED_GLOBAL: &[&str] = &[
     "anonkey",
     "no-quic",
@@ -409,5 +410,5 @@ const IGNORED_GLOBAL: &[&str] = &[
     "cpu-policy",
 ];
 
-/// The proxy directives in [`IGNORED`].
+/// The proxy directives that lb accepts but ignores; part of [`IGNORED`].
 const IGNORED_PROXY: &[&str] = &["filter trace", "option tcp-smart-accept", "option tcp-smart-connect"];

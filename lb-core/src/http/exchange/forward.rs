@@ -25,7 +25,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(super) struct Retry {
     /// Whether any retries remain.
     pub(super) left: bool,
-    /// Whether `retry-on` may need to resend the request and the request is completely buffered.
+    /// Whether the request can be resent after it has reached a server: `retry-on` has a condition that
+    /// requires this, and the request is completely buffered.
     pub(super) repeatable: bool,
 }
 
@@ -122,7 +123,8 @@ impl Run<'_> {
     /// Serialises the request head for the server.
     fn write_head(&mut self, backend: &Backend) {
         let ruled = self.exchange.request.headers.take_close();
-        // A frontend's `option httpclose` only affects the client side.
+        // The frontend's `option httpclose` is deliberately not checked here, because it only closes the
+        // client connection.
         self.server_closes |= ruled
             || self.exchange.frontend.options.keep_alive == KeepAlive::ServerClose
             || backend.options.keep_alive != KeepAlive::KeepAlive;

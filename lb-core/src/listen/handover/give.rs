@@ -44,7 +44,7 @@ async fn send(stream: &mut UnixStream, batch: &[Socket]) -> io::Result<()> {
         Ok(sendmsg::<()>(stream.as_raw_fd(), &bytes, &control, MsgFlags::MSG_NOSIGNAL, None)?)
     };
     let sent = tokio::time::timeout(BATCH_TIMEOUT, stream.async_io(Interest::WRITABLE, send)).await??;
-    // `sendmsg` passed all descriptors along with the first byte, so any unsent metadata needs only a plain
-    // write.
+    // `sendmsg` may have sent only part of the bytes. The descriptors all travelled with the first byte, so
+    // a plain write suffices for the rest.
     stream.write_all(labels.get(sent..).unwrap_or_default()).await
 }

@@ -106,8 +106,8 @@ fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
         for (entry, line, _) in
             entries.iter().filter(|(entry, ..)| name.is_none_or(|(name, _)| name != entry))
         {
-            // Do not report unused samplers: one that no signal names may still be the delegate of a
-            // `parent_based` sampler.
+            // Do not report unused samplers: a sampler that no OpenTelemetry signal references directly may
+            // still be the delegate of a `parent_based` sampler.
             if section != "samplers" {
                 findings.notice(
                     *line,
@@ -237,7 +237,8 @@ impl<'a, 'f> Fields<'a, 'f> {
         kind
     }
 
-    /// Accepts, with a notice, settings that tune a library that lb does not use.
+    /// Accepts the settings `names`, which tune a library that lb does not use, and records a notice that
+    /// they have no effect.
     fn ignore(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line, _)) = self.entries.iter().find(|(key, ..)| key == name) {

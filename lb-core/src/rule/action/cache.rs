@@ -18,7 +18,8 @@ fn named(build: &ActionBuilder<'_, '_>) -> Result<Arc<Cache>, Error> {
     found.cloned().ok_or_else(|| Error::Text(format!("unable to find the cache '{name}'")))
 }
 
-/// Selects a cached object as the target. The remaining rules still run and may intercept the request.
+/// Looks up the request in `cache` and, on a hit, selects the cached response instead of a server. The
+/// remaining rules still run and may intercept the request.
 fn look_up(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
     // The first hit wins, and a request that has bypassed one cache bypasses all of them.
     if exchange.caching.as_ref().is_some_and(|earlier| earlier.hit.is_some() || earlier.is_private) {
@@ -37,7 +38,8 @@ fn look_up(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
 }
 
 fn store(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
-    // Responses from a service, including the cache itself, are not stored.
+    // Do not store responses that lb generated itself through a service, which includes responses from the
+    // cache.
     if exchange.service.is_some() {
         return Verdict::Continue;
     }

@@ -29,7 +29,8 @@ fn info(exchange: &Exchange) -> Option<libc::tcp_info> {
     sys::tcp_info(&*exchange.session.socket.upgrade()?).ok()
 }
 
-/// Compiles a time fetch, in milliseconds unless the argument is `us`.
+/// Compiles a fetch of a `TCP_INFO` duration such as `fc_rtt`. The result is in milliseconds unless the
+/// argument is `us`.
 fn time(args: &Args<'_>, field: Field) -> Built {
     let divisor = match args.text(0) {
         None | Some("" | "ms") => 1000,

@@ -156,7 +156,8 @@ fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Forward) ->
                     Some(value) => {
                         let start = part.len() - part.trim_ascii_start().len();
                         let plain = [before, b"=", value].concat();
-                        // Whitespace around the equals sign is removed.
+                        // The cookie is rewritten without whitespace around its equals sign, so any such
+                        // whitespace counts as a change to the header.
                         changed |= part.trim_ascii() != plain;
                         if !gap {
                             out.extend_from_slice(&part[..start]);

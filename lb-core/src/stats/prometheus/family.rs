@@ -126,7 +126,7 @@ impl Family {
 pub(super) struct FamilyCollector {
     family: Family,
     source: Arc<Source>,
-    /// Position in the rows; `None` before the first batch and after the last.
+    /// Cursor over the `show stat` rows; `None` before the first batch and after the last.
     walk: Option<Walk>,
 }
 

@@ -71,7 +71,7 @@ impl Store {
             return Ok(());
         }
         let mut draft = pair::read_named(&file, &named, &self.defaults, world)?;
-        // The runtime API shows the paths as written on the line.
+        // Store the unresolved paths, because the runtime API shows them as written on the `load` line.
         draft.files = pair::SourceFiles {
             certificate: Some(line.crt.clone()),
             key: said("key"),

@@ -19,7 +19,8 @@ use std::fmt::Write;
 const SECTION_SEPARATOR: &str = " \n";
 
 impl Store {
-    /// Lists all files of a kind, starting with that of the ongoing transaction.
+    /// Lists the names of all TLS files of type `kind`. A file with an uncommitted runtime API transaction
+    /// is listed first.
     pub(crate) fn show_names(&self, kind: Kind) -> String {
         let (drafts, files) = (lock(&self.transactions), self.files());
         let mut out = String::new();

@@ -182,7 +182,8 @@ impl Link {
         write_all_with(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
     }
 
-    /// Makes the next close a TCP reset. An unfinished stream is always reset when dropped.
+    /// Makes an HTTP/1 connection close with a TCP reset. Does nothing for an HTTP/2 stream, which is
+    /// always reset if it is dropped unfinished.
     pub fn reset_on_close(&self) {
         if let Self::Own(io) = self {
             io.reset_on_close();

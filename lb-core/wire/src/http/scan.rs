@@ -2,8 +2,9 @@
 
 use wide::u8x16;
 
-/// Returns the offset of the first of `length` bytes whose lane the predicate `matches` sets. `text`
-/// may be longer than `length`, which avoids the slower padded tail.
+/// Returns the offset of the first byte, among the first `length` of `text`, for which the SIMD predicate
+/// `matches` sets the lane. Passing a `text` longer than `length` is faster, because a final block of fewer
+/// than 16 bytes has to be copied and padded.
 #[inline]
 pub(super) fn first(text: &[u8], length: usize, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
     let mut at = 0;

@@ -13,7 +13,7 @@ pub struct Marking {
 }
 
 impl Marking {
-    /// Returns whether there is any mark to apply.
+    /// Returns whether a packet mark or a type of service is configured.
     #[inline]
     pub fn is_set(self) -> bool {
         self.mark.is_some() || self.tos.is_some()

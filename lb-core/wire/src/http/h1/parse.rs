@@ -58,7 +58,7 @@ pub(in crate::http) const TOKEN: [u8; 256] = {
 
 /// Result of searching for the end of a line.
 pub(super) enum Line {
-    /// A complete line, with its length without and with the line ending.
+    /// A complete line. The fields are its length excluding the line ending and its length including it.
     Whole(usize, usize),
     Partial,
     /// A carriage return without a following line feed, at this offset.
@@ -308,11 +308,11 @@ fn parse_headers(input: &[u8], max_headers: usize, headers: &mut Headers, scan: 
     }
 }
 
-/// Fast path that parses regular header lines, up to `max_headers` headers in total. Returns the number of
-/// bytes consumed.
+/// Fast path that parses consecutive header lines of the form `name: value` CRLF, up to `max_headers`
+/// headers in total. Returns the number of bytes consumed.
 ///
 /// # Errors
-/// Returns the error status and the offset of the rejected value.
+/// Returns the HTTP error status and the offset of the rejected value.
 #[inline]
 fn parse_plain_headers(
     input: &[u8],
@@ -357,8 +357,9 @@ fn process_header(
 ) -> Result<(), u16> {
     let before = headers.len();
     scan.on_header(id, headers).map_err(|refusal| refusal.status)?;
-    // Count the header towards the logged message size as HAProxy does: data removed during parsing is
-    // excluded, but data removed later is included.
+    // Add the header to the message size that is logged. As in HAProxy, a `Connection` or `Content-Length`
+    // header counts only as far as parsing has kept it, while headers that are removed after parsing count
+    // in full.
     scan.counted_size += match id {
         HeaderId::Connection | HeaderId::ContentLength if headers.len() < before => 0,
         HeaderId::Connection | HeaderId::ContentLength => {

@@ -8,7 +8,7 @@ use crate::http::reason::reason;
 /// `Connection` header that the serialiser adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionHeader {
-    /// No header, so the version's default applies.
+    /// No `Connection` header is added, so the HTTP version's default keep-alive behaviour applies.
     None,
     /// Adds `connection: close`.
     Close,

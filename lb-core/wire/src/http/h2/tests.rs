@@ -119,7 +119,8 @@ fn request_and_response_round_trip() {
     assert!(client.shared.lock().is_idle());
 }
 
-/// After a blocked write TLS may have encrypted the last DATA frame, so END_STREAM needs a new one.
+/// After a blocked write, TLS may already have encrypted the last DATA frame. That frame must not be
+/// modified, so END_STREAM is sent in a new frame.
 #[test]
 fn offered_output_is_not_modified() {
     let mut client = Client::new();
@@ -176,7 +177,7 @@ fn flow_control_limits_both_directions() {
     let room = LIMITS.streams * LIMITS.window + super::send::MAX_WINDOW_GROWTH;
     assert_eq!(client.take_output(), [(WINDOW_UPDATE, 0, 0, room.to_be_bytes().to_vec())]);
     assert_eq!(client.read(0), Poll::Ready(Some(vec![0; 64_000])));
-    // The window doubles when the reader keeps up.
+    // The application has read all the data received, so the stream's flow control window doubles.
     let [wider, more] = [64_000 + 65_536, 64_000_u32].map(|number| number.to_be_bytes().to_vec());
     assert_eq!(client.take_output(), [(WINDOW_UPDATE, 0, 1, wider), (WINDOW_UPDATE, 0, 0, more)]);
     for _ in 0..9 {
