@@ -134,8 +134,8 @@ fn load_and_run(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
     match options.action {
         Action::Check => {
             let code = check::report_loaded(&loaded, options, messages);
-            // Skip the destructors: the process is about to exit, and freeing a large plan would
-            // take much of its run time.
+            // Skip the destructors: the process is about to exit, and freeing a large compiled
+            // configuration would add noticeably to its run time.
             std::mem::forget(loaded);
             code
         }

@@ -104,12 +104,13 @@ fn file_discovery_tracks_changes_and_survives_reloads() {
         fixture.servers()
     );
 
-    // An invalid file changes nothing and is logged once.
+    // An invalid server list file leaves the servers unchanged, and the error is logged once.
     write("one\n");
     assert!(eventually(TIMEOUT, || fixture.proxy.stderr().contains("line 1: expected NAME IP:PORT")));
     fixture.expect(&["one", "two"]);
 
-    // The backend is never empty during a reload, whether or not the directive changes.
+    // Reloading must never leave the backend without servers, whether or not the `discover` line changes. A
+    // client sends requests throughout to check this.
     let (front, end) = (fixture.front, CancellationToken::new());
     let until = end.clone();
     let client = thread::spawn(move || {
@@ -155,7 +156,7 @@ fn file_discovery_tracks_changes_and_survives_reloads() {
 /// Mock of Consul's `/v1/health/service` endpoint, with blocking queries.
 #[derive(Default)]
 struct Consul {
-    /// Current index and response body.
+    /// The mock's current Consul index, used by blocking queries, and its response body.
     state: Mutex<(u64, String)>,
     changed: Condvar,
     /// When set, responds with 500 like a Consul cluster without a leader.
@@ -235,7 +236,7 @@ fn consul_discovery_tracks_health_and_survives_an_outage() {
     assert_eq!(asked[0], ("GET /v1/health/service/web?passing HTTP/1.1".into(), "secret".into()));
     assert!(asked[1].0.contains("/web?passing&index=5&wait=20s "), "{asked:?}");
 
-    // Wait until the next blocking query is pending.
+    // Wait until lb has sent its next blocking query to the mock Consul server.
     assert!(eventually(TIMEOUT, || consul.requests.lock().unwrap().len() >= 3));
     consul.leaderless.store(true, Ordering::Relaxed);
     consul.set(&[("n1", "web", one)]);
@@ -313,7 +314,7 @@ struct Kubernetes {
     /// Watch events: resource version, event type and object.
     events: Mutex<Vec<(u64, &'static str, serde_json::Value)>>,
     changed: Condvar,
-    /// Response to a list request.
+    /// Body that the mock returns for an EndpointSlice list request.
     list: Mutex<serde_json::Value>,
     requests: Mutex<Vec<String>>,
 }
@@ -405,7 +406,7 @@ fn kubernetes_discovery_tracks_ready_endpoints() {
     api.push_event(12, "BOOKMARK", json!({"kind": "EndpointSlice", "metadata": {"resourceVersion": "12"}}));
     api.push_event(13, "MODIFIED", Kubernetes::slice(13, &[("web-b", one)]));
     fixture.expect(&["web-b"]);
-    // lb needed only one list request and one watch.
+    // Check that lb sent the Kubernetes API only one list request and one watch request.
     let asked = api.requests.lock().unwrap().clone();
     let path = "GET /apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3Dweb";
     assert!(

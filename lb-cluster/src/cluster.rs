@@ -42,7 +42,7 @@ pub struct View {
     pub quorum: bool,
     /// Time of the last message from a leader.
     pub leader_heard: Option<Instant>,
-    /// Transport counters.
+    /// Counters of the cluster's node-to-node transport.
     pub counted: Counted,
 }
 
@@ -78,11 +78,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a node. `view` returns `None` until the start-up quarantine has ended, that is, until any VIP
-    /// lease granted before a restart has expired.
+    /// Starts a node. `view` returns `None` until any VIP lease granted before a restart has expired (the
+    /// start-up quarantine).
     ///
-    /// `addresses` lists the VIPs, each with the name of its guard, the mechanism that enforces the lease.
-    /// `notify` receives a notification whenever this node acquires or releases them.
+    /// `addresses` lists the VIPs, each with the name of its guard, the mechanism that blocks its traffic
+    /// without a lease. `notify` receives a notification whenever this node acquires or releases the VIPs.
     ///
     /// # Errors
     /// Fails if the cluster thread cannot be spawned.
@@ -128,9 +128,9 @@ impl Cluster {
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let (replica, health) = (prepared.replica(), settings.health.clone());
         let runtime = runtime::build()?;
-        // A node may keep serving after a handover unless a VIP is a loopback address, which reaches every
-        // node on its machine, or has a weak guard, which cannot stop this node from responding on a
-        // released VIP.
+        // A node may keep serving after it hands over the VIPs, with two exceptions. A loopback VIP reaches
+        // every node on the same machine. A VIP with `guard weak` has no packet filter, so nothing would
+        // stop this node from responding on it after the release.
         let may_linger = about
             .addresses
             .iter()
@@ -162,7 +162,7 @@ impl Cluster {
         }
         let starting = async move {
             let node = Arc::new(Node::start(prepared).await?);
-            // Cannot fail: the cell is set only here.
+            // Ignore the result: setting the cell cannot fail, because this is the only place that sets it.
             let _ = known.set(Arc::downgrade(&node));
             Ok(node)
         };
@@ -181,8 +181,8 @@ impl Cluster {
         };
         let work = move || {
             urgency::raise_priority();
-            // Spawned as tasks because waking the `block_on` future costs an extra poll of the I/O
-            // driver.
+            // Spawn the work as tasks instead of awaiting it directly, because waking the `block_on` future
+            // costs an extra poll of tokio's I/O driver.
             runtime.block_on(async {
                 let mut all: JoinSet<_> = node_tasks.into_iter().collect();
                 all.spawn(run_node(starting, driver_config, commands_rx));
@@ -193,8 +193,8 @@ impl Cluster {
         Ok(Self { observer, sharing: Arc::new(sharing), flags, thread: Some(thread) })
     }
 
-    /// Returns the current cluster view, or `None` during start-up quarantine or if the node failed
-    /// to start.
+    /// Returns this node's current view of the cluster. Returns `None` if the node failed to start, or
+    /// while it waits after startup for any earlier VIP lease to expire.
     pub fn view(&self) -> Option<View> {
         self.observer.view.borrow().clone()
     }
@@ -204,7 +204,7 @@ impl Cluster {
         &self.observer
     }
 
-    /// Returns the `Authority` that replicates runtime API changes.
+    /// Returns the object through which runtime API changes are replicated to all nodes.
     pub fn authority(&self) -> Arc<dyn Authority> {
         Arc::clone(&self.sharing) as Arc<dyn Authority>
     }
@@ -233,8 +233,8 @@ impl Cluster {
         self.flags.iter().any(|flags| flags.keeps_connections.load(Ordering::Relaxed))
     }
 
-    /// Returns whether the kernel is still sending data on VIP connections that could survive
-    /// [`Self::retire`]. The engine may have closed them already.
+    /// Returns whether the kernel is still sending data on VIP connections that would stay open after
+    /// [`Self::retire`]. This includes sockets that the proxy has already closed.
     #[doc(hidden)]
     pub fn is_sending(&self) -> bool {
         let vips: Vec<IpAddr> = self.observer.about.addresses.iter().map(|(ip, _)| *ip).collect();

@@ -37,8 +37,8 @@ const ANTI_ENTROPY_INTERVAL: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time a new leader waits to sync with its peers before it rotates the ticket secrets.
 const LEADER_SYNC_DELAY: Duration = Duration::from_secs(5);
-/// Rotation period of the ticket secrets, in seconds. One of the three secrets encrypts new tickets
-/// at any time.
+/// Rotation period of the TLS session ticket secrets, in seconds. Three secrets are kept, of which one
+/// encrypts new tickets.
 const TICKET_ROTATION_SECS: i64 = 8 * 3600;
 /// Name of the record that holds the secrets from which ticket keys are derived.
 const TICKET_SEEDS_RECORD: &str = "seeds";
@@ -58,8 +58,8 @@ struct Inner {
     bell: Mutex<Option<mpsc::SyncSender<CompletionSender>>>,
     written: watch::Sender<()>,
     is_leader: AtomicBool,
-    /// Whether the initial sync with a peer is complete. Records received afterwards are live
-    /// changes.
+    /// Whether the first sync with a peer since startup is complete. Records received afterwards are
+    /// treated as new changes, not as existing state.
     is_level: AtomicBool,
     /// Current peers with which this node has completed a sync since its start.
     synced_peers: Mutex<BTreeSet<NodeId>>,
@@ -68,7 +68,8 @@ struct Inner {
 /// Optional channel that is signalled once the pending records have been processed.
 type CompletionSender = Option<mpsc::SyncSender<()>>;
 
-/// Capacity of the wake-up channel. The pending records themselves are stored in `due`.
+/// Capacity of the channel that wakes the thread applying replicated secrets. It can be small because the
+/// pending records themselves are stored in `due`.
 const WAKE_CHANNEL_CAPACITY: usize = 8;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -76,7 +77,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SecretReplicator {
-    /// Starts the thread that applies existing and future records to the engine.
+    /// Starts the thread that applies replicated secret records, both existing and future ones, to the
+    /// running proxy.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
         let (wake_tx, wake_rx) = mpsc::sync_channel::<CompletionSender>(WAKE_CHANNEL_CAPACITY);
         let (inner, stage) = (Arc::downgrade(&self.0), Arc::clone(stage));
@@ -113,7 +115,7 @@ impl SecretReplicator {
         let _ = done_rx.recv_timeout(limit);
     }
 
-    /// Queues a record to be applied to the engine.
+    /// Queues a replicated secret record to be applied to the running proxy.
     fn enqueue(&self, name: String, body: Body, is_new: bool) {
         lock(&self.0.due).insert(name, (body, is_new));
         self.wake(None);
@@ -121,7 +123,7 @@ impl SecretReplicator {
 
     fn wake(&self, done: CompletionSender) {
         if let Some(wake_tx) = &*lock(&self.0.bell) {
-            // A full channel means that a wake-up is already pending.
+            // Ignore a send error: a full channel means that a wake-up is already pending.
             let _ = wake_tx.try_send(done);
         }
     }
@@ -195,8 +197,8 @@ impl SecretReplicator {
         }
         let Some(next) = lb_core::tls::secret() else { return };
         let seeds: Seeds = match known {
-            // The newest secret encrypts nothing until the next rotation, by when all nodes have
-            // it.
+            // Drop the oldest ticket secret and append a new one. The new secret is not used for encryption
+            // until the next rotation, so that all nodes receive it first.
             Some(([_, second, last], _)) => [second, last, next],
             None => match (lb_core::tls::secret(), lb_core::tls::secret()) {
                 (Some(first), Some(second)) => [first, second, next],
@@ -232,7 +234,8 @@ fn apply_pending(inner: &Inner, stage: &ActivePlan) {
             }
             made.is_err()
         });
-        // Repeat while there is progress: an applied record may be a dependency of another.
+        // Retry the failed records as long as each pass applies at least one, because a record may depend
+        // on another that was applied after it.
         if left.is_empty() || left.len() == before {
             break;
         }
@@ -293,8 +296,8 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
 async fn sync_peer(mut line: Line, mirror: SecretReplicator) {
     let mut written = mirror.0.written.subscribe();
     let mut last_response: Option<SyncMessage> = None;
-    // This node's and the peer's digests in the previous round. If they still differ but neither has
-    // changed, one node has reached its record limit and retrying is futile.
+    // Digests of this node's and the peer's records in the previous sync round. If they still differ but
+    // neither has changed, one node has reached its record limit and retrying is futile.
     let mut before = None;
     loop {
         written.borrow_and_update();

@@ -113,10 +113,10 @@ pub struct Panel {
 /// The status of a panel row, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowStatus {
-    /// The item is healthy.
+    /// The item that this table row describes is healthy.
     Good,
-    /// The item is down.
+    /// The item that this table row describes is down.
     Bad,
-    /// The state of the item is unknown.
+    /// The state of the item that this table row describes is unknown.
     Unknown,
 }

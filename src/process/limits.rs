@@ -24,7 +24,7 @@ const FDS_PER_THREAD: u64 = 4;
 pub(crate) struct Limits {
     /// Maximum number of concurrent connections.
     pub(crate) maxconn: u64,
-    /// Number of descriptors that `maxconn` connections and the reserve require.
+    /// Number of file descriptors needed for `maxconn` connections plus those reserved for other uses.
     pub(crate) descriptors: u64,
     /// Minimum descriptor limit to set: `ulimit-n` if configured, otherwise `descriptors`.
     pub(crate) wanted: u64,
@@ -151,8 +151,8 @@ pub(crate) fn start_without_reserve() {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
-    // If `exec` fails, continue with mimalloc's reservation in place. Any resulting failure to apply the
-    // `-m` limit is reported later.
+    // If re-executing the process fails, continue with the address space that mimalloc has already
+    // reserved. Any resulting failure to apply the `-m` memory limit is reported later.
     let _ = command.arg0(name).args(words).env(ARENA_RESERVE_VAR, "0").exec();
 }
 

@@ -119,7 +119,7 @@ pub(crate) fn serve(
                     warn_all(report::stopped(&engine.plan()));
                 }
                 Signal::SIGINT | Signal::SIGTERM => {
-                    // Dropping the node hands its VIPs over to another node.
+                    // Dropping the cluster node hands its VIPs over to another node.
                     drop(cluster.take());
                     engine.flush();
                     die_by(signal)
@@ -154,7 +154,8 @@ pub(crate) fn serve(
         }
         if finished || stopping.proceed(&engine, messages) {
             if let (Some(cluster), Stopping::Soft(deadline)) = (&cluster, stopping) {
-                // Stopping the cluster node would truncate responses that the kernel is still sending.
+                // Wait for the kernel to finish sending responses on VIP connections, because stopping the
+                // cluster node removes the VIPs and would truncate them.
                 wait_while(|| cluster.is_sending(), &signals, deadline)?;
             }
             if let Some(signal) = ends_by {

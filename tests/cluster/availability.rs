@@ -1,5 +1,5 @@
-//! Some node holds the VIP whenever one can: despite failing scripts, stalled disks and shrinking
-//! membership.
+//! Checks that the VIP stays available whenever some node is able to hold it, despite failing scripts,
+//! stalled disks and the removal of members.
 
 use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::{eventually, skip};
@@ -30,7 +30,8 @@ fn last_voter_keeps_serving() {
         assert_eq!(site.command(holder, &format!("cluster remove-node {}", Site::name(gone))), "\n");
         site.stop_node(gone, Signal::SIGKILL);
     }
-    // Any lease that the removed nodes granted has expired after the election timeout.
+    // Wait for longer than the election timeout, so that any VIP lease acknowledged by the removed nodes
+    // has expired and the last voter must renew it alone.
     std::thread::sleep(Duration::from_millis(1500));
     assert_eq!(site.holder(), holder);
     site.stop_node(holder, Signal::SIGKILL);
@@ -44,7 +45,7 @@ fn removal_that_would_cost_the_quorum_is_refused() {
     let holder = site.holder();
     let (down, up) = ((holder + 1) % 3, (holder + 2) % 3);
     site.stop_node(down, Signal::SIGKILL);
-    // The leader considers a node unreachable after two election timeouts.
+    // Wait until the leader considers the killed node unreachable, which takes two election timeouts.
     std::thread::sleep(Duration::from_millis(2200));
     let holder = site.holder();
     let other = if holder == up { (down + 2) % 3 } else { up };
@@ -96,12 +97,12 @@ fn stalled_disks_do_not_take_the_vip_down() {
     site.start_all();
     let holder = site.holder();
     site.stop_node(1 - holder, Signal::SIGKILL);
-    // Freeze the disk of the VIP holder, of the witness (node 2), and of both. The 15-second stall is long
-    // enough for the leader's retries to reach the witness's connection limit if each left a connection
-    // open.
     // The delayed thaw is for a test that is killed, whose directory could otherwise not be removed.
     const FREEZE: &str = "mountpoint -q $0 && fsfreeze -f $0 && \
                           { env -u TMPDIR setsid sh -c 'sleep 40; mountpoint -q $0 && fsfreeze -u $0' $0 >/dev/null 2>&1 & }";
+    // Freeze the disk of the VIP holder, then of the witness (node 2), then of both. The 15-second stall
+    // checks for leaked connections: if each of the leader's retries left one open, the witness would reach
+    // its connection limit in that time.
     for (stalled, seconds) in [(vec![holder], 3), (vec![2], 15), (vec![holder, 2], 3)] {
         assert_eq!(site.holder(), holder);
         stalled.iter().for_each(|index| assert!(disks[*index].run(FREEZE)));

@@ -1,4 +1,4 @@
-//! High latency between nodes, where connecting takes longer than the RPC timeout.
+//! Tests of a cluster with high latency between nodes, where connecting takes longer than the RPC timeout.
 
 use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::eventually;

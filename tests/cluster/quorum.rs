@@ -34,6 +34,7 @@ fn minority_releases_the_vip_and_cluster_survives_a_full_restart() {
     assert!(eventually(TIMEOUT, || site.responder(site.front).is_none()));
     (0..3).for_each(|index| site.start_node(index));
     let holder = site.holder();
-    // The term keeps increasing, so the nodes did not bootstrap a new cluster.
+    // A Raft term higher than before the restart shows that the nodes resumed the old cluster instead of
+    // bootstrapping a new one.
     assert!(eventually(TIMEOUT, || highest_term(&site.node(holder).stderr()) > before));
 }

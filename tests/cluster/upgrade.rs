@@ -83,7 +83,7 @@ fn reload_renews_certificates_without_closing_links() {
     assert!(all_seen, "of {before:?}, these were closed: {missing:?}");
     let days = || metric(&site, 0, "lb_cluster_certificate_days");
     assert!(eventually(TIMEOUT, || days() > 30.0), "{}", days());
-    // New connections use the renewed certificates.
+    // Restart a follower to check that new connections between nodes work with the renewed certificates.
     let other = (0..3).find(|index| *index != site.holder()).unwrap();
     site.stop_node(other, Signal::SIGKILL);
     site.start_node(other);

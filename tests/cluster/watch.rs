@@ -14,7 +14,8 @@ const CLIENTS: usize = 3;
 /// Default response timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Responses that [`Watch::wait_for_responses`] waits for. On an idle machine they take about 300 ms.
+/// Number of responses that [`Watch::wait_for_responses`] waits for. On an idle machine they take about 300
+/// ms.
 const SAMPLE: usize = 400;
 
 /// Timing and outcome of one request.
@@ -26,7 +27,7 @@ pub(crate) struct Probe {
     pub(crate) by: Option<String>,
 }
 
-/// Handle to the running clients.
+/// Handle to background clients that continuously send requests to the VIP.
 pub(crate) struct Watch {
     stop: DropGuard,
     seen: Arc<Mutex<Vec<Probe>>>,
@@ -103,9 +104,9 @@ impl fmt::Debug for History {
 }
 
 impl History {
-    /// Lists the nodes that responded, in order. A request that was already in flight when a new
-    /// holder first responded is ignored, because its client may have been descheduled before it
-    /// recorded the time.
+    /// Lists the successive VIP holders, as seen from which node responded to each request. A late response
+    /// from an earlier holder is ignored if its request was already in flight when the new holder first
+    /// responded, because the client thread may have been descheduled before it recorded the time.
     pub(crate) fn holders(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = Vec::new();
         let mut changed: Option<Instant> = None;

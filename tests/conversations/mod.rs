@@ -29,13 +29,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Number of conversations that share one set of rules.
+/// Number of conversations generated for each random set of proxy rules.
 const PER_PROXY: usize = 10;
-/// Number of conversations per proxy process.
+/// Number of generated conversations that run against one proxy process before a new one is started.
 const BATCH: usize = 1000;
-/// Maximum number of kinds of difference to shrink and report.
+/// Maximum number of distinct kinds of difference between lb and HAProxy that are reduced to a minimal
+/// example and reported.
 const MAX_REPORTED: usize = 20;
-/// Time limit for shrinking the failing conversations.
+/// Time limit for reducing the conversations on which lb and HAProxy differ to minimal examples.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// For each kind of difference, its number of occurrences and one example.
@@ -45,7 +46,7 @@ fn env_number(name: &str, usual: u64) -> u64 {
     env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
 }
 
-/// A conversation whose outcome differs between HAProxy and lb.
+/// A generated HTTP conversation whose outcome differs between HAProxy and lb.
 struct Difference {
     conversation: Conversation,
     haproxy: Outcome,
@@ -140,7 +141,8 @@ fn random_conversations_match_haproxy() {
     assert!(found.is_empty(), "LB_SEED={seed}: {all} kinds of differences\n{text}");
 }
 
-/// Tries to remove one element from each failing conversation. Returns whether any got smaller.
+/// Tries to simplify each conversation on which lb and HAProxy differ by removing one element while keeping
+/// the difference. Returns whether any got smaller.
 fn shrink(programs: &[PathBuf; 2], known: &KnownDifferences, found: &mut [(usize, Difference)]) -> bool {
     let (mut all, mut of) = (Vec::new(), Vec::new());
     for (at, (_, difference)) in found.iter().enumerate() {

@@ -45,7 +45,8 @@ fn checking_5000_servers_costs_no_more_cpu_than_haproxy() -> TestResult {
 struct Measurement {
     cpu: Duration,
     checks: usize,
-    /// Ratio of the busiest bucket's check count to the mean.
+    /// Burstiness of the health checks: the number of checks in the busiest time bucket, divided by the
+    /// mean per bucket.
     peak: f64,
 }
 
@@ -66,7 +67,8 @@ fn measure(program: &Path, servers: usize, intervals: u32) -> Result<Measurement
     let at = listener.local_addr()?;
     let times = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&times);
-    // The thread accepts connections until the process exits.
+    // This mock server thread is never joined; it accepts health check connections until the test process
+    // exits.
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             seen.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Timeout for every wait.
+/// Timeout for every wait in these tests, such as for a process to start, exit or print a message.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the path of the binary under test.

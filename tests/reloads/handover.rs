@@ -45,8 +45,8 @@ impl Fixture {
     }
 }
 
-/// Hands over from the first binary to the second, `rounds` times at `rate` requests per second.
-/// Returns the clients' results.
+/// Hands the listening sockets over from the first binary to the second, `rounds` times, while clients send
+/// `rate` requests per second. Returns the clients' results.
 fn hand_over(
     programs: [&Path; 2],
     rounds: usize,
@@ -76,7 +76,8 @@ fn hand_over(
     all
 }
 
-/// Tests each pair of binaries with and without `option idle-close-on-response`.
+/// Tests socket handover between combinations of lb and HAProxy as the old and new process, with and
+/// without `option idle-close-on-response`.
 fn compare_with_haproxy(rounds: usize, rate: usize) {
     let lb = PathBuf::from(crate::lb());
     let Some(haproxy) = debian::HAPROXY.require() else { return };
@@ -99,8 +100,9 @@ fn compare_with_haproxy(rounds: usize, rate: usize) {
             outcome.samples.len(),
             races(&outcome)
         );
-        // A request can race with the old process closing its idle connection. Limit these failures only
-        // when the old process is lb, since lb cannot prevent HAProxy's.
+        // A request can fail because the old process closes its idle connection at the same moment. Check
+        // the number of such failures only if the old process is lb, since lb cannot prevent those that
+        // HAProxy causes.
         if programs[0] == lb {
             assert!(
                 races(&outcome) <= theirs,

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// Client timeout for reads and writes.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Stream ID of the final request, whose response shows that all earlier frames were processed.
+/// Stream ID of the request that is sent after a test case's frames. Its response shows that the proxy has
+/// processed all earlier frames.
 const FINAL_STREAM: u32 = 0x100_0001;
 
 /// A proxy that reads whole requests, responds itself, and counts glitches and errors per client
@@ -128,7 +129,7 @@ fn connect(from: Ipv4Addr, to: SocketAddr) -> io::Result<TcpStream> {
 struct Received {
     /// Response statuses and resets, per stream ID.
     streams: BTreeMap<u32, String>,
-    /// Whether the final PING was acknowledged.
+    /// Whether the proxy has acknowledged the PING sent after the test case's frames.
     pong: bool,
     /// Error code of the GOAWAY frame, if one was received.
     goaway: Option<&'static str>,

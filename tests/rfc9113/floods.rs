@@ -11,7 +11,8 @@ const GET: [(&str, &str); 4] = [(":method", "GET"), (":scheme", "http"), (":path
 const POST: [(&str, &str); 4] =
     [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
 
-/// Returns floods of each frame type, with HAProxy's verdict at a threshold of 100 glitches.
+/// Returns the flood test cases, one per frame type, each with a name, the frames and HAProxy's reaction
+/// when its glitch threshold is 100.
 pub(crate) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let request = |stream, fields: &[u8]| frame(HEADERS, END_STREAM | END_HEADERS, stream, fields);
     let (get, bad) = (fields(&GET), fields(&[&GET[..], &[("te", "x")]].concat()));
@@ -50,8 +51,8 @@ pub(crate) fn start_proxy(program: &Path) -> io::Result<ClientFixture> {
     ClientFixture::new(program, "tune.h2.fe.glitches-threshold 100", "20s")
 }
 
-/// Returns the verdict for a client that sends a request and never opens its window for the
-/// response.
+/// Returns a summary of the proxy's reaction to a client that sends a request but never opens its
+/// flow-control window for the response.
 pub(crate) fn unread_response(program: &Path) -> io::Result<String> {
     ClientFixture::new(program, "", "1s")?.verdict_with_zero_window(&frame(
         HEADERS,

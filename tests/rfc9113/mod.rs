@@ -25,11 +25,12 @@ const LB_DIFFERENCES: &[(&str, &str)] = &[
     ("5.1 HEADERS after a stream error", "1 reset PROTOCOL_ERROR, glitch 1, error"),
     ("6.5 SETTINGS ACK with a payload", "end FRAME_SIZE_ERROR, glitch 1"),
     ("6.9.2 SETTINGS overflows a stream window", "end FLOW_CONTROL_ERROR, glitch 1"),
-    // A response that contradicts its Content-Length is not forwarded if that is detected in time.
+    // If a response contradicts its `Content-Length`, and lb detects that before it has forwarded the head,
+    // the client gets a 502 instead.
     ("8.1.1 content-length without a body, from a server", "502, reset PROTOCOL_ERROR"),
 ];
 
-/// Collects the cases whose verdict differs from the expected one.
+/// Collects the test cases in which the proxy's reaction differs from the expected one.
 struct Mismatches {
     is_lb: bool,
     all: Vec<String>,

@@ -12,7 +12,8 @@ use std::path::Path;
 /// Backend lines that configure a check, and the expected result.
 pub(crate) type Case<'a> = (&'a str, &'a str);
 
-/// Starts a proxy with one checked backend per case, and returns it with its log target.
+/// Starts a proxy with one health-checked backend per test case. Returns the proxy and the syslog server
+/// that receives its logs.
 fn start_checker(
     program: &Path,
     at: SocketAddr,
@@ -32,7 +33,7 @@ fn start_checker(
     Ok((Launch::new(program).config(&config).listening_on(front).start()?, syslog))
 }
 
-/// Returns the result of each backend's first check, without its duration.
+/// Extracts from the log `lines` the result of each backend's first health check, without its duration.
 fn verdicts(lines: &[String], count: usize) -> Vec<Option<String>> {
     let verdict = |number: usize| {
         let start = format!("Health check for server b{number}/s ");

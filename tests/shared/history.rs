@@ -16,7 +16,7 @@ const KEYS: [&str; 2] = ["a", "b"];
 /// Interval between injected faults.
 const FAULT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// State shared by the client threads.
+/// State shared by the threads that send concurrent map reads and writes to the cluster.
 struct Workload {
     sockets: Vec<PathBuf>,
     map: String,

@@ -19,9 +19,10 @@ use std::env;
 
 /// Number of operations per batch. Each batch starts with empty tables.
 const BATCH: usize = 100;
-/// Maximum number of differences to shrink and report.
+/// Maximum number of differences between lb and HAProxy that are reduced to a minimal example and reported.
 const MAX_REPORTED: usize = 15;
-/// Number of runs in which a batch must differ, to rule out delays on a busy machine.
+/// Number of runs in which a batch of operations must give different results on lb and HAProxy before it
+/// counts as a failure. Repeating rules out timing effects on a busy machine.
 const CONFIRMATION_RUNS: usize = 3;
 
 fn env_number(name: &str, usual: u64) -> u64 {
@@ -39,7 +40,8 @@ fn difference(stages: &mut [Stage; 2], steps: &[Step]) -> Option<[String; 2]> {
     found
 }
 
-/// Removes steps that the difference does not depend on, in chunks of halving size.
+/// Minimises a sequence of steps on which lb and HAProxy differ, by removing ever smaller chunks of steps
+/// as long as the difference remains.
 fn shrink(stages: &mut [Stage; 2], mut steps: Vec<Step>) -> Vec<Step> {
     let mut length = steps.len().div_ceil(2);
     loop {

@@ -44,7 +44,8 @@ fn external_account_binding_is_used_once() -> TestResult {
     let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
     let steps = || server.state.lock().map(|state| state.steps.clone()).unwrap_or_default();
     assert!(eventually(TIMEOUT, || issuer(at).is_ok_and(|name| name == "ca")), "{:?}", steps());
-    // The server accepts each EAB key ID only once, so a renewal must reuse the account.
+    // The ACME server accepts each external account binding (EAB) key ID only once, so a renewal succeeds
+    // only if it reuses the existing account.
     let orders = || steps().iter().filter(|step| *step == "/certificate").count();
     assert_eq!(orders(), 1);
     command(&socket, &format!("acme renew {dir}/site.pem"), TIMEOUT)?;

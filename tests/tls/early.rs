@@ -27,7 +27,8 @@ fn request_is_sent_as_early_data() -> TestResult {
     assert_eq!(post()?, "0 0 0 abc");
     assert_eq!(post()?, "1 1 0 abc");
     assert_eq!(post()?, "1 1 0 abc");
-    // If the listener rejects early data, the request is resent after the handshake.
+    // Point the server at a listener that rejects early data. The request must then be resent after the
+    // handshake.
     command(&socket, &format!("set server l/s addr {} port {}", closed.ip(), closed.port()), TIMEOUT)?;
     assert_eq!(post()?, "1 0 0 abc");
     Ok(())

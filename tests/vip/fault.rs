@@ -78,7 +78,7 @@ impl Fault {
         }
     }
 
-    /// Returns whether the fault is also measured on keepalived.
+    /// Returns whether the comparison with keepalived also measures this fault.
     pub(crate) fn concerns_keepalived(self) -> bool {
         !matches!(self, Self::OneWay | Self::Loss | Self::RestartIsolated | Self::Flush)
     }

@@ -49,7 +49,7 @@ fn handshake_flood_does_not_affect_the_lease() {
     strangers.into_iter().for_each(|stranger| stranger.join().unwrap());
     let made = made.load(Ordering::Relaxed);
     println!("{made} handshakes in {length:?}");
-    // A busy machine may fall well short of the target rate.
+    // Require only a fifth of the target handshake rate, because a busy machine may fall well short of it.
     assert!(made >= u64::from(RATE) * length.as_secs() / 5, "{made} handshakes in {length:?} are no flood");
     let all: Vec<_> =
         Counts::all(&site).into_iter().zip(before).map(|(after, before)| after.since(before)).collect();

@@ -127,8 +127,8 @@ impl World {
         format!("{}s", self.tag)
     }
 
-    /// Returns the name of the bridges' namespace, in which host N's interfaces end as `pN`, `qN`
-    /// and `rN`.
+    /// Returns the name of the network namespace that contains the bridges. The veth peers of host N's
+    /// interfaces are in it, named `pN`, `qN` and `rN`.
     pub(crate) fn net(&self) -> String {
         format!("{}n", self.tag)
     }

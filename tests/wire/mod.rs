@@ -47,7 +47,7 @@ fn lb() -> PathBuf {
 /// returns. Only one is recorded.
 const RACY_CASES: [&str; 3] = ["client-resets-in-body", "limit-chunk-extension", "limit-trailers"];
 
-/// Maximum number of retries for HAProxy to match the recording.
+/// Maximum number of times that a case is rerun on HAProxy when its outcome differs from the recorded one.
 const HAPROXY_RETRIES: usize = 5;
 
 fn env_flag(name: &str) -> bool {
@@ -94,7 +94,8 @@ fn haproxy_matches_the_recording() {
         records.write(&results, &version);
         return;
     }
-    // Retry the mismatches, because HAProxy handles simultaneous events in either order.
+    // Rerun the cases that did not match the recording, because HAProxy may handle simultaneous events in
+    // either order.
     for _ in 0..HAPROXY_RETRIES {
         let report = report::Report::new(Side::Oracle, records.cases(), &results, true);
         let matching: HashSet<&str> = report.matching().collect();

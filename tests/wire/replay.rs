@@ -31,11 +31,13 @@ pub(crate) type Results = BTreeMap<String, Result<Outcome, String>>;
 const CONCURRENCY: usize = 24;
 /// Timeout for a case to reach its recorded outcome.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// Shorter timeout for a pending case, which is not expected to match.
+/// Shorter timeout for a test case marked as pending, whose outcome is known to differ from the recorded
+/// one.
 const PENDING_TIMEOUT: Duration = Duration::from_millis(1200);
 /// Extra time to wait for unexpected data once the recorded outcome is reached.
 const SETTLE_TIME: Duration = Duration::from_millis(60);
-/// Idle time that ends a case while recording. Longer than any timeout in the configurations.
+/// While recording HAProxy's behaviour, a test case ends after this long without traffic. Longer than any
+/// timeout in the test configurations.
 pub(crate) const RECORD_QUIET: Duration = Duration::from_millis(1200);
 
 /// Returns the version printed by `haproxy -v`, up to the first dash.
@@ -48,11 +50,11 @@ pub(crate) fn haproxy_version(program: &Path) -> io::Result<String> {
 
 /// A proxy binary to replay cases against.
 pub(crate) struct Program<'a> {
-    /// Selects which of a case's expected outcomes applies.
+    /// Whether this binary is HAProxy or lb. A test case may expect a different outcome from each.
     pub(crate) side: Side,
     /// Path of the binary.
     pub(crate) path: &'a Path,
-    /// Idle time that ends a case with no expected outcome.
+    /// A test case that has no expected outcome to wait for ends after this long without traffic.
     pub(crate) quiet: Duration,
 }
 
@@ -142,8 +144,8 @@ impl<'a> Stage<'a> {
         let client = Client::connect(self.fronts[index])?;
         let mut player = ScriptedClient { client: Some(client), heard: Received::default(), awaited: 0 };
         for act in &case.client {
-            // A pause must separate two reads by the proxy, so first wait until it has processed
-            // the earlier data.
+            // A scripted pause is meant to make the proxy receive the data before and after it in separate
+            // reads, so first wait until the proxy has processed the earlier data.
             if matches!((act, self.program.side), (ClientAction::Pause, Side::Lb)) {
                 lb_harness::wait_until_idle(self.proxy.pid());
             }
@@ -208,7 +210,8 @@ fn reset_as_close(received: Received) -> Received {
     Received { end, ..received }
 }
 
-/// Joins the chunks of a long message, since their boundaries depend on buffer sizes.
+/// Joins the chunks of a long chunked HTTP message, since chunk boundaries depend on the proxy's buffer
+/// sizes and cannot be compared.
 fn join_chunks(received: Received) -> Received {
     const LONG: usize = 16 << 10;
     let head = framing::head_len(&received.bytes).filter(|_| received.bytes.len() > LONG);

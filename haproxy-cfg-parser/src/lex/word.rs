@@ -89,7 +89,8 @@ fn is_blank(c: char) -> bool {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Words<'a> {
     pub(crate) words: Vec<Word<'a>>,
-    /// Byte offset of the empty word that ended the line, if any. Everything after it is ignored.
+    /// Byte offset of the first empty word, such as `""`, if any. An empty word ends the line, so
+    /// everything after it is ignored.
     pub(crate) empty: Option<usize>,
 }
 
@@ -179,7 +180,7 @@ fn double_quoted(input: &str) -> Parsed<'_, Vec<Piece<'_>>> {
     let (inside, _) = tag("\"").parse(input)?;
     let plain = take_while1(|c| !matches!(c, '"' | '\\' | '$')).map(Piece::Text);
     let (rest, inner) = many0(alt((plain, escape, variable))).parse(inside)?;
-    // An empty pair of quotes is still a word.
+    // Start with an empty piece, so that an empty pair of quotes still yields a word.
     let mut pieces = vec![Piece::Text("")];
     pieces.extend(inner);
     match rest.strip_prefix('"') {

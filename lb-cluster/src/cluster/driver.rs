@@ -58,22 +58,25 @@ pub(super) struct Driver {
     pair: Option<PairMode>,
     /// Leadership transfer that is due because this node has given up the VIPs.
     transfer: Option<Transfer>,
-    /// Term and time of an operator's pending step-down.
+    /// Raft term and time at which an operator requested a step-down that is still pending.
     step_down: Option<(u64, Instant)>,
     /// Whether this node is barred from holding the VIPs, as a witness or after retiring.
     ineligible: bool,
-    /// Time at which retirement was requested. It completes once the VIP connections have drained.
+    /// Time at which this node was told to give up the VIPs permanently. It does so once their connections
+    /// have drained.
     retiring_since: Option<Instant>,
     stopping: Option<Instant>,
     next_heartbeat: Instant,
-    /// An idle follower skips most steps of the event loop. This is the time of its next full step, and the
-    /// time until which it skips none.
+    /// To save CPU, an idle follower runs the VIP state machines only occasionally, not on every wake-up.
+    /// Holds the time of the next such run, and the time until which they run on every wake-up because the
+    /// leader has queried this node's health.
     full_step_times: (Instant, Instant),
     /// Time at which this node last started a pre-vote to replace an unreachable leader.
     last_campaign: Option<Instant>,
-    /// Origin of the state machines' clock.
+    /// Instant from which the VIP state machines measure time.
     origin: Instant,
-    /// Last fence and address-conflict counters reported by the VIP backend.
+    /// Last values of two counters reported by the VIP backend: lease renewals that came too late, and
+    /// address conflicts.
     backend_counters: (u64, u64),
     /// Number of followers that acknowledged this leader within the election timeout.
     reachable_followers: usize,
@@ -143,7 +146,8 @@ impl Driver {
         let mut status = self.node.status();
         loop {
             let (mut has_changed, mut is_quiet) = (false, false);
-            // Rare events come first, so that frequent ones cannot starve them.
+            // The branches are polled in order. Rare events come first, so that frequent ones cannot starve
+            // them.
             tokio::select! {
                 biased;
                 command = commands.recv(), if self.stopping.is_none() => {
@@ -198,14 +202,14 @@ impl Driver {
     }
 
     fn step(&mut self, status: &Status) {
-        // Set up relaying before the VIPs can be acquired: some incoming packets will belong to the
-        // previous holder.
+        // Set up packet relaying before this node can acquire the VIPs, because some incoming packets will
+        // belong to connections that the previous holder still serves.
         self.update_relays();
         let backend = self.poll_backend();
         let leads = (status.role == Role::Leader && status.settled).then_some(status.term);
         self.update_standing(status, leads, &backend);
-        // A leadership transfer bypasses leases, so wait until the backend confirms that VIP traffic is
-        // blocked.
+        // After a leadership transfer, the new leader takes the VIPs without waiting for this node's lease
+        // to expire. So transfer only once the backend confirms that VIP traffic is blocked.
         if backend.settled {
             self.transfer_if_due(status, leads);
         }
@@ -251,8 +255,8 @@ impl Driver {
         let leaves = actions.iter().any(|action| matches!(action, Action::Released(_, Reason::Leaving)));
         let drains = leaves && self.drains_on_release();
         if actions.iter().any(|action| matches!(action, Action::Acquired(_))) {
-            // End any drain, so that connections are accepted before VIP traffic arrives again. A client
-            // whose SYN is dropped retries only after a second.
+            // This node has reacquired the VIPs. Cancel any drain first, so that it accepts connections
+            // before VIP traffic arrives again: a client whose SYN is dropped retries only after a second.
             self.cancel_drain();
         }
         for action in actions {
@@ -291,7 +295,8 @@ impl Driver {
         }
     }
 
-    /// Publishes the results of a step to the other nodes and to the observers.
+    /// Publishes this node's current state (Raft status, quorum, VIP holder) to the other nodes and to
+    /// local status readers.
     fn publish(&mut self, status: &Status) {
         self.publish_standing();
         let can_drain = (self.holds() || self.outgoing.machine.is_draining()) && self.config.backend.spares();
@@ -314,7 +319,8 @@ impl Driver {
         });
     }
 
-    /// Polls the VIP backend's status, counting new fences and logging address conflicts.
+    /// Polls the VIP backend's status. Counts each lease renewal that came too late (a fence) and logs
+    /// address conflicts.
     fn poll_backend(&mut self) -> VipStatus {
         let backend = self.config.backend.sense();
         let (fenced, claims) =
@@ -364,8 +370,8 @@ impl Driver {
         }
     }
 
-    /// Commits `decision` in the background. The entry only records a VIP move; it does not
-    /// authorise one.
+    /// Appends `decision` to the Raft log in the background. The log entry only records a VIP move; it does
+    /// not authorise one.
     fn propose_in_background(&mut self, decision: Decision) {
         let node = Arc::clone(&self.node);
         self.tasks.spawn(async move {

@@ -68,13 +68,14 @@ struct Inner {
     place: OnceLock<(Arc<Replica>, String)>,
     stage: OnceLock<Arc<ActivePlan>>,
     staging: Mutex<StagingArea>,
-    /// Wakes the [`follow`] task.
+    /// Wakes the [`follow`] task, which keeps this node's configuration file in line with the cluster's.
     wake: Notify,
     push_tx: OnceLock<mpsc::Sender<PushRequest>>,
 }
 
 impl Files {
-    /// Creates the push state, which logs to `events`.
+    /// Creates this node's state for configuration pushes (`lb cluster push`). Messages are logged to
+    /// `events`.
     pub(crate) fn new(events: Events) -> Self {
         Self(Arc::new(Inner { events, ..Inner::default() }))
     }
@@ -94,12 +95,13 @@ impl Files {
         let _ = self.0.place.set((replica, name));
     }
 
-    /// Attaches the engine, whose server states are monitored during a trial.
+    /// Attaches the running proxy, whose server states are monitored after a configuration push to decide
+    /// whether to roll it back.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
         let _ = self.0.stage.set(Arc::clone(stage));
     }
 
-    /// Returns the version register from the local replica.
+    /// Returns this node's copy of the replicated record of which configuration version is current.
     pub(crate) fn register(&self) -> Register {
         self.0
             .place
@@ -193,8 +195,8 @@ impl Files {
         let min_up = self.register().trial.map_or(0, |trial| trial.min_up);
         let now = if min_up == 0 { None } else { self.availability() };
         let desk = self.staging();
-        // A node that restarted during the configuration trial has lost its earlier server availability,
-        // and compares against all servers being up.
+        // Compare the available servers with those before the new configuration was loaded. A node that has
+        // restarted since then has lost that baseline, and assumes that all servers were up.
         let low = now.and_then(|now| now.find_regression(&desk.before.clone().unwrap_or_default(), min_up));
         TrialStatus { version: desk.version, failed: desk.failed.clone(), low }
     }

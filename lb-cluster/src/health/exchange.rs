@@ -1,4 +1,5 @@
-//! Exchanges health messages with peers and proposes verdicts. Runs on the cluster thread.
+//! Exchanges health check results with the other nodes, and proposes the resulting server up/down verdicts
+//! to Raft. Runs on the cluster thread.
 
 use super::policy::{Census, Health};
 use crate::cluster::View;
@@ -14,21 +15,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
-/// Tick interval while any server is failing or not agreed to be up.
+/// Tick interval of the shared health check loop while any server is failing checks or the nodes have not
+/// agreed that it is up.
 const ACTIVE_TICK: Duration = Duration::from_millis(20);
-/// Tick interval while all servers are up.
+/// Tick interval of the shared health check loop while all servers are up.
 const IDLE_TICK: Duration = Duration::from_millis(200);
 /// Delay before retrying an unreachable peer.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A peer with Raft contact within this time counts as alive.
 const RAFT_CONTACT_WINDOW: Duration = Duration::from_millis(300);
-/// Minimum batching delay for updates, and the send interval under continuous updates.
+/// The minimum time for which health updates are batched before being sent, and the interval between sends
+/// while updates keep arriving.
 const BATCH_DELAY: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(20));
 /// Timeout for a peer's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time without a quorum after which each node runs all checks itself. Longer than a leader change.
+/// Time without a quorum after which each node runs all health checks itself. It exceeds the duration of a
+/// normal leader change, so that an election does not trigger this fallback.
 const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of verdicts per log entry, well within the entry size limit.
+/// Maximum number of server health verdicts per Raft log entry, chosen to stay well within the entry size
+/// limit.
 const MAX_FINDINGS_PER_ENTRY: usize = 150;
 
 type Proposal = Pin<Box<dyn Future<Output = Result<Outcome, String>> + Send>>;
@@ -59,8 +64,8 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
                 counts.health.commits.observe(begun.map_or(Duration::ZERO, since));
                 match outcome {
                     Ok(Outcome::Done) => {}
-                    // A refusal means that the verdict table is full. Log it only at debug level, because
-                    // the node that notices a full table logs its own warning.
+                    // A refusal means that the replicated table of server health verdicts is full. Log it
+                    // only at debug level, because the node that detects a full table logs its own warning.
                     Ok(Outcome::Refused(why)) => tracing::debug!("cluster: {why}"),
                     Err(error) => {
                         counts.health.uncommitted.inc();
@@ -118,7 +123,8 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
         if let Some(verdicts) = &verdicts {
             revision = Some(verdicts.revision());
         }
-        // Only one proposal is in flight; verdicts reached meanwhile are batched into the next.
+        // Keep at most one Raft proposal in flight. Health verdicts reached in the meantime are batched
+        // into the next one.
         let room = if proposal.is_none() { MAX_FINDINGS_PER_ENTRY } else { 0 };
         let findings = health.tick(census, verdicts.as_ref(), room);
         tick.set_period(if health.is_settled() { IDLE_TICK } else { ACTIVE_TICK });
@@ -128,7 +134,7 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
     }
 }
 
-/// Returns a future that commits `findings` through Raft.
+/// Returns a future that commits the server health verdicts in `findings` to the Raft log.
 fn propose(node: &Arc<Node>, findings: Vec<Finding>) -> Proposal {
     let node = Arc::clone(node);
     async move { node.propose(Decision::Health(findings)).await.map_err(|error| error.to_string()) }.boxed()
@@ -149,8 +155,8 @@ async fn sync_peer(mut line: Line, health: Health) {
                 sleep(RETRY_DELAY).await;
             }
         }
-        // A keepalive from the peer makes ours unnecessary, so only one node of each pair sends
-        // them.
+        // A keepalive received from the peer makes it unnecessary to send one, so between any two nodes
+        // only one sends keepalives.
         while !health.has_updates(to) {
             let silence = health.idle_time(to).min(since(sent));
             let left = health.keepalive_interval(to).saturating_sub(silence);
@@ -163,7 +169,8 @@ async fn sync_peer(mut line: Line, health: Health) {
                 Ok(()) = work_signal.changed() => {}
             }
         }
-        // Wait briefly so that simultaneous updates share a frame.
+        // Wait briefly so that health updates that occur close together are sent to the peer in one
+        // message.
         if health.has_updates(to) {
             sleep(BATCH_DELAY.1.saturating_sub(since(sent)).max(BATCH_DELAY.0)).await;
         }

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Number of heartbeats sent to all followers after one of them fails to respond in time.
+/// Number of heartbeat rounds that go to all followers, instead of alternating halves, after a follower
+/// fails to respond in time.
 const FULL_ROUNDS_AFTER_MISS: u32 = 20;
 
 /// Shared handle to a leader's heartbeat schedule.
@@ -18,11 +19,12 @@ pub(super) struct HeartbeatSchedule(Arc<Mutex<ScheduleState>>);
 
 #[derive(Debug, Default)]
 struct ScheduleState {
-    /// Whether the heartbeat interval is too long for any follower to be skipped.
+    /// Whether every heartbeat must go to all followers, because the heartbeat interval is too close to the
+    /// election timeout for a follower to miss every second one.
     never_skip: bool,
     /// Remaining number of heartbeats that go to all followers.
     full_rounds_left: u32,
-    /// Selects the half of the followers that was skipped last.
+    /// Which half of the followers was skipped in the last heartbeat round. The two halves alternate.
     odd: bool,
     /// Followers skipped in the current heartbeat.
     skipped: BTreeSet<NodeId>,
@@ -44,8 +46,8 @@ impl HeartbeatSchedule {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a heartbeat round. `others` lists the other voters, or is empty if skipping half of
-    /// them is unsafe.
+    /// Starts a heartbeat round, which may go to only half of the followers. `others` lists the other
+    /// voters, or is empty if all of them must receive this heartbeat.
     pub(super) fn start_round(&self, others: &[NodeId]) {
         self.lock().start_round(others);
     }
@@ -74,8 +76,9 @@ impl ScheduleState {
     }
 }
 
-/// Returns the other voters if half of them plus this node form a quorum, and an empty list
-/// otherwise. That requires an odd number of voters and no joint consensus.
+/// Returns the other voters if a heartbeat may go to only half of them, that is, if half of them plus this
+/// node form a quorum. That requires an odd number of voters and no joint consensus. Otherwise returns an
+/// empty list.
 pub(super) fn others(metrics: &RaftMetrics<Types>) -> Vec<NodeId> {
     let [voters] = metrics.membership_config.membership().get_joint_config().as_slice() else {
         return Vec::new();

@@ -75,7 +75,7 @@ impl Machine {
         self.applied().state.yields()
     }
 
-    /// Returns the health verdicts unless their revision equals `known`.
+    /// Returns the cluster's server health verdicts, or `None` if their revision still equals `known`.
     pub(super) fn verdicts(&self, known: Option<u64>) -> Option<Verdicts> {
         let applied = self.applied();
         let verdicts = applied.state.health();

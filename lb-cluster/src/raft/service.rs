@@ -23,7 +23,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Maximum accepted snapshot size in bytes, far above the bound on the state's size.
+/// Maximum accepted snapshot size in bytes, far above the largest size that the replicated state can reach.
 const MAX_SNAPSHOT: usize = 32 << 20;
 
 /// Shared time of the last `AppendEntries` request from a leader.
@@ -49,8 +49,9 @@ pub(crate) struct Service {
     pub(super) partial_snapshots: Mutex<HashMap<String, Vec<u8>>>,
 }
 
-/// Applies a timeout to a request that waits for the disk. By then the peer has retried on a new
-/// connection, and abandoned connections must not use up its connection limit.
+/// Applies a timeout to a peer's request that is waiting for a disk write. When it expires, the peer has
+/// already retried on a new connection. Without it, a stalled disk would leave abandoned connections open
+/// until they used up the peer's connection limit.
 async fn unless_stalled<T>(request: impl Future<Output = T>) -> Result<T, String> {
     const DISK_TIMEOUT: Duration = Duration::from_secs(1);
     crate::runtime::timeout(DISK_TIMEOUT, request)

@@ -1,5 +1,5 @@
-//! Simulated kernel (VIP address and guard) and scheduling of the real VIP agent, which runs when a
-//! command, a kernel event or a timer wakes it.
+//! Simulates the kernel's VIP address and packet filter (the guard), and schedules the production VIP agent
+//! code, which runs when a command, a kernel event or a timer wakes it.
 
 use super::executor::Time;
 use super::world::{MAX_GUARD_OVERRUN, MS};
@@ -11,12 +11,12 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-/// State of one machine's nftables guard.
+/// State of one simulated machine's guard, the nftables filter that blocks VIP traffic without a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Guard {
-    /// The guard is not installed, so it drops nothing.
+    /// The VIP packet filter is not installed, so it drops nothing.
     Missing,
-    /// The guard passes VIP traffic until this global simulation time.
+    /// The guard (the VIP packet filter) passes VIP traffic until this global simulation time.
     Until(Time),
 }
 
@@ -28,7 +28,7 @@ pub(super) struct KernelState {
     pub(super) address: Time,
     pub(super) carrier: bool,
     pub(super) events: KernelEvents,
-    /// Time since which the guard has been missing while the VIP is configured.
+    /// Time since which the VIP has been on the interface without its packet filter (the guard) installed.
     pub(super) unguarded_since: Option<Time>,
 }
 
@@ -42,9 +42,9 @@ pub(super) struct Monitor {
 /// Scheduling state of a machine's VIP agent process.
 #[derive(Default)]
 pub(super) struct AgentProcess {
-    /// The agent; `None` if there is none or while it is running.
+    /// The simulated VIP agent. `None` if no agent exists, or while it is taken out of this field to run.
     pub(super) monitor: Option<Monitor>,
-    /// Generation number of the agent process.
+    /// Number that distinguishes this VIP agent process from earlier ones on the same machine.
     pub(super) generation: u64,
     pub(super) paused_until: Time,
     resume_scheduled: bool,
@@ -85,7 +85,8 @@ impl KernelState {
         }
     }
 
-    /// Returns whether the VIP is configured while the guard is missing.
+    /// Returns whether the VIP is assigned to the interface while its packet filter (the guard) is not
+    /// installed.
     pub(super) fn is_unguarded(&self) -> bool {
         self.guard == Guard::Missing && self.address > 0
     }
@@ -167,11 +168,12 @@ fn run_agent(machine: usize, number: u64) {
     let Monitor { agent, orders, last } = &mut monitor;
     let served = run_iteration(orders, agent, events).and_then(|()| report(orders, agent, last));
     if served.is_err() {
-        // The worker has closed its end of the channel.
+        // End the VIP agent, because the worker process has closed its end of the command channel.
         agent.end();
     }
     let due = agent.due();
-    // If the agent was killed while running, discard it; its operations since then had no effect.
+    // If the simulation killed the VIP agent during this iteration, discard the agent. Its operations after
+    // the kill had no effect.
     let old = with(|sim| {
         let now = sim.executor.now();
         let when =
@@ -199,9 +201,9 @@ fn run_agent(machine: usize, number: u64) {
 }
 
 impl SimKernel {
-    /// Randomly delays the VIP agent around a kernel operation; `long` allows a long pause. Returns the
-    /// time at which the agent resumes. Other processes run nested in this call and may overrun that time,
-    /// which does not count as a pause of this agent.
+    /// Simulates a random scheduling delay of the VIP agent around a kernel operation; `long` allows a long
+    /// pause. Returns the time at which the agent resumes. Other simulated processes run inside this call
+    /// and may advance the clock beyond that time; the excess does not count as a pause of this agent.
     fn inject_delay(&self, long: bool) -> Time {
         let until = with(|sim| {
             let now = sim.executor.now();
@@ -248,7 +250,7 @@ impl Kernel for SimKernel {
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
         // Inject no long pause here: no process can protect itself against a pause between reading the
-        // clock and opening the guard (see `docs/cluster-design.md`).
+        // clock and opening the VIP packet filter (see `docs/cluster-design.md`).
         let now = self.inject_delay(false);
         let opened = self.if_alive(|sim| {
             let late = sim.world.ms(0.0, 12.0);
@@ -284,8 +286,8 @@ impl Kernel for SimKernel {
     }
 
     fn drain(&mut self, _: Duration) -> io::Result<()> {
-        // Packets of established connections are not simulated, only which machine accepts new
-        // traffic for the VIP.
+        // Treat draining as blocking all VIP traffic: the simulation models only which machine accepts new
+        // traffic for the VIP, not packets of established connections.
         self.close();
         Ok(())
     }
@@ -343,7 +345,8 @@ impl Kernel for SimKernel {
 }
 
 impl super::Sim {
-    /// Checks I2: the guard closes at most `MAX_GUARD_OVERRUN` after the lease ends.
+    /// Checks invariant I2: the VIP packet filter (the guard) blocks traffic at most `MAX_GUARD_OVERRUN`
+    /// after the lease ends.
     fn check_guard_deadline(&mut self, index: usize, end: Time) {
         let machine = &self.world.machines[index];
         let (clock, granted) = (machine.clock, machine.granted);
@@ -356,7 +359,7 @@ impl super::Sim {
         }
     }
 
-    /// Records a VIP announcement and checks I4: none is sent without a lease.
+    /// Records a VIP announcement and checks invariant I4: a node sends none without holding the lease.
     fn record_announcement(&mut self, index: usize) {
         let now = self.executor.now();
         let kernel = &self.world.machines[index].kernel;

@@ -15,7 +15,8 @@ use std::time::Duration;
 pub(super) const MS: Time = 1_000_000;
 /// Minimum and maximum election timeout.
 pub(super) const ELECTION: (Duration, Duration) = (Duration::from_millis(75), Duration::from_millis(300));
-/// Maximum time that a guard may stay open after its lease has ended.
+/// Maximum time that a node's VIP packet filter (the guard) may keep passing traffic after its lease has
+/// ended.
 pub(super) const MAX_GUARD_OVERRUN: Duration = Duration::from_millis(15);
 
 /// Options of one simulation run.
@@ -27,7 +28,7 @@ pub(super) struct RunOptions {
     pub(super) disabled_rule: Option<u8>,
     /// Whether to record a trace of all events.
     pub(super) traced: bool,
-    /// Whether to ignore the fault that changes wall clocks.
+    /// Whether to skip injected faults that change a machine's wall clock.
     pub(super) fixed_wall_clocks: bool,
     /// Whether to run the linearizability workload.
     pub(super) check_linearizability: bool,
@@ -48,9 +49,10 @@ pub(super) struct World {
     pub(super) violation: Option<String>,
     /// Term and machine of the last VIP acquisition.
     pub(super) acquired: Option<(u64, usize)>,
-    /// Machine to which neighbours currently send the VIP's traffic.
+    /// The machine to which the other hosts on the LAN currently send the VIP's traffic.
     pub(super) neighbour: Option<usize>,
-    /// Acknowledged changes by number, with the time of acknowledgement.
+    /// The test's numbered state changes that the cluster has acknowledged as committed, each with the time
+    /// of acknowledgement.
     pub(super) acknowledged: BTreeMap<u32, Time>,
     pub(super) proposed: u32,
     pub(super) history: History,
@@ -65,7 +67,8 @@ pub(super) struct World {
     pub(super) founders: usize,
     /// Whether the cluster has two nodes in pair mode.
     pub(super) is_pair: bool,
-    /// The voters according to the last leader, during the availability check.
+    /// The Raft voters as last reported by a leader. The availability check uses them to decide whether a
+    /// quorum is possible.
     pub(super) voters: Vec<NodeId>,
     /// Whether any node has been put into maintenance.
     pub(super) used_maintenance: bool,

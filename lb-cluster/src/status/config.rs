@@ -25,17 +25,18 @@ pub(super) struct ConfigComparison {
 /// Status of configuration pushes, identified by version number.
 #[derive(Clone, Debug, Default, Serialize)]
 struct PushStatus {
-    /// The accepted version, which all nodes should run.
+    /// The configuration version that the cluster has accepted, which all nodes should run.
     version: Option<u64>,
-    /// Time when the accepted version was pushed, in seconds since the Unix epoch.
+    /// Time when the accepted configuration version was pushed, in seconds since the Unix epoch.
     at: u64,
     /// Name of the node that received the push command.
     asked: String,
-    /// The version currently on trial.
+    /// The configuration version that is on trial: pushed to the nodes, but still subject to automatic
+    /// rollback.
     tried: Option<u64>,
-    /// The last version that was rolled back, with the reason.
+    /// The last configuration version that was rolled back, with the reason.
     undone: Option<(u64, String)>,
-    /// The version that this node runs; 0 means its local configuration file.
+    /// Version of the cluster-wide configuration that this node runs; 0 means its local configuration file.
     runs: u64,
 }
 
@@ -72,7 +73,7 @@ impl PushStatus {
 }
 
 impl ConfigComparison {
-    /// Builds the comparison from this node's replicated state.
+    /// Compares the nodes' configurations, using this node's copy of the replicated state.
     pub(super) fn of(observer: &Observer) -> Self {
         let status = observer.view().map(|view| view.status);
         let (me, seats) = status.map(|status| (status.node, status.seats)).unwrap_or_default();
@@ -116,7 +117,8 @@ pub(super) fn text(observer: &Observer) -> Result<String, String> {
         let _ = writeln!(out, "unknown: {}", unknown.join(" "));
     }
     let alike = match (known.contains(&node), differences.is_empty()) {
-        // This node's own summary is not committed yet, so there is nothing to compare with.
+        // The digests of this node's own configuration are not yet committed to the Raft log, so there is
+        // nothing to compare the other nodes with.
         (false, _) => "unknown",
         (true, true) => "yes",
         (true, false) => "no",

@@ -18,11 +18,12 @@ const RULINGS: [Ruling; 5] = [Ruling::Up, Ruling::Stopping, Ruling::Down, Ruling
 pub struct Report {
     /// State of health sharing: `on`, `off`, or `alone` while there is no quorum.
     pub sharing: &'static str,
-    /// Whether this node trusts the results of its own health checks.
+    /// Whether this node trusts the results of its own health checks. It stops doing so when most of the
+    /// servers that it checks fail at once, which suggests a local network fault.
     pub trusts_itself: bool,
     /// Servers in this node's configuration.
     pub servers: Vec<Server>,
-    /// Verdicts on servers that only other nodes' configurations contain.
+    /// Cluster-wide health states of servers that are configured on other nodes but not on this one.
     pub elsewhere: Vec<ForeignServer>,
 }
 
@@ -35,13 +36,13 @@ pub struct Server {
     pub id: String,
     /// Health verdict that the cluster has agreed on.
     pub verdict: &'static str,
-    /// Time of the verdict since the Unix epoch; `None` for a server that is up.
+    /// Time of the health verdict, in milliseconds since the Unix epoch; `None` for a server that is up.
     pub since: Option<u64>,
-    /// State that this node uses to route traffic.
+    /// The server state that this node currently uses when it routes traffic.
     pub here: &'static str,
     /// Node responsible for checking the server.
     pub prober: Option<String>,
-    /// Observations of the nodes that currently check the server.
+    /// The health check result of each node that currently checks the server.
     pub views: Vec<Observation>,
 }
 
@@ -50,7 +51,7 @@ pub struct Server {
 pub struct Observation {
     /// Name of the observing node.
     pub node: String,
-    /// Server state derived from that node's checks.
+    /// The server's state according to the health checks of the observing node.
     pub sees: &'static str,
     /// Whether the last check passed.
     pub passed: bool,
@@ -65,7 +66,7 @@ pub struct ForeignServer {
     pub name: String,
     /// Health verdict that the cluster has agreed on.
     pub verdict: &'static str,
-    /// Node that proposed the verdict.
+    /// Node that proposed this health verdict to the cluster.
     pub by: String,
 }
 
@@ -120,8 +121,8 @@ fn sees(standing: Standing) -> &'static str {
     standing.ruling().name()
 }
 
-/// Formats each node's observation as `lb1=up(L4OK)`, adding `?` if the last check contradicts the
-/// state.
+/// Formats each node's view of the server as `lb1=up(L4OK)`. Adds `?` if that node's last check result
+/// disagrees with the state shown.
 fn views(server: &Server) -> String {
     let observation = |observation: &Observation| {
         let doubt = if observation.passed == (observation.sees != "down") { "" } else { "?" };
@@ -145,7 +146,8 @@ pub(super) fn text(report: &Report) -> String {
     out
 }
 
-/// Builds the statistics page section, or returns `None` if sharing is off or there are no servers.
+/// Builds the health check section of the statistics page. Returns `None` if nodes do not share health
+/// checks or there are no servers.
 pub(super) fn panel(report: &Report) -> Option<Panel> {
     if report.sharing == "off" || report.servers.is_empty() {
         return None;

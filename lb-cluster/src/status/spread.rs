@@ -1,4 +1,5 @@
-//! `cluster step-down` for spread VIPs: hands over one VIP, or all that this node holds.
+//! `cluster step-down` when the VIPs are spread over several nodes (`spread on`): hands over one VIP, or
+//! all that this node holds.
 
 use super::command::{ResponseFuture, ready, require_leadership};
 use super::{Observer, send_order};

@@ -58,8 +58,8 @@ fn disk_space_is_preallocated() {
     assert!(reserved >= super::backend::MIN_RESERVED_BYTES, "{reserved}");
 }
 
-/// After any bit flip, the file is either rejected or unchanged in content. It never reverts to the
-/// previous commit.
+/// After any single bit flip, opening the database file either fails or yields the same contents. It must
+/// never silently roll back to the previous database transaction.
 #[test]
 fn bit_flip_is_detected_or_harmless() {
     let dir = tempfile::tempdir().unwrap();
@@ -68,7 +68,7 @@ fn bit_flip_is_detected_or_harmless() {
     let sound = fs::read(&file).unwrap();
     let live = sound.len() - sound.iter().rev().take_while(|byte| **byte == 0).count();
     let mut refused = 0;
-    // Sample the header densely and the rest of the written data sparsely.
+    // Flip a bit at many offsets in the file header, and at fewer offsets in the rest of the written data.
     for at in (0..400).step_by(3).chain([9]).chain((400..live).step_by(997)) {
         let mut bytes = sound.clone();
         bytes[at] ^= 1 << (at % 8);
@@ -96,8 +96,8 @@ fn corrupted_vote_is_detected() {
         fs::write(&file, &bytes).unwrap();
         matches!(open(dir.path()), Err(Error::Damaged { .. }))
     });
-    // The file holds several copies of the vote, but all except one are in obsolete pages, where corruption
-    // is harmless.
+    // The database file holds several copies of the Raft vote, but only one is live. The others are in
+    // obsolete pages, where corruption is harmless, so exactly one corrupted copy must be detected.
     assert_eq!(damaged.count(), 1);
 }
 
@@ -207,7 +207,8 @@ async fn write_waits_for_space_on_a_full_disk() {
     assert_eq!(contents.unwrap().log.len(), 5_000);
 }
 
-/// On a full 24 MB tmpfs, proposals are rejected while there is still space for votes.
+/// When the disk (a 24 MB tmpfs) fills up, new Raft proposals are rejected early enough that Raft votes can
+/// still be stored.
 #[tokio::test]
 async fn votes_can_be_stored_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
@@ -242,7 +243,7 @@ async fn votes_can_be_stored_on_a_full_disk() {
     let told: Vec<_> = events.list().iter().map(|event| event.text.clone()).collect();
     assert_eq!(told.len(), 2, "{told:?}");
     drop((writer, directory));
-    // The writer thread may keep the file open briefly.
+    // Retry the unmount, because the store's writer thread may keep the database file open briefly.
     while !run(&["umount", folder]) {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }

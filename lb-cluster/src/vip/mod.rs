@@ -1,10 +1,11 @@
-//! VIP ownership. At any instant, only the leader holds the VIPs, and only while its lease is
-//! valid. Pair mode (`pair`) is the one exception.
+//! VIP ownership. At any instant, only the leader holds the VIPs, and only while its lease is valid. The
+//! one exception is a two-node cluster in pair mode (`pair`), where a node may hold them without a quorum.
 //!
-//! A voter that receives a message from the leader promises not to elect another for time E, the
-//! maximum election timeout. A message sent at time A and acknowledged by a quorum therefore
-//! excludes any other leader until A + E on the voters' clocks. The lease ends earlier, to allow
-//! for clock drift and for the guard closing slightly late.
+//! A voter that receives a message from the leader promises not to elect another for time E, the maximum
+//! election timeout. A message sent at time A and acknowledged by a quorum therefore excludes any other
+//! leader until A + E on the voters' clocks. The lease ends earlier, to allow for clock drift and for the
+//! VIP packet filter (the guard) starting to block slightly late. It has therefore expired before another
+//! leader can take the VIPs.
 
 pub mod agent;
 mod announce;
@@ -40,9 +41,9 @@ pub trait VipBackend: Send {
     /// Installs the guard in the closed state. The guard blocks VIP traffic unless it has been opened for a
     /// lease.
     fn rebuild(&mut self);
-    /// Opens the guard, admitting VIP traffic until `until`.
+    /// Lets VIP traffic through the packet filter (the guard) until `until`.
     fn guard(&mut self, until: Instant);
-    /// Closes the guard, blocking VIP traffic.
+    /// Closes the guard (the VIP packet filter), blocking VIP traffic.
     fn close(&mut self);
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     fn address(&mut self);
@@ -59,7 +60,8 @@ pub trait VipBackend: Send {
     fn may_leave(&mut self, _since: Duration) -> bool {
         true
     }
-    /// Returns whether VIP connections can continue on this node while another holds the VIPs.
+    /// Returns whether established connections to the VIPs can continue on this node after another node has
+    /// taken over the VIPs.
     fn spares(&self) -> bool {
         false
     }
@@ -70,7 +72,7 @@ pub trait VipBackend: Send {
     /// Releases the VIPs but keeps their established connections until `_until`. Call again to
     /// extend the time.
     fn drain(&mut self, _until: Instant) {}
-    /// Makes each connection close after its next response.
+    /// Makes each client connection to the VIPs close after its next response.
     fn part(&mut self) {}
     /// Stops (`true`) or resumes accepting new connections on the VIPs. Established ones continue.
     fn refuse(&mut self, _refuses: bool) {}
@@ -82,20 +84,23 @@ pub trait VipBackend: Send {
     fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
         Box::new(Vec::new)
     }
-    /// Starts relaying packets of non-local connections to the previous holder at `_places`.
+    /// Starts relaying packets of connections that are not open on this node to the previous VIP holder at
+    /// `_places`.
     fn relay(&mut self, _places: &[VipLocation]) {}
-    /// Registers connections that remain on the previous holder.
+    /// Registers connections that are still served by the previous VIP holder, so that their packets are
+    /// relayed to it.
     fn name(&mut self, _connections: &[Connection]) {}
-    /// Marks the list of relayed connections as complete. Packets of all others are delivered
-    /// locally.
+    /// Marks the list of connections relayed to the previous VIP holder as complete. Packets of all other
+    /// connections are then delivered locally.
     fn settle(&mut self) {}
-    /// Stops relaying to the node at `_places`, or to all nodes if the list is empty.
+    /// Stops relaying packets to the previous VIP holder at `_places`, or to all previous holders if the
+    /// list is empty.
     fn relay_no_more(&mut self, _places: &[VipLocation]) {}
     /// Starts relaying the connections `added` to the node at `places`, and stops relaying `ended`.
     #[doc(hidden)]
     fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
-    /// Returns whether the node could hold the VIPs although the last [`Self::sense`] found it
-    /// unhealthy.
+    /// Returns whether this node is still technically able to hold the VIPs, even if the last
+    /// [`Self::sense`] reported it as unhealthy.
     #[doc(hidden)]
     fn is_degraded(&self) -> bool {
         false
@@ -105,7 +110,8 @@ pub trait VipBackend: Send {
     fn has_relay_backlog(&self) -> bool {
         false
     }
-    /// Returns the sender of tie-breaker and VIP probes if the node is in pair mode.
+    /// Returns the object that probes the tie-breaker address and the VIPs. Only a two-node cluster (pair
+    /// mode) has one.
     #[doc(hidden)]
     fn prober(&mut self) -> Option<&mut dyn Prober> {
         None
@@ -115,9 +121,10 @@ pub trait VipBackend: Send {
 /// Status reported by a VIP backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VipStatus {
-    /// Whether the guard is installed and accepted the last command.
+    /// Whether the VIP packet filter (the guard) is installed and the last command to it succeeded.
     pub guarded: bool,
-    /// Whether all commands have taken effect, so that a closed guard is really closed.
+    /// Whether all commands sent to the VIP backend have taken effect. Only then is VIP traffic certain to
+    /// be blocked after a `close`.
     pub settled: bool,
     /// Whether this node can serve traffic on the VIPs.
     pub fit: bool,
@@ -125,7 +132,8 @@ pub struct VipStatus {
     pub stirred: bool,
     /// Number of times another host claimed a VIP that this node held.
     pub claims: u64,
-    /// Number of lease renewals that came too late.
+    /// Number of lease renewals that were applied too late, for example because the process was paused, so
+    /// that the backend stopped serving the VIPs instead.
     pub fenced: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Maps: patterns with values.
+//! HAProxy maps: lookup tables that associate each pattern with a value.
 
 use super::index::{self, Index};
 use super::versions::Entry;

@@ -7,8 +7,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
-/// Fills the table's slots. Static algorithms use the configured weights, divided by their GCD over
-/// all servers of the backend; dynamic algorithms use the current weights.
+/// Fills the load balancing table's slots with servers in proportion to their weights. Static algorithms
+/// use the configured weights, divided by their GCD over all servers of the backend; dynamic algorithms use
+/// the current weights.
 pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], balance: &Balance) {
     let weights = if balance.is_dynamic() {
         table.weights()
@@ -18,7 +19,8 @@ pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], balance: &Bala
         table
             .members
             .iter()
-            // A server configured with weight 0 and raised at run time gets the smallest share.
+            // A server whose configured weight is 0, but whose weight was raised at run time, gets the
+            // smallest share of requests.
             .map(|member| (member.index, (configured(member.index) / divisor).max(1)))
             .collect()
     };

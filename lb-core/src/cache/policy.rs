@@ -92,7 +92,8 @@ pub(crate) fn may_use(exchange: &Exchange) -> CachePermissions {
     }
 }
 
-/// Returns how long a response may be stored at `now` (seconds since 1970), or `None` if it must not be.
+/// Returns how long a response may be cached, given the current time `now` in seconds since 1970, or `None`
+/// if it must not be cached.
 fn lifetime(headers: &Headers, max_age: Duration, now: i64) -> Option<Lifetime> {
     // `private="..."` and `no-cache="..."` count like the unqualified forms (RFC 9111 5.2.2.4).
     if has_any(headers, &["no-store", "no-cache", "private"]) || has_pragma_no_cache(headers) {
@@ -100,7 +101,7 @@ fn lifetime(headers: &Headers, max_age: Duration, now: i64) -> Option<Lifetime> 
     }
     let age = headers.values(&AGE).next().map_or(Some(0), delta_seconds)?;
     let until_expires = || {
-        // An invalid date is in the past (RFC 9111 5.3).
+        // An invalid `Expires` date counts as a time in the past (RFC 9111 5.3).
         let expires = headers.values(&EXPIRES).map(|text| parse_http_date(text).unwrap_or(0)).min()?;
         let sent = headers.values(&DATE).next().and_then(parse_http_date).unwrap_or(now);
         let left = (expires - sent - age.cast_signed()).min(expires - now);
@@ -116,7 +117,7 @@ fn lifetime(headers: &Headers, max_age: Duration, now: i64) -> Option<Lifetime> 
     (!ttl.is_zero()).then_some(Lifetime { age: Duration::from_secs(age), ttl })
 }
 
-/// Returns the head to store in `cache`, or `None` if the response must not be stored.
+/// Returns the response head to store in `cache`, or `None` if the response must not be stored.
 pub(crate) fn may_store(cache: &Cache, caching: &Caching, exchange: &Exchange) -> Option<PendingObject> {
     let response = &exchange.response;
     let headers = &response.headers;

@@ -10,7 +10,7 @@ use std::time::Instant;
 /// The objects of a cache.
 #[derive(Debug)]
 pub(super) struct Store {
-    /// Variants per key; never an empty list.
+    /// The cached responses for each key, one per `Vary` variant. No list is empty.
     variants: HashMap<Key, Vec<Arc<Object>>, RandomState>,
     /// Eviction order: every cached object, keyed by its memory address, oldest first.
     order: LruCache<usize, Arc<Object>, RandomState>,

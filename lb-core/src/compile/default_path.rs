@@ -20,7 +20,8 @@ impl<'a> Rebased<'a> {
     }
 }
 
-/// Returns the configuration location whose `default-path` applies to non-proxy sections.
+/// Returns the configuration location at which the `default-path` setting is looked up for files that
+/// sections other than proxies name.
 pub(super) fn shared_place(config: &Config) -> Place {
     let load = config.crt_stores.iter().flat_map(|store| &store.loads).next();
     load.map(|load| &load.place)
@@ -34,7 +35,8 @@ pub(super) fn rebase(config: &Config, path: &str) -> String {
     config.global.default_directory(&shared_place(config)).join(path).to_string_lossy().into_owned()
 }
 
-/// Returns a `discover` line whose run-time files have `default-path` applied.
+/// Returns a copy of a `discover` line with `default-path` applied to the paths of the files that it reads
+/// at run time.
 pub(super) fn rebase_discover(config: &Config, line: &Discover) -> Discover {
     let mut line = line.clone();
     if let Directory::File(path) | Directory::Kubernetes(Kubernetes { token_file: Some(path), .. }) =

@@ -65,7 +65,8 @@ use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 
-/// Inputs to the compiler that the process determines beforehand.
+/// Inputs to the configuration compiler other than the configuration itself, supplied by the calling
+/// process.
 #[derive(Clone, Copy)]
 pub struct Options<'a> {
     /// Number of traffic threads.
@@ -74,8 +75,8 @@ pub struct Options<'a> {
     pub maxconn: u64,
     /// The file system from which files referenced by rules are read.
     pub world: &'a dyn World,
-    /// The active plan during a reload. Servers and counters with unchanged names are carried over;
-    /// the plan itself is not modified.
+    /// During a reload, the compiled configuration that is currently running. Its servers and counters are
+    /// carried over if their names are unchanged; it is not modified itself.
     pub previous: Option<&'a Plan>,
     /// The VIPs, on which this node listens only while it has a lease in [`Plan::permits`].
     pub held: &'a [Vip],
@@ -107,7 +108,8 @@ pub fn compile(
         tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
         rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
         permits: registry::permits(options.previous, config),
-        // In HAProxy, the internal proxy for `stats socket` takes the first ID.
+        // Proxy IDs start at 2 if there is a `stats socket`, because HAProxy gives ID 1 to its internal
+        // proxy for that socket.
         ids: IdAllocator::new(
             config.proxies.iter().filter_map(|proxy| proxy.id),
             if config.global.stats_sockets.is_empty() { 1 } else { 2 },
@@ -335,7 +337,7 @@ struct Compiler {
     unresolved: bool,
     /// Backend and server names referenced by expressions.
     referred: Vec<(String, String)>,
-    /// Listen leases for the VIPs.
+    /// The leases that permit this node to listen on the VIPs, one per VIP group.
     permits: ListenLeases,
     ids: IdAllocator,
 }

@@ -24,11 +24,13 @@ use std::time::Instant;
 /// Restriction on which exchanges may use a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Sharing {
-    /// Only exchanges of the client connection with this number.
+    /// Only exchanges from the client connection with this number may use the server connection.
     Private(u64),
-    /// Only exchanges of the client connection with this number, until one response has completed.
+    /// Only exchanges from the client connection with this number may use the server connection, until one
+    /// response has completed on it.
     Unproven(u64),
-    /// Any exchange with a matching destination and reuse key.
+    /// Any exchange may use the connection if its destination and reuse key (PROXY header, addresses and
+    /// pool name) match.
     All,
 }
 
@@ -38,7 +40,8 @@ struct Pooled {
     server: Arc<Server>,
     /// Destination address.
     to: ServerAddress,
-    /// Reuse key (see [`reuse_key`]).
+    /// Encodes the connection's PROXY header, addresses and pool name (see [`reuse_key`]). Only exchanges
+    /// with an equal key may reuse the connection.
     reuse_key: Box<[u8]>,
     marking: Marking,
     may_use: Sharing,
@@ -175,8 +178,9 @@ pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: Ht
     stream
 }
 
-/// Records that a response completed on `stream`, which allows wider reuse. `bound` means that the
-/// server authenticated the connection, so other clients must not use it.
+/// Records that a response completed on `stream`, after which `http-reuse` may let other clients use the
+/// connection. `bound` means that the server authenticated the connection itself, so other clients must not
+/// use it.
 pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
     if server.connects_itself() {
         if bound {
@@ -298,7 +302,8 @@ impl Driver {
         let received = self.wire.poll_receive(cx);
         if received.is_pending() && self.idle.is_some() && self.deadline.poll(cx) {
             let mut connection = self.wire.connection.lock();
-            // If an earlier GOAWAY is still unsent, close without waiting for it.
+            // The idle timeout has expired, so send GOAWAY. If one was already queued and is still unsent,
+            // close the connection without waiting for it.
             let was_closing = connection.is_left();
             connection.leave();
             return Poll::Ready(!was_closing);
@@ -315,14 +320,15 @@ impl Drop for Driver {
         let mut connection = self.wire.connection.lock();
         let is_taken = connection.moves() != self.takeovers;
         if is_taken {
-            // Another thread has taken the connection over. Wake its task, because the socket's read waker
-            // may still point to this one.
+            // Another thread has taken over the connection. Wake that thread's task, because the socket's
+            // read waker may still point to the task that is ending here.
             connection.stir();
         } else {
             connection.lose();
         }
         drop(connection);
-        // The thread-local may already be destroyed during thread exit.
+        // Ignore an access error: the thread-local pool may already have been destroyed if the thread is
+        // exiting.
         let _ = POOL.try_with(|pooled| {
             if let Some(pooled) = pooled.borrow_mut().get_mut(self.server.uid) {
                 pooled.retain(|pooled| {
@@ -336,8 +342,8 @@ impl Drop for Driver {
     }
 }
 
-/// Wraps a new connection in a link for `exchange`: a stream for HTTP/2, otherwise the connection
-/// itself.
+/// Returns the transport over which `exchange` uses a new server connection: a stream if the connection is
+/// HTTP/2, otherwise the connection itself.
 #[inline]
 pub(crate) fn into_link(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
     if server.way.speech.is_h2(&io, exchange) {

@@ -23,7 +23,7 @@ pub(super) struct Containers {
 struct Container {
     id: String,
     names: Vec<String>,
-    /// For example `Up 3 minutes (unhealthy)`.
+    /// Docker's human-readable container status, for example `Up 3 minutes (unhealthy)`.
     #[serde(default)]
     status: String,
     network_settings: Networks,
@@ -57,7 +57,8 @@ impl Containers {
             let socket = &*self.line.socket;
             let request = Request { socket: Some(socket), ..Request::get(&self.url) };
             let with_context = |why: String| format!("docker at {socket}: {why}");
-            // After a failure the next result is returned even if it is unchanged.
+            // Clear the stored result while polling, so that after a failed poll the next successful one is
+            // returned even if the containers are unchanged.
             let previous = self.last.take();
             let answer = request.send(MAX_RESPONSE).await.map_err(with_context)?;
             if answer.status != 200 {

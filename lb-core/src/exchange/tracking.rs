@@ -1,5 +1,5 @@
-//! Stick counters of an exchange: those tracked by its own rules, with the connection's as
-//! fallback.
+//! Stick counters (`track-sc`) of an exchange. A counter that the exchange's own rules do not track falls
+//! back to the one tracked by its connection.
 
 use super::{Exchange, Session};
 use crate::table::{Event, Tracked, Tracker};
@@ -8,7 +8,8 @@ use std::sync::Arc;
 impl Session {
     /// Assigns `tracker` to stick counter `number` until the connection ends.
     pub(crate) fn track(&mut self, number: usize, tracker: Tracker) {
-        // The `Arc` is not shared yet while connection and session rules run.
+        // `get_mut` succeeds because the `Arc` is not shared yet while `tcp-request connection|session`
+        // rules run.
         if let Some(tracked) = Arc::get_mut(self.tracked.get_or_insert_default()) {
             tracked.set(number, tracker);
         }

@@ -49,7 +49,7 @@ impl AsyncWrite for Stream {
 #[async_trait]
 impl Shutdown for Stream {
     async fn shutdown(&mut self) {
-        // The connection is dropped next, so a failure changes nothing.
+        // Ignore a shutdown error, since the connection is dropped immediately afterwards.
         let _ = AsyncWriteExt::shutdown(&mut self.0).await;
     }
 }

@@ -1,4 +1,5 @@
-//! The listen leases of a process whose VIP groups can move independently.
+//! Listen leases, which permit this node to accept connections on a VIP. There is one per VIP group,
+//! because groups move between nodes independently.
 
 use super::ListenLease;
 use std::future::poll_fn;
@@ -39,13 +40,14 @@ impl ListenLeases {
         self.0.iter().map(|(_, permit)| permit)
     }
 
-    /// Returns the number of live `LeaseTerm` guards, which client connections to VIPs hold, summed over
-    /// all listen leases.
+    /// Returns the number of open client connections to the VIPs of all groups. Each such connection holds
+    /// a `LeaseTerm` guard, and these are counted.
     pub fn running(&self) -> usize {
         self.all().map(|permit| permit.running().1).sum()
     }
 
-    /// Waits until any lease's term differs from `seen`, then returns the current term of each.
+    /// Waits until the lease term of any VIP group differs from its entry in `seen`, then returns the
+    /// current term of each group.
     pub(crate) async fn terms_changed(&self, seen: &[Option<u64>]) -> Vec<Option<u64>> {
         let seen = seen.iter().copied().chain(std::iter::repeat(None));
         wait_any(self.all().zip(seen).map(|(one, seen)| one.turned(seen))).await;

@@ -38,11 +38,11 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// Fingerprints a frontend's connection and session rules together with everything that they
-/// reference.
+/// Hashes a frontend's `tcp-request connection|session` rules together with everything that they reference,
+/// so that a reload can detect a change and close the connections accepted under the old rules.
 ///
-/// References are found by name in the rules' text. A false match only closes connections
-/// needlessly.
+/// References are found by searching the rules' text for names. A false match is safe: at worst,
+/// connections are closed needlessly.
 fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
     let mut text = canonical_text(&(&proxy.tcp_request_connection, &proxy.tcp_request_session));
     let mentions = |text: &str, name: &str| text.contains(&name.escape_debug().to_string());
@@ -52,8 +52,9 @@ fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
     let mut files: Vec<_> =
         files.filter_map(|(file, _, content)| mentions(&text, file?).then_some((file, content))).collect();
     files.sort_unstable();
-    // Include the memory address of each stick table that the rules may use. A changed `stick-table` line
-    // replaces the table, while existing connections would still track entries of the old one.
+    // Include in the hash the memory address of each stick table that the rules may use. A changed
+    // `stick-table` line replaces the table, and that must count as a change because existing connections
+    // would still track entries of the old table.
     let tables = plan
         .tables
         .all()

@@ -24,7 +24,7 @@ use std::sync::Arc;
 #[error("Binding [{place}] for {kind} {proxy}: protocol {protocol}: {what} ({error}){} [{address}].",
     if protocol.starts_with("tcp") { " for" } else { "" })]
 pub struct BindError {
-    /// The section type for the message, such as `frontend` or `proxy`.
+    /// The proxy's section type as shown in the error message, such as `frontend` or `proxy`.
     pub kind: &'static str,
     /// The name of the proxy.
     pub proxy: String,
@@ -248,7 +248,7 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
     }
     let held = spec.listener.permit.is_some();
     if held {
-        // The VIP may not be assigned to any local interface yet.
+        // Enable `IP_FREEBIND`, because the VIP may not be assigned to any local interface yet.
         let free =
             if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) };
         free.map_err(|error| ("cannot bind to the VIP with IP_FREEBIND", error))?;
@@ -256,7 +256,7 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
     prepare(spec, &socket)?;
     socket.bind(&address.into()).map_err(|error| ("cannot bind socket", error))?;
     if held {
-        // The accepting thread calls `listen` once this node holds the lease.
+        // Do not listen yet: the accepting thread calls `listen` once this node holds the VIP lease.
         socket.set_nonblocking(true).map_err(|error| ("cannot make socket non-blocking", error))?;
         return Ok(socket);
     }
@@ -272,7 +272,7 @@ fn adopt_inet(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
 /// Sets the socket options that can also be changed after binding.
 fn prepare(spec: &BindSpec, socket: &Socket) -> Result<(), Failure> {
     let options = &spec.options;
-    // Accepted connections inherit `TCP_NODELAY`.
+    // Set `TCP_NODELAY` on the listener, because accepted connections inherit it.
     socket.set_tcp_nodelay(true).map_err(|error| ("cannot create receiving socket", error))?;
     if let Some(mss) = options.mss.and_then(|mss| u32::try_from(mss.abs()).ok()) {
         socket.set_tcp_mss(mss).map_err(|error| ("cannot set MSS", error))?;

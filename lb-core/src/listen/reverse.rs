@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 /// Minimum interval between connection attempts.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Spawns one task for each of the `nbconn` connections assigned to this thread.
+/// Spawns one task for each reverse HTTP connection that this thread must keep open. The `nbconn`
+/// connections are divided among the threads.
 pub(super) fn start(listener: &Arc<Listener>, calls: &Calls) {
     let Some(threads) = current::plan().map(|plan| plan.threads.max(1)) else { return };
     let mine = (0..calls.connections as usize).filter(|number| number % threads == thread::index() % threads);

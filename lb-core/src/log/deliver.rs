@@ -104,13 +104,13 @@ fn octet_counted(lines: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Forwarding tasks for the ring servers of a plan.
+/// The tasks that forward log lines to the servers of `ring` sections, one per server.
 #[derive(Debug, Default)]
 pub(crate) struct Outlets(Vec<(Arc<Outlet>, JoinHandle<()>)>);
 
 impl Outlets {
-    /// Spawns tasks for new ring servers on the calling thread's `LocalSet` and aborts those of
-    /// removed ones.
+    /// Spawns a log forwarding task on the calling thread's `LocalSet` for each new `server` of a `ring`
+    /// section, and aborts the tasks of removed servers.
     pub(crate) fn serve(&mut self, plan: &Plan) {
         let is = |one: &Arc<Outlet>, other: &Arc<Outlet>| Arc::ptr_eq(one, other);
         self.0.retain(|(known, task)| {

@@ -37,7 +37,7 @@ pub struct Filter {
     pub(super) logger: Option<Logger>,
     /// Variable that receives the stream's UUID. Set only if the configuration reads variables.
     pub(super) uuid: Option<VarKey>,
-    /// Export settings for the control thread.
+    /// Settings for exporting spans, which the control thread does.
     outlet: Arc<ExportConfig>,
 }
 

@@ -3,9 +3,9 @@
 /// Decides whether a new span is sampled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Sampler {
-    /// `always_on`.
+    /// `always_on`: samples every span.
     On,
-    /// `always_off`.
+    /// `always_off`: samples no span.
     Off,
     /// `trace_id_ratio_based`: samples traces whose id's random bits are at or above this
     /// threshold.
@@ -14,8 +14,8 @@ pub(crate) enum Sampler {
     Parent(Box<Sampler>),
 }
 
-/// Number of random bits in a trace id, from which all participants derive the same decision
-/// (OpenTelemetry, "Probability Sampling").
+/// Number of random bits in a trace ID. Every service in a trace bases its sampling decision on them, so
+/// that all decide alike (OpenTelemetry, "Probability Sampling").
 const RANDOM_BITS: u32 = 56;
 
 impl Sampler {

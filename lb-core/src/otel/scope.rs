@@ -42,9 +42,9 @@ pub(super) struct SpanSpec {
 /// Selects the spans and contexts that `finish` ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finish {
-    /// `*`: all of them.
+    /// `finish *`: all open spans and contexts.
     All,
-    /// `*req*` or `*res*`: those started on the request or response side.
+    /// `finish *req*` or `finish *res*`: the spans and contexts started on the request or response side.
     Of(OtelSide),
     Named(Name),
 }
@@ -52,7 +52,7 @@ pub(super) enum Finish {
 /// Expression for the value of an attribute, event, baggage entry or status.
 #[derive(Debug)]
 pub(super) enum ValueExpr {
-    /// A single sample, which keeps its type.
+    /// A single sample expression, whose value keeps its type instead of being converted to text.
     One(Expr),
     Joined(Box<[Expr]>),
     Format(Format),
@@ -87,7 +87,8 @@ impl ValueExpr {
         }
     }
 
-    /// Evaluates to text, or `None` if a single sample is missing.
+    /// Evaluates the expression to text. Returns `None` if it consists of one sample and that sample is
+    /// missing. When several samples are joined, missing ones are skipped.
     pub(super) fn text(&self, exchange: &Exchange) -> Option<Vec<u8>> {
         let mut text = Vec::new();
         match self {
@@ -115,8 +116,8 @@ pub(super) fn place(event: Event) -> Place {
 }
 
 impl Scope {
-    /// Compiles a scope for `place` with the filter's `acls`. On errors, records them and returns
-    /// `None`.
+    /// Compiles an `otel-scope` section, which may use the filter's `acls`, for evaluation at the
+    /// processing stage `place`. On errors, records them and returns `None`.
     pub(super) fn compile<'a>(
         scope: &'a OtelScope,
         acls: &'a [Acl],
@@ -138,8 +139,8 @@ impl Scope {
         let made = Self::build(scope, names, context, place);
         context.acls = outer;
         context.compiled_acls = compiled;
-        // Restore `reads_http`, so that an HTTP fetch in a tracing scope does not make a `mode tcp` proxy
-        // wait for an HTTP request.
+        // Restore `reads_http`, so that an HTTP fetch in an `otel-scope` section does not make a `mode tcp`
+        // proxy wait for an HTTP request.
         context.reads_http = reads_http;
         made
     }

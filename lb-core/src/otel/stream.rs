@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task;
 use std::time::{Duration, Instant};
 
-/// The traces of an exchange, one per participating filter.
+/// The OpenTelemetry traces of one request, one for each tracing filter that traces it.
 #[derive(Debug)]
 pub struct Traces {
     all: Vec<Trace>,
@@ -98,7 +98,8 @@ impl Exchange {
         self.traces = Some(traces);
     }
 
-    /// Runs `scopes` for a rule of the given kind, if `filter` traces this exchange.
+    /// Runs the `otel-scope` sections `scopes` for an `otel-group` rule in the ruleset `kind`, if `filter`
+    /// traces this exchange.
     pub(crate) fn run_scopes(&mut self, filter: &Arc<Filter>, scopes: &[Scope], kind: Kind) {
         let Some(mut traces) = self.traces.take() else { return };
         let side = if kind.is_response() { OtelSide::Response } else { OtelSide::Request };
@@ -154,7 +155,8 @@ impl Exchange {
         let has = |event| is_in(passed, event);
         let is_whole = matches!(self.termination.cause, Cause::Normal | Cause::Local);
         let (answered, is_http) = (has(Event::ServerSessionStart), !self.has_no_request());
-        // A request that lb denied or answered itself does not count as an unavailable server.
+        // Determine whether the request failed because no server was available. A request that lb denied or
+        // answered itself does not count.
         let unserved = !answered
             && (has(Event::ProcessServerRulesRequest) || self.backend.is_none() && self.status() == 503);
         let last = [
@@ -173,7 +175,8 @@ impl Exchange {
         self.traces = None;
     }
 
-    /// Discards the traces, because the connection continues as a new stream with its own traces.
+    /// Discards the traces of a TCP session that is switching to HTTP. Each HTTP request then gets its own
+    /// traces.
     pub(crate) fn discard_traces(&mut self) {
         for trace in self.traces.take().iter_mut().flat_map(|traces| &mut traces.all) {
             trace.discard();
@@ -190,7 +193,8 @@ impl Exchange {
 
     #[inline(never)]
     fn poll_idle_timer(&mut self, cx: &mut task::Context<'_>, last_activity: Instant) {
-        // If the timer has fired, a second pass registers the waker for the next deadline.
+        // Loop at most twice: if the idle timer has fired, the second pass rearms it and registers the
+        // waker for the next deadline.
         for _ in 0..2 {
             let Some(idle) = self.traces.as_mut().and_then(|traces| traces.idle.as_mut()) else { return };
             idle.deadline.after(idle.last.max(last_activity), Some(idle.every));

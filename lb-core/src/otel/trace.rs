@@ -1,4 +1,4 @@
-//! Runs scopes against the spans and contexts of one filter's trace.
+//! Executes `otel-scope` sections, which start, annotate and finish the spans of one filter's trace.
 
 use super::names::Name;
 use super::propagation::{Carrier, Context, put_baggage};
@@ -18,7 +18,7 @@ pub(super) struct Trace {
     state: State,
 }
 
-/// The open spans and extracted contexts of a trace.
+/// The open spans of a trace, and the span contexts extracted from incoming messages.
 #[derive(Debug, Default)]
 struct State {
     /// Set once tracing is disabled for the rest of the exchange.
@@ -27,7 +27,8 @@ struct State {
     contexts: Vec<(Name, Context, OtelSide, Arc<Carrier>)>,
 }
 
-/// The side of the stream (request or response) and the time of the event that runs a scope.
+/// Describes the event that triggers an `otel-scope`: its time, and whether it is on the request or the
+/// response side.
 #[derive(Clone, Copy)]
 pub(super) struct EventPoint {
     pub(super) side: OtelSide,
@@ -42,7 +43,7 @@ impl Trace {
         Self { filter: Arc::clone(filter), state: State::default() }
     }
 
-    /// Runs the filter's scopes for `event`.
+    /// Runs the `otel-scope` sections that the filter attaches to `event`.
     pub(super) fn on_event(&mut self, event: Event, point: EventPoint, exchange: &mut Exchange) {
         self.state.run(&self.filter, self.filter.scopes(event), point, exchange);
     }
@@ -59,7 +60,7 @@ impl Trace {
 }
 
 impl State {
-    /// Runs each scope whose condition holds.
+    /// Runs each of the `otel-scope` sections in `scopes` whose ACL condition is true or absent.
     fn run(&mut self, filter: &Filter, scopes: &[Scope], point: EventPoint, exchange: &mut Exchange) {
         let mut rootless = false;
         for scope in scopes {
@@ -103,7 +104,8 @@ impl State {
         }
     }
 
-    /// Returns the context of the open span or extracted context called `name`.
+    /// Returns the span context called `name`, which belongs to an open span or was extracted from an
+    /// incoming message.
     fn context(&self, name: Name) -> Option<&Context> {
         let span = self.spans.iter().find(|span| span.name == name).map(|span| &span.context);
         span.or_else(|| {
@@ -152,7 +154,8 @@ impl State {
                 put_baggage(&mut span.context.baggage, key, &value);
             }
         }
-        // An unsampled span only needs its context.
+        // An unsampled span is never exported and only propagates its context, so skip its links,
+        // attributes and events.
         if span.context.sampled {
             links.into_iter().for_each(|to| span.link(to));
             for (key, text) in &line.attributes {

@@ -23,7 +23,8 @@ pub struct Saved {
 pub type States = HashMap<String, Saved>;
 
 impl Saved {
-    /// Restores the saved state, except for settings that the configuration has changed since.
+    /// Restores a server's state from the state file, except for settings whose configured value has
+    /// changed since the file was written.
     pub(crate) fn restore(&self, server: &Arc<Server>) {
         let (weight, initial) = self.weights;
         if initial == server.config.weight {

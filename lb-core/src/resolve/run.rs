@@ -23,14 +23,14 @@ use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-/// Maximum number of names tracked per section.
+/// Maximum number of host names that one `resolvers` section tracks.
 const MAX_NAMES: usize = 65_536;
 /// Maximum number of received datagrams waiting to be processed.
 const MAX_QUEUED_RESPONSES: usize = 4096;
 
 impl Resolvers {
-    /// Returns the resolver task, on the first call only. The task ends when the section is
-    /// dropped.
+    /// Returns the task that runs this `resolvers` section, on the first call only. The task ends when the
+    /// section is dropped.
     pub(crate) fn task(&self) -> Option<impl Future<Output = ()> + 'static> {
         let incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
         let section = (Arc::clone(&self.config), Arc::clone(&self.nameservers), self.families);
@@ -38,8 +38,8 @@ impl Resolvers {
     }
 }
 
-/// Resolves names until the section is dropped: those of the servers in `backends` that use it, and
-/// those requested by rules.
+/// Runs one `resolvers` section until it is dropped. Resolves the host names of the servers in `backends`
+/// that use the section, and the names that rules request.
 async fn run(
     (config, nameservers, families): (Arc<model::Resolvers>, Arc<[Nameserver]>, Families),
     mut requests: mpsc::Receiver<Request>,
@@ -84,14 +84,14 @@ async fn listen(socket: Arc<UdpSocket>, index: usize, size: usize, sender: mpsc:
                     return;
                 }
             }
-            // ICMP port unreachable: the name server may start later.
+            // Ignore ICMP port unreachable and keep receiving, because the name server may start later.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-/// A name tracked for servers, rules or outbound requests.
+/// A host name that is being resolved for servers, rules or lb's own outbound HTTP requests.
 struct TrackedName {
     name: String,
     kind: QueryKind,
@@ -246,7 +246,8 @@ impl Task {
         let Some(question) = name.resolution.pending_query() else { return count(&counters.outdated) };
         let reply = message::reply(bytes, &name.name, question);
         if reply == Reply::Invalid {
-            // The response does not match the query; the genuine one may still arrive.
+            // Ignore a response that does not match the query, and keep the query open because the real
+            // response may still arrive.
             return count(&counters.invalid);
         }
         let Some((_, answered)) = &mut name.pending_query else { return };
@@ -272,7 +273,7 @@ impl Task {
                 let hold = self.config.hold.valid;
                 let Some(name) = self.names.get_mut(key) else { return };
                 if name.found && now.saturating_duration_since(name.last_valid) < hold {
-                    // The request may have been cancelled.
+                    // Ignore a send error: the requester may have cancelled the lookup.
                     let _ = reply.send(name.cache.addresses().collect());
                 } else {
                     name.clients.push(reply);
@@ -310,7 +311,8 @@ impl Task {
         }
     }
 
-    /// Finds or creates the entry for a name. Returns `None` if the section tracks too many names.
+    /// Finds or creates the entry for a host name. Returns `None` if the `resolvers` section already tracks
+    /// too many names.
     fn name(&mut self, name: String, kind: QueryKind, now: Instant) -> Option<usize> {
         let full = self.names.len() >= MAX_NAMES;
         let config = &self.config;
@@ -357,7 +359,7 @@ impl Task {
         }
     }
 
-    /// Reschedules a name according to its state machine's next deadline.
+    /// Updates the timer of the host name at `key` to the next deadline of its resolution state machine.
     fn schedule(&mut self, key: usize) {
         if let Some(name) = self.names.get_mut(key) {
             self.deadlines.remove(&(name.due, key));
@@ -467,7 +469,7 @@ impl Task {
         }
     }
 
-    /// Discards a name's outstanding query.
+    /// Discards the outstanding DNS query, if any, for the host name at `key`.
     fn close(&mut self, key: usize) {
         if let Some((id, _)) = self.names.get_mut(key).and_then(|name| name.pending_query.take()) {
             self.ids.remove(&id);
@@ -527,9 +529,9 @@ impl Task {
     }
 }
 
-/// Sends a datagram, retrying once because the first error may belong to an earlier send. Bypasses
-/// tokio, which treats a new socket as unwritable until it is polled and would delay the first
-/// query until its retry.
+/// Sends a datagram, retrying once because the first error may be left over from an earlier send. Bypasses
+/// tokio, which treats a new socket as unwritable until it has been polled, so the first query would not be
+/// sent until it timed out and was retried.
 fn send(socket: &UdpSocket, bytes: &[u8]) -> bool {
     let socket = SockRef::from(socket);
     socket.send(bytes).is_ok() || socket.send(bytes).is_ok()
@@ -539,7 +541,7 @@ fn send(socket: &UdpSocket, bytes: &[u8]) -> bool {
 fn answer(kept: &mut RecordCache, waiting: impl IntoIterator<Item = oneshot::Sender<IpAddr>>) {
     for sender in waiting {
         if let Some(ip) = kept.next() {
-            // The requesting exchange may have ended.
+            // Ignore a send error: the HTTP exchange that requested the lookup may have ended.
             let _ = sender.send(ip);
         }
     }

@@ -9,7 +9,7 @@ type Condition = fn(Option<&Sample<'_>>, &Sample<'_>) -> bool;
 pub(crate) struct Conditions(Vec<Condition>);
 
 impl Conditions {
-    /// Parses condition names. Fails on an unknown name.
+    /// Parses the names of `set-var` conditions, such as `ifexists`. Fails on an unknown name.
     pub(crate) fn new<'a>(names: impl Iterator<Item = &'a str>, key: VarKey) -> Result<Self, String> {
         let mut conditions: Vec<Condition> = Vec::new();
         for name in names {

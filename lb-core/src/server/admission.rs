@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
-/// Immediate result of admitting a request.
+/// Immediate result of trying to assign a request to a server of a backend.
 #[derive(Debug)]
 pub enum Admission {
     /// The request has a slot on a server.
     Slot(Slot),
-    /// The request is queued. After [`Turn::Again`] it must be admitted again, without its
-    /// persistent server.
+    /// The request is queued. If the wait ends with [`Turn::Again`], the caller must repeat server
+    /// selection, this time ignoring the server that persistence had chosen.
     Wait(Waiting),
     /// The request must be answered with 503.
     Refused(Refusal),
 }
 
-/// Reason why a request got no slot.
+/// Reason why a request did not obtain a connection slot on any server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// No server is available (termination state `SC`).
@@ -38,18 +38,17 @@ pub enum Refusal {
 /// A slot, with the request's queue positions for the log (`%sq`, `%bq`).
 #[derive(Debug)]
 pub struct Acquired {
-    /// The slot on the selected server.
+    /// The connection slot reserved on the selected server.
     pub slot: Slot,
-    /// Number of requests dequeued from server queues while this one waited, including itself.
+    /// Number of requests that left server queues while this request waited, including this request.
     pub server_queue: u32,
-    /// Number of requests dequeued from the backend's queue while this one waited, including
-    /// itself.
+    /// Number of requests that left the backend's queue while this request waited, including this request.
     pub backend_queue: u32,
 }
 
-/// Admits a request to a backend. `direct` is the server required by persistence or `use-server`;
-/// `avoid` is the one that has just failed. Increments `lbtot` if the algorithm selected the
-/// server.
+/// Selects a server of the backend for a request and reserves a connection slot on it, or queues the
+/// request. `direct` is the server required by persistence or `use-server`; `avoid` is the one that has
+/// just failed. Increments `lbtot` if the balancing algorithm selected the server.
 pub fn admit(
     backend: &Backend,
     exchange: &Exchange,

@@ -34,7 +34,7 @@ impl Server {
         ] {
             own.store(before.load(Relaxed), Relaxed);
         }
-        // Health is not inherited when the server enters or leaves maintenance.
+        // Do not inherit the health check state if the reload moves the server into or out of maintenance.
         let healthy = healthy && previous.in_maintenance() == self.in_maintenance();
         let probes = [(&self.check, &previous.check), (&self.agent, &previous.agent)];
         for (own, before) in probes {

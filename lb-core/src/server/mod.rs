@@ -114,8 +114,8 @@ pub struct Server {
     pub last_session: AtomicU64,
     /// Time of the last state change (`lastchg`), in milliseconds since process start.
     pub changed: AtomicU64,
-    /// Whether the server is in the current balancing table. For a backup server, whether it is in
-    /// use.
+    /// Whether the server is in the backend's current load balancing table. For a backup server, this means
+    /// that it is currently receiving traffic.
     pub rotating: AtomicBool,
     /// The backend's selection counter when this server was last selected. `leastconn` uses it to
     /// break ties.
@@ -292,8 +292,8 @@ impl Server {
         self.presents_client() || self.follows_client() || self.way.has_dynamic_name()
     }
 
-    /// Returns whether connections identify the client, through a PROXY header or their source
-    /// address.
+    /// Returns whether connections to this server carry the client's identity, in a PROXY header or as
+    /// their source address.
     pub(crate) fn presents_client(&self) -> bool {
         self.introduces.is_some() || self.way.source.is_client_specific()
     }
@@ -305,7 +305,8 @@ impl Server {
         self.introduces.is_some_and(introduced) || self.way.source.is_request_specific()
     }
 
-    /// Returns the connection route for an exchange.
+    /// Returns the destination address and transport settings with which `exchange` connects to this
+    /// server.
     #[inline]
     pub(crate) fn route(&self, exchange: &Exchange) -> Route<'_> {
         self.way.route(self.reach(exchange.dst()), exchange)

@@ -76,8 +76,8 @@ impl ServerPool {
         self.stats.current.load(Ordering::Relaxed).saturating_sub(self.waiting())
     }
 
-    /// Returns whether all of the backend's requests are queued. No request is then in progress whose
-    /// completion would dequeue the next.
+    /// Returns whether all of the backend's requests are queued. If so, they could be stuck, because no
+    /// request is in progress whose completion would dequeue the next.
     pub(crate) fn is_fully_queued(&self) -> bool {
         self.waiting() >= self.stats.current.load(Ordering::Relaxed)
     }
@@ -110,7 +110,7 @@ impl ServerPool {
         let mut usable = servers.iter().filter(|server| server.usable()).peekable();
         if usable.peek().is_none() {
             // The last usable server went down just before this request was queued, so make the queued
-            // requests select again instead of waiting.
+            // requests repeat server selection instead of waiting.
             self.flush_backend_queue();
         }
         for server in usable {
@@ -123,8 +123,8 @@ impl ServerPool {
         let (sender, receiver) = oneshot::channel();
         let mut queues = self.lock();
         let rank = queues.push(&place, priority, sender);
-        // Sequentially consistent, so that either a thread releasing a slot sees this request
-        // queued, or this thread sees the free slot.
+        // Increment the queue length with `SeqCst` ordering, so that either a thread releasing a connection
+        // slot sees this request queued, or this thread sees the free slot.
         let (now, max) = match &place {
             QueueId::Server(server) => (&server.queued, &server.queued_max),
             QueueId::Backend => (&self.stats.queued, &self.stats.queued_max),
@@ -162,7 +162,8 @@ impl ServerPool {
             return 0;
         }
         let mut count = 0;
-        // Backup servers serve the backend's queue only while they are in use.
+        // A backup server takes requests from the backend's queue only while it is receiving load-balanced
+        // traffic.
         let takes_any = server.usable() && (!server.config.backup || server.rotating.load(Ordering::Relaxed));
         let mut queues = self.lock();
         while let Some(place) = queues.first(server, takes_any) {
@@ -174,8 +175,8 @@ impl ServerPool {
             self.count_leave(&place);
             count += 1;
             if let Err(Turn::Slot(slot, _)) = waiter.tell.send(Turn::Slot(slot, position)) {
-                // The queued request was aborted just before it could receive the slot. Release the slot
-                // without its `Drop`, which would re-enter this function.
+                // The queued request was aborted just before it could receive the connection slot. Release
+                // the slot without running its `Drop`, which would re-enter this function.
                 slot.release_without_dispatch();
             }
         }
@@ -191,7 +192,7 @@ impl ServerPool {
         self.flush_queue(&QueueId::Server(server.clone()))
     }
 
-    /// Flushes the backend's queue when no server is left. Returns the number of requests.
+    /// Flushes the backend's queue when no server is left. Returns the number of requests removed from it.
     pub(crate) fn flush_backend_queue(&self) -> u32 {
         if self.stats.queued.load(Ordering::SeqCst) == 0 { 0 } else { self.flush_queue(&QueueId::Backend) }
     }

@@ -72,7 +72,8 @@ impl Server {
     /// Returns the operational state.
     pub fn state(&self) -> Operational {
         match Operational::of(self.operational.load(Ordering::Relaxed)) {
-            // No event marks the end of slow start; it is derived from the time on each read.
+            // Nothing updates the stored state when slow start ends, so check here whether the slow start
+            // period has elapsed.
             Operational::Starting if !self.is_warming() => Operational::Running,
             state => state,
         }

@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 /// Tracks which batches of this node's table updates the other nodes have acknowledged.
 #[derive(Debug, Default)]
 pub struct AckTracker {
-    /// Number of the last batch created.
+    /// Sequence number of the most recent batch of stick-table updates.
     made: AtomicU64,
-    /// Number of the last batch acknowledged by all other nodes.
+    /// Sequence number of the last batch of stick-table updates that all other nodes have acknowledged.
     acked: AtomicU64,
     /// Number of other nodes.
     others: AtomicU32,
@@ -27,18 +27,18 @@ impl AckTracker {
         self.others.store(u32::try_from(others).unwrap_or(u32::MAX), Relaxed);
     }
 
-    /// Records that all other nodes have acknowledged this batch, and that their counts up to that
-    /// point have been received.
+    /// Records that all other nodes have acknowledged this node's update batch `batch`, and that everything
+    /// they had counted by then has been received.
     pub fn settle(&self, batch: u64) {
         self.acked.fetch_max(batch, Relaxed);
     }
 
-    /// Returns the number of the last batch of updates created.
+    /// Returns the sequence number of the most recent batch of stick-table updates.
     pub fn made(&self) -> u64 {
         self.made.load(Relaxed)
     }
 
-    /// Allocates the number of a new batch.
+    /// Allocates the sequence number for a new batch of stick-table updates.
     pub(super) fn next(&self) -> u64 {
         self.made.fetch_add(1, Relaxed) + 1
     }
@@ -50,9 +50,9 @@ impl AckTracker {
     }
 }
 
-/// Returns the number of 32-bit words needed to track the unacknowledged counts of an entry with `values`
-/// counters. Two words hold the number of the batch in flight. Each counter has two more: the events
-/// counted since that batch was sent, and the events sent in it.
+/// Returns the number of 32-bit words that a stick-table entry with `values` counters needs to track the
+/// increments that other nodes have not acknowledged. Two words hold the number of the update batch in
+/// flight. Each counter needs two more: its increments in that batch, and its increments since.
 pub(super) fn words(values: u32) -> usize {
     2 + 2 * values as usize
 }
@@ -91,9 +91,9 @@ pub(super) fn reset(words: &mut [u32], value: usize) {
     }
 }
 
-/// Records that an entry's counts are sent in batch `number`. Does nothing while the entry's earlier batch
-/// is unacknowledged: under constant load, the awaited batch number would otherwise keep advancing and the
-/// counts would never be acknowledged.
+/// Records that a stick-table entry's counts are sent in update batch `number`. Does nothing while an
+/// earlier batch for the entry is unacknowledged: under constant load, the batch that the entry waits for
+/// would otherwise keep advancing, and its counts would never be acknowledged.
 pub(super) fn mark_sent(words: &mut [u32], number: u64, acks: &AckTracker) {
     if batch(words) > acks.acked.load(Relaxed) {
         return;
@@ -120,8 +120,9 @@ mod tests {
         mark_sent(&mut entry, acks.next(), &acks);
         count(&mut entry, 1, 1);
         assert_eq!(all(&entry), 12);
-        // Batch 1 is still unacknowledged, so batch 2 is not recorded for the entry. The event counted in
-        // between stays unacknowledged until batch 3 is acknowledged.
+        // An entry tracks only one update batch in flight. Batch 1 is still unacknowledged, so the entry
+        // ignores batch 2, and the event counted after batch 1 stays unacknowledged until batch 3 is
+        // acknowledged.
         mark_sent(&mut entry, acks.next(), &acks);
         acks.settle(1);
         assert_eq!(all(&entry), 2);

@@ -1,14 +1,14 @@
 //! Sliding-window rate counters: the current period's count plus a decaying share of the previous
 //! one.
 
-/// Number of words in a rate counter: period start, current count and previous count.
+/// Number of `u32` values that make up a rate counter: period start, current count and previous count.
 pub(super) const WORDS: usize = 3;
 
 /// How far one thread's clock may lag behind another's, in milliseconds.
 const MAX_SKEW: u32 = 60_000;
 
-/// Returns the age of a period. A period that another thread began slightly in the future has
-/// age 0.
+/// Returns the milliseconds elapsed since a period `began`. Returns 0 if `began` is slightly in the future,
+/// which happens when another thread with a more recent clock reading started the period.
 #[inline]
 pub(super) fn age(began: u32, now: u32) -> u32 {
     let age = now.wrapping_sub(began);

@@ -29,8 +29,9 @@ impl Stream {
         let mut attempts = Attempts::new(retries, ruled.as_ref());
         let (upstream, _) = connect_to_server(self, backend, ruled.as_ref(), &mut attempts, b"").await?;
         if self.exchange.server.as_ref().is_some_and(|server| server.introduces.is_some()) {
-            // Connecting with a PROXY header enables delayed ACKs, so that they can share a segment with
-            // the data that follows. A TCP session may have no data to send, so acknowledge now.
+            // A connection that sends a PROXY header is opened with delayed ACKs, so that the handshake's
+            // final ACK can share a segment with the first data. A TCP session may have no data to send, so
+            // send the ACK now.
             upstream.io.acknowledge();
         }
         backend.store_sticky_server(&mut self.exchange);
@@ -114,8 +115,8 @@ impl Waiter for Stream {
                     return Poll::Ready(Err(NoConnection::Aborted(phase)));
                 }
                 if gone {
-                    // A client may half-close without sending data and still expect the server's
-                    // banner.
+                    // Wait for a grace period before aborting: a client may half-close without sending data
+                    // and still expect the server's banner.
                     self.deadline.after(self.client.last_activity, Some(HALF_CLOSE_GRACE));
                     if self.deadline.poll(cx) {
                         return Poll::Ready(Err(NoConnection::Aborted(phase)));

@@ -15,7 +15,8 @@ pub struct SessionInfo {
     pub version: &'static str,
     /// Name of the cipher suite; `(NONE)` if none was negotiated.
     pub cipher: &'static str,
-    /// The cipher's key size in bits: algorithm bits and secret bits.
+    /// The cipher's key size in bits, as (bits that the algorithm processes, bits that are actually
+    /// secret).
     pub bits: (i32, i32),
     /// The SNI sent by the client.
     pub server_name: Option<String>,

@@ -1,4 +1,5 @@
-//! The C interface: a stream as the C bindings declare it, and functions that forward to `libz-rs-sys`.
+//! The zlib C interface: the stream structure as the C bindings declare it, and functions that forward to
+//! `libz-rs-sys`.
 #![allow(unsafe_code, non_camel_case_types, non_snake_case, missing_docs)]
 #![allow(
     clippy::missing_safety_doc,

@@ -9,8 +9,9 @@ const SHELL_SYNTAX: &[char] =
 /// Programs that test for a running process.
 const PROCESS_CHECKS: &[&str] = &["killall", "pidof", "pgrep", "pkill", "systemctl", "service"];
 
-/// Converts `script`, which `reference` names in a `track_script` block. Whatever the line does not
-/// reproduce is added to `notes`.
+/// Converts a keepalived `vrrp_script` block, `script`, into an lb configuration line. `reference` is the
+/// entry that names it in a `track_script` block. Settings that the line cannot express are described in
+/// `notes`.
 pub(super) fn convert(script: &Entry, reference: &Entry, notes: &mut Vec<String>) -> Option<String> {
     let name = script.value();
     let value = |word| script.all(word).next()?.words.get(1..).map(|words| words.join(" "));

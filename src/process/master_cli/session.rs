@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 pub(super) struct Session {
     pub(super) level: Level,
     pub(super) prompt: bool,
-    /// Whether commands without a prefix go to the worker.
+    /// Whether commands without an `@` prefix go to the worker instead of the master process.
     worker: bool,
     /// Whether `expert-mode` and `experimental-mode` are on for commands sent to the worker.
     modes: [bool; 2],
@@ -47,7 +47,7 @@ const MODES: [&str; 2] = ["expert-mode", "experimental-mode"];
 enum Target {
     Master,
     Worker,
-    /// The worker, for the rest of the session (`@@`).
+    /// The `@@` prefix: the worker is the target for the rest of the session.
     WorkerSession,
 }
 
@@ -121,7 +121,7 @@ impl Session {
                 }
                 return Reply::HandOver { level, request: all };
             }
-            // A prefix without a command selects the target of all later commands.
+            // An `@` prefix without a command selects the process that all later commands go to.
             _ if rest.is_empty() && text.starts_with('@') => {
                 self.worker = target == Target::Worker;
                 return Reply::Text(self.prompt(context));
@@ -138,12 +138,13 @@ impl Session {
         Reply::Text(text + &self.prompt(context))
     }
 
-    /// Handles a command that sets a mode or lowers the level for worker commands. Returns `None`
-    /// for any other command.
+    /// Handles a command that sets `expert-mode` or `experimental-mode`, or lowers the access level of
+    /// commands sent to the worker. Returns `None` for any other command.
     fn set_mode(&mut self, text: &str) -> Option<String> {
         let mut words = text.split_whitespace();
         let mode = words.next()?;
-        // A lowered access level must also apply to later commands sent to the worker.
+        // Record the access level that `operator` or `user` lowers, so that it also applies to later
+        // commands sent to the worker.
         if let ("operator" | "user", true) = (mode, self.worker) {
             self.level = self.level.min(if mode == "user" { Level::User } else { Level::Operator });
             return Some(String::new());
@@ -158,7 +159,7 @@ impl Session {
         Some(String::new())
     }
 
-    /// Runs a command addressed to the monitor.
+    /// Runs a master CLI command that is addressed to the master process itself rather than to a worker.
     fn run_master_command(
         &mut self,
         text: &str,

@@ -8,7 +8,7 @@ pub(super) const ANONYMOUS: usize = 2;
 
 #[derive(Clone, Debug)]
 pub(super) struct Step {
-    /// Index into `USERS`, or [`ANONYMOUS`].
+    /// The user who sends this request: an index into `USERS`, or [`ANONYMOUS`].
     pub(super) visitor: usize,
     pub(super) method: &'static str,
     pub(super) path: String,
@@ -22,13 +22,13 @@ pub(super) struct Script {
     pub(super) site: usize,
     /// Whether each visitor uses HTTP/2.
     pub(super) uses_http2: [bool; 3],
-    /// The requests before and after the reload.
+    /// The requests to send before the proxy is reloaded, and those to send afterwards.
     pub(super) steps: [Vec<Step>; 2],
 }
 
 impl Script {
     pub(super) fn random(rng: &mut Rng, site: usize) -> Self {
-        // Few distinct paths per conversation make cache hits likely.
+        // Use only a few distinct paths per generated script, so that cache hits are likely.
         let personal = format!("/personal/{}", rng.below(PERSONAL.len()));
         let paths = [
             "/members",

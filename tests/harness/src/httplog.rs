@@ -30,8 +30,8 @@ impl HttpLog {
     /// format.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
-        // The accept date is the first bracketed field followed by the frontend, backend/server and
-        // timers.
+        // Find the end of the accept date: the first `] ` that is followed by valid frontend,
+        // backend/server and timer fields.
         line.match_indices("] ").find_map(|(at, _)| Self::parse_after_date(&line[at + 2..]))
     }
 

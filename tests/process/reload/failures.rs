@@ -20,7 +20,8 @@ fn state(sandbox: &Sandbox) -> Vec<String> {
         "show backend",
         "get weight b/s",
     ];
-    // Ignore the check state and the time since the last change, which vary on their own.
+    // Ignore the health check status and the time since the last state change, which vary even without a
+    // reload.
     let steady = |line: &str| {
         let mut fields: Vec<&str> = line.split(' ').collect();
         if fields.len() > 20 {
@@ -66,7 +67,8 @@ fn a_failure_at_any_step_changes_nothing() {
     assert!(lb_harness::eventually(std::time::Duration::from_secs(20), || cli(&sandbox, "show stat")
         .contains(",L7OK,")));
     let before = state(&sandbox);
-    // Changes that would show up in the state if a failed reload were partly applied.
+    // Alter the configuration in ways that would be visible in the running state if a failed reload were
+    // partly applied.
     let changed =
         text.replace("weight 9", "weight 8").replace("int(1)", "int(2)").replace("track b/s", "disabled");
     let taken = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
@@ -103,7 +105,7 @@ fn a_failure_at_any_step_changes_nothing() {
         assert_eq!(body(sandbox.front).as_deref(), Some("ok"), "{step}");
     }
     assert_eq!(running.worker(), worker);
-    // The worker is still running health checks.
+    // Verify that the worker still runs health checks after the failed reloads.
     let checks = server.accepted();
     assert!(eventually(TIMEOUT, || server.accepted() > checks + 3));
     reload_with(&sandbox, &changed);
@@ -134,7 +136,8 @@ fn reload_without_free_descriptors_changes_nothing() {
         let before = state(&sandbox);
         let (soft, hard) = open_files(pid).unwrap();
         let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-        // Leave one descriptor for the command connection and one for the configuration file.
+        // Lower the open file limit so that only two more descriptors fit: one for the connection that
+        // sends `reload` and one for the configuration file.
         limit(pid, "nofile", &format!("{}:{hard}", open + 2));
         sandbox.write("lb.cfg", &changed);
         let answer = reload(&sandbox);
@@ -165,7 +168,7 @@ impl ThreadLimit {
         fs::create_dir(&cgroup).ok()?;
         let crowded = Self { process, root_cgroup, cgroup };
         fs::write(crowded.cgroup.join("cgroup.procs"), process.to_string()).ok()?;
-        // Existing threads are unaffected by a limit below their number.
+        // A limit of one task prevents new threads but leaves the existing ones running.
         fs::write(crowded.cgroup.join("pids.max"), "1").ok()?;
         Some(crowded)
     }
@@ -196,8 +199,8 @@ fn reload_works_without_creating_threads() {
     let Some(_crowded) = ThreadLimit::new(running.pid()) else {
         return lb_harness::skip::because("cannot create a cgroup that limits threads");
     };
-    // The reload must succeed although no thread can be created: lb then compiles the configuration on an
-    // existing thread, and the health check thread already exists.
+    // The reload must succeed even though the process cannot create threads: lb falls back to compiling the
+    // configuration on an existing thread, and health checks need no new thread.
     let checked = format!(
         "backend b\n option tcp-check\n tcp-check send x\n server s {} check inter 20ms\n",
         server.address()

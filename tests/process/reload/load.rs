@@ -31,8 +31,8 @@ fn under_load(sandbox: &Sandbox, texts: &[String]) {
                 Err(error) => failures.push(error.to_string()),
             }
             asked.fetch_add(1, Ordering::Relaxed);
-            // A reload yields the CPU to traffic, so clients that never pause would delay it for
-            // minutes.
+            // Pause between requests. lb gives traffic priority over compiling a new configuration, so
+            // clients that never pause would delay a reload for minutes.
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         failures

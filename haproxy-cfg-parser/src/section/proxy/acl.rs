@@ -23,7 +23,7 @@ fn name_is_good(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     true
 }
 
-/// Parses an `acl` line and registers its name, even if the test is invalid.
+/// Parses an `acl` line. Registers the ACL's name even if the rest of the line is invalid.
 pub(crate) fn read(cx: &mut Cx<'_>, acls: &mut Acls, args: &Args<'_>) -> Option<Acl> {
     let name = args.get(1);
     if !name_is_good(cx, args) {

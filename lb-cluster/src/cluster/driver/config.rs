@@ -19,9 +19,10 @@ use tokio::sync::watch;
 /// State that a driver publishes in addition to its [`View`].
 #[derive(Debug, Default)]
 pub(crate) struct DriverFlags {
-    /// Whether VIP connections could survive a handover.
+    /// Whether established connections to the VIPs could continue on this node if it handed the VIPs over.
     pub(crate) keeps_connections: AtomicBool,
-    /// Whether clients may depend on this node until a successor's `notify` command has succeeded.
+    /// Whether this node must keep serving after a handover, because clients still reach it until the next
+    /// VIP holder's `notify` command has succeeded.
     pub(crate) lingers: AtomicBool,
     /// Whether the node has yet to receive the cluster's state after its start.
     pub(crate) catching_up: AtomicBool,
@@ -31,7 +32,7 @@ pub(crate) struct DriverFlags {
     pub(crate) tie_breaker_down: AtomicBool,
 }
 
-/// The main cluster, as seen by the driver of an additional VIP group.
+/// The main cluster's Raft node and replicated state, for use by the driver of an additional VIP group.
 #[derive(Clone)]
 pub(in crate::cluster) struct Parent {
     pub(in crate::cluster) node: MainNode,
@@ -50,7 +51,8 @@ pub(crate) struct DriverConfig {
     pub(super) election: Duration,
     /// Interval between leader heartbeats.
     pub(super) heartbeat: Duration,
-    /// Delay before a new leader may acquire the VIPs.
+    /// Delay before a new leader may acquire the VIPs, in case the previous holder keeps responding on them
+    /// after its lease has expired.
     pub(super) succession: Duration,
     pub(super) identity: Identity,
     pub(super) backend: Box<dyn VipBackend>,
@@ -82,8 +84,8 @@ impl DriverConfig {
         view_tx: watch::Sender<Option<View>>,
     ) -> Self {
         let preference = Preference::new(settings.preferred.clone());
-        // Break pair mode ties by node name, not by `prefer`, which differs between the nodes while it is
-        // being changed.
+        // If both nodes of a two-node cluster (pair mode) could take the VIPs, the lower node name wins.
+        // `prefer` is not used for this, because the two nodes disagree on it while it is being changed.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
         let is_pair = backend.prober().is_some().into();
         Self {
@@ -125,8 +127,8 @@ impl DriverConfig {
         Self { events, parent: Some(parent), ..self }
     }
 
-    /// If `is_allowed` and a `notify` command is configured, makes the node keep serving after a handover
-    /// until the next holder's command has moved the VIPs.
+    /// Makes the node keep serving after it hands over the VIPs, until the next holder's `notify` command
+    /// has moved them. Applies only if `is_allowed` is true and a `notify` command is configured.
     pub(in crate::cluster) fn with_lingering(self, is_allowed: bool) -> Self {
         Self { lingers: self.notify.is_some() && is_allowed, ..self }
     }
@@ -135,8 +137,8 @@ impl DriverConfig {
         Arc::clone(&self.flags)
     }
 
-    /// Removes relay rules and VIPs left over from a previous run, and reinstalls the guard so that it
-    /// blocks VIP traffic.
+    /// Removes packet relay rules and VIPs left over from a previous run, and reinstalls the VIP packet
+    /// filter (the guard) in its blocking state.
     pub(in crate::cluster) fn clean_up(&mut self) {
         self.backend.relay_no_more(&[]);
         self.backend.rebuild();

@@ -20,9 +20,10 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the successor to confirm that it will relay the packets of this node's established
 /// connections.
 const RELAY_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
-/// Time for which each extension lets draining connections pass the guard (the VIP packet filter).
+/// How long draining connections may pass the VIP packet filter (the guard) each time the drain is
+/// extended.
 const DRAIN_EXTENSION: Duration = Duration::from_secs(1);
-/// Interval between queries whether the new holder's `notify` command has succeeded.
+/// Interval at which a former VIP holder polls whether the new holder's `notify` command has succeeded.
 const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The handover state machine and the I/O in progress for it.
@@ -33,17 +34,18 @@ pub(super) struct Outgoing {
     release: Option<Release>,
 }
 
-/// State of the last planned release, until its drain ends or the VIPs return.
+/// State of this node's last planned VIP handover. Kept until the connections have drained or this node
+/// reacquires the VIPs.
 #[derive(Default)]
 struct Release {
     term: u64,
     takeover: Takeover,
     /// Signalled once the new holder's `notify` command has succeeded.
     serving: Option<oneshot::Receiver<()>>,
-    /// Listing of the local sockets, while one is in progress.
+    /// Receives the list of this node's established VIP connections, while a listing is in progress.
     listing: Option<oneshot::Receiver<Vec<Connection>>>,
-    /// Latest list of draining connections, watched by the tasks that send it to other nodes. Dropping the
-    /// sender ends those tasks.
+    /// Latest list of the connections that are still draining on this node after a VIP handover, watched by
+    /// the tasks that send the list to other nodes. Dropping the sender ends those tasks.
     list: Option<watch::Sender<ConnectionList>>,
     /// Nodes that receive the list of draining connections.
     subscribers: BTreeSet<NodeId>,
@@ -101,7 +103,8 @@ impl Driver {
         }
     }
 
-    /// Returns whether the prepared handover lets connections continue on this node.
+    /// Returns whether the pending VIP handover will let established connections finish on this node after
+    /// it releases the VIPs.
     pub(super) fn drains_on_release(&self) -> bool {
         let lingers = self.config.lingers && self.stopping.is_none();
         self.outgoing
@@ -203,8 +206,8 @@ impl Driver {
     }
 }
 
-/// Confirms that the successor, the peer of `line`, can be elected, and requests that it relay the packets
-/// of established connections to `places`.
+/// Prepares a VIP handover to the peer that `line` connects to. Confirms that the peer can be elected, and
+/// requests that it relay the packets of established connections back to this node, at `places`.
 async fn prepare(
     node: Arc<Node>,
     mut line: Line,
@@ -221,8 +224,8 @@ async fn prepare(
     let _ = result.send(if is_electable { Preparation::Confirmed { relays } } else { Preparation::Failed });
 }
 
-/// Signals `serving` once a holder of a term after `term` reports that its `notify` command has
-/// succeeded.
+/// Signals `serving` once a VIP holder with a Raft term later than `term` reports that its `notify` command
+/// has succeeded.
 async fn await_serving(node: Arc<Node>, term: u64, serving: oneshot::Sender<()>) {
     let mut line: Option<Line> = None;
     while !serving.is_closed() {

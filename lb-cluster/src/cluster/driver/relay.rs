@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 /// Time without a keepalive after which relaying to a previous holder stops.
 const RELAY_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for a requested handover to take place and the previous holder to list its connections.
+/// Time allowed for a requested VIP handover to take place and for the previous holder to report the
+/// connections that it still serves.
 const RELAY_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State of packet relaying to one previous VIP holder.
@@ -19,12 +20,14 @@ const RELAY_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Relay {
     places: Vec<VipLocation>,
     last_message: Instant,
-    /// Whether the previous holder is handing over to this node and has yet to list its connections.
+    /// Whether the previous VIP holder is handing over to this node and has not yet reported which
+    /// connections it still serves.
     awaits_list: bool,
-    /// Number of connections that the previous holder has listed.
+    /// Number of established connections that the previous VIP holder has reported it still serves.
     listed: usize,
-    /// Connections of a previous holder that runs lb 0.2. That version lists them only to its direct
-    /// successor, so this node must pass them on at its own handover.
+    /// Connections still served by a previous VIP holder that runs lb 0.2. That version reports its
+    /// connections only to its direct successor, so this node must forward them to the next holder when it
+    /// hands over the VIPs.
     passed_on: HashSet<Connection>,
 }
 
@@ -41,13 +44,14 @@ impl Relay {
 }
 
 impl Driver {
-    /// Returns the previous holder if it has yet to list its connections.
+    /// Returns the name of the previous VIP holder if it has not yet reported which connections it still
+    /// serves.
     pub(super) fn predecessor(&self) -> Option<&str> {
         self.relays.iter().find(|(_, relay)| relay.awaits_list).map(|(name, _)| name.as_str())
     }
 
-    /// Returns the connections relayed to nodes running lb 0.2. This node adds them to its own list when it
-    /// hands over.
+    /// Returns the connections that are relayed to previous VIP holders running lb 0.2. When this node
+    /// hands over the VIPs, it reports them to its successor along with its own connections.
     pub(super) fn passed_on(&self) -> impl Iterator<Item = Connection> {
         self.relays.values().flat_map(|relay| relay.passed_on.iter().copied())
     }

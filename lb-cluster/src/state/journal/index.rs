@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Server(String, String),
-    /// One key of a pattern list: list, version and key.
+    /// One key of a map or ACL pattern list, as (list name, list version, key).
     Key(String, u32, String),
     /// All entries of one version of a pattern list.
     Whole(String, u32),
@@ -21,11 +21,12 @@ pub(super) enum Subject {
     Process,
 }
 
-/// Log indexes of the journal entries for each subject, in ascending order.
+/// For each object that runtime changes affect, the Raft log indexes of those changes, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Index(BTreeMap<Subject, Vec<u64>>);
 
-/// Returns the subjects of `change`. A list edit targets `version` and may affect several keys.
+/// Returns the objects that `change` affects. An edit of a map or ACL applies to its version `version` and
+/// may affect several keys.
 fn subjects(change: &Change, version: u32) -> Vec<Subject> {
     if let Some((backend, server)) = change.server() {
         return vec![Subject::Server(backend.to_owned(), server.to_owned())];
@@ -80,14 +81,14 @@ impl Index {
         self.0.get(subject).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the log indexes of the edits that affect `key` in one list version, oldest first.
+    /// Returns the log indexes of the edits that affect `key` in one version of a map or ACL, oldest first.
     pub(super) fn of_key(&self, list: &str, version: u32, key: &str) -> Vec<u64> {
         let whole = self.of(&Subject::Whole(list.to_owned(), version));
         let key = self.of(&Subject::Key(list.to_owned(), version, key.to_owned()));
         in_order(whole.iter().chain(key).copied().collect())
     }
 
-    /// Returns the log indexes of the edits to list versions `first..end`.
+    /// Returns the log indexes of the edits to versions `first..end` of the map or ACL `list`.
     fn of_versions(&self, list: &str, first: u32, end: u32) -> Vec<u64> {
         let key = |version| Subject::Key(list.to_owned(), version, String::new());
         let whole = |version| Subject::Whole(list.to_owned(), version);
@@ -95,8 +96,8 @@ impl Index {
         in_order(found.flat_map(|(_, indexes)| indexes).copied().collect())
     }
 
-    /// Returns the log indexes of the entries that `change` could supersede, oldest first. A list
-    /// edit targets `version`.
+    /// Returns the log indexes of the entries that `change` could supersede, oldest first. If `change`
+    /// edits a map or ACL, `version` is the version that it edits.
     pub(super) fn related(&self, change: &Change, version: u32) -> Vec<u64> {
         let Change::Patterns { list, edit } = change else {
             return subjects(change, version).first().map_or_else(Vec::new, |one| self.of(one).to_vec());

@@ -1,4 +1,4 @@
-//! Compaction rules for changes to servers.
+//! Rules for compacting the journal of runtime changes to backend servers.
 
 use super::{Admission, Compaction, Entry, Journal, MAX_TOMBSTONES};
 use lb_core::admin::{Change, ServerState};
@@ -16,10 +16,11 @@ pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
         (C::State { state, .. }, C::State { state: before, .. }) => {
             affected_flags(*before) & !affected_flags(*state) == 0
         }
-        // Entering maintenance clears a health override.
+        // Entering maintenance clears a forced health status, so it supersedes the earlier `Health` change.
         (C::State { .. }, C::Health { .. }) => enters_maintenance(new),
         (C::Checks { agent, .. }, C::Checks { agent: before, .. }) => agent == before,
-        // Setting only the port keeps an earlier address, and vice versa.
+        // A new address change supersedes an older one only if it sets every part (IP, port) that the older
+        // one set.
         (C::Address { ip, port, .. }, C::Address { ip: old_ip, port: old_port, .. }) => {
             (ip.is_some() || old_ip.is_none()) && (port.is_some() || old_port.is_none())
         }
@@ -50,7 +51,8 @@ pub(super) fn enters_maintenance(change: &Change) -> bool {
 }
 
 impl Journal {
-    /// Returns the arguments of the `add server` command among the entries `known`, if any.
+    /// Returns the arguments of the `add server` command among the journal entries at the log indexes
+    /// `known`, if there is one.
     pub(super) fn added<'a>(&'a self, known: &[u64]) -> Option<&'a Vec<String>> {
         known.iter().find_map(|at| match &self.entries.get(at)?.change {
             Change::AddServer { words, .. } => Some(words),
@@ -66,8 +68,8 @@ impl Journal {
         }
     }
 
-    /// Returns whether the last state change put the server into maintenance, where health
-    /// overrides have no effect.
+    /// Returns whether the last administrative state change put the server into maintenance, where forcing
+    /// its health status has no effect.
     pub(super) fn is_in_maintenance(&self, known: &[u64]) -> bool {
         let mut changes = known.iter().rev().filter_map(|at| self.entries.get(at));
         changes
@@ -75,8 +77,9 @@ impl Journal {
             .is_some_and(|last| enters_maintenance(&last.change))
     }
 
-    /// Returns whether a health override follows the state change at log index `at`. That state change must
-    /// then be kept: without it, the server could be in maintenance, where overrides have no effect.
+    /// Returns whether a forced health status (`set server ... health`) follows the administrative state
+    /// change at log index `at`. Compaction must then keep that state change: without it, a replay could
+    /// find the server in maintenance, where forcing its health has no effect.
     pub(super) fn precedes_health_override(&self, at: u64, known: &[u64]) -> bool {
         let later = known.iter().filter(|later| **later > at);
         let mut kinds = later.filter_map(|later| match self.entries.get(later)?.change {
@@ -87,23 +90,23 @@ impl Journal {
         kinds.next() == Some(true)
     }
 
-    /// Returns whether `fate` removes a health override, or a maintenance entry that had cleared
-    /// one.
+    /// Returns whether the compaction decision `fate` removes the entry at log index `at`, and that entry
+    /// either forces a server's health status or cleared such a status by entering maintenance.
     pub(super) fn removes_health_override(&self, at: u64, fate: &Compaction) -> bool {
         let ended = |entry: &Entry| entry.ends || matches!(entry.change, Change::Health { .. });
         *fate == Compaction::Remove && self.entries.get(&at).is_some_and(ended)
     }
 
-    /// Returns whether `change` deletes a purely dynamic server, which leaves a tombstone instead
-    /// of an entry.
+    /// Returns whether `change` deletes a server that only ever existed through `add server`. The journal
+    /// records such a deletion as a tombstone instead of a regular entry.
     pub(super) fn deletes_dynamic_server(&self, change: &Change, known: &[u64]) -> bool {
         matches!(change, Change::DeleteServer { .. })
             && self.added(known).is_some()
             && self.deleted(known).is_none()
     }
 
-    /// If `change` deletes a server that was deleted and re-added before, returns the configuration
-    /// fingerprint (`Entry::base`) of the first deletion.
+    /// If `change` deletes a server that has already been deleted and re-added, returns `Entry::base` of
+    /// the first deletion: the fingerprint of how the configuration file defined the server at that time.
     pub(super) fn original_base(&self, change: &Change, known: &[u64]) -> Option<u64> {
         matches!(change, Change::DeleteServer { .. }).then(|| self.deleted(known)).flatten()
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const MAX_REPORT_SIZE: usize = 64;
 /// Maximum encoded size of a command, in bytes.
 pub(super) const MAX_COMMAND_SIZE: usize = 24 << 10;
-/// Maximum number of connections per command.
+/// Maximum number of TCP connections listed in one command to the VIP agent.
 pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
 
 /// Command to the VIP agent. Commands cannot choose which VIPs the agent manages.
@@ -17,25 +17,31 @@ pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
 pub enum Order {
     /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
     Rebuild,
-    /// Opens the guard until the given time on the system's monotonic clock.
+    /// Lets VIP traffic through the packet filter (the guard) until the given time on the system's
+    /// monotonic clock.
     Guard(Moment),
-    /// Closes the guard, blocking VIP traffic.
+    /// Closes the guard (the VIP packet filter), blocking VIP traffic.
     Close,
-    /// Adds the VIPs to their interfaces or refreshes them, if the guard is open.
+    /// Adds the VIPs to their interfaces or refreshes their lifetime. Has no effect while the VIP packet
+    /// filter (the guard) blocks traffic.
     Address,
     /// Removes the VIPs from their interfaces.
     Remove,
-    /// Announces the VIPs, if the guard is open.
+    /// Announces the VIPs by gratuitous ARP or neighbour advertisement. Has no effect while the VIP packet
+    /// filter (the guard) blocks traffic.
     Announce,
-    /// Closes the guard except for TCP connections, which may drain until the given time.
+    /// Blocks VIP traffic except that of TCP connections, which may drain until the given time.
     Drain(Moment),
-    /// Starts relaying packets of non-local connections to the previous holder at these locations.
+    /// Starts relaying packets of connections that are not open on this node to the previous VIP holder at
+    /// these locations.
     Relay(Vec<VipLocation>),
-    /// Registers connections that remain on the previous holder.
+    /// Registers connections that the previous VIP holder still serves, so that their packets are relayed
+    /// to it.
     Name(Vec<Connection>),
-    /// Marks the list of relayed connections as complete.
+    /// Marks the list of connections relayed to the previous VIP holder as complete.
     Settle,
-    /// Stops relaying to the node at these locations, or to all nodes if the list is empty.
+    /// Stops relaying packets to the previous VIP holder at these locations, or to all previous holders if
+    /// the list is empty.
     RelayNoMore(Vec<VipLocation>),
 }
 
@@ -52,9 +58,10 @@ pub(super) enum Command {
 pub struct Report {
     /// Number of commands executed so far.
     pub done: u64,
-    /// Whether the guard is installed and accepted the last command.
+    /// Whether the VIP packet filter (the guard) is installed and the last command to it succeeded.
     pub guarded: bool,
-    /// Whether the guard can be installed and the VIPs' own interfaces have carrier.
+    /// Whether the VIP packet filter (the guard) can be installed and the interfaces that carry the VIPs
+    /// have carrier.
     pub able: bool,
     /// Whether all interfaces have carrier.
     pub carrier: bool,
@@ -62,7 +69,8 @@ pub struct Report {
     pub stirred: u64,
     /// Number of frames in which another host claimed a VIP held by this node.
     pub claims: u64,
-    /// Number of commands to open the guard that came too late, so that it was closed instead.
+    /// Number of commands to let VIP traffic through that arrived too late to be applied, so that the VIP
+    /// agent blocked the traffic instead.
     pub fenced: u64,
 }
 

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// An Ethernet address.
 pub(super) type Mac = [u8; 6];
 
-// EtherTypes.
+// EtherType values that identify the protocol in an Ethernet frame.
 pub(in crate::vip) const ARP: u16 = 0x0806;
 pub(in crate::vip) const IPV6: u16 = 0x86dd;
 
@@ -43,8 +43,8 @@ pub(in crate::vip) fn probe(mac: Mac, ip: IpAddr) -> (u16, Vec<u8>) {
     (IPV6, parts.concat())
 }
 
-/// Builds an ARP probe for no address, which hosts ignore. It carries `tag` to the other node of a
-/// pair.
+/// Builds an ARP probe for address 0.0.0.0, which other hosts ignore. In a two-node cluster, it is used to
+/// send `tag` to the other node.
 pub(in crate::vip) fn tagged(mac: Mac, tag: Mac) -> Vec<u8> {
     arp_probe(mac, tag, Ipv4Addr::UNSPECIFIED)
 }

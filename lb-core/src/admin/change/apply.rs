@@ -1,4 +1,4 @@
-//! Applies runtime changes to the plan.
+//! Applies runtime API changes to the running compiled configuration (the plan).
 
 use super::clear::{clear, clear_server};
 use super::{Change, CheckTarget, PatternEdit, find, find_list};
@@ -195,7 +195,7 @@ fn set_frontend_state(plan: &Plan, frontend: &Frontend, entrance: FrontendState)
     process::report(Severity::Warning, &text);
 }
 
-/// Changes a server's address and clears any maintenance caused by failed resolution.
+/// Changes a server's address, and ends any maintenance state caused by a failed DNS resolution.
 fn set_server_address(
     backend: &Backend,
     server: &Arc<Server>,

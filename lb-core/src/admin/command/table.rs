@@ -70,8 +70,8 @@ impl TableOp {
 
 /// A filter of the form `data.<type> <operator> <value>`.
 struct Filter {
-    /// The cell to compare. `None` if the array index is out of range, in which case nothing
-    /// matches.
+    /// Location of the value to compare within a stick-table entry. `None` if the array index is out of
+    /// range, in which case nothing matches.
     cell: Option<Cell>,
     data: Data,
     holds: fn(Ordering) -> bool,
@@ -90,7 +90,7 @@ fn value(table: &Table, entry: &Entry, data: Data, cell: Cell) -> i64 {
     let value = table.value(entry, cell).cast_signed();
     match data {
         Data::ServerId => i64::from(value as i32),
-        // `server_key` is not numeric.
+        // `server_key` is not numeric, so it compares as 0.
         Data::ServerKey => 0,
         _ => value,
     }
@@ -265,7 +265,7 @@ fn filters(call: &Call<'_>, table: &Table) -> Result<Vec<Filter>, String> {
     for words in words.chunks(3).take(MAX_FILTERS) {
         let wrong = |text: &str| format!("Filter entry #{}: {text}", filters.len() + 1);
         let word = |index: usize| words.get(index).map_or("", String::as_str);
-        // HAProxy skips the first five characters without checking that they are `data.`.
+        // Strip the `data.` prefix as HAProxy does: by skipping five characters without checking them.
         let name = word(0).get(5..).unwrap_or_default();
         let (data, cell) = cell(table, name).map_err(wrong)?;
         let holds: fn(Ordering) -> bool = match word(1) {
@@ -302,8 +302,8 @@ fn number(word: &str) -> Option<i64> {
     }
 }
 
-/// Resolves `<type>` or `<type>[<index>]` to a data type and its cell. The cell is `None` if the
-/// index is out of range.
+/// Resolves `<type>` or `<type>[<index>]` to a stick-table data type and the location of its value within
+/// an entry. The location is `None` if the index is out of range.
 fn cell(table: &Table, word: &str) -> Result<(Data, Option<Cell>), &'static str> {
     let element = || {
         let (name, index) = word.strip_suffix(']')?.split_once('[')?;

@@ -22,7 +22,8 @@ use std::collections::HashSet;
 /// The level of support for a configuration keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// The keyword is implemented, or has no effect without another keyword that is rejected.
+    /// The keyword is implemented, or it is harmless because it only takes effect together with another
+    /// keyword that lb rejects.
     Full,
     /// The keyword tunes HAProxy internals or requests behaviour that lb always has. It is ignored
     /// with a notice.

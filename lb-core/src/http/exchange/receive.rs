@@ -22,8 +22,8 @@ enum Failure {
     Refused(u16),
 }
 
-/// Number of attempts to parse an incomplete head, after which parsing waits for the blank line
-/// that ends it.
+/// Number of times that an incomplete request head is reparsed as more data arrives. After that, it is
+/// parsed again only once the blank line that ends it has arrived.
 const EAGER_PARSES: u32 = 32;
 
 impl Run<'_> {
@@ -71,7 +71,8 @@ impl Run<'_> {
     async fn receive_head(&mut self) -> Result<(), Failure> {
         let timeouts = self.exchange.frontend.timeouts;
         let first_byte = self.exchange.times.first_byte;
-        // `timeout http-request` runs from the first byte, or from the accept on a new connection.
+        // `timeout http-request` runs from the request's first byte or, for a connection's first request,
+        // from when the connection was accepted.
         let from = if self.exchange.session.requests == 1 { self.exchange.times.began } else { first_byte };
         let total = timeouts.http_request;
         self.client.deadline.after(from, total.or(timeouts.client));
@@ -190,7 +191,8 @@ impl Run<'_> {
 
     async fn receive_failed(&mut self, failure: Failure) {
         let first = self.exchange.session.requests == 1;
-        // An HTTP/2 stream has always received a head.
+        // Whether the client sent nothing at all. This never applies to an HTTP/2 stream, which only exists
+        // once its headers have arrived.
         let silent = self.work.client.is_empty() && self.client.link.stream().is_none();
         self.exchange.request.clear();
         self.close = true;
@@ -222,7 +224,8 @@ fn too_large(head: &[u8]) -> u16 {
     if memchr::memchr(b'\n', head).is_some() { 431 } else { 414 }
 }
 
-/// Returns whether `bytes` has a blank line beyond the `searched` prefix, and advances `searched`.
+/// Returns whether `bytes` contains the blank line that ends a request head. Skips the first `searched`
+/// bytes, which earlier calls have scanned, and advances `searched`.
 fn has_head_end(bytes: &[u8], searched: &mut usize) -> bool {
     let from = searched.saturating_sub(3);
     *searched = bytes.len();

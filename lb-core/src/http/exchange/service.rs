@@ -24,7 +24,7 @@ enum Source {
 }
 
 impl Source {
-    /// Returns the next part, and whether it is the last.
+    /// Returns the next part of the response body, and whether it is the last.
     fn next(&mut self) -> (Bytes, bool) {
         match self {
             Self::Whole(rest) => (rest.split_to(rest.len().min(MAX_SLICE)), rest.is_empty()),
@@ -143,7 +143,8 @@ impl Run<'_> {
                     None => Ok(piece),
                 };
                 let Ok(piece) = piece else {
-                    // Ending the body normally would make the truncated response look complete.
+                    // Compression failed. Abort the exchange, because ending the body normally would make
+                    // the truncated response look complete.
                     self.terminate(Cause::Internal, Phase::Data);
                     self.close = true;
                     self.finish();
@@ -162,7 +163,7 @@ impl Run<'_> {
             }
             self.work.out.clear();
             self.meter.update(&self.exchange, self.exchange.bytes_in, self.exchange.bytes_out);
-            // A fast reader never blocks the write, so other connections need an explicit turn.
+            // Yield to other connections explicitly, because writes to a fast client never block.
             tokio::task::yield_now().await;
         }
         if let Some(compressor) = &compressor {

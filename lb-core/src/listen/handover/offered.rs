@@ -66,7 +66,8 @@ impl Offered {
 }
 
 impl OfferedSocket {
-    /// Returns true if the options that cannot change after binding match the `bind` line.
+    /// Returns true if this inherited socket matches the `bind` line in all options that cannot be changed
+    /// after binding.
     fn is_compatible(&self, options: &BindOptions, address: SocketAddr) -> bool {
         let interface = options.interface.as_deref().unwrap_or_default().as_bytes();
         let transparent =

@@ -1,4 +1,4 @@
-//! Wire format of the metadata sent with each socket.
+//! Wire format of the metadata that accompanies each listening socket passed to a new process.
 
 /// Metadata of a transferred socket that the receiver cannot obtain from the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -9,7 +9,7 @@ pub(super) struct SocketMetadata {
     pub(super) interface: Vec<u8>,
 }
 
-/// The socket options field, which every version leaves as zero.
+/// The socket options field of the metadata record, which is unused and always zero.
 const OPTIONS: [u8; 4] = [0; 4];
 
 impl SocketMetadata {
@@ -45,7 +45,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The bytes were recorded from HAProxy 2.6.12 for two sockets, the second with `interface lo`.
+    /// The expected bytes were recorded from HAProxy 2.6.12 passing two listening sockets, the second with
+    /// `interface lo`.
     #[test]
     fn encoding_matches_haproxy() {
         let bytes = b"\0\0\0\0\0\0\0\x02lo\0\0\0\0";

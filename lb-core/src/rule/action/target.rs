@@ -39,8 +39,8 @@ fn set(build: &mut ActionBuilder<'_, '_>, apply: fn(&mut Request, &[u8])) -> Bui
     })
 }
 
-/// Compiles a `replace-*` action: if the regex matches, the format with its capture groups replaces
-/// the whole part.
+/// Compiles a `replace-*` action on part of the request target. If the regex matches that part, the whole
+/// part is replaced by the format string, with capture groups substituted.
 fn replace(
     build: &mut ActionBuilder<'_, '_>,
     part: fn(&Request) -> &[u8],

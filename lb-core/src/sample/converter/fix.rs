@@ -40,7 +40,7 @@ pub(super) fn need_more_data(exchange: &Exchange) -> Option<Sample<'_>> {
 
 /// Field delimiter (SOH).
 const SOH: u8 = 1;
-/// Tags whose position in a message is fixed.
+/// Tags of the FIX fields that must appear at a fixed position in a message.
 const TAG_BEGIN_STRING: u64 = 8;
 const TAG_BODY_LENGTH: u64 = 9;
 const TAG_MSG_TYPE: u64 = 35;

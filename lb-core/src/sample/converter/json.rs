@@ -22,7 +22,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[convert("json", Type::Str, Type::Str
 /// Character encoding of the input.
 #[derive(Clone, Copy)]
 enum InputEncoding {
-    /// Each byte is one character.
+    /// Latin-1: each input byte is one character.
     Latin1,
     /// UTF-8, with a policy for invalid bytes.
     Utf8(OnInvalid),

@@ -127,8 +127,8 @@ fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
             Err(code) => return Some(Sample::Int(code)),
         };
         let key = store.for_jwt(&name.text(exchange)?).and_then(|pair| Key::of(&pair.certificate));
-        // Only public-key algorithms are allowed: a certificate is no HMAC secret, and `none` is
-        // trivially forged.
+        // Allow only public-key algorithms: a certificate is public, so it must not serve as an HMAC
+        // secret, and `none` tokens are trivially forged.
         let key = key.filter(|_| algorithm.needs_file());
         Some(Sample::Int(key.map_or(UNKNOWN_KEY, |key| check(&input.into_bytes(), algorithm, &key))))
     })
@@ -161,7 +161,7 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
                 &secret
             }
         };
-        // Reject an empty key, with which any client could sign.
+        // Reject an empty key, because anyone could use it to forge a valid signature.
         (!key.is_empty()).then(|| Sample::Int(check(&input.into_bytes(), algorithm, key)))
     })
 }

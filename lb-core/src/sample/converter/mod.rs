@@ -46,9 +46,9 @@ pub type Built = Result<Box<dyn Converter>, String>;
 /// Output type of a converter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// A fixed type.
+    /// The output always has this type, whatever the input's type.
     Is(Type),
-    /// The type of the converter's input.
+    /// The output has the same type as the converter's input.
     Same,
 }
 

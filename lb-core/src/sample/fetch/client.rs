@@ -34,7 +34,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
         })
     }),
     fetch("so_name", Type::Str, Client, |_, _| {
-        // A listener without a `name` yields no value, although statistics give it a numbered name.
+        // A `bind` line without a `name` yields no value, although it appears in the statistics as
+        // `sock-N`.
         plain(|exchange| {
             let name = exchange.session.listener.name.as_str();
             (!name.starts_with("sock-")).then(|| Sample::str(name.as_bytes()))
@@ -86,8 +87,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("fc_pp_tlv", Type::Str, Client, |args, _| tlv_fetch(parse_tlv_type(args.required(0)?)?)),
 ];
 
-/// Returns the location of the last rule that ended a ruleset, for the exchange or else for its
-/// connection.
+/// Returns the configuration location of the last rule that stopped the evaluation of a ruleset. Falls back
+/// to the connection's rules if none did so for this exchange.
 fn last_rule(exchange: &Exchange) -> Option<&Place> {
     exchange.last_rule.as_ref().or(exchange.session.last_rule.as_ref())
 }

@@ -34,13 +34,14 @@ enum Source {
     Part(fn(&ProxyCounters) -> &Counter),
     Rate(fn(&ProxyCounters) -> &Rate),
     Number(Field),
-    /// Whole seconds since a timestamp, or empty if it was never set.
+    /// A column that holds the whole seconds elapsed since a stored timestamp, or is empty if the timestamp
+    /// was never set.
     Age(Field),
 }
 
 type Field = for<'a> fn(&Subject<'a>) -> Option<&'a AtomicU64>;
 
-/// The object whose counters a row holds.
+/// The proxy, listener or server whose counters a row of the stats file holds.
 #[derive(Clone, Copy)]
 enum Subject<'a> {
     Proxy(&'a ProxyStats),
@@ -69,7 +70,7 @@ const fn count(of: fn(&ProxyCounters) -> &Counter) -> Source {
     Source::Counter(of)
 }
 
-/// The columns that HAProxy preloads and lb tracks, in HAProxy's order.
+/// The stats file columns that HAProxy loads at startup and for which lb has counters, in HAProxy's order.
 static COLUMNS: &[Column] = &[
     both("stot", |c| &c.sess_tot),
     both("bin", |c| &c.bin),
@@ -161,8 +162,8 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// Preloads a value. Only valid before the object carries traffic, because it writes to another
-    /// thread's counters.
+    /// Sets a counter to a value loaded from the stats file. Only valid before the proxy, listener or
+    /// server carries traffic, because it writes to another thread's counters.
     fn write(&self, source: Source, value: u64) {
         let Some(counters) = self.counters().iter().next() else { return };
         match source {
@@ -294,8 +295,8 @@ fn targets_by_guid(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, Guid
     named
 }
 
-/// Preloads the counters of a plan's new objects from stats file `text`. Returns warnings about
-/// invalid lines.
+/// Loads initial counter values from the stats file `text` into the proxies, listeners and servers that
+/// were not carried over from `previous`. Returns warnings about invalid lines.
 pub(crate) fn preload(plan: &Plan, previous: Option<&Plan>, path: &str, text: &str) -> Vec<String> {
     let (rows, mut faults) = read::read(text);
     let named = targets_by_guid(plan, previous);

@@ -24,7 +24,8 @@ fn url_options_are_parsed() {
     assert_eq!(View::parse("/csv").form, OutputFormat::Html);
 }
 
-/// The form bodies and their results were recorded from HAProxy 2.6.12.
+/// Submits the statistics page's admin form. The request bodies and expected results were recorded from
+/// HAProxy 2.6.12.
 #[test]
 fn form_results_match_haproxy() {
     for (body, code, changes) in [

@@ -11,7 +11,7 @@ pub(super) const LATENCIES: [(&str, &str); STAGES] = [
     ("total", "Time from the first byte of the request to the end of the response, in seconds"),
 ];
 
-/// Merges the histogram at `index` over all threads.
+/// Sums the per-thread latency histograms at `index` into one Prometheus histogram.
 #[expect(clippy::cast_precision_loss, reason = "Prometheus values are 64-bit floats")]
 pub(super) fn total<'a>(threads: impl Iterator<Item = &'a Box<Latency>>, index: usize) -> proto::Histogram {
     let (counts, sum) = Latency::total(threads, index);

@@ -41,14 +41,14 @@ pub enum Kind {
 /// A runtime change to the TLS store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
-    /// Creates an empty entry (`new ssl ...`).
+    /// Creates an empty certificate, CA file or CRL file in the store (`new ssl ...`).
     New(Kind, String),
     /// Stages new content until it is committed. If the flag is set, appends to the existing
     /// content.
     Set(Kind, String, Secret, bool),
-    /// Commits the staged content.
+    /// Applies the content that `set ssl ...` staged for the named file (`commit ssl ...`).
     Commit(Kind, String),
-    /// Discards the staged content.
+    /// Discards the content that `set ssl ...` staged for the named file (`abort ssl ...`).
     Abort(Kind, String),
     /// Deletes an unused file from the store.
     Delete(Kind, String),
@@ -65,7 +65,7 @@ pub enum Edit {
 }
 
 impl Kind {
-    /// Returns the kind's name as used in most messages.
+    /// Returns the name of this file type as used in most runtime API messages.
     fn title(self) -> &'static str {
         match self {
             Self::Certificate => "certificate",

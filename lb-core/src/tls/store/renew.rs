@@ -1,4 +1,5 @@
-//! Rebuilds the `bind` and `server` lines that use a changed file.
+//! Rebuilds the TLS settings of the `bind` and `server` lines that use a certificate, CA or CRL file
+//! changed at run time.
 
 use super::super::connector::Connector;
 use super::super::settings::Defaults;
@@ -28,8 +29,8 @@ impl Store {
         shown.sum::<usize>() + servers.sum::<usize>()
     }
 
-    /// Installs `files` and rebuilds the lines that use the changed file. If any rebuild fails,
-    /// nothing changes.
+    /// Installs `files` and rebuilds the TLS settings of the `bind` and `server` lines that use the changed
+    /// file `name`. If any rebuild fails, nothing changes.
     pub(super) fn renew(&self, files: Files, kind: Kind, name: &str) -> Result<(), String> {
         let mut changes: PendingInstalls = Vec::new();
         let uses = |table: &CertificateTable| {

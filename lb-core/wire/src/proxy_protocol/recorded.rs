@@ -44,7 +44,7 @@ fn hex(value: Option<&[u8]>) -> String {
     }
 }
 
-/// Parses `bytes` and formats the result as in the recording.
+/// Parses `bytes` as a PROXY header and formats the outcome like the results recorded from HAProxy.
 fn verdict(bytes: &[u8]) -> String {
     let port = |port: u16| if port == 0 { "-".to_owned() } else { port.to_string() };
     match parse(bytes) {

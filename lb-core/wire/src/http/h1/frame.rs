@@ -8,7 +8,8 @@ use crate::http::message::{Framing, Method, Request, Response, Version};
 /// Framing header to write in a message head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FramingHeader {
-    /// Keep the existing headers, since no body follows (responses to HEAD, and 304).
+    /// Keep the existing `Content-Length` or `Transfer-Encoding`, which describe a body that is not sent
+    /// (responses to HEAD, and 304).
     Described,
     /// No framing header.
     Silent,
@@ -27,7 +28,8 @@ impl FramingHeader {
             // A request body of unknown length (`UntilClose`) can only come from HTTP/2. Send it chunked
             // too.
             Framing::Chunked | Framing::UntilClose => Self::Chunked,
-            // Some servers require an explicit zero length.
+            // Keep `content-length: 0` if the client sent it, because some servers require it on a request
+            // without a body.
             Framing::None if request.headers.first_of(HeaderId::ContentLength).is_some() => Self::Length(0),
             Framing::None => Self::Silent,
         }

@@ -66,21 +66,21 @@ pub(super) fn is_http2(token: &[u8]) -> bool {
 enum Coding {
     #[default]
     None,
-    /// Only `chunked`.
+    /// `chunked` is the only transfer coding.
     Chunked,
-    /// Other codings followed by `chunked`.
+    /// One or more transfer codings such as `gzip`, followed by `chunked`.
     OthersThenChunked,
-    /// Other codings without `chunked`.
+    /// One or more transfer codings, none of which is `chunked`.
     Others,
 }
 
 impl HeadScan {
-    /// Creates the state for a request head.
+    /// Creates the header validation state for parsing a request head.
     pub(super) fn of_request(lenience: Lenience) -> Self {
         Self { lenience, ..Self::default() }
     }
 
-    /// Creates the state for a response head.
+    /// Creates the header validation state for parsing a response head.
     pub(super) fn of_response(lenience: Lenience) -> Self {
         Self { response: true, lenience, ..Self::default() }
     }
@@ -162,7 +162,8 @@ impl HeadScan {
             let coding = coding.trim_ascii();
             let chunked = coding.eq_ignore_ascii_case(b"chunked");
             self.coding = match self.coding {
-                // In lenient mode, a server's repeated or empty codings are accepted and collapsed.
+                // In lenient mode, accept a response whose `Transfer-Encoding` has an empty item or repeats
+                // `chunked`, and ignore that item.
                 known
                     if (coding.is_empty() || (chunked && known == Coding::Chunked))
                         && self.response

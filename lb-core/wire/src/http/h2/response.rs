@@ -19,9 +19,9 @@ pub(super) struct ResponseBuilder {
 /// Kind of frame expected after a response head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Follows {
-    /// Another head, because this one is informational.
+    /// Another HEADERS frame follows, because this response is informational (1xx).
     Head,
-    /// The body, with its length if known.
+    /// DATA frames follow. Holds the body length, if known.
     Data(Option<u64>),
 }
 
@@ -78,7 +78,7 @@ impl ResponseBuilder {
             return None;
         }
         let received_status = digits[0] * 100 + digits[1] * 10 + digits[2];
-        // A successful extended CONNECT maps to HTTP/1's 101 (RFC 8441 section 5).
+        // Translate a successful response to an extended CONNECT into HTTP/1's 101 (RFC 8441 section 5).
         let switched = match tunnel {
             Tunnel::Protocol(name) if received_status == 200 => Some(name),
             _ => None,
@@ -96,7 +96,7 @@ impl ResponseBuilder {
             _ if switched.is_some() || agreed => (Framing::None, Follows::Data(None)),
             _ if status < 200 => (Framing::None, Follows::Head),
             _ if is_head || matches!(status, 204 | 304) => (Framing::None, Follows::Data(Some(0))),
-            // The stream ends although `content-length` announces a body.
+            // Malformed: the HEADERS frame ends the stream although `content-length` announces a body.
             Some(1..) if ends => return None,
             Some(0) => (Framing::None, Follows::Data(Some(0))),
             Some(length) => (Framing::Length(length), Follows::Data(Some(length))),
@@ -125,7 +125,8 @@ mod tests {
         Some((response.status, response.framing, follows))
     }
 
-    /// Expected results match HAProxy 3.2.
+    /// Checks which HTTP/2 response heads are rejected as malformed. The expected results match HAProxy
+    /// 3.2.
     #[test]
     fn ambiguous_responses_are_malformed() {
         let read = |fields: &[(&str, &str)], ends| read(fields, &Tunnel::None, ends);

@@ -25,20 +25,21 @@ pub(super) struct StreamState {
     /// Received trailers, as HTTP/1 lines.
     pub(super) trailers: Vec<u8>,
     aborted: bool,
-    /// The connection's poll count when the stream was opened.
+    /// Number of times the connection had been polled when this stream was opened. Used to detect a stream
+    /// that the client opens and resets in the same poll.
     pub(super) opened_at_poll: u32,
     /// Send window of the stream.
     pub(super) send_window: i64,
     /// Receive window of the stream. `unannounced` counts the bytes consumed since the last WINDOW_UPDATE.
     pub(super) recv_window: i64,
     pub(super) unannounced: u32,
-    /// Full size of the receive window.
+    /// Size of the stream's receive window when no received data is outstanding.
     pub(super) window_size: u32,
     /// Whether a response head has been sent.
     pub(super) is_response_started: bool,
-    /// Whether the local side has ended.
+    /// Whether lb has finished sending on this stream.
     pub(super) local_ended: bool,
-    /// Request state, if lb opened the stream.
+    /// State of the request that lb sent on this stream. `None` for a stream opened by a client.
     pub(super) sent_request: Option<Box<SentRequest>>,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -86,7 +87,8 @@ impl StreamState {
             *expected = expected.checked_sub(data.len() as u64).ok_or(Code::Protocol)?;
         }
         if self.read > self.unread() {
-            // A reader that never catches up would otherwise keep the whole body in memory.
+            // Discard the bytes already read. Otherwise a reader that never empties the buffer would keep
+            // the whole body in memory.
             self.input.drain(..std::mem::take(&mut self.read));
         }
         self.input.extend_from_slice(data);
@@ -119,8 +121,8 @@ impl StreamState {
         self.wake_writer();
     }
 
-    /// Returns whether a stream opened by lb is closed. A client's stream counts as open until it
-    /// is dropped.
+    /// Returns whether this is a stream that lb opened to a server and that is now closed. Always false for
+    /// a stream opened by a client, which counts as open until it is dropped.
     pub(super) fn is_over(&self) -> bool {
         self.sent_request.is_some() && (self.aborted || (self.remote_ended && self.local_ended))
     }
@@ -176,7 +178,8 @@ pub struct Shared(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     connection: Mutex<Connection>,
-    /// Socket of a server connection, stored here so that streams can query it.
+    /// The socket, if this is a connection to a server. Stored here so that streams can query its
+    /// properties.
     io: Option<Mutex<Io>>,
 }
 
@@ -259,13 +262,14 @@ impl Stream {
         self.connection.lock().send_head(self.slot, response, frame, ends);
     }
 
-    /// Returns `Ready` when `request` may be sent.
+    /// Returns `Ready` when `request` may be sent. An upgrade request must wait for the server's SETTINGS,
+    /// which show whether it supports extended CONNECT.
     pub fn poll_ready(&self, cx: &mut Context<'_>, request: &Request) -> Poll<()> {
         self.connection.lock().poll_ready(self.slot, cx, request)
     }
 
-    /// Sends a request head; `ends` means that it has no body. Returns `false` if the request
-    /// cannot be expressed for this server.
+    /// Sends a request head; `ends` means that it has no body. Returns `false` if the request cannot be
+    /// sent over HTTP/2 to this server, such as an upgrade when the server lacks extended CONNECT.
     pub fn send_request(&self, request: &Request, ends: bool) -> bool {
         self.connection.lock().send_request(self.slot, request, ends)
     }

@@ -77,7 +77,8 @@ impl<'a> Lines<'a> {
             Some(found) => found,
             None => lower_name(line)?,
         };
-        // For an empty value, `first` is the carriage return.
+        // `first` is the first byte of the header value. If the value is empty it is the carriage return,
+        // so the check below rejects the line.
         let [b':', b' ', first] = *line.get(name..)?.first_chunk::<3>()? else { return None };
         if first <= b' ' || name >= length {
             return None;
@@ -132,7 +133,8 @@ fn copy(from: &[u8; BLOCK], to: &mut [u8; BLOCK]) -> u64 {
     controls
 }
 
-/// Copies the final partial block. Returns `None` if it is empty.
+/// Copies the last bytes of the head, which do not fill a whole 64-byte block. Returns `None` if there are
+/// none.
 #[inline(never)]
 fn copy_last(rest: &[u8], to: &mut [u8; BLOCK]) -> Option<u64> {
     let mut from = [b' '; BLOCK];
