@@ -85,7 +85,8 @@ mod tests {
         assert_eq!(text(b"a\xE0b").chars().count(), 3);
         assert_eq!(text("h\u{e9}".as_bytes()), "h\u{e9}");
         assert_eq!(shown(&text(b"a\xE0b")), "a\u{FFFD}b");
-        // Input that contains an escape code point must round-trip too.
+        // Input that already contains one of the code points used to represent non-UTF-8 bytes must
+        // round-trip too.
         let own = "x\u{10FF80}y";
         assert_ne!(text(own.as_bytes()), own);
         assert_eq!(*bytes(&text(own.as_bytes())), *own.as_bytes());

@@ -40,7 +40,7 @@ fn fingerprint(word: &str) -> impl Iterator<Item = usize> + '_ {
     letters.chain(pairs)
 }
 
-/// Candidate words for suggestions, with precomputed fingerprints.
+/// Candidate words for "did you mean" suggestions, each with its precomputed letters and letter pairs.
 pub(crate) struct Words(Vec<(&'static str, Box<[u16]>)>);
 
 impl Words {
@@ -60,8 +60,8 @@ impl Words {
     /// Returns the first candidate with the smallest distance to `word`, unless that distance
     /// exceeds twice the length of the shorter of the two.
     pub(crate) fn closest(&self, word: &str) -> Option<&'static str> {
-        // Count of each fingerprint element in `word`. A candidate's elements are subtracted to
-        // compute its distance, then added back.
+        // Number of occurrences of each letter and letter pair in `word`. Those of a candidate are
+        // subtracted to compute its distance from `word`, then added back.
         let mut left = [0_i32; CLASSES * CLASSES];
         let mut count = 0_usize;
         for part in fingerprint(word) {

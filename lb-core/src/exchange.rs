@@ -80,9 +80,9 @@ pub struct Session {
 /// Headers that connection rules expect before the payload.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Expects {
-    /// A PROXY header (`tcp-request connection expect-proxy`).
+    /// Whether a PROXY protocol header is expected (`tcp-request connection expect-proxy`).
     pub proxy: bool,
-    /// NetScaler's header (`tcp-request connection expect-netscaler-cip`).
+    /// Whether a NetScaler client IP header is expected (`tcp-request connection expect-netscaler-cip`).
     pub netscaler: bool,
 }
 
@@ -151,7 +151,7 @@ pub(crate) struct StageTimes([Stage; 4]);
 /// Duration of one stage, precomputed in the forms that the counters need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stage {
-    /// Whether the exchange reached this stage.
+    /// Whether the request reached this timed stage (queue, connect, response or total).
     pub(crate) is_reached: bool,
     /// Index of the latency histogram bucket for this duration.
     pub(crate) bucket: usize,
@@ -273,9 +273,11 @@ pub struct Termination {
     pub cause: Cause,
     /// Phase in which the exchange ended.
     pub phase: Phase,
-    /// Persistence cookie of the request: `N I D V E O U -`.
+    /// State of the request's persistence cookie, as the third character of HAProxy's termination state:
+    /// one of `N I D V E O U -`.
     pub request_cookie: u8,
-    /// Operation on the persistence cookie in the response: `N I P R U D -`.
+    /// What was done to the persistence cookie in the response, as the fourth character of HAProxy's
+    /// termination state: one of `N I P R U D -`.
     pub response_cookie: u8,
 }
 
@@ -354,9 +356,10 @@ pub struct Exchange {
     pub traces: Option<Box<Traces>>,
     /// Stick-table keys under which the chosen server will be stored.
     pub sticky: Vec<(Arc<Table>, Key)>,
-    /// Captured request headers by slot of the frontend (`capture request header`, `http-request capture`).
+    /// Captured request headers, indexed by the frontend's capture slot (`capture request header`,
+    /// `http-request capture`).
     pub request_captures: Vec<Option<Vec<u8>>>,
-    /// Captured response headers by slot.
+    /// Captured response headers, indexed by the frontend's capture slot.
     pub response_captures: Vec<Option<Vec<u8>>>,
     /// Captured cookie of the request, `name=value`.
     pub request_cookie: Option<Vec<u8>>,
@@ -404,7 +407,8 @@ pub struct Exchange {
     pub peeked: Option<Box<Peeked>>,
     /// Records whether a server state change killed the server connection.
     pub severed: Option<Arc<KillStatus>>,
-    /// Packet marking that rules requested for the client connection and that is not applied yet.
+    /// Packet mark and TOS (`set-fc-mark`, `set-fc-tos`) that rules requested for the client connection and
+    /// that are not applied yet.
     pub marking: Marking,
     /// Packet marking that rules requested for the server connection.
     pub server_marking: Marking,
@@ -506,8 +510,8 @@ impl Exchange {
         }
     }
 
-    /// Assigns the backend. If it is a different proxy from the frontend, server-side overrides set
-    /// by rules are reset.
+    /// Assigns the backend. If it is a different proxy from the frontend, this discards the timeouts and
+    /// retries that rules have set, except the client and tarpit timeouts.
     pub fn enter(&mut self, backend: Arc<Backend>) {
         if backend.name != self.frontend.name {
             self.limits =
@@ -532,7 +536,8 @@ impl Exchange {
         self.peeked.is_some()
     }
 
-    /// Records that a page with status `page` was sent for the status `error`.
+    /// Records that the response sent for the HTTP error status `error` came from an error page whose own
+    /// status is `page`.
     pub(crate) fn record_error_page(&self, page: u16, error: u16) {
         let both = if page == error { 0 } else { u32::from(error) << 16 | u32::from(page) };
         self.stand_in.store(both, Relaxed);

@@ -86,7 +86,8 @@ pub struct Frontend {
     /// Whether any expression needs kernel TCP statistics of the client connection, such as
     /// `fc_rtt`.
     pub asks_kernel: bool,
-    /// Whether content rules or later processing parse HTTP in `mode tcp`.
+    /// Whether received data must be parsed as HTTP although the frontend is in `mode tcp`, because an
+    /// expression uses an HTTP fetch.
     pub reads_http: bool,
     /// `use_backend` rules in order.
     pub switching: Vec<Switch>,
@@ -144,8 +145,8 @@ pub struct Backend {
     pub description: Option<String>,
     /// Numeric proxy ID (`iid` in the statistics).
     pub id: u32,
-    /// Source section of a backend added through the runtime API; `None` for one from the
-    /// configuration.
+    /// Parsed configuration section of a backend that was added through the runtime API; `None` for a
+    /// backend from the configuration file.
     pub section: Option<Arc<model::Proxy>>,
     /// Proxy mode, set by `mode`.
     pub mode: model::Mode,
@@ -170,7 +171,8 @@ pub struct Backend {
     pub inspect_delay: Option<Duration>,
     /// Maximum time to wait for response data (`tcp-response inspect-delay`).
     pub response_delay: Option<Duration>,
-    /// Whether content rules or later processing parse HTTP in `mode tcp`.
+    /// Whether received data must be parsed as HTTP although the backend is in `mode tcp`, because an
+    /// expression uses an HTTP fetch.
     pub reads_http: bool,
     /// Name of the RDP cookie that selects a server (`persist rdp-cookie`).
     pub rdp_cookie: Option<Vec<u8>>,
@@ -192,7 +194,7 @@ pub struct Backend {
     pub discoveries: Vec<Arc<Discovery>>,
     /// Health checks of the backend's servers.
     pub watches: ArcSwap<Vec<Arc<CheckSpec>>>,
-    /// Fingerprint of the section's health check settings.
+    /// Hash of the section's health check settings, used to detect whether a reload changed them.
     pub checks: u64,
     /// Reports state changes of the backend's servers.
     pub announcer: Arc<Announcer>,
@@ -314,7 +316,7 @@ pub struct ForwardFor {
     pub if_none: bool,
 }
 
-/// `retry-on` as flags.
+/// The conditions listed in `retry-on`, one flag each.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs)] // each field is named after its `retry-on` keyword
 pub struct RetryOn {
@@ -328,8 +330,8 @@ pub struct RetryOn {
 }
 
 impl RetryOn {
-    /// Returns whether retries go beyond connection failures, so that requests must be buffered for
-    /// resending.
+    /// Returns whether `retry-on` lists failures that occur after the request was sent, in which case
+    /// requests must be buffered for resending.
     pub fn needs_request(&self) -> bool {
         self.empty_response || self.junk_response || self.response_timeout || !self.statuses.is_empty()
     }

@@ -72,7 +72,7 @@ use std::time::{Duration, SystemTime};
 /// Default for `stats timeout`.
 const DEFAULT_STATS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Process layout: foreground or daemon, with or without a monitor.
+/// Process layout: foreground or daemon, with or without a monitor process that supervises the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Layout {
     background: bool,
@@ -126,8 +126,8 @@ struct Startup {
     master: Option<MasterSocket>,
     membership: Option<Membership>,
     helpers: PrivilegedHelpers,
-    /// Both ends of the config writer's channel: the cluster node's handle and the privileged
-    /// writer.
+    /// Both ends of the channel through which the cluster node has configuration files written: the node's
+    /// handle, and the privileged helper that writes them.
     config_writer: Option<(files::writer::ConfigWriter, ConfigWriter)>,
 }
 
@@ -308,7 +308,8 @@ impl Startup {
                     .map_err(|error| cannot("start a thread", &error))?;
                 reloader.broker = Some(broker);
                 let Self { mut pidfile, master, sockets, plan, helpers, config_writer, .. } = self;
-                // Close the node's end of the config writer channel in the monitor.
+                // The monitor keeps only the privileged end of the channel for writing configuration files,
+                // so close the cluster node's end.
                 let config_writer = config_writer.map(|(_, config_writer)| config_writer);
                 let addresses = listen::addresses(&plan);
                 drop((sockets, plan)); // otherwise the monitor would keep listeners open after the worker closes them

@@ -15,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Concurrent clients per node.
 const CLIENTS: usize = 2;
 
-/// Three nodes in front of a pool of servers.
+/// Three lb nodes in front of a pool of servers.
 struct Fixture {
     site: Site,
     servers: Vec<BackendServer>,
@@ -140,16 +140,17 @@ fn each_server_has_one_prober_which_fails_over() {
         let checks = web.checks();
         let prober = fixture.prober(0, server).unwrap();
         let by_prober = checks.get(&fixture.site.source(prober)).copied().unwrap_or_default();
-        // Require only that the assigned node sent some checks: on a busy machine it can stall long enough
-        // for another node to take them over.
+        // Require only that the node assigned to check this server sent some of the checks: on a busy
+        // machine it can stall long enough for another node to take them over.
         assert!(by_prober > 0, "{checks:?}");
         total += checks.values().sum::<usize>();
     }
-    // In 20 check intervals, one HAProxy would send 20 or 21 checks to each of the six servers, and three
-    // independent ones three times as many. Allow twice the count of one.
+    // In 20 check intervals, a single HAProxy would send 20 or 21 checks to each of the six servers. Three
+    // nodes that checked independently would send three times that many. With shared checks, the cluster
+    // must send fewer than twice as many as a single HAProxy.
     assert!(total < 6 * 21 * 2, "{total}");
-    // Pick a node that leaves the first server's checks to another node, so its saved-probes counter is
-    // not zero.
+    // Pick a node that leaves the first server's checks to another node, so that its
+    // `lb_cluster_probes_saved_total` metric is not zero.
     let other = (0..3).find(|index| fixture.prober(0, 0) != Some(*index)).unwrap();
     let metrics = http_request(fixture.site.own(other), "GET /metrics?scope=global", &[], "").unwrap().text();
     assert!(metrics.contains("\nlb_cluster_health_shared 1\n"), "{metrics}");
@@ -245,7 +246,8 @@ fn server_unreachable_from_one_node_is_down_only_there() {
         );
     }
     let (asked, failed) = load.stop();
-    // Requests in flight on the cut connections fail: at most one per client of that node.
+    // Cutting one node off from the server fails the requests in flight between them: at most one for each
+    // client of that node.
     assert!(failed <= CLIENTS, "{failed} of {asked} requests failed");
     let events = fixture.site.command(prober, "show cluster events");
     assert!(events.contains("nodes disagree on the health of server farm/s0"), "{events}");

@@ -100,7 +100,8 @@ fn kubernetes() {
         pem = pem.display(),
     );
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
-    // Kubernetes rejects loopback endpoints. Nothing connects to these addresses.
+    // Use a documentation address, because Kubernetes rejects loopback endpoints. The test never connects
+    // to it.
     let slice = |number: usize, pod: usize| {
         json!({"metadata": {"name": format!("s{number}"), "labels": {"kubernetes.io/service-name": "web"}}, "addressType": "IPv4",
                "ports": [{"name": "http", "port": 80}, {"name": "admin", "port": 81}],

@@ -60,7 +60,7 @@ fn reply_for(server: usize, name: usize, truth: IpAddr) -> DnsReply {
             0 => DnsReply::Delayed(some_time, truth.into()),
             1 => DnsReply::ForgedId(forged, truth.into()),
             2 => DnsReply::WrongSource(forged, truth.into()),
-            // A duplicate response, which matches no pending query.
+            // Send the response twice. The second copy matches no pending query.
             _ => DnsReply::Sequence(vec![truth.clone(), truth]),
         },
     }

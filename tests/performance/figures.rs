@@ -1,4 +1,5 @@
-//! Computes medians, ratios and verdicts, and prints the result tables.
+//! Computes medians and ratios from benchmark rounds, checks them against the performance goals, and prints
+//! the result tables.
 
 use std::fmt::{self, Write as _};
 

@@ -14,7 +14,8 @@ struct Model {
     map: BTreeMap<String, String>,
 }
 
-/// Returns command number `number` and applies it to `model`.
+/// Returns the runtime API command with index `number` in the test's sequence, and applies its effect to
+/// `model`, the expected state.
 fn step(number: usize, map: &str, model: &mut Model) -> String {
     let key = format!("k{}", number * 7 % 23);
     let value = format!("v{number}");

@@ -1,5 +1,5 @@
-//! An address that the `notify` command moves, as a cloud provider's API would. Here the command
-//! changes the client's route.
+//! Tests with an address that the `notify` command moves between nodes, as it would through a cloud
+//! provider's API. Here the command changes the test client's route.
 
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::World;

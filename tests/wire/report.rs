@@ -1,4 +1,4 @@
-//! Human-readable comparison of results with the recordings.
+//! Formats a human-readable comparison of lb's test results with those recorded from HAProxy.
 
 use crate::wire::{
     case::{Case, Side},
@@ -7,7 +7,8 @@ use crate::wire::{
 };
 use std::fmt::Write;
 
-/// Each case that ran, with its difference from the recording, if any.
+/// The test cases that ran, each with the difference, if any, between its result and the recorded HAProxy
+/// behaviour.
 pub(crate) struct Report<'a> {
     rows: Vec<(&'a Case, Option<String>)>,
 }
@@ -36,7 +37,7 @@ impl<'a> Report<'a> {
         Self { rows: cases.into_iter().filter_map(row).collect() }
     }
 
-    /// Returns the names of the matching cases.
+    /// Returns the names of the test cases whose result matches the recording.
     pub(crate) fn matching(&self) -> impl Iterator<Item = &str> {
         self.rows.iter().filter(|(_, diff)| diff.is_none()).map(|(case, _)| case.name.as_str())
     }
@@ -53,7 +54,8 @@ impl<'a> Report<'a> {
         let mut last = "";
         for (case, diff) in &self.rows {
             if let Some(diff) = diff.as_ref().filter(|_| wanted(&case.name)) {
-                // Print an error that affects a whole configuration only once.
+                // An error in a configuration file fails every case that uses the file, so print it only
+                // for the first of consecutive cases.
                 let shown = if diff == last && diff.starts_with("configs/") { "(the same)\n" } else { diff };
                 let _ = writeln!(text, "== {} ({}): {}\n{shown}", case.name, case.config, case.doc.join(" "));
                 last = diff;

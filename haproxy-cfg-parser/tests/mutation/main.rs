@@ -23,7 +23,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Minimum share of verdicts that must agree, per thousand.
+/// Minimum share of mutated configurations, per thousand, that the parser and HAProxy must both accept or
+/// both reject.
 const MIN_AGREEMENT_PER_MILLE: usize = 970;
 
 fn main() -> ExitCode {

@@ -46,7 +46,8 @@ enum Side {
     Parser,
 }
 
-/// Returns the known reason why the verdicts differ, or `None` if the difference is a bug.
+/// Returns the known reason why HAProxy (`theirs`) and this parser (`ours`) judge a configuration
+/// differently, or `None` if the difference is a bug.
 pub(crate) fn of(theirs: &Verdict, ours: &Verdict) -> Option<&'static str> {
     let (side, alerts) =
         if ours.accepted { (Side::Haproxy, &theirs.alerts) } else { (Side::Parser, &ours.alerts) };

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 /// Number of up/down transitions within the window that counts as flapping.
 const FLAP_THRESHOLD: usize = 4;
-/// Length of the flap window, in check intervals. A server that is held down for flapping must also pass
-/// its checks for this long to be released.
+/// Length of the window in which up/down transitions are counted, in check intervals. A server that is kept
+/// down because of flapping must also pass its checks for this long to be marked up again.
 const FLAP_WINDOW_INTERVALS: u32 = 10;
 
-/// Recent transitions of one server's committed verdict.
+/// Times of the recent up/down transitions in one server's cluster-wide health state, used to detect
+/// flapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FlapDetector {
     up: Option<bool>,
@@ -18,7 +19,8 @@ pub struct FlapDetector {
 }
 
 impl FlapDetector {
-    /// Records a committed ruling. `Ruling::Disputed` does not count as a transition.
+    /// Records the cluster's decision on a server's health, once Raft has committed it, to detect flapping.
+    /// `Ruling::Disputed` (the nodes disagree) does not count as a change of state.
     pub fn record(&mut self, ruling: Ruling, now: Duration) {
         let Some(up) = ruling.is_up() else { return };
         if self.up.replace(up).unwrap_or(true) != up {
@@ -29,7 +31,8 @@ impl FlapDetector {
         }
     }
 
-    /// Returns whether committing `ruling` would reach the flapping threshold.
+    /// Returns whether the server would count as flapping if the cluster adopted `ruling` as its new up or
+    /// down state.
     pub fn would_flap(&self, ruling: Ruling, inter: Duration, now: Duration) -> bool {
         let turns = ruling.is_up().is_some_and(|up| self.up.unwrap_or(true) != up);
         let window = inter * FLAP_WINDOW_INTERVALS;
@@ -37,7 +40,8 @@ impl FlapDetector {
         turns && lately + 1 >= FLAP_THRESHOLD
     }
 
-    /// Returns whether a held-down server has passed its checks for long enough to be released.
+    /// Returns whether a server that is kept down because of flapping has passed its checks for long enough
+    /// to be marked up again.
     pub fn hold_expired(well_since: Option<Duration>, inter: Duration, now: Duration) -> bool {
         well_since.is_some_and(|since| since + inter * FLAP_WINDOW_INTERVALS <= now)
     }

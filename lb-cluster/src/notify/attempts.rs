@@ -6,20 +6,21 @@ use std::time::Duration;
 
 /// Initial and maximum delay before a failed command is repeated.
 const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
-/// Number of consecutive failures after which another node should take over.
+/// Number of consecutive failures of `notify` or `notify-verify` after which another node should take over
+/// the VIPs.
 const MAX_FAILURES: u32 = 3;
 
-/// Progress of moving the VIPs to this node.
+/// Progress of the `notify` command that directs the VIPs' traffic to this node after it has acquired them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
     Pending,
-    /// The command, and the verification if there is one, has succeeded.
+    /// The `notify` command has succeeded, and so has `notify-verify` if it is configured.
     Succeeded,
-    /// The command or its verification keeps failing.
+    /// The `notify` or `notify-verify` command keeps failing.
     Failing,
 }
 
-/// One run of a command.
+/// One run of the `notify` or `notify-verify` command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
     Notify(Notice),
@@ -37,7 +38,7 @@ impl Job {
 /// A job and the delay before it runs.
 type NextJob = (Job, Duration);
 
-/// Retry state of the current acquisition.
+/// Retry state of the `notify` command for this node's current acquisition of the VIPs.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
     /// Interval between verifications, if they are configured.
@@ -50,15 +51,16 @@ impl Attempts {
         Self { verify, failures: 0 }
     }
 
-    /// Starts over for a new notification.
+    /// Resets the retry state, because a new VIP event is about to run the `notify` command.
     pub(super) fn reset(&mut self) {
         self.failures = 0;
     }
 
-    /// Records the result of `job`. Returns the lease term with its progress, if known, and the next
-    /// job with its delay.
+    /// Records the result of `job`, a run of the `notify` or `notify-verify` command. Returns the Raft term
+    /// of the VIP acquisition with the resulting progress, if known, and the next job with its delay.
     pub(super) fn finish(&mut self, job: Job, succeeded: bool) -> (Option<(u64, Progress)>, Option<NextJob>) {
-        // Never repeat the command for a release: that could undo the next holder's move of the address.
+        // Never repeat the `notify` command for a release of the VIPs: that could undo the command with
+        // which the next holder moved the address to itself.
         if matches!(job, Job::Notify(Notice { acquired: false, .. })) {
             return (None, None);
         }

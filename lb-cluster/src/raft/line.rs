@@ -16,7 +16,8 @@ use std::time::Duration;
 pub struct Line {
     to: NodeId,
     link: Link,
-    /// Whether the peer predates acknowledged table updates, or `None` if not determined yet.
+    /// Whether the peer runs an older lb version that does not acknowledge stick table updates, or `None`
+    /// if not determined yet.
     is_legacy: Option<bool>,
 }
 
@@ -30,7 +31,7 @@ impl Line {
         self.to
     }
 
-    /// Sends a shared health frame and returns the peer's response.
+    /// Sends the peer a message about cluster-wide health checks and returns its response.
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.
@@ -55,8 +56,8 @@ impl Line {
         let old = match self.is_legacy {
             Some(true) => Request::Share(tally.parcel),
             _ => match (self.request(Request::Tally(tally), limit).await, unsure) {
-                // Retry in the old format; a peer that accepts only that format predates
-                // acknowledgements.
+                // The peer refused the request, so resend the updates in the old format. If it accepts
+                // that, it runs an older lb version that does not acknowledge updates.
                 (Err(transport::Error::Refused(_)), Some(parcel)) => Request::Share(parcel),
                 (answer, _) => {
                     self.is_legacy = answer.is_ok().then_some(false);
@@ -69,10 +70,11 @@ impl Line {
         full_sync_requested(answer)
     }
 
-    /// Sends a handover message. Returns true if the peer relays packets to this node.
+    /// Sends the peer a message about a VIP handover. Returns true if the peer forwards the packets of this
+    /// node's draining connections to this node.
     ///
     /// # Errors
-    /// Fails if no response arrives within `limit` or the peer does not support relaying.
+    /// Fails if no response arrives within `limit` or the peer does not support such relaying.
     pub(crate) async fn send_handover(
         &mut self,
         message: HandoverMessage,
@@ -84,7 +86,7 @@ impl Line {
         }
     }
 
-    /// Exchanges secret replication sync messages with the peer.
+    /// Sends the peer a message that synchronises replicated secrets, and returns its response.
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.

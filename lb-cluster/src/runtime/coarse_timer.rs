@@ -45,7 +45,8 @@ pub(super) fn fire_due() {
     }
 }
 
-/// Waits until the thread's first wake-up after `from`, or until `until` at the latest.
+/// Sleeps until another event wakes this thread after the time `from`, or until the deadline `until` if
+/// none does.
 pub(super) async fn sleep_between(from: Instant, until: Instant) {
     let mut wait = CoarseTimer { from, number: None };
     tokio::select! {

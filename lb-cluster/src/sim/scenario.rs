@@ -19,7 +19,8 @@ pub(super) struct RunResult {
     pub(super) trace: Vec<String>,
     /// Number of operations of the linearizability workload that received a response.
     pub(super) completed_operations: usize,
-    /// Peak number of requests admitted by the rate limit workload.
+    /// Peak number of client requests admitted in the simulated workload that tests cluster-wide rate
+    /// limits.
     pub(super) admitted: u64,
 }
 
@@ -45,7 +46,8 @@ pub(super) fn simulate(options: RunOptions) -> RunResult {
     });
     run_until(at + FAULTS_DURATION);
     faults::heal_all();
-    // Wait for freshly restarted nodes to leave their startup quarantine.
+    // Wait for freshly restarted nodes to end their start-up quarantine, which lasts until any VIP lease
+    // granted before the restart has expired.
     let silent = |sim: &mut super::Sim| sim.world.machines.iter().any(Machine::is_in_quarantine);
     while with(|sim| {
         sim.executor.now() < at + FAULTS_DURATION + 1500 * MS && silent(sim) && sim.world.violation.is_none()
@@ -99,8 +101,8 @@ pub(super) fn run_until(until: u64) {
     }
 }
 
-/// Creates the machines and schedules their start. Returns `true` for a long run, which also tests
-/// preferred nodes.
+/// Creates the simulated machines and schedules their start. Returns `true` if this is a long run, which
+/// also checks that the VIPs return to the preferred node.
 fn create_machines() -> bool {
     let (count, long) = with(|sim| {
         let world = &mut sim.world;
@@ -163,8 +165,8 @@ impl super::Sim {
     }
 }
 
-/// Checks liveness: exactly one healthy VIP holder, to which neighbours send traffic and which has
-/// every acknowledged change.
+/// Checks liveness: exactly one healthy node holds the VIPs, the neighbours send their traffic to that
+/// node, and it has applied every change that was acknowledged.
 fn check_liveness() {
     if with(|sim| sim.world.violation.is_some()) {
         return;
@@ -193,9 +195,9 @@ fn check_liveness() {
     }
 }
 
-/// Checks that the preferred node holds the VIPs again after the faults. The fault phase is shorter than
-/// the initial failback delay, so no earlier move can have doubled that delay or given the VIPs to the
-/// second most preferred node.
+/// Checks that the preferred node holds the VIPs again after the faults. The faults last less than the
+/// initial delay before VIPs move to a more preferred node. No such move can therefore have happened during
+/// the faults, which could have doubled that delay or given the VIPs to the second most preferred node.
 fn check_preferred_node() {
     with(|sim| {
         let now = sim.executor.now();

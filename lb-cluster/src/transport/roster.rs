@@ -11,7 +11,8 @@ pub struct Roster(Arc<RwLock<Entries>>);
 #[derive(Debug, Default)]
 struct Entries {
     members: Vec<Member>,
-    /// Additional nodes that members have reported as part of the cluster.
+    /// Nodes that are not in the local member list, but may connect because members have reported them as
+    /// part of the cluster.
     vouched: Vec<Member>,
 }
 
@@ -26,7 +27,8 @@ impl Roster {
         self.0.write().unwrap_or_else(PoisonError::into_inner).members = members;
     }
 
-    /// Replaces the additional nodes that are admitted because members report them.
+    /// Replaces the list of nodes that may connect although they are not in the local member list, because
+    /// members have reported them as part of the cluster.
     pub fn vouch(&self, vouched: Vec<Member>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).vouched = vouched;
     }
@@ -64,7 +66,8 @@ mod tests {
         roster.vouch(vec![member("d", 4)]);
         assert!(roster.allows_address(address(4)) && roster.member("d", address(4)).is_some());
         assert_eq!(roster.member("d", address(1)), None);
-        // Replacing the member list with an older one does not revoke a node admitted through `vouch`.
+        // Node `d` was allowed through `vouch`, so it stays allowed when the member list is replaced by an
+        // older one that lacks it.
         roster.replace(vec![member("a", 1), member("b", 2)]);
         assert!(roster.allows_address(address(4)));
         roster.vouch(Vec::new());

@@ -27,7 +27,8 @@ pub(super) enum Step {
 /// Progress of a graceful drain.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GracefulDrain {
-    /// Time since the start of the drain at which new connections were first refused.
+    /// Time from the start of the drain until new connections were first refused. `None` while they are
+    /// still accepted.
     refused: Option<Duration>,
 }
 

@@ -19,31 +19,31 @@ const BOUNCE_BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::
 /// Interval between extensions of the time for which draining connections may pass the guard (the VIP
 /// packet filter).
 const DRAIN_EXTEND_INTERVAL: Duration = Duration::from_millis(300);
-/// Interval between listings of the draining connections: the normal one, and the one for at least
-/// `LONG_LIST` connections.
+/// Intervals at which the list of draining connections is refreshed: the first applies normally, the second
+/// with at least `LONG_LIST` connections.
 const LIST_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(2));
 const LONG_LIST: usize = 10_000;
-/// Time for which the old holder still accepts connections once the new holder serves, while clients learn
-/// that the VIPs have moved.
+/// Time for which the old VIP holder still accepts connections after the new holder has started serving, so
+/// that clients can learn that the VIPs have moved.
 const ACCEPT_GRACE: Duration = Duration::from_millis(400);
 /// Time allowed for TCP handshakes in progress once new connections are refused.
 const HANDSHAKE_GRACE: Duration = Duration::from_millis(30);
-/// Latest time after the release at which connections are first listed. The successor waits five
-/// seconds for the list.
+/// Maximum time from releasing the VIPs until this node first lists its draining connections. The
+/// successor, which relays their packets, waits five seconds for that list.
 const FIRST_LIST_DEADLINE: Duration = Duration::from_secs(3);
 /// Maximum time for another node to acquire the VIPs.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time for which connections are accepted while the new holder's `notify` command has not
-/// succeeded.
+/// Maximum time for which the previous VIP holder keeps accepting connections while it waits for the new
+/// holder's `notify` command to succeed.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum duration of a drain whose packets no node relays, counted from the refusal of new
-/// connections.
+/// Maximum time for which established connections may drain during a handover if the new VIP holder does
+/// not relay their packets to this node. Counted from when this node stops accepting connections.
 const UNRELAYED_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reason for a planned handover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// `cluster step-down`.
+    /// The operator ran `cluster step-down`.
     Operator,
     /// A preferred node is available.
     Preferred,
@@ -62,12 +62,13 @@ pub(crate) struct Request {
     pub(crate) term: u64,
 }
 
-/// Result of [`Action::Prepare`].
+/// Result of [`Action::Prepare`], the check that the chosen successor can take over the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Preparation {
-    /// The successor cannot be elected at present.
+    /// The chosen successor cannot be elected Raft leader at present.
     Failed,
-    /// The successor can be elected; `relays` if it forwards this node's packets.
+    /// The successor can be elected Raft leader. `relays` is true if it will forward the packets of this
+    /// node's established connections to this node.
     Confirmed { relays: bool },
 }
 
@@ -87,8 +88,8 @@ pub(crate) struct Inputs {
     pub(crate) now: Moment,
     pub(crate) request: Option<Request>,
     pub(crate) holds: bool,
-    /// Whether the previous holder has yet to list its connections. The VIPs must not move again
-    /// before it has, or packets could loop.
+    /// Whether the previous VIP holder has yet to send the list of its draining connections. The VIPs must
+    /// not move again until it has, or relayed packets could loop between nodes.
     pub(crate) awaits_predecessor: bool,
     pub(crate) preparation: Option<Preparation>,
     pub(crate) takeover: Takeover,
@@ -102,7 +103,8 @@ pub(crate) enum Action {
     Prepare(NodeId),
     /// Reports that the handover to the given node was cancelled.
     Abandon(Cause, NodeId),
-    /// Keeps the guard open for established connections a little longer.
+    /// Extends the time for which the guard (the VIP packet filter) admits packets of established
+    /// connections.
     ExtendDrain,
     /// Stops accepting connections.
     Refuse,
@@ -116,7 +118,8 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ready {
     pub(crate) request: Request,
-    /// Whether the successor relays this node's connections.
+    /// Whether the next VIP holder forwards the packets of this node's established connections to this node
+    /// while they drain.
     pub(crate) relays: bool,
 }
 
@@ -124,7 +127,8 @@ pub(crate) struct Ready {
 enum Phase {
     #[default]
     Idle,
-    /// The flag records whether this node held the VIPs when the preparation started.
+    /// A handover is being prepared. The flag is true if this node held the VIPs when the preparation
+    /// started.
     Preparing(Request, bool),
     Ready(Ready),
 }
@@ -140,7 +144,7 @@ struct Drain {
     listed: Option<Moment>,
 }
 
-/// The outgoing side of planned handovers.
+/// State of planned VIP handovers on the node that gives the VIPs away.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Handover {
     phase: Phase,
@@ -162,7 +166,7 @@ impl Handover {
         self.drain.is_some()
     }
 
-    /// Returns whether the node drains and still accepts new connections.
+    /// Returns whether this node is draining after a handover but still accepts new connections.
     pub(crate) fn is_accepting(&self) -> bool {
         self.drain.is_some_and(|drain| drain.refused.is_none())
     }
@@ -187,7 +191,8 @@ impl Handover {
         actions
     }
 
-    /// Records that the VIPs were released. With `drains`, their connections stay on this node.
+    /// Records that the VIPs were released. If `drains` is true, this node keeps serving the established
+    /// connections to them.
     pub(crate) fn released(&mut self, now: Moment, drains: bool) {
         let relayed = self.ready().is_some_and(|ready| ready.relays);
         let drain = Drain { relayed, begun: now, extended: now, served: None, refused: None, listed: None };

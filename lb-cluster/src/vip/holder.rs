@@ -1,12 +1,13 @@
 //! The VIP state machine: takes a node's observations and returns the actions to execute, in order.
 //!
-//! It is a pure step function of the time, the Raft status and the state of the guard. The Raft
-//! role alone never decides, because a partitioned leader still considers itself the leader.
+//! It is a pure step function of the time, the Raft status and the state of the guard (the nftables filter
+//! on VIP traffic). Being the Raft leader is not enough to hold the VIPs, because a partitioned leader
+//! still considers itself the leader.
 
 use super::{Announcer, Lease, Moment};
 use std::time::Duration;
 
-/// Minimum remaining lease time for which the VIPs are acquired.
+/// Minimum time that must remain of the lease for this node to acquire the VIPs.
 const MIN_LEASE_REMAINING: Duration = Duration::from_millis(8);
 /// Minimum time by which a renewal must extend the lease to be passed on to the guard (the VIP packet
 /// filter).
@@ -15,10 +16,11 @@ const MIN_RENEWAL_GAIN: Duration = Duration::from_millis(5);
 const UNHEALTHY_GRACE: Duration = Duration::from_millis(300);
 /// Interval between refreshes of the VIPs, whose lifetime in the kernel is one second.
 const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(300);
-/// Initial and maximum backoff before reacquiring the VIPs after losing the guard. The first loss
-/// has no backoff; during a backoff, the VIPs go to a healthy node if there is one.
+/// Initial and maximum backoff before reacquiring the VIPs after losing the guard (the VIP packet filter).
+/// The first loss has no backoff; during a backoff, the VIPs go to a healthy node if there is one.
 const GUARD_LOSS_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// Time for which the guard must have stayed intact for `GUARD_LOSS_BACKOFF` to reset.
+/// Time for which the guard (the VIP packet filter) must have stayed intact for `GUARD_LOSS_BACKOFF` to
+/// reset.
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(10);
 
 /// Inputs to one step of the VIP state machine.
@@ -34,23 +36,24 @@ pub struct Inputs {
     pub fit: bool,
     /// Whether another node that is eligible to hold the VIPs is healthy.
     pub other_fit: bool,
-    /// Whether the guard is installed and accepted the last renewal.
+    /// Whether the guard (the VIP packet filter) is installed and accepted the last lease renewal.
     pub guarded: bool,
     /// Whether the node must give up the VIPs, because of shutdown, an operator's request or a
     /// handover.
     pub leaving: bool,
-    /// Whether a link or member recovered or another host claimed a VIP, which calls for new
-    /// announcements.
+    /// Whether the VIPs must be announced again, because a network link or cluster member recovered or
+    /// another host claimed a VIP.
     pub stirred: bool,
 }
 
-/// Action of the VIP state machine. The caller must execute all actions in order and recheck the
-/// clock after `Guard`: a guard opened too late must be closed and reported as not guarded.
+/// Action of the VIP state machine. The caller must execute all actions in order and recheck the clock
+/// after `Guard`, which opens the VIP packet filter. If the filter was opened too late, the caller must
+/// close it and report the VIPs as not guarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
     Rebuild,
-    /// Opens the guard until the given time and no longer.
+    /// Opens the guard (the VIP packet filter), admitting VIP traffic until the given time and no longer.
     Guard(Moment),
     /// Closes the guard, blocking VIP traffic.
     Close,
@@ -73,7 +76,7 @@ pub enum Action {
 pub enum Reason {
     /// The lease expired, because this node lost leadership or contact with a quorum.
     Lapsed,
-    /// The guard was lost or could not be renewed.
+    /// The guard (the VIP packet filter) was removed, or its timeout could not be renewed.
     Unguarded,
     /// This node was unhealthy for 300 ms and another node is healthy.
     Unfit,
@@ -107,13 +110,14 @@ pub struct Holder {
     /// term.
     handed_over_term: Option<u64>,
     unhealthy_since: Option<Moment>,
-    /// Backoff after a lost guard: earliest time to reacquire the VIPs, and the next delay.
+    /// Backoff after losing the guard (the VIP packet filter): the earliest time to reacquire the VIPs, and
+    /// the delay to apply after the next loss.
     backoff: (Moment, Duration),
 }
 
 impl Holder {
-    /// Creates a state machine that holds no VIPs. `succession` is how long a previous holder may
-    /// keep responding after its lease.
+    /// Creates a state machine that holds no VIPs. `succession` is how long a previous holder may keep
+    /// responding on the VIPs after its lease has expired.
     pub fn new(lease: Lease, succession: Duration) -> Self {
         Self {
             lease,
@@ -133,8 +137,8 @@ impl Holder {
     }
 
     /// Moves the current lease, if any, to Raft term `term` without releasing the VIPs, and allows
-    /// acquiring them in that term. Pair mode uses this when it switches between holding the VIPs with and
-    /// without a quorum.
+    /// acquiring them in that term. A two-node cluster (pair mode) uses this when it switches between
+    /// holding the VIPs with and without a quorum.
     pub(crate) fn continue_in(&mut self, term: u64) {
         self.tenure = self.tenure.map(|active| ActiveLease { term, ..active });
         (self.term, self.handed_over_term) = (term, None);
@@ -261,8 +265,8 @@ impl Holder {
         }
     }
 
-    /// Requests a leadership transfer. The VIPs must not be held, because a transfer bypasses
-    /// leases.
+    /// Requests a Raft leadership transfer. The VIPs must already be released, because the new leader is
+    /// elected without waiting for this node's lease to expire.
     fn request_transfer(&mut self, inputs: &Inputs, actions: &mut Vec<Action>) {
         self.handed_over_term = inputs.leads;
         actions.push(Action::Transfer);

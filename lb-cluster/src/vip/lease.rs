@@ -19,7 +19,8 @@ impl Lease {
         Self((election * LEASE_FRACTION.0 / LEASE_FRACTION.1).saturating_sub(MAX_GUARD_DELAY))
     }
 
-    /// Returns the expiry of a lease based on a request sent at `acked`.
+    /// Returns the expiry of the lease, given `acked`, the send time of the latest request that a quorum
+    /// acknowledged.
     pub fn end(&self, acked: Moment) -> Moment {
         acked + self.0
     }

@@ -33,7 +33,7 @@ pub struct Reference {
     content_hash: AtomicU64,
     /// Whether the runtime API has modified the list.
     edited: AtomicBool,
-    /// Serialises writers until a change has reached all views.
+    /// Serialises writers. Held until a change has been applied to every compiled form (view) of the list.
     write_lock: Mutex<()>,
     versions: Mutex<Versions>,
     views: Mutex<Vec<Weak<dyn View>>>,
@@ -114,7 +114,7 @@ impl Reference {
         }
     }
 
-    /// Checks that every view accepts the entry.
+    /// Checks that the entry is valid for every map and ACL that uses this list.
     ///
     /// # Errors
     /// Returns the reason why the key or value is invalid.
@@ -122,12 +122,13 @@ impl Reference {
         self.all_views().iter().try_for_each(|view| view.check(key, value))
     }
 
-    /// Matches the text against every view and formats the results for `get map` and `get acl`.
+    /// Matches the text against each map and ACL that uses this list, and formats the results for `get map`
+    /// and `get acl`.
     pub fn find(&self, text: &str) -> Vec<String> {
         self.all_views().iter().filter_map(|view| view.find(text)).collect()
     }
 
-    /// Applies a change and propagates it to all views.
+    /// Applies a change to the list and updates the compiled patterns of every map and ACL that uses it.
     ///
     /// # Errors
     /// Returns the reason why the change was rejected.
@@ -161,7 +162,8 @@ impl Reference {
         (self.file.as_deref(), &self.title, self.content_hash.load(Ordering::Relaxed))
     }
 
-    /// Copies the runtime-modified entries from `known`, a list with the same origin.
+    /// Replaces this list's entries with those of `known`, the same list in the previous configuration, so
+    /// that runtime API changes survive a reload.
     pub(crate) fn inherit(&self, known: &Self) {
         let _writing = lock(&self.write_lock);
         let versions = known.versions().clone();
@@ -188,7 +190,8 @@ impl Reference {
         self.all_views().into_iter().find_map(|view| view.as_map(matcher, output))
     }
 
-    /// Registers a map or ACL view, to be updated when the list changes.
+    /// Registers `view`, a compiled form of this pattern list used by a map or ACL, so that it is updated
+    /// when the list changes.
     pub(super) fn attach(&self, view: &Arc<impl View + 'static>, map: bool) {
         if map { &self.map } else { &self.acl }.store(true, Ordering::Relaxed);
         let weak: Weak<dyn View> = Arc::downgrade(view) as Weak<dyn View>;
@@ -226,7 +229,7 @@ impl References {
         Ok(reference)
     }
 
-    /// Returns the list of a file, if any expression uses it.
+    /// Returns the pattern list loaded from the file `name`, if any expression uses that file.
     pub fn find(&self, name: &str) -> Option<Arc<Reference>> {
         lock(&self.all).iter().find(|known| known.file.as_deref() == Some(name)).cloned()
     }
@@ -251,7 +254,8 @@ impl References {
         reference
     }
 
-    /// Numbers the lists in order of first use in the configuration and returns them.
+    /// Assigns IDs to all map and ACL pattern lists, in order of first use in the configuration, and
+    /// returns the lists.
     pub fn finish(&self) -> Vec<Arc<Reference>> {
         let mut all = lock(&self.all).clone();
         all.sort_by(|one, other| one.place.cmp(&other.place));

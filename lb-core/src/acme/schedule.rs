@@ -84,8 +84,9 @@ impl Schedule {
         self.is_forced
     }
 
-    /// Records a successful order. Returns true if it repeated the previous order soon after the enforced
-    /// delay ended, which indicates a renewal loop and lengthens the next delay.
+    /// Records a successful certificate order and sets a minimum delay before the next. Returns true if the
+    /// order was identical to the previous one and came soon after the previous delay ended. That indicates
+    /// a renewal loop, so the delay is lengthened.
     pub(super) fn succeeded(&mut self, order: Provenance, now: i64) -> bool {
         let is_repeat =
             !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| *previous == order);

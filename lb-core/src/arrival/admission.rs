@@ -22,7 +22,7 @@ pub(crate) async fn admit_boxed(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         arrival.count_session();
         return Some(arrival);
     }
-    // Boxed to keep the task small for connections without rules.
+    // Box the future, so that its size does not enlarge the task of connections that have no rules to run.
     Box::pin(run_admission(arrival)).await
 }
 
@@ -44,7 +44,8 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     admit_session(&mut arrival, &frontend).then_some(arrival)
 }
 
-/// Admits a cleartext connection in place. Returns `false` if it must be closed.
+/// Runs the admission steps (connection rules, PROXY header, session rules) on a cleartext connection.
+/// Returns `false` if the connection must be closed.
 pub async fn admit(arrival: &mut Arrival) -> bool {
     let frontend = Arc::clone(&arrival.frontend);
     admit_connection(arrival, &frontend).await && admit_session(arrival, &frontend)
@@ -91,7 +92,8 @@ fn admit_session(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
     true
 }
 
-/// Returns the headers expected at the start of the connection, in wire order.
+/// Returns which of the PROXY and NetScaler headers are expected at the start of the connection, in wire
+/// order.
 fn expected_headers(arrival: &Arrival) -> [Option<Kind>; 2] {
     let Some(session) = &arrival.session else { return [None; 2] };
     let listener = &session.listener;
@@ -171,7 +173,8 @@ fn log(arrival: &mut Arrival, frontend: &Arc<Frontend>, reason: &str) {
     });
 }
 
-/// Calls `use_it` with a temporary exchange that borrows the session.
+/// Calls `use_it` with a temporary `Exchange` built around the connection's session, so that rules and log
+/// formats can be evaluated before any request exists.
 fn with_exchange<T>(
     arrival: &mut Arrival,
     frontend: &Arc<Frontend>,

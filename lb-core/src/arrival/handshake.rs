@@ -29,7 +29,8 @@ pub(super) fn wrap_in_tls(arrival: Arrival, endpoint: &Endpoint) -> Option<Arriv
     }
 }
 
-/// Performs the TLS handshake and stores the session information and any error in the session.
+/// Performs the TLS handshake, and records the negotiated TLS parameters and any error in the client's
+/// session.
 pub(super) async fn handshake(arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Failure> {
     let Arrival { io: Io::Tls(tls), deadline, session: Some(session), plan, .. } = arrival else {
         return Ok(());

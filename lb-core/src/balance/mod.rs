@@ -30,7 +30,7 @@ use table::Table;
 #[derive(Debug)]
 pub struct Balance {
     algorithm: Algorithm,
-    /// `option allbackups`.
+    /// Whether all backup servers are used at once instead of only the first (`option allbackups`).
     all_backups: bool,
     /// `hash-balance-factor`, in percent; 0 disables it.
     balance_factor: u32,

@@ -3,9 +3,10 @@
 /// A parsed agent response line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AgentReply<'a> {
-    /// `up`, `down`, `stopped` or `fail` as received, and whether it means up.
+    /// The state word in the agent's response (`up`, `down`, `stopped` or `fail`), and whether it marks the
+    /// server as up.
     pub(super) health: Option<(&'a str, bool)>,
-    /// `ready`, `drain` or `maint`.
+    /// Administrative state requested by the agent: `ready`, `drain` or `maint`.
     pub(super) admin: Option<Administrative>,
     /// Weight as a percentage, such as `75%`.
     pub(super) weight: Option<&'a str>,
@@ -13,7 +14,7 @@ pub(super) struct AgentReply<'a> {
     pub(super) maxconn: Option<&'a str>,
     /// The first unrecognised word.
     pub(super) unknown: Option<&'a str>,
-    /// The text after `#`.
+    /// The comment that follows `#` in the agent's response.
     pub(super) comment: &'a str,
 }
 

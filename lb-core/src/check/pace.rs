@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Default interval between checks.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of slots per interval. Checks due in the same slot run together.
+/// Number of time slots into which a check interval is divided. Checks due in the same slot run together.
 const SLOTS_PER_INTERVAL: u128 = 64;
 /// Intervals shorter than this are ignored when spreading the initial checks.
 const MIN_SPREAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,8 +62,9 @@ pub fn align_to_slot(due: Duration, interval: Duration) -> Duration {
     if late * 2 < slot { due.saturating_sub(nanos(late)) } else { due.saturating_add(nanos(slot - late)) }
 }
 
-/// Returns each check's initial delay. The checks are spread in order over their own interval, or
-/// over the shortest interval of at least one second if that is longer (manual 3.1
+/// Returns each check's initial delay, which staggers the first checks. The check at index `i` of `n` waits
+/// `i / n` of its own interval. An interval under one second is replaced by the shortest configured
+/// interval of at least one second, if there is one. `max_spread` caps the interval (manual 3.1
 /// "max-spread-checks").
 pub fn initial_delays(intervals: &[Duration], max_spread: Option<Duration>) -> Vec<Duration> {
     let shortest = intervals

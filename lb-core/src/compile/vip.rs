@@ -1,5 +1,5 @@
-//! Checks listeners against the VIPs. An unguarded VIP needs its own socket, so that it can be
-//! released independently.
+//! Checks listeners against the VIPs. A VIP without an nftables guard (a filter that blocks its traffic
+//! while this node has no lease) needs its own socket, so that it can be released independently.
 
 use super::Options;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Host};
@@ -43,7 +43,8 @@ pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     findings
 }
 
-/// Reports wildcard addresses and hostnames on one line that cover an unguarded VIP.
+/// Reports the wildcard addresses and hostnames on one configuration line that would accept connections to
+/// a VIP that has no nftables guard.
 fn check_line(
     bind: &Bind,
     keyword: &str,

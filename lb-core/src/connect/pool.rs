@@ -33,7 +33,8 @@ pub enum Wanted {
 struct Idle {
     io: Io,
     since: Instant,
-    /// The server's address change count when the connection was requested.
+    /// Number of times that the server's address had changed when this connection was requested. Used to
+    /// detect connections to an outdated address.
     address_changes: u32,
     /// Whether the connection has carried a second request.
     proven: bool,
@@ -78,7 +79,8 @@ impl ThreadPool {
         }
     }
 
-    /// Closes an arbitrary connection that has a reuse key.
+    /// Closes an arbitrary idle connection from among those that only requests with a matching reuse key
+    /// may use.
     fn drop_named(&mut self, server: &Server) {
         if self.named.as_mut().is_some_and(|named| named.drop_any()) {
             uncount(server, 1);
@@ -110,7 +112,8 @@ impl IdlePools {
     /// Returns the number of idle connections for each of `threads` threads.
     pub(crate) fn by_thread(&self, threads: usize) -> Vec<usize> {
         let count = |pool: &Mutex<ThreadPool>| pool.lock().unwrap_or_else(PoisonError::into_inner).len();
-        // Avoid allocating: in a large backend, most servers may never have had an idle connection.
+        // Do not allocate the server's per-thread pools just to count them: in a large backend, most
+        // servers may never have had an idle connection.
         self.0.get().map_or_else(|| vec![0; threads], |all| all.iter().map(count).collect())
     }
 
@@ -120,10 +123,12 @@ impl IdlePools {
     }
 }
 
-/// One thread's connection demand for one server.
+/// Statistics on how many connections to one server one thread uses, which determine how many idle ones it
+/// keeps.
 struct Demand {
     server: Arc<Server>,
-    /// The server's address change count at the last check.
+    /// Number of times that the server's address had changed when this thread last checked. Used to detect
+    /// a new change.
     address_changes: u32,
     /// Smoothed peak of concurrently used connections on this thread, which is the target pool
     /// size.
@@ -134,7 +139,8 @@ struct Demand {
 }
 
 thread_local! {
-    /// This thread's connection demand, indexed by the server's `uid`.
+    /// Per server, indexed by its `uid`: this thread's connection usage, from which the target size of the
+    /// idle pool is derived.
     static DEMANDS: RefCell<Vec<Option<Demand>>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -148,7 +154,7 @@ const MIN_NAMED_IDLE: usize = 5;
 /// Default for `pool-purge-delay`, the time an idle connection is kept.
 pub(crate) const PURGE_DELAY: Duration = Duration::from_secs(5);
 
-/// Calls `f` with this thread's demand record for `server`, creating it on first use.
+/// Calls `f` with this thread's connection usage statistics for `server`, creating them on first use.
 #[inline]
 fn with_demand<T>(server: &Arc<Server>, f: impl FnOnce(&mut Demand) -> T) -> T {
     DEMANDS.with_borrow_mut(|needs| {
@@ -197,7 +203,8 @@ pub struct InUse {
 }
 
 impl InUse {
-    /// Returns the server's address change count at the time the connection was requested.
+    /// Returns the number of times that the server's address had changed when this connection was
+    /// requested.
     pub fn moves(&self) -> u32 {
         self.moves
     }
@@ -245,8 +252,8 @@ fn find(server: &Arc<Server>, mut take: impl FnMut(&mut ThreadPool) -> Option<Id
     if let Some(idle) = own {
         return Some(idle.io);
     }
-    // Skip locked pools. At worst this misses an idle connection, as if it had been returned too
-    // late.
+    // Skip other threads' pools that are currently locked. At worst this misses an idle connection, which
+    // is no worse than if it had been returned a moment later.
     let taken = pools.others().filter_map(|pool| take(&mut *pool.try_lock().ok()?)).next();
     taken.and_then(|idle| idle.io.moved_here())
 }
@@ -287,8 +294,8 @@ pub(crate) fn release_named(
             pool.drop_closed(server);
         }
         if name.is_some() && same && keeps && !has_room(&pool) {
-            // Evict another keyed connection: the most recent key is the most likely to be
-            // requested again.
+            // The pool is full, so evict another connection that has a reuse key: the key just used is the
+            // most likely to be requested again.
             pool.drop_named(server);
         }
         if same && has_room(&pool) {
@@ -364,7 +371,8 @@ mod tests {
         let in_use = begin(&server);
         give(&server, in_use, first, false, Instant::now());
 
-        // A request that may not reuse an idle connection (`http-reuse safe`) opens a new one.
+        // Simulate a request that may not reuse an idle connection (`http-reuse safe`): it opens a second
+        // one and then returns it to the pool.
         let (second, mut open) = connected();
         let in_use = begin(&server);
         give(&server, in_use, second, false, Instant::now());

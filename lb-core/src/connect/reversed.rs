@@ -30,8 +30,8 @@ struct ReverseConnection {
     name: Option<Box<[u8]>>,
 }
 
-/// Reverse connections opened by one server. Usable from all threads, regardless of which thread
-/// does their I/O.
+/// The connections that one reverse HTTP server has opened to lb. Any thread can send requests over them,
+/// regardless of which thread does their I/O.
 #[derive(Debug, Default)]
 pub struct ReverseConnections(Mutex<Vec<ReverseConnection>>);
 
@@ -60,7 +60,7 @@ struct Driver {
     /// Deadline for the peer's HTTP/2 preface.
     deadline: Deadline,
     tenure: Option<LeaseTerm>,
-    /// Whether the connection has been made available to exchanges.
+    /// Whether the connection has been added to its server's pool, so that requests can use it.
     is_listed: bool,
 }
 

@@ -38,7 +38,8 @@ enum ServerStatus {
     /// Removed from the source. Receives no new traffic and is deleted once its last connection
     /// closes.
     Draining,
-    /// Rejected by the backend. Retried when its entry in the source changes.
+    /// The backend refused to add the server. The attempt is repeated when the server's entry in the
+    /// discovery source changes.
     Refused,
 }
 
@@ -68,7 +69,7 @@ pub struct Discovery {
     connector: ArcSwapOption<Connector>,
     /// The TLS configuration of a reload that has not taken effect yet.
     staged_connector: ArcSwapOption<Connector>,
-    /// The last warning about the source's data, which is not repeated.
+    /// The last warning logged about the discovery source's data, kept to avoid logging it again.
     last_warning: Mutex<String>,
     known: Mutex<BTreeMap<String, (DiscoveredServer, ServerStatus)>>,
 }
@@ -81,7 +82,8 @@ fn sanitise_name(name: &str) -> String {
 }
 
 impl Discovery {
-    /// Creates the state for a `discover` directive, inheriting the servers of `before`.
+    /// Creates the state for a `discover` directive. On a reload, `before` is the directive's previous
+    /// state, whose discovered servers are kept.
     pub(crate) fn new(
         backend: &str,
         line: &model::Discover,
@@ -174,9 +176,10 @@ impl Discovery {
                 }
             }
             (ServerChange::Delete(name), true) => drop(known.remove(&name)),
-            // The server still has connections.
+            // The deletion failed because the server still has connections, so it stays pending.
             (ServerChange::Delete(_), false) => {}
-            // The server was deleted by other means; treat it as new next time.
+            // The change failed because something other than discovery deleted the server. Forget the
+            // server, so that it is added as new if the source reports it again.
             (
                 ServerChange::Restore(DiscoveredServer { name, .. })
                 | ServerChange::Update(DiscoveredServer { name, .. })
@@ -188,7 +191,7 @@ impl Discovery {
         }
     }
 
-    /// Returns the discovered servers that a new plan must include.
+    /// Returns the discovered servers that must be carried over into a reloaded configuration.
     pub(crate) fn present(&self) -> Vec<DiscoveredServer> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known

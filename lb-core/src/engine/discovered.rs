@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Maximum number of idle servers per update whose removal is logged individually.
+/// Maximum number of idle servers whose removal gets its own log line in one service discovery update.
 const MAX_LOGGED_DEPARTURES: usize = 100;
 
 /// Lists the `discover` lines of a plan.
@@ -19,10 +19,11 @@ pub(super) fn lines(plan: &Plan) -> Vec<Arc<Discovery>> {
     plan.backends.load().iter().flat_map(|backend| backend.discoveries.clone()).collect()
 }
 
-/// Applies `steps` on this node only; every node of a cluster queries the source itself.
+/// Applies the server changes in `steps` on this node only. They are not replicated, because every node of
+/// a cluster queries the discovery source itself.
 pub(super) fn apply_steps(stage: &ActivePlan, line: &Arc<Discovery>, steps: Vec<ServerChange>) {
     stage.with(|plan| {
-        // A reload may have removed the line.
+        // Do nothing if a reload has meanwhile removed this `discover` line from the backend.
         let has_line =
             |backend: &Arc<Backend>| backend.discoveries.iter().any(|known| Arc::ptr_eq(known, line));
         if let Some(backend) = plan.backends.find(&line.backend).filter(has_line) {
@@ -31,7 +32,8 @@ pub(super) fn apply_steps(stage: &ActivePlan, line: &Arc<Discovery>, steps: Vec<
     });
 }
 
-/// Adds and deletes servers in one batch each, because every edit copies the server list.
+/// Applies the discovered server changes to `backend`. Additions and deletions are made in one batch each,
+/// because every edit copies the server list.
 fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChange>) {
     let additions: Vec<&DiscoveredServer> = steps
         .iter()

@@ -47,7 +47,8 @@ mod tests {
     fn the_thread_is_interrupted_while_it_is_held() {
         let yielding = Yielding::begin();
         assert!(yielding._timer.is_some());
-        // `pause` only returns after a signal has been handled.
+        // `pause` only returns after a signal has been handled, so two returns show that the timer fires
+        // repeatedly.
         nix::unistd::pause();
         nix::unistd::pause();
     }

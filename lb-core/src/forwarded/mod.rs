@@ -103,7 +103,8 @@ fn text(expr: &Expr, exchange: &Exchange) -> Vec<u8> {
 }
 
 impl Node {
-    /// Writes the node, quoted if it is an IPv6 address or may have a port.
+    /// Writes the value of a `for` or `by` parameter (an RFC 7239 node), quoted if it is an IPv6 address or
+    /// may have a port.
     fn write(&self, exchange: &Exchange, end: Option<SocketAddr>, out: &mut Vec<u8>) {
         let start = out.len();
         out.push(b'"');
@@ -127,8 +128,8 @@ impl Node {
     }
 }
 
-/// Writes a node name: an address or valid name unchanged, other text as an obfuscated identifier
-/// if possible, otherwise `unknown`.
+/// Writes the node name of a `for` or `by` parameter (RFC 7239). An address or valid name is written
+/// unchanged, other text as an obfuscated identifier if possible, and anything else as `unknown`.
 fn write_name(sample: Option<Sample<'_>>, out: &mut Vec<u8>) {
     let text = match sample {
         Some(Sample::Ip(address)) => return write_address(address, out),

@@ -8,12 +8,12 @@ use crate::server::Server;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Maximum number of private connections per client, the default of HAProxy's
+/// Maximum number of idle server connections reserved for one client. Equals the default of HAProxy's
 /// `max-session-srv-conns`.
 const MAX_PRIVATE_CONNECTIONS: usize = 5;
 
-/// Idle private connections of one client, most recently used last. The streams of an HTTP/2
-/// connection share one list; they run on one thread, so the lock is never contended.
+/// Idle server connections reserved for one client, most recently used last. The streams of an HTTP/2
+/// client connection share one list; they run on one thread, so the lock is never contended.
 #[derive(Clone, Default)]
 pub(super) struct PrivatePool(Arc<Mutex<Vec<PrivateEntry>>>);
 
@@ -53,8 +53,8 @@ impl PrivatePool {
         entry.map(|entry| Arc::clone(&entry.connection.server))
     }
 
-    /// Takes a connection to `server` with the reuse key `name`, and returns whether it has
-    /// connection-level authentication.
+    /// Takes an idle connection to `server` whose reuse key is `name`. The returned flag is true if the
+    /// connection itself is authenticated (NTLM or Negotiate).
     pub(super) fn take(&self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
         let suits =
             |entry: &PrivateEntry| Arc::ptr_eq(&entry.connection.server, server) && *entry.name == *name;

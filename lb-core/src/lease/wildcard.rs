@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
 
-/// A wildcard listening socket, which may cover the VIPs of several leases.
+/// A wildcard listening socket. It may accept connections to several VIPs, each with a different lease.
 #[derive(Debug)]
 pub(crate) struct Socket {
     socket: socket2::Socket,

@@ -28,14 +28,16 @@ pub struct Context<'a> {
     pub acls: HashMap<&'a str, Vec<&'a model::Acl>>,
     /// The proxy being compiled, or `None` for process-wide rules.
     pub proxy: Option<&'a model::Proxy>,
-    /// Lookup table of the plan's proxies, filled after all of them are compiled.
+    /// Lookup table of all proxies in the configuration, filled after all of them are compiled.
     pub directory: Arc<Directory>,
     /// Cache of the section's compiled ACLs, keyed by name and the processing stage at which they
     /// are used.
     pub compiled_acls: HashMap<(String, Place), Vec<Arc<Acl>>>,
-    /// Capture slots of the section's requests.
+    /// Request capture slots of the section being compiled: the header name, if any, and the maximum
+    /// length.
     pub request_captures: Vec<(Option<HeaderKey>, usize)>,
-    /// Capture slots of the section's responses.
+    /// Response capture slots of the section being compiled: the header name, if any, and the maximum
+    /// length.
     pub response_captures: Vec<(Option<HeaderKey>, usize)>,
     /// The compiled `resolvers` sections.
     pub resolvers: Vec<Arc<Resolvers>>,

@@ -126,7 +126,7 @@ pub struct Plan {
     pub permit: ListenLease,
     /// The leases that allow this node to listen on VIPs, one per VIP group.
     pub permits: ListenLeases,
-    /// Number of plans that preceded this one.
+    /// Number of configurations that this process loaded before this one.
     pub generation: u64,
     /// How long connections may outlive a soft stop or a reload (`hard-stop-after`).
     pub hard_stop_after: Option<Duration>,

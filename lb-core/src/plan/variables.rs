@@ -13,7 +13,7 @@ use haproxy_cfg_parser::model::{self, ActionArg, Config};
 /// ones.
 #[derive(Debug, Default)]
 pub struct Variables {
-    /// Fingerprint of the lines, used to detect changes on reload.
+    /// Hash of the `set-var` lines, used to detect changes on reload.
     pub(crate) config_hash: u64,
     values: Vec<(VarKey, Value)>,
 }
@@ -27,8 +27,8 @@ impl Variables {
         (Self { config_hash: fingerprint(lines), values }, context.diagnostics)
     }
 
-    /// Sets the variables. Expressions allowed in `global` need no request, so they run on the
-    /// empty exchange from `settings`.
+    /// Sets the process-wide variables of the `global` section. Expressions allowed there need no request,
+    /// so they are evaluated against an empty placeholder request from `settings`.
     pub(crate) fn set(&self, settings: &Settings) {
         if self.values.is_empty() {
             return;

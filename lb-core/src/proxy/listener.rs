@@ -22,8 +22,8 @@ pub struct Calls {
     pub connections: u32,
     /// Number of connections currently open.
     pub standing: AtomicU32,
-    /// The `ReverseStatus` that was logged last, stored so that repeats are not logged; see
-    /// [`crate::listen`].
+    /// The `ReverseStatus` last logged for this reverse HTTP listener, stored so that repeats are not
+    /// logged; see [`crate::listen`].
     pub told: AtomicU8,
 }
 
@@ -78,7 +78,8 @@ pub struct Listener {
     /// Whether connections must close after their current request, because a reload removed the
     /// address or changed which clients are admitted.
     pub(crate) closing: AtomicBool,
-    /// Frontend that admitted the connections, kept for their last request once `closing` is set.
+    /// The frontend that accepted this listener's connections. Once `closing` is set, it is kept to serve
+    /// the last request on each of them.
     pub(crate) last_frontend: OnceLock<Arc<Frontend>>,
     /// Lease that this node must hold to listen on the address, if it is a VIP. `None` for an ordinary
     /// address.
@@ -145,8 +146,8 @@ impl Listener {
         self.announces() || self.tls.is_some()
     }
 
-    /// Returns the listen lease that governs a connection: the listener's own, or that of the VIP
-    /// that the connection reached.
+    /// Returns the VIP lease that this node must hold to serve a connection: the listener's own or, for a
+    /// wildcard listener, that of the VIP in `reached`, the connection's destination.
     #[inline]
     pub fn permit_for(&self, reached: Option<SocketAddr>) -> Option<&ListenLease> {
         match (&self.permit, &self.covered) {
@@ -174,8 +175,9 @@ impl Listener {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`], keeps
-    /// returning the old frontend after a reload that changed which clients are admitted.
+    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`], this
+    /// still returns the old frontend after a reload that changed which clients the listener admits, so
+    /// that the connection can finish its last request.
     pub(crate) fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) =

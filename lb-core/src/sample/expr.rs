@@ -28,10 +28,10 @@ impl fmt::Debug for Expr {
 }
 
 impl Expr {
-    /// Compiles an expression for evaluation at `place`. On failure, records the errors in
-    /// `context` and returns `None`.
+    /// Compiles an expression for evaluation at the processing stage `place`. On failure, records the
+    /// errors in `context` and returns `None`.
     ///
-    /// A fetch whose data is unavailable at `place` is an error, as in HAProxy's rules.
+    /// A fetch whose data is unavailable at that stage is an error, as in HAProxy's rules.
     pub fn compile(expr: &model::Expr, context: &mut Context<'_>, place: Place) -> Option<Self> {
         Self::build(expr, context, place, true)
     }

@@ -43,7 +43,7 @@ impl Table {
     pub(crate) fn changes(&self) -> Vec<Arc<Entry>> {
         let Some(journal) = &self.journal else { return Vec::new() };
         let changed = std::mem::take(&mut *journal.changed.lock().unwrap_or_else(PoisonError::into_inner));
-        // Clear the flags so that later changes queue the entries again.
+        // Clear each entry's `is_journaled` flag, so that a later change queues the entry again.
         changed.iter().for_each(|entry| entry.is_journaled.store(false, Relaxed));
         changed
     }

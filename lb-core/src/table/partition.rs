@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Maximum number of entries examined per eviction, which bounds the delay to a request.
 const MAX_EVICTION_TRIES: usize = 64;
 
-/// Delay before retrying the removal of an entry that was still tracked, in microseconds.
+/// Delay in microseconds before retrying to remove an entry that a `track-sc` rule was still using.
 const TRACKED_RETRY_MICROS: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl Partition {
         self.entries.insert_unique(entry.hash, entry, |entry| entry.hash);
     }
 
-    /// Removes an entry. Returns false if it is tracked or already removed.
+    /// Removes an entry. Returns false if a `track-sc` rule is using it or it is already removed.
     pub(super) fn remove(&mut self, entry: &Arc<Entry>) -> bool {
         if entry.trackers() > 0 {
             return false;

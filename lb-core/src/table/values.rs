@@ -21,8 +21,8 @@ impl Table {
     fn max_unseen(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
         let unacked = words.get(self.layout.unacked..).unwrap_or_default();
         let unacked = acks::unacked(unacked, cell.number(), &self.heard);
-        // Cap the unacknowledged count at this node's current value, so that events that have already left
-        // a rate's sliding window no longer count.
+        // Cap the number of local events that other nodes have not acknowledged at this node's current
+        // value. Otherwise events that have already left a rate's sliding window would still count.
         self.heard.max_unseen(unacked.min(cell.own(words, now)))
     }
 

@@ -281,7 +281,7 @@ impl Relay {
         from.flow.ended = true;
     }
 
-    /// Handles a write error on `side`. Data that it has sent can still be read.
+    /// Handles a write error on `side`. Data already sent by that side can still be read.
     fn on_write_error(&mut self, side: Side) {
         let (to, _) = self.directions(side);
         to.kill();

@@ -11,15 +11,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 thread_local! {
-    /// Cached time of the current task step. `None` between steps.
+    /// Time cached for the current task step (one stretch of non-blocking work). `None` between steps.
     static STEP: Cell<Option<Instant>> = const { Cell::new(None) };
     /// Memoised argument and result of the last call to [`at`]. Consecutive callers usually pass the same
     /// cached instant.
     static LAST: Cell<(Option<Instant>, u64)> = const { Cell::new((None, 0)) };
 }
 
-/// Returns the time cached at the start of the current task step, or the actual time outside a
-/// step.
+/// Returns the time cached at the start of the current task step (one stretch of non-blocking work), or
+/// reads the clock if called outside a step.
 #[inline]
 pub fn now() -> Instant {
     STEP.get().unwrap_or_else(Instant::now)

@@ -15,12 +15,14 @@ use std::sync::{Mutex, PoisonError};
 const FIRST_PORT: u16 = 10_000;
 /// Ports are reserved in blocks of this size, to save file descriptors.
 const BLOCK_SIZE: u16 = 50;
-/// Number of blocks. The last one ends at 32,000; Linux starts its ephemeral range at 32,768.
+/// Number of reservable blocks of ports. The last one ends at port 32,000, below Linux's ephemeral range,
+/// which starts at 32,768.
 const BLOCKS: u16 = 440;
 /// Number of /24 networks in 127.128.0.0/9, without the last, which holds the broadcast address.
 const NETWORKS: u16 = 0x7fff;
 
-/// The locks that this process holds, and the unused ports of its latest block.
+/// The sockets that lock the blocks of ports reserved by this process, and the ports of the newest block
+/// that are still unused.
 static RESERVED: Mutex<(Vec<UnixDatagram>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
 
 /// Returns the address of 127.64.0.0/10 that belongs to this process. Linux pids have at most 22 bits.
@@ -73,7 +75,8 @@ impl Network {
 
 /// Locks one of `count` numbers by binding an abstract Unix socket, which the kernel releases even after SIGKILL.
 fn reserve(kind: &str, count: u16, locks: &mut Vec<UnixDatagram>) -> io::Result<u16> {
-    // Starting at the pid avoids numbers that were just released and may have sockets in TIME_WAIT.
+    // Start the search at an offset derived from the pid. This avoids port blocks and networks that another
+    // test has just released, which may still have sockets in TIME_WAIT.
     let start = (std::process::id() % u32::from(count)) as u16;
     for number in (start..count).chain(0..start) {
         let name = net::SocketAddr::from_abstract_name(format!("lb-test-{kind}-{number}"))?;

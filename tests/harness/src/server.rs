@@ -45,7 +45,8 @@ pub enum Step {
 /// first step does not wait.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exchange {
-    /// Steps to run in order. If the connection is still open afterwards, the next exchange begins.
+    /// Steps that the mock server runs in order. If the connection is still open afterwards, the script's
+    /// next exchange begins.
     pub steps: Vec<Step>,
 }
 
@@ -99,7 +100,7 @@ struct Shared {
     connections: Mutex<Vec<Accepted>>,
 }
 
-/// The recorder of an accepted connection and a weak reference to its socket. A strong reference
+/// The data recorded from an accepted connection, and a weak reference to its socket. A strong reference
 /// would keep the socket open and prevent a reset.
 #[derive(Debug)]
 struct Accepted {
@@ -217,15 +218,17 @@ impl Shared {
         }
     }
 
-    /// Returns the exchange for the request at offset `at`: the script's next one, or its last.
+    /// Returns the scripted exchange that handles the request at offset `at` of the received data: the
+    /// script's next one, or its last one once all have been used.
     fn next_exchange(&self, connection: &Connection, at: usize) -> Option<&Exchange> {
         let begun =
             || connection.recorder.wait_for(|h| h.bytes.len() > at || h.end != End::Open, STEP_TIMEOUT);
         let exchanges = &self.script.exchanges;
         let pick = |index: usize| exchanges.get(index).or(exchanges.last());
         let upcoming = self.next.load(Ordering::SeqCst);
-        // An exchange whose first step does not wait for data starts without a request, but only on its
-        // first use. When the script's last exchange is repeated, the server always waits for a request.
+        // If the next scripted exchange does not begin by waiting for data, start it without waiting for a
+        // request. This does not apply to repeats of the script's last exchange, which always wait for a
+        // request.
         let unasked = exchanges.get(upcoming).is_some_and(|e| !e.waits());
         if !unasked && (!begun() || connection.recorder.snapshot().bytes.len() <= at) {
             return None;

@@ -193,7 +193,8 @@ fn hard_stop_after_closes_sessions_of_the_old_plan() {
     reload_with(&sandbox, &text(" hard-stop-after 300ms\n", 3));
     let mut newer = connect(sandbox.front).unwrap();
     assert_eq!(get(&mut newer, "/").unwrap(), "ok");
-    // Either a clean close or a reset is acceptable.
+    // `hard-stop-after` must end the connection opened before the reloads. Either a clean close or a reset
+    // is acceptable.
     assert!(matches!(kept.read(&mut [0; 16]), Ok(0) | Err(_)));
     assert_eq!(get(&mut newer, "/").unwrap(), "ok", "sessions of the new configuration stay open");
     sandbox.write("lb.cfg", &text("", 4));

@@ -119,7 +119,7 @@ impl Server {
         let mut state = self.state.lock().map_err(|_| "poisoned")?;
         let expected = format!("n{}", state.nonce);
         state.nonce += 1;
-        // Always reject the first request with `badNonce`, to exercise the client's retry.
+        // Always reject the first request with `badNonce`, to exercise the retry in lb's ACME client.
         if head["nonce"] != expected.as_str() || state.nonce == 1 {
             let problem = json!({ "type": "urn:ietf:params:acme:error:badNonce" });
             return Ok((400, problem.to_string(), Vec::new()));

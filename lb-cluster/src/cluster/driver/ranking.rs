@@ -18,13 +18,14 @@ use std::time::{Duration, Instant};
 
 /// Duration of a disk write after which the disk counts as stalled.
 const DISK_STALL_LIMIT: Duration = Duration::from_secs(1);
-/// Time allowed for a peer to detect and report a fault that affects all nodes at once. Until then, the
-/// peer only appears healthier than this node.
+/// Time allowed for a peer to detect and report a fault that affects all nodes at once. A report obtained
+/// sooner could wrongly make the peer look healthier than this node.
 const FAULT_DETECTION_TIME: Duration = Duration::from_millis(300);
 /// Time for which a new leader that is not healthy looks for a better node before it acquires the
 /// VIPs.
 const SEARCH_TIME: Duration = Duration::from_millis(300);
-/// Replaces `SEARCH_TIME` on a node in maintenance. The longer wait allows other nodes to finish starting.
+/// Time for which a new leader that is in maintenance looks for a better node before it acquires the VIPs.
+/// Longer than `SEARCH_TIME`, so that other nodes can finish starting.
 const MAINTENANCE_SEARCH_TIME: Duration = Duration::from_secs(3);
 /// Maximum time for which a started node waits for its peers' certificates and stick tables.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +37,7 @@ const NOTIFY_PENALTY: (Duration, Duration) = (Duration::from_secs(30), Duration:
 /// This node's ability to hold the VIPs.
 pub(super) struct Standing {
     pub(super) rank: Rank,
-    /// Time at which this node's rank last decreased.
+    /// Time at which this node's rank (its fitness to hold the VIPs) last decreased.
     lowered: Instant,
     is_stalled: bool,
     /// Term and start of this node's leadership.
@@ -46,7 +47,8 @@ pub(super) struct Standing {
     /// Local copy of the replicated state, from which the maintenance flags are read.
     replica: Arc<Replica>,
     in_maintenance: bool,
-    /// Lease term and progress of the `notify` command, while this node holds the VIPs.
+    /// While this node holds the VIPs: the Raft term of its lease, and the progress of the `notify` command
+    /// run for that acquisition.
     notify: Option<(u64, Progress)>,
     /// End and duration of the period for which a failing `notify` command lowers this node's rank.
     notify_penalty: Option<(Instant, Duration)>,
@@ -132,7 +134,8 @@ impl Driver {
         standing.leadership = current.or(leads.map(|term| (term, now())));
     }
 
-    /// Clears the `catching_up` flag once this node has the log, certificates and stick tables.
+    /// Clears the `catching_up` flag once this newly started node has received the Raft log, the
+    /// certificates and the stick tables from its peers.
     fn check_catch_up(&mut self, status: &Status) {
         if self.config.parent.is_some()
             || !self.is_catching_up()
@@ -157,8 +160,8 @@ impl Driver {
     pub(super) fn publish_standing(&self) {
         let standing = &self.standing;
         let rank = match standing.rank {
-            // A node with a stalled disk could not be elected, and a retiring node would hand the VIPs over
-            // again.
+            // Report this node as unable to hold the VIPs if its disk is stalled, because it could not be
+            // elected, or if it is shutting down, because it would hand them over again.
             _ if standing.is_stalled || self.retiring_since.is_some() => Rank::Unable,
             Rank::Healthy if self.is_catching_up() => Rank::Degraded,
             rank => rank,
@@ -181,8 +184,8 @@ impl Driver {
         self.holds() || self.standing.leadership.is_some_and(|(_, begun)| since(begun) >= search_time)
     }
 
-    /// Returns the other non-witness voters that acknowledged this leader recently, with their
-    /// reports. A missing report counts as `Unable`.
+    /// Returns the other voters, except witnesses, that acknowledged this leader recently, each with its
+    /// report of its fitness to hold the VIPs. A missing report counts as `Rank::Unable`.
     pub(super) fn reachable_peers<'a>(
         &'a self,
         status: &'a Status,
@@ -191,8 +194,9 @@ impl Driver {
             let acked = *status.acked.get(&seat.node).filter(|at| since(**at) < self.config.election)?;
             let unknown = PeerReport { report: SelfReport::default(), queried: acked };
             let mut peer = self.node.eligibility().peer(seat.node).unwrap_or(unknown);
-            // Check the replicated maintenance flag too: the peer may not have applied it yet, or may run a
-            // version that does not support it.
+            // The peer's own report may omit its maintenance mode, so check the replicated maintenance flag
+            // too. The peer may not have applied that flag yet, or may run a version that does not support
+            // it.
             if self.standing.replica.look(|state, _| state.in_maintenance(&seat.member.name)) {
                 peer.report.rank = peer.report.rank.min(Rank::Maintenance);
             }
@@ -247,8 +251,8 @@ impl Driver {
             self.config.events.tell(Severity::Warning, text.to_owned());
         }
         match (rank, self.better_peer(status)) {
-            // No planned handover: the VIP state machine makes a node that cannot serve release the VIPs
-            // immediately.
+            // A node that cannot serve needs no planned handover, because the VIP state machine releases
+            // its VIPs immediately.
             (Rank::Unable, _) => None,
             (Rank::Maintenance, better @ Some(_)) => request(Cause::Maintenance, better),
             (_, better @ Some(_)) => request(Cause::Unhealthy, better),
@@ -256,7 +260,8 @@ impl Driver {
         }
     }
 
-    /// Returns a more preferred node that has been healthy for long enough.
+    /// Returns a peer that is preferred over this node as VIP holder and has been healthy for long enough
+    /// to take over.
     fn preferred_peer(&mut self, status: &Status) -> Option<NodeId> {
         let now = since(self.origin);
         self.config.preference.remember(now, self.node.yields());

@@ -14,14 +14,15 @@ pub(crate) const HOW_TO_REJOIN: &str = "this node was removed from the cluster, 
 /// Number of election timeouts without a quorum after which the loss is logged.
 const QUORUM_LOSS_TIMEOUTS: u32 = 4;
 
-/// State most recently logged.
+/// The leader and quorum state that was last logged, and the times of recent warnings. Used to avoid
+/// repeating log messages.
 #[derive(Default)]
 pub(super) struct ReportedState {
     leader: Option<(NodeId, u64)>,
     /// Explanation that was logged for the current loss of quorum, if any.
     outage: Option<&'static str>,
     quorum_lost_at: Option<Instant>,
-    /// Time of the last warning about an address conflict.
+    /// Time of the last warning that another host is using a VIP.
     pub(super) conflict: Option<Instant>,
     /// Time of the last warning about a handover that was called off.
     pub(super) abandoned: Option<Instant>,
@@ -43,7 +44,8 @@ impl Driver {
             return;
         }
         reported.quorum_lost_at = if quorum { None } else { reported.quorum_lost_at.or_else(|| Some(now())) };
-        // A new node has no name for the leader until it has received the membership.
+        // Only log a leader whose name is known. A newly joined node learns the names when it receives the
+        // Raft membership.
         let is_named = |leader: &NodeId| status.seats.iter().any(|seat| seat.node == *leader);
         if let Some(leader) =
             status.leader.filter(|leader| quorum && is_named(leader)).map(|leader| (leader, status.term))

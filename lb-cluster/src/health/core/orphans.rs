@@ -1,15 +1,16 @@
-//! Garbage collection of verdicts on servers that no node has any more.
+//! Deletes the cluster's health verdicts for servers that no node has in its configuration any more.
 
 use super::{Core, SWEEP_BATCH_SIZE};
 use crate::state::{Finding, Ruling, TargetId, Verdict};
 use std::time::Duration;
 
-/// Time after which a verdict on a server that no node has is deleted.
+/// Time for which a server must be absent from every node's configuration before the cluster's health
+/// verdict on it is deleted.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Core {
-    /// On the leader, scans one batch of verdicts and returns at most `room` proposals that delete
-    /// orphaned ones.
+    /// On the leader, scans one batch of the cluster's health verdicts for servers that no node has any
+    /// more. Returns at most `room` Raft proposals that delete such verdicts.
     pub(super) fn expire_orphans(&mut self, room: usize, wall: u64, now: Duration) -> Vec<Finding> {
         if !self.is_leader || !self.quorum {
             self.orphans.clear();

@@ -1,4 +1,4 @@
-//! Per-peer state of shared health: liveness, server lists and queued messages.
+//! Per-peer state for cluster-wide health checks: liveness, server lists and queued messages.
 
 use super::{Core, MAX_TARGETS, digest};
 use crate::health::target::{Outputs, Target};
@@ -10,14 +10,15 @@ use std::time::Duration;
 
 /// Time without contact after which a peer is no longer assigned servers to check.
 const PEER_TIMEOUT: Duration = Duration::from_millis(1000);
-/// Maximum time for which Raft contact can substitute for health messages from a peer.
+/// Maximum time for which a peer that sends no health check messages still counts as alive because of its
+/// Raft traffic.
 const MAX_RAFT_ONLY_CONTACT: Duration = Duration::from_millis(3000);
 /// Maximum number of messages queued per peer. The oldest are dropped first.
 const MAX_NOTES: usize = 65_536;
 /// Maximum number of messages per frame.
 const NOTES_PER_FRAME: usize = 4096;
 
-/// Shared health state kept for one peer.
+/// State that this node keeps about one peer for cluster-wide health checks.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     last_received: Option<Duration>,
@@ -67,7 +68,7 @@ impl Core {
         }
     }
 
-    /// Discards the results of peers that have timed out.
+    /// Discards the health check results reported by peers that have timed out.
     pub(super) fn expire_peers(&mut self, now: Duration) {
         let gone: Vec<_> = self
             .peers
@@ -81,8 +82,8 @@ impl Core {
         gone.into_iter().for_each(|node| self.forget(node));
     }
 
-    /// Discards a lost peer's results and immediately rechecks the servers that it found failing or
-    /// that are not ruled up.
+    /// Discards the health check results of `node`, a peer that is no longer reachable. Immediately
+    /// rechecks the servers that it reported as failing and those that the cluster does not consider up.
     pub(super) fn forget(&mut self, node: NodeId) {
         for (id, target) in &mut self.targets {
             if target.forget(node) || target.ruling() != Ruling::Up {
@@ -125,7 +126,8 @@ impl Core {
         self.peers.get(&node)?.last_received
     }
 
-    /// Returns whether updates are pending for a peer.
+    /// Returns whether the peer `to` has queued health check messages, or has not yet been sent this node's
+    /// current status.
     pub fn has_updates(&self, to: NodeId) -> bool {
         let own = Some((self.trust.is_trusted(), self.digest));
         self.peers.get(&to).is_some_and(|peer| !peer.outbox.is_empty() || peer.told != own)
@@ -142,7 +144,7 @@ impl Core {
         frame
     }
 
-    /// Requeues the content of a frame that could not be delivered.
+    /// Queues the health check messages of an undelivered frame again, to be resent to the peer `to`.
     pub fn requeue(&mut self, to: NodeId, frame: Frame) {
         if let Some(peer) = self.peers.get_mut(&to) {
             let room = MAX_NOTES.saturating_sub(peer.outbox.len());

@@ -1,4 +1,4 @@
-//! Logging and metrics for shared health events.
+//! Logging and metrics for cluster-wide health checks.
 
 use super::Health;
 use crate::health::core::HealthEvent;

@@ -30,33 +30,38 @@ use rate_limit::RateLimiter;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum time that the call to open the guard may take, since it delays the guard's expiry by as much.
-/// The kernel's own delay in closing the guard is additional.
+/// Maximum time that the call to open the guard (the VIP packet filter) may take. The guard's timeout is
+/// relative, so a slow call postpones its expiry by the same time. The kernel's own delay in closing the
+/// guard is additional.
 const MAX_OPEN_DURATION: Duration = Duration::from_millis(3);
-/// Maximum number of attempts to open the guard within `MAX_OPEN_DURATION`.
+/// Maximum number of attempts to open the guard (the VIP packet filter). An attempt that takes longer than
+/// `MAX_OPEN_DURATION` is repeated.
 const MAX_OPEN_ATTEMPTS: u32 = 3;
-/// Delay before retrying a failed guard installation.
+/// Delay before retrying a failed installation of the guard, the nftables filter on VIP traffic.
 const REBUILD_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum drain time granted by one command.
+/// Maximum time by which one command can extend a drain, during which established connections to released
+/// VIPs continue.
 const MAX_DRAIN_EXTENSION: Duration = Duration::from_secs(2);
-/// Minimum guard timeout, since the kernel counts in milliseconds.
+/// Shortest time for which the guard (the nftables filter on VIP traffic) can be opened, since the kernel
+/// counts timeouts in milliseconds.
 const MIN_GUARD_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// State of the VIP agent, which executes commands on a `Kernel`.
 #[derive(Debug)]
 pub struct VipAgent<K> {
     kernel: K,
-    /// Maximum time for which the guard is opened.
+    /// Lease length: the maximum time for which one command can make the nftables guard admit VIP traffic.
     lease: Duration,
     /// Time until which the guard admits VIP traffic, if it is open.
     until: Option<Moment>,
     /// Deadline for established connections that drain after the VIPs were released.
     drains: Option<Moment>,
-    /// Whether the guard is installed.
+    /// Whether the guard (the VIP packet filter) is installed.
     built: bool,
-    /// Whether the last guard command failed or the agent released the VIPs by itself.
+    /// Whether the last command for the guard (the VIP packet filter) failed, or the agent released the
+    /// VIPs by itself.
     failed: bool,
-    /// Time of the next attempt to install the guard, after a failure.
+    /// Time of the next attempt to install the guard (the VIP packet filter), after a failure.
     retry: Option<Moment>,
     pace: RateLimiter,
     pending: VecDeque<usize>,
@@ -102,12 +107,13 @@ impl<K: Kernel> VipAgent<K> {
                 }
             }
             Order::Announce if self.is_open() => {
-                // Queue all announcement frames, which include any that were still pending.
+                // Queue every frame that announces the VIPs to the neighbours. This replaces any frames
+                // still queued from an earlier announcement.
                 self.pending = (0..self.kernel.frames()).collect();
                 self.send();
             }
-            // Ignore these commands while the guard is closed. The agent reports the guard failure, which
-            // makes the node release the VIPs.
+            // Do not add or announce the VIPs while the nftables guard blocks their traffic. The agent
+            // reports the guard failure, which makes the node release the VIPs.
             Order::Address | Order::Announce => {}
             Order::Remove => {
                 self.pending.clear();
@@ -125,13 +131,15 @@ impl<K: Kernel> VipAgent<K> {
         }
     }
 
-    /// Starts or stops relaying `connections` to the node at `places`.
+    /// Starts (if `relays`) or stops forwarding the packets of `connections` to the draining node
+    /// identified by `places`.
     fn route(&mut self, places: &[VipLocation], connections: &[Connection], relays: bool) {
         self.report.done += 1;
         log_relay_error("update the connection relay", self.kernel.route(places, connections, relays));
     }
 
-    /// Handles kernel events: a lost guard or address, link changes and address conflicts.
+    /// Handles kernel events: removal of the nftables guard or of a VIP, link changes and address
+    /// conflicts.
     pub fn hear(&mut self, told: KernelEvents) {
         let held = self.until.is_some();
         if told.guard_lost {
@@ -172,8 +180,8 @@ impl<K: Kernel> VipAgent<K> {
         [self.until, self.drains, self.retry, frames].into_iter().flatten().min()
     }
 
-    /// Removes the relay, the VIPs and the guard at shutdown. The guard stays, closed, if a VIP
-    /// cannot be removed.
+    /// At shutdown, stops relaying connections and removes the VIPs and the guard (the VIP packet filter).
+    /// If a VIP cannot be removed, the guard stays and keeps blocking its traffic.
     pub fn end(&mut self) {
         self.close();
         self.pending.clear();
@@ -234,8 +242,8 @@ impl<K: Kernel> VipAgent<K> {
         self.kernel.close();
     }
 
-    /// Releases the VIPs but lets established connections continue. Does nothing if the guard was
-    /// lost, which has already cut them off.
+    /// Releases the VIPs but lets established connections continue. Does nothing if the nftables guard was
+    /// lost, because that has already cut those connections off.
     fn drain(&mut self, until: Moment) {
         if !self.built || self.failed {
             return;
@@ -249,7 +257,8 @@ impl<K: Kernel> VipAgent<K> {
         }
     }
 
-    /// Releases the VIPs on the agent's own initiative, without a command from the worker, and marks the guard as failed.
+    /// Releases the VIPs on the agent's own initiative, without a command from the cluster thread, and
+    /// reports the guard (the VIP packet filter) as failed.
     fn force_release(&mut self) {
         self.close();
         self.pending.clear();
@@ -267,7 +276,8 @@ impl<K: Kernel> VipAgent<K> {
     }
 }
 
-/// Logs a relay failure. It only breaks existing connections, as an unplanned failover would.
+/// Logs a failure to relay packets to a draining node. Such a failure is not fatal: it only breaks
+/// established connections, as an unplanned failover would.
 fn log_relay_error(what: &str, done: std::io::Result<()>) {
     if let Err(error) = done {
         tracing::debug!("cluster: cannot {what}: {error}");

@@ -21,32 +21,36 @@ const BUILD_GRACE: Duration = Duration::from_millis(100);
 /// Time within which a healthy agent acknowledges a command.
 const ACK_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Number of unacknowledged commands at which relay updates are held back. Relay updates are large, and
-/// must leave room in the socket buffer for lease renewals.
+/// Number of unacknowledged commands at which updates to the list of relayed connections are held back.
+/// Such updates are large, and must leave room in the socket buffer for lease renewals.
 const RELAY_WINDOW: u64 = 4;
-/// Maximum number of relay updates queued for sending to the agent.
+/// Maximum number of queued updates to the connection relay (which forwards packets to a draining node)
+/// that wait to be sent to the agent.
 const MAX_RELAY_BACKLOG: usize = 4 * MAX_RELAYED_CONNECTIONS / CONNECTIONS_PER_COMMAND;
 
-/// Client of a VIP agent. Dropping it stops the agent and joins its thread if it owns it.
+/// Client of a VIP agent. Dropping the client stops the agent, and joins the agent's thread if the client
+/// owns that thread.
 #[derive(Debug)]
 pub struct Remote {
     socket: OwnedFd,
     sent: u64,
     last_report: Report,
-    /// Sequence number and send time of the last command to install the guard.
+    /// Sequence number and send time of the last command to install the guard (the VIP packet filter).
     building: (u64, Option<Instant>),
-    /// Value of [`Report::stirred`] at the last poll.
+    /// Number of events that required announcing the VIPs again ([`Report::stirred`]), as of the last poll.
     stirred: u64,
-    /// Latest time until which the guard may be open, even if the agent has died.
+    /// Latest time until which the nftables guard may admit VIP traffic, even if the agent has died.
     open_until: Option<Instant>,
     /// Sequence number and send time of the oldest unacknowledged command.
     oldest_unacked: Option<(u64, Instant)>,
     /// Whether the channel to the agent has failed.
     lost: bool,
-    /// Relay commands that have not been sent yet, in order.
+    /// Commands for the connection relay (which forwards packets to a draining node) that have not been
+    /// sent to the agent yet, in order.
     relay_backlog: VecDeque<Command>,
     service: Option<Service>,
-    /// VIPs and their interfaces, if their connections can survive a handover.
+    /// The VIPs and their interfaces. Only set if established connections to them can continue on this node
+    /// after a handover.
     placed: Vec<InterfaceAddress>,
 }
 
@@ -74,7 +78,8 @@ impl Remote {
         self
     }
 
-    /// Lets connections to these VIPs continue on this node after a handover.
+    /// Enables established connections to the VIPs in `placed` to continue on this node after it hands the
+    /// VIPs over.
     pub fn at(mut self, placed: Vec<InterfaceAddress>) -> Self {
         self.placed = placed;
         self
@@ -84,7 +89,8 @@ impl Remote {
         self.send_now(&Command::Order(order.clone()));
     }
 
-    /// Sends a relay command after all earlier ones.
+    /// Sends the agent a command for the connection relay, which forwards packets to a draining node after
+    /// a handover. Relay commands are sent in order.
     fn send_relay_command(&mut self, command: Command) {
         match command {
             Command::Order(Order::Name(_)) | Command::Route(..) => {
@@ -141,8 +147,8 @@ impl Remote {
         }
     }
 
-    /// Returns whether the agent has executed all commands or its last lease has expired. In the
-    /// latter case the kernel has closed the guard, even if the agent is dead or stalled.
+    /// Returns whether the agent has executed all commands, or the last lease sent to it has expired. After
+    /// expiry the kernel blocks VIP traffic by itself, even if the agent is dead or stalled.
     fn is_settled(&self) -> bool {
         let done = !self.lost && self.last_report.done == self.sent;
         done || self.open_until.is_none_or(|until| now() >= until + MAX_GUARD_DELAY)
@@ -287,7 +293,8 @@ mod tests {
         let send_report = |report: Report| {
             send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
         };
-        // A report that predates the rebuild command does not affect the guard status.
+        // A report that the agent sent before executing the command to reinstall the nftables guard must
+        // not mark the guard as missing.
         send_report(Report { done: 1, carrier: true, able: true, ..Report::default() });
         assert!(remote.sense().guarded && remote.sense().fit);
         send_report(Report { done: 2, ..Report::default() });
@@ -300,7 +307,8 @@ mod tests {
         assert!(!remote.sense().guarded);
     }
 
-    /// After the agent dies, the kernel keeps the guard open until the lease expires.
+    /// After the agent dies, the kernel keeps admitting VIP traffic until the lease expires, so the release
+    /// only counts as complete then.
     #[test]
     fn dead_agent_is_settled_once_its_lease_expires() {
         let (mut remote, agent) = pair().unwrap();

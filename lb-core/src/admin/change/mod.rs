@@ -287,7 +287,8 @@ pub enum PatternEdit {
         /// The version to clear, or `None` for the current one.
         version: Option<u32>,
     },
-    /// Allocates all versions up to and including `version`.
+    /// Allocates new versions of a map or ACL pattern list, up to and including `version` (`prepare map`,
+    /// `prepare acl`).
     Prepare {
         /// The new version number.
         version: u32,

@@ -19,7 +19,7 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    /// Creates the placement for a `hash-type` directive.
+    /// Creates the hashing method and function selected by a `hash-type` directive.
     pub(super) fn new(line: model::HashType) -> Result<Self, String> {
         // `hash-type consistent` without a function implies sdbm with avalanche; an explicit `sdbm`
         // has no avalanche.

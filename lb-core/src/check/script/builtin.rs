@@ -69,7 +69,8 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
     };
     let mut steps = numbered(steps);
     if let (CheckKind::Spop, Some(answer)) = (kind, steps.last_mut()) {
-        // Messages number the SPOP response as step 3, because the implicit connect counts as a step.
+        // Check messages must refer to the SPOP response as step 3, because the implicit connect counts as
+        // a step.
         answer.number = 3;
     }
     Some(steps)
@@ -80,8 +81,8 @@ pub(super) fn agent(agent_send: Option<&str>) -> Vec<Step> {
     let agent_send = agent_send.map(|text| send(&raw::bytes(text)));
     let mut steps = numbered(agent_send.into_iter().chain([custom(protocol::agent, None)]).collect());
     if let Some(answer) = steps.last_mut() {
-        // Messages always number the agent's reply as step 2, because the send counts as a step even
-        // without `agent-send`.
+        // Check messages always refer to reading the agent's reply as step 2, because the send counts as a
+        // step even without `agent-send`.
         answer.number = 2;
     }
     steps

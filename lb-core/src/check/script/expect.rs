@@ -24,7 +24,7 @@ pub(super) enum Verdict {
 pub(super) struct ExpectInput<'a> {
     /// The bytes received so far.
     pub(super) input: &'a [u8],
-    /// Whether the input is complete.
+    /// Whether the response is complete, so that no more bytes will arrive.
     pub(super) is_complete: bool,
     /// Status code, for an HTTP response.
     pub(super) code: i32,
@@ -113,7 +113,8 @@ impl Script {
             | ExpectPattern::Header { .. }
             | ExpectPattern::Protocol(_) => false,
         };
-        // Without `min-recv`, keep waiting, because a match may still arrive.
+        // If nothing matches yet, more data may arrive and `min-recv` is not set, defer the decision,
+        // because later data may still match.
         Ok(if !found && !last && expect.min_recv.is_none() { None } else { Some(found) })
     }
 
@@ -264,7 +265,7 @@ impl Script {
 }
 
 impl Expect {
-    /// Evaluates `status-code`.
+    /// Evaluates the rule's `status-code` expression, which gives the code to report in the check result.
     fn code(&self, view: &ExpectInput<'_>) -> Option<i32> {
         match self.code.as_ref()? {
             Code::Expr(expr) => {
@@ -340,7 +341,7 @@ fn header_matches(
     }))
 }
 
-/// A header match with its format already evaluated.
+/// A header pattern of an `expect` rule, with any log format in it already evaluated.
 enum Prepared<'a> {
     Exact(Vec<u8>),
     Prefix(Vec<u8>),

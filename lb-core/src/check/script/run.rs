@@ -35,7 +35,7 @@ pub(crate) struct CheckTarget<'a> {
     pub(crate) inter: Duration,
     /// Maximum number of response bytes to buffer.
     pub(crate) bufsize: usize,
-    /// `tune.http.maxhdr`.
+    /// Maximum number of headers in an HTTP response (`tune.http.maxhdr`).
     pub(crate) max_headers: usize,
     /// Context for evaluating expressions.
     pub(crate) exchange: Option<Box<Exchange>>,
@@ -109,8 +109,8 @@ impl Run<'_> {
                     continue;
                 }
                 Action::Connect(connect) => {
-                    // Without expressions the payload is known in advance and can be sent while
-                    // connecting.
+                    // If the script has no expressions, the data that the next step sends is known in
+                    // advance and can be sent while connecting.
                     let next = script.steps.get(index + 1).filter(|_| self.subject.exchange.is_none());
                     self.unsent = next.and_then(|next| self.bytes(next)?.ok());
                     self.connect(step, connect, script.sends_or_ends_after(index)).await?;
@@ -175,7 +175,8 @@ impl Run<'_> {
         self.subject.server.state() != Operational::Stopped
     }
 
-    /// Opens the connection. `quiet` means that the next step sends data or the script ends.
+    /// Opens the check's connection. `quiet` means that the next step sends data or the script ends, so the
+    /// final ACK of the TCP handshake can be delayed.
     async fn connect(&mut self, step: &Step, connect: &Connect, quiet: bool) -> Result<(), Report> {
         self.close();
         input(&mut self.input, &mut self.subject.exchange).clear();
@@ -401,7 +402,8 @@ impl Run<'_> {
     }
 }
 
-/// Returns the response buffer: the exchange's if expressions need access to it, otherwise `own`.
+/// Returns the buffer that holds the response. If expressions in the script need to read the response, this
+/// is the buffer in `exchange`; otherwise it is `own`.
 fn input<'a>(own: &'a mut Buffer, exchange: &'a mut Option<Box<Exchange>>) -> &'a mut Buffer {
     let peeked = exchange.as_mut().and_then(|exchange| exchange.peeked.as_mut());
     peeked.map_or(own, |peeked| &mut peeked.response)

@@ -6,7 +6,7 @@ use haproxy_cfg_parser::model::Class;
 #[derive(Clone, Copy)]
 enum Scope {
     Any,
-    /// Keywords of one class.
+    /// Keywords of one class, such as `bind` options or `server` options.
     Class(Class),
     /// A whole section: its name and every keyword in it.
     Section(&'static str),
@@ -32,14 +32,15 @@ pub(super) const RING_SERVER: Reason = Reason {
     text: "ring servers and peers support only the options for TCP, TLS and UNIX socket connections",
 };
 
-/// A scope, its keyword patterns, the report heading and the explanation.
+/// Explains why some keywords are unsupported: their scope, the keyword patterns, the heading in the `lb
+/// -c` report and the explanation.
 type ReasonEntry = (Scope, &'static [&'static str], &'static str, &'static str);
 
 /// Rejection reasons; the first matching entry wins. A pattern matches a whole keyword, a prefix
 /// (`ssl*`), a suffix (`*_bin`) or a substring (`*gpc*`).
 #[rustfmt::skip]
 const REASONS: &[ReasonEntry] = &[
-    // Whole sections.
+    // Reasons that cover a whole configuration section.
     (Section("acme"), &[], "ACME",
         "lb uses the CA's default profile and a new key for each order, and waits for 'acme challenge_ready' \
          to confirm DNS records"),

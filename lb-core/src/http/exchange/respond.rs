@@ -69,7 +69,8 @@ impl Run<'_> {
         self.exchange.trace_events(&events);
         let mut verdict = Ok(Verdict::Continue);
         for rules in [&backend.rules.http_response, &frontend.rules.http_response] {
-            // `allow` only ends the rules of its own section.
+            // An `allow` action in the backend's rules ends only that ruleset; the frontend's rules still
+            // run.
             if !rules.is_empty() && matches!(verdict, Ok(Verdict::Continue | Verdict::Accept)) {
                 verdict = self.response_rules(rules, &mut upstream, upload).await;
             }
@@ -271,8 +272,8 @@ impl Run<'_> {
             while !upload_over {
                 match upload.poll(cx, &mut client.link, &mut work.client, &mut upstream.io) {
                     Poll::Ready(Ok(())) => upload_over = true,
-                    // The server stopped reading, but the client must be able to finish its
-                    // request.
+                    // The server stopped reading the request body. Read and discard the rest, so that the
+                    // client can finish sending it.
                     Poll::Ready(Err(PumpError::WriteFailed)) => upload.discard(),
                     Poll::Ready(Err(stop)) if download_over => return Poll::Ready(Err(Abort::Client(stop))),
                     // Keep relaying the response even if the upload failed.
@@ -414,7 +415,7 @@ fn requests_connection_auth(response: &Response) -> bool {
 enum Abort {
     /// The response transfer failed.
     Stopped(PumpError),
-    /// The rest of the request failed after the response was complete.
+    /// Forwarding the rest of the request body failed after the response was complete.
     Client(PumpError),
     /// The client disconnected while the server was sending nothing.
     ClientClosed,

@@ -17,10 +17,10 @@ pub(super) use give::give;
 pub use offered::Offered;
 pub use take::take;
 
-/// Maximum number of file descriptors per batch.
+/// Maximum number of file descriptors passed in one message.
 const BATCH_SIZE: usize = 252;
 
-/// Sanity limit on the announced number of sockets.
+/// Sanity limit on the number of listening sockets that the old process announces it will transfer.
 const MAX_SOCKETS: usize = 1 << 16;
 
 /// The acknowledgement of a batch. Its contents are ignored.

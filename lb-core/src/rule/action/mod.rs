@@ -111,7 +111,8 @@ pub fn rows() -> impl Iterator<Item = &'static ActionSpec> {
 const SAMPLE_PRESERVING_PREFIXES: &[&str] =
     &["capture", "sc-", "set-log-level", "set-var", "track-sc", "unset-var"];
 
-/// Returns whether the action leaves the results of conditions on the message unchanged.
+/// Returns whether the action `name` modifies neither the HTTP message nor the connection's addresses, so
+/// that samples already fetched from them stay valid.
 pub(super) fn preserves_samples(name: &str) -> bool {
     SAMPLE_PRESERVING_PREFIXES.iter().any(|beginning| name.starts_with(beginning))
 }

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 /// The parser has already checked their number and types, so a missing argument is an optional one.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
-    /// The parsed arguments.
+    /// The parsed arguments of the sample fetch or converter.
     pub list: &'a [Arg],
     /// Place where the expression is evaluated.
     pub place: Place,

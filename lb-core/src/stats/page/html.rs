@@ -83,7 +83,8 @@ impl Pieces for Html {
 /// A link that switches to another view of the page.
 struct Link {
     text: &'static str,
-    /// The link's label while its display option is active, when following the link turns the option off.
+    /// Alternative label, shown while the link's display option is on. Following the link then turns the
+    /// option off.
     back: &'static str,
     is_set: fn(&View) -> bool,
     form: &'static str,

@@ -40,7 +40,7 @@ pub enum Content {
     Gone(Kind),
 }
 
-/// File kind prefixes used in replication keys.
+/// Prefixes that give the kind of a TLS file in the key under which the cluster replicates it.
 const CERTIFICATE: &str = "certificate";
 const LIST: &str = "list";
 const TICKETS: &str = "tickets";
@@ -101,8 +101,8 @@ impl Store {
         lock(&self.file_hashes).get(key).copied().unwrap_or(0)
     }
 
-    /// Returns the copies that replicate an applied edit. Edits to an uncommitted transaction yield
-    /// none.
+    /// Returns the file contents to send to other nodes to replicate `edit`, which has already been
+    /// applied. An edit within an uncommitted runtime API transaction yields none.
     pub fn copies(&self, edit: &Edit) -> Vec<FileCopy> {
         let all = match edit {
             Edit::New(..) | Edit::Set(..) | Edit::Abort(..) => Vec::new(),

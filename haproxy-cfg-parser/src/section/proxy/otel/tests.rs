@@ -193,7 +193,7 @@ fn filter_requires_config_file_and_instrumentation() {
 }
 
 proptest::proptest! {
-    /// Random sequences of the file's keywords must not cause a panic.
+    /// Parsing an OpenTelemetry filter configuration made of random keywords must not panic.
     #[test]
     fn random_files_do_not_panic(
         words in proptest::collection::vec(

@@ -25,7 +25,8 @@ const MAX_IDLE_OUTPUT_CAPACITY: usize = 512;
 /// treated as errors.
 const MAX_RECENTLY_RESET: usize = 128;
 
-/// Slot of a new stream, and the connection options of its request, or `None` if it must get a 400.
+/// A newly opened stream: its slot in the stream table, and its request's connection options. The options
+/// are `None` if the request must be rejected with status 400.
 pub type Opened = (usize, Option<h1::Connection>);
 
 /// Result of processing received bytes.
@@ -183,7 +184,8 @@ impl Connection {
         }
     }
 
-    /// Freezes the pending output after a blocked write, because TLS may already have encrypted it.
+    /// Prevents in-place changes to already queued frames. Call after a write has blocked, because TLS may
+    /// already have encrypted those bytes.
     pub fn offered(&mut self) {
         self.last_data = None;
     }
@@ -309,12 +311,14 @@ impl Connection {
         }
     }
 
-    /// Counts one glitch. Fails only if the threshold is reached.
+    /// Counts one glitch (a minor protocol violation by the peer). Fails only if the configured threshold
+    /// is reached.
     pub(super) fn glitch(&mut self) -> Result<(), Code> {
         self.glitch_by(1)
     }
 
-    /// Counts `count` glitches. Fails only if the threshold is reached.
+    /// Adds `count` to the connection's glitches (minor protocol violations by the peer). Fails only if the
+    /// configured threshold is reached.
     pub(super) fn glitch_by(&mut self, count: u32) -> Result<(), Code> {
         self.glitches = self.glitches.saturating_add(count);
         match self.limits.glitches {
