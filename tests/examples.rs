@@ -39,7 +39,7 @@ fn package_assets_exist() {
     }
 }
 
-/// Strings in lb's systemd unit and their replacements in the unit that substitutes for HAProxy's.
+/// Replacements that turn lb's systemd unit into the unit that runs lb under HAProxy's name.
 const UNIT_SUBSTITUTIONS: [(&str, &str); 4] = [
     ("/usr/sbin/lb", "/usr/sbin/haproxy"),
     ("/run/lb", "/run/haproxy"),

@@ -82,11 +82,11 @@ pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::
 /// Slot width of the second level of tokio's timer wheel. A timer that expires inside a slot causes
 /// an extra wake-up at the start of that slot.
 const TIMER_WHEEL_SLOT: Duration = Duration::from_millis(64);
-/// Offset by which deadlines precede a slot boundary, because tokio rounds up to the next
-/// millisecond.
+/// Offset by which timer deadlines precede a slot boundary of tokio's timer wheel, because tokio rounds
+/// deadlines up to the next millisecond.
 const SLOT_MARGIN: Duration = Duration::from_micros(500);
-/// Minimum time a coarse timer waits for another event to wake the thread: slightly more than two
-/// default heartbeat intervals.
+/// Minimum time for which a timer that may fire late (a coarse timer) waits for another event to wake the
+/// thread: slightly more than two default heartbeat intervals.
 const COARSE_TIMER_SLACK: Duration = Duration::from_millis(104);
 
 /// Sleeps for at least `time`, then until the thread's next wake-up, but at most about 170 ms
@@ -96,12 +96,13 @@ pub(crate) async fn sleep_coarse(time: Duration) {
     coarse_timer::sleep_between(from, latest(from)).await;
 }
 
-/// Timer that ticks immediately and then one period after each consumed tick. Long periods use
-/// coarse timers.
+/// Timer that ticks immediately and then one period after each consumed tick. With a long period, ticks may
+/// be slightly late, so that they can share a thread wake-up.
 #[derive(Debug)]
 pub(crate) struct Interval {
     next: Instant,
-    /// Deadline of the next tick if no other event wakes the thread first.
+    /// Latest time of the next tick. The tick may occur from `next` onwards if another event wakes the
+    /// thread.
     latest: Instant,
     period: Duration,
 }
@@ -152,15 +153,16 @@ impl Interval {
     }
 }
 
-/// Returns the deadline of a coarse timer that is due at `from`, aligned to a timer wheel slot.
+/// Returns the latest time at which a coarse timer (one that may fire late) due at `from` fires, aligned to
+/// a timer wheel slot.
 fn latest(from: Instant) -> Instant {
     let latest = from + COARSE_TIMER_SLACK;
     let past = (since_origin(latest) + SLOT_MARGIN).as_nanos() % TIMER_WHEEL_SLOT.as_nanos();
     latest + TIMER_WHEEL_SLOT - Duration::from_nanos(u64::try_from(past).unwrap_or_default())
 }
 
-/// Creation time of the first cluster runtime in this process, used as the origin of timer wheel
-/// slots.
+/// Creation time of the first cluster runtime in this process, used as the origin when aligning deadlines
+/// to the slots of tokio's timer wheel.
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
 /// Builds the single-threaded runtime of the cluster thread.
@@ -195,7 +197,8 @@ impl Tasks {
     }
 
     pub(crate) fn spawn(&mut self, future: impl Future<Output = ()> + Send + 'static) {
-        // tokio compiles its task machinery four times per future type. Boxed futures share one copy.
+        // tokio's generic task code is instantiated four times for each future type. Boxing gives all
+        // futures one type, so that they share these instances.
         let future: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(future);
         #[cfg(test)]
         if sim::now().is_some() {

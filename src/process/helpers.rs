@@ -33,14 +33,15 @@ struct GroupHelpers {
     prober: Option<(RemoteProber, ProbeService)>,
 }
 
-/// The node's handles to the helpers of one VIP group.
+/// The cluster node's handles to the helper threads that configure one VIP group and run its `notify`
+/// command.
 pub(super) struct GroupHandles {
     pub(super) agent: Option<Remote>,
     pub(super) notify: Option<Sender>,
     pub(super) prober: Option<RemoteProber>,
 }
 
-/// The cluster node's ends of the helper sockets.
+/// The cluster node's ends of the sockets that connect it to its helper threads, such as the VIP agent.
 #[derive(Default)]
 pub(super) struct HelperHandles {
     pub(super) groups: Vec<GroupHandles>,
@@ -127,11 +128,13 @@ impl PrivilegedHelpers {
         }
     }
 
-    /// Starts the helper threads in the monitor process.
+    /// Starts the helper threads (VIP agents and script runners) in the monitor process, which outlives the
+    /// worker.
     pub(super) fn start_threads(self) -> Result<HelperThreads, String> {
         let failed = |error| cannot("start a thread", &error);
         let mut threads = HelperThreads::default();
-        // Drop the node's ends here, so that the helpers see EOF when the worker dies.
+        // Drop this process's copies of the worker's socket ends, so that the helper threads see EOF when
+        // the worker dies.
         for GroupHelpers { agent, runner, prober } in self.groups {
             prober.map_or(Ok(()), |(_, service)| service.start()).map_err(failed)?;
             let agent = agent.map(|(_, orders, linux, lease)| Service::start(orders, linux, lease));

@@ -20,7 +20,7 @@ pub(crate) struct BackendServer {
 struct State {
     /// Number of health checks per source address.
     checks: HashMap<IpAddr, usize>,
-    /// Source address whose connections are closed.
+    /// Source address whose connections the server closes, to simulate a node that cannot reach it.
     cut: Option<IpAddr>,
     open: Vec<TcpStream>,
 }

@@ -78,7 +78,7 @@ impl Fleet {
             .env("MORE", self.spare[index].to_string())
             .env("PLACE", self.dir.path());
         self.nodes[index] = Some(launch.listening_on(self.own[index]).start().unwrap());
-        // The cluster port opens after the frontends.
+        // Wait for the cluster port too, because lb opens it after the frontends.
         assert!(lb_harness::eventually(TIMEOUT, || std::net::TcpStream::connect(self.links[index]).is_ok()));
     }
 
@@ -165,7 +165,7 @@ fn push_applies_to_all_nodes_or_none() {
     let (code, output) = fleet.push(1, &two, "");
     assert!(code == 0 && output.contains("Version 1 runs on lb1, lb2 and lb3 already."), "{output}");
 
-    // Reject an unknown keyword, then a configuration that omits one of the nodes.
+    // A push is rejected if it has an unknown keyword, or if its `cluster` section omits one of the nodes.
     let (code, output) = fleet.push(1, &fleet.config("three", " blind *:80"), "");
     assert!(code == 1 && output.contains("lb1, lb2 and lb3 rejected the file:\n[ALERT]"), "{output}");
     assert!(
@@ -175,7 +175,8 @@ fn push_applies_to_all_nodes_or_none() {
     let (code, output) = fleet.push(1, &fleet.config("three", "").replace(" node lb3 ", " node lb9 "), "");
     assert!(code == 1 && output.contains("lb3 rejected the file"), "{output}");
 
-    // A bind failure on one node only appears when that node loads the configuration.
+    // Occupy an address that one node must bind. Validation cannot detect this, so the push fails only when
+    // that node loads the configuration.
     let taken = TcpListener::bind(fleet.spare[1]).unwrap();
     let (code, output) = fleet.push(0, &fleet.config("three", " bind \"$MORE\""), "--watch 1");
     assert!(code == 1 && output.contains("lb2 cannot load it:\n"), "{output}");

@@ -149,7 +149,8 @@ fn resolved_addresses(program: &Path) -> Result<BTreeMap<String, String>, Box<dy
         config.push_str(&format!(" server {label} {label}.test:80\n"));
     }
     let _proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // The valid response (`n0`) is cached, so it is only queried once.
+    // Returns whether a name has been queried often enough. The name with the valid response (`n0`) is
+    // cached, so it is only queried once.
     let asked = |(label, _): &(String, String)| {
         server.queries(&format!("{label}.test")) >= if label == "n0" { 1 } else { MIN_QUERIES }
     };

@@ -60,7 +60,8 @@ fn count_limit_applies_across_all_nodes() {
             trio.command(index, "show table b")
         );
     }
-    // The other nodes keep a killed node's share of the count, and return it after the restart.
+    // The other nodes keep a killed node's share of the count, and send it back to that node after it
+    // restarts.
     trio.kill(1);
     trio.start_node(1);
     trio.settle();

@@ -1,4 +1,5 @@
-//! Pair mode: two nodes, with the client as their default gateway and so their tie-breaker.
+//! Tests of two-node clusters (`pair on`). The test client's host is the nodes' default gateway, and so is
+//! the tie-breaker that they ping when they lose contact.
 
 use crate::vip::fault::{Fault, cut};
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
@@ -71,8 +72,8 @@ fn survivor_serves_alone_and_refuses_changes() {
     let response = lb_harness::command(&socket, "set maxconn frontend site 77", TIMEOUT).unwrap();
     assert!(response.starts_with("Not committed"), "{response}");
 
-    // The surviving node keeps its client connections through a reload, its peer's return and its peer's
-    // next crash.
+    // The surviving node keeps its client connections when it reloads, when the crashed peer restarts, and
+    // when that peer crashes again.
     site.reload(second);
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     site.restart(first);

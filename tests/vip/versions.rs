@@ -42,7 +42,8 @@ fn rolling_upgrade_from_0_1_fails_no_request() {
     let patient = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front: FRONT };
     let Some(mut site) = Site::start_with_binary("u", patient, &build_previous_version()) else { return };
     let first = site.holder();
-    // Create state that exists only in the nodes' data directories.
+    // Change a server weight at run time, to create state that is stored only in the nodes' data
+    // directories and must survive the upgrade.
     assert_eq!(site.command(first, "set weight b/s 77"), "\n");
     let load = Load::with_timeout(&site.world, (VIP, 80).into(), CLIENT_TIMEOUT);
     let begun = Instant::now();
@@ -82,8 +83,8 @@ fn rolling_upgrade_from_0_1_fails_no_request() {
     }
     assert_ne!(site.holder(), first);
     let all = load.stop();
-    // Version 0.1 resets requests in flight when it releases the VIP; only later versions keep
-    // them.
+    // Version 0.1 resets requests in flight when it releases the VIP, unlike later versions, so requests
+    // begun close to the step-down are allowed to fail.
     let runs_on_it = |from: Instant| from < stepped + RELEASE_WINDOW && stepped < from + RELEASE_WINDOW;
     let (reset, failed): (Vec<_>, Vec<_>) =
         all.iter().filter(|(.., by)| by.is_none()).partition(|(from, ..)| runs_on_it(*from));

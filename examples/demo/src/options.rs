@@ -45,7 +45,7 @@ pub struct Options {
     pub cluster: PathBuf,
     /// Whether the database is PostgreSQL with a standby.
     pub postgres: bool,
-    /// The loopback /24 network of all addresses.
+    /// The loopback /24 network from which the demo takes all its addresses.
     pub network: Network,
     /// Delay before a tier that has exited is restarted.
     pub restart_after: Duration,

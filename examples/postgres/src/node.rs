@@ -135,8 +135,9 @@ impl Node {
                 self.take_over().await
             }
             Claim::New | Claim::Incomplete => Ok(self.roster.release()?),
-            // While this server is listed as in sync, its data is the only copy should the primary
-            // die. Wait until it is delisted before overwriting it.
+            // While this server is listed as in sync, its data is the only copy should the primary die.
+            // Wait until the primary removes it from that list before overwriting the data with a new
+            // clone.
             Claim::Taken if self.is_in_sync()? => Ok(()),
             Claim::Taken => {
                 let copied = self.clone_primary().await;
@@ -298,7 +299,8 @@ impl Node {
         ] {
             command.args(["-c", setting]);
         }
-        // Every PostgreSQL process inherits the lock file as stdin and so keeps the lock held.
+        // Pass the locked file as stdin: every PostgreSQL process inherits it, so the lock stays held until
+        // the last one exits.
         command.stdin(self.roster.share()?);
         self.server = Some(Process::start(&mut command)?);
         self.wait_for(false).await

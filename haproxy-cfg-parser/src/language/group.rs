@@ -14,7 +14,7 @@ const GROUPS: &[&str] = &[
     "MLKEM512", "MLKEM768", "MLKEM1024", "X25519MLKEM768", "SecP256r1MLKEM768", "SecP384r1MLKEM1024", "curveSM2",
 ];
 
-/// Curve aliases, matched case-sensitively.
+/// Alternative names of elliptic curves, which OpenSSL matches case-sensitively.
 #[rustfmt::skip]
 const CURVES: &[&str] = &[
     "P-192", "P-224", "P-256", "P-384", "P-521", "B-163", "B-233", "B-283", "B-409", "B-571", "K-163", "K-233", "K-283",

@@ -9,7 +9,8 @@ use crate::{Config, Diagnostic, Severity, Source, World, raw};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Limit on the size of one configuration file, and on all text that environment variables add.
+/// Maximum size in bytes of one configuration file, and of the total text added by expanding environment
+/// variables.
 const MAX_FILE_SIZE: usize = 64 << 20;
 /// Limit on the text that environment variables add to one line.
 const MAX_LINE_EXPANSION: usize = 1 << 20;

@@ -49,8 +49,8 @@ impl Defaults {
         });
     }
 
-    /// Returns the frontend/backend capabilities of the inheriting proxies, by `defaults` section
-    /// name.
+    /// Returns, for each `defaults` section name, whether frontends and whether backends inherit from that
+    /// section.
     pub(super) fn inheritors(&self) -> HashMap<String, Inheritors> {
         let used = self.all.iter().filter(|base| base.inheritors.frontend || base.inheritors.backend);
         used.map(|base| (base.draft.proxy.name.clone(), base.inheritors)).collect()

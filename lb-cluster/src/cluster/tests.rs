@@ -48,7 +48,7 @@ fn start(home: &Path, listed: &[Member], me: &Member) -> Peer {
                 )
                 .unwrap();
             }
-            // The previous instance's writer thread still holds the database lock.
+            // The writer thread of this node's previous run still holds the database lock, so retry.
             Err(Error::Store(crate::store::Error::Locked { .. })) => {}
             Err(error) => panic!("{error}"),
         }
@@ -73,8 +73,8 @@ fn holder(peers: &[Peer], among: impl Fn(usize) -> bool) -> usize {
         match open[..] {
             [one] if among(one) => return one,
             [] | [_] => {}
-            // The nodes are not read atomically, so a handover can look like two holders. Fail only if all
-            // their leases are still granted on a second read.
+            // The nodes' leases are read one after another, so during a handover two nodes can appear to
+            // hold the VIPs. Fail only if all those leases are still granted on a second read.
             _ => assert!(
                 !open.iter().all(|index| peers[*index].gate.is_granted()),
                 "{open:?} hold the VIPs at the same time"
@@ -125,7 +125,8 @@ fn witness_never_holds_the_vips() {
     peers[first].cluster.take().unwrap().stop();
     let second = holder(&peers, |index| index != first);
     assert_ne!(second, 0);
-    // The witness alone is not a quorum.
+    // Stop the second VIP holder too. Only the witness node remains, which is not a quorum, so no node may
+    // hold the VIPs.
     peers[second].cluster.take().unwrap().stop();
     sleep(Duration::from_millis(1500));
     assert!(peers.iter().all(|peer| !peer.gate.is_granted()));

@@ -14,10 +14,11 @@ use std::path::{Path, PathBuf};
 
 /// Name of the backup file in the data directory.
 const BACKUP_FILE: &str = "config.before";
-/// Name of the install record in the data directory.
+/// Name of the file in the data directory that records which pushed configuration version was installed.
 const INSTALL_RECORD_FILE: &str = "config.mark";
 
-/// Configuration file with its backup and install record.
+/// The configuration file on disk, with a backup of its previous content and a record of the installed
+/// version.
 #[derive(Debug)]
 pub struct ConfigFile {
     path: PathBuf,
@@ -49,10 +50,10 @@ impl ConfigFile {
         read(&self.path)
     }
 
-    /// Returns the file's digest and its install record.
+    /// Returns the configuration file's digest and the record of which pushed version was installed.
     ///
     /// # Errors
-    /// Fails if the file or the install record is unreadable.
+    /// Fails if the file or the record is unreadable.
     pub fn standing(&self) -> Result<Standing, String> {
         let text = self.text().map_err(|error| path_error(&self.path, &error))?;
         Ok(Standing { path: self.path.display().to_string(), digest: Digest::of(&text), mark: self.mark()? })
@@ -279,7 +280,8 @@ mod tests {
         shelf.install(1, b"second").unwrap();
         assert_eq!(fs::read_to_string(&real).unwrap(), "second");
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
-        // Simulate a crash after writing the install record but before replacing the file.
+        // Simulate a crash after the new configuration version was recorded on disk but before the
+        // configuration file was replaced.
         fs::write(&real, "first").unwrap();
         assert_eq!(shelf.standing().unwrap().version(), (0, false));
         assert_eq!(next(&Default::default(), "lb1", &shelf.standing().unwrap(), None), Step::Idle);

@@ -19,7 +19,7 @@ pub type Text = Arc<Vec<u8>>;
 #[derive(Clone, Debug)]
 pub struct Candidate {
     pub push: PushId,
-    /// Name of the node from which to fetch the content.
+    /// Name of the node from which to fetch the configuration file's content.
     pub from: String,
     pub digest: Digest,
     pub length: usize,
@@ -38,16 +38,17 @@ struct Reservation {
 pub struct StagingArea {
     reservation: Option<Reservation>,
     texts: Vec<(Digest, Text)>,
-    /// Version currently running.
+    /// Version of the configuration that this node is running.
     pub version: u64,
-    /// Version that failed to load, with the error.
+    /// Configuration version that failed to load, with the error.
     pub failed: Option<(u64, String)>,
-    /// Server availability just before the running version was installed.
+    /// Availability of the backend servers just before the running configuration was installed.
     pub before: Option<Availability>,
 }
 
 impl StagingArea {
-    /// Registers `candidate` for validation, or returns the progress of its validation.
+    /// Registers the pushed configuration `candidate` for validation. If it is already registered, returns
+    /// the progress of its validation.
     pub fn submit(&mut self, candidate: Candidate, now: Instant) -> ConfigResponse {
         match &mut self.reservation {
             Some(held) if held.candidate.push == candidate.push => {
@@ -65,7 +66,7 @@ impl StagingArea {
         }
     }
 
-    /// Returns the candidate to validate, at most once per push.
+    /// Returns the pushed configuration that awaits validation, at most once per push.
     pub fn next(&mut self) -> Option<Candidate> {
         let held = self.reservation.as_mut().filter(|held| !held.started)?;
         held.started = true;
@@ -123,7 +124,8 @@ mod tests {
         assert_eq!(staging.submit(candidate(2), now), ConfigResponse::Busy);
         staging.withdraw((NodeId(1), 1));
         assert_eq!(staging.submit(candidate(2), now), ConfigResponse::Wait);
-        // The initiator of the pending push has died, so its reservation expires.
+        // The node that started the pending push has stopped polling, so its exclusive use of the staging
+        // area expires and another push may start.
         assert_eq!(staging.submit(candidate(3), now + RESERVATION_TIMEOUT), ConfigResponse::Wait);
     }
 

@@ -1,5 +1,6 @@
-//! Interface between the engine and shared health. The control thread and the cluster thread share
-//! its state under a lock that traffic threads never take.
+//! Connects the proxy engine to the health checks that cluster nodes share. The control thread, which runs
+//! the checks, and the cluster thread access the shared-check state under a lock that traffic threads never
+//! take.
 //!
 //! Traffic threads only store two timestamps in atomics and wake the check's task.
 
@@ -24,7 +25,7 @@ use tokio::sync::watch;
 /// Minimum interval between warnings that the verdict table is full.
 const TABLE_FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Shared handle to one node's shared health state.
+/// Cloneable handle to this node's state for sharing health check results with the cluster.
 #[derive(Clone)]
 pub struct Health(Arc<Inner>);
 
@@ -41,14 +42,14 @@ struct Inner {
 struct LockedState {
     core: Core,
     servers: HashMap<TargetId, Weak<Server>>,
-    /// Target IDs by server UID.
+    /// Cluster-wide health check ID of each server, keyed by the server's process-local unique ID.
     ids: HashMap<usize, TargetId>,
     warned_target_limit: bool,
-    /// Time until which the warning about a full verdict table is suppressed.
+    /// Time until which the warning that the table of server health verdicts is full is suppressed.
     mute_full_until: Option<Duration>,
 }
 
-/// The parts of the Raft status that shared health needs.
+/// The parts of the Raft status that are needed to share health checks between nodes.
 #[derive(Clone, Debug)]
 pub struct Census {
     /// This node's ID.
@@ -81,7 +82,7 @@ impl Health {
         }))
     }
 
-    /// Returns whether shared health is enabled on this node.
+    /// Returns whether this node shares health check results with the other cluster nodes.
     pub fn is_enabled(&self) -> bool {
         self.0.enabled
     }
@@ -99,8 +100,8 @@ impl Health {
         self.0.work_signal.subscribe()
     }
 
-    /// Applies the Raft status and any new committed verdicts, and returns at most `room` verdicts
-    /// to propose.
+    /// Applies the Raft status and any newly committed server health verdicts, and returns at most `room`
+    /// new verdicts to propose to Raft.
     pub(super) fn tick(&self, census: Census, verdicts: Option<&Verdicts>, room: usize) -> Vec<Finding> {
         let now = self.now();
         let mut state = self.lock();
@@ -130,7 +131,8 @@ impl Health {
         self.lock().core.is_settled()
     }
 
-    /// Dispatches the core's pending wake-ups, events and work signal.
+    /// Carries out the pending outputs of the health state machine: wakes check tasks, logs events, and
+    /// signals that there are messages or proposals to send.
     fn flush_outputs(&self, state: &mut LockedState) {
         for (id, wake) in std::mem::take(&mut state.core.wakes) {
             let server = state.servers.get(&id).and_then(Weak::upgrade);
@@ -169,14 +171,14 @@ impl Health {
         self.lock().core.has_updates(to)
     }
 
-    /// Returns the time since the last frame from `node`.
+    /// Returns the time since the last health check message from `node`.
     pub(super) fn idle_time(&self, node: NodeId) -> Duration {
         let now = self.now();
         self.lock().core.last_received(node).map_or(Duration::MAX, |heard| now.saturating_sub(heard))
     }
 
-    /// Returns the idle time after which to send `node` a keepalive. Of two nodes, the one with the
-    /// lower ID sends first.
+    /// Returns the idle time after which to send `node` a keepalive. The time is shorter on the node with
+    /// the lower ID, so that this one sends first.
     pub(super) fn keepalive_interval(&self, node: NodeId) -> Duration {
         let now = self.now();
         let state = self.lock();
@@ -190,7 +192,7 @@ impl Health {
         nodes.into_iter().for_each(|node| state.core.record_raft_contact(node, now));
     }
 
-    /// Requeues a frame that could not be delivered.
+    /// Requeues a message of health check updates that could not be delivered to node `to`.
     pub(super) fn requeue(&self, to: NodeId, frame: Frame) {
         self.lock().core.requeue(to, frame);
     }

@@ -30,8 +30,8 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Queues `notice` unless it repeats the current state. On overflow, drops the oldest pair,
-    /// which later notifications supersede.
+    /// Queues `notice` unless it repeats the current state. On overflow, drops the two oldest notifications
+    /// (an acquisition and a release), which later ones supersede.
     pub(super) fn push(&mut self, notice: Notice) {
         if self.last == Some(notice) || self.last.is_none() && !notice.acquired {
             return;
@@ -43,7 +43,8 @@ impl Queue {
         }
     }
 
-    /// Queues a final release if the sender disconnected while holding the VIPs.
+    /// Queues a final "released" notification if the node disconnected from the `notify` runner while it
+    /// held the VIPs.
     pub(super) fn end(&mut self) {
         if let Some(last) = self.last.filter(|last| last.acquired) {
             self.push(Notice { acquired: false, ..last });

@@ -15,7 +15,8 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Duration of a disk write after which heartbeats no longer wait for it.
+/// Time for which a disk write must have been in progress before heartbeats are acknowledged without
+/// waiting for it.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
 /// Log index beyond the end of any log, used to make an `AppendEntries` request conflict.
 const UNREACHABLE_INDEX: u64 = u64::MAX / 2;

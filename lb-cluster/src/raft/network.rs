@@ -42,8 +42,8 @@ const IDLE_CONNECTION_TTL: Duration = Duration::from_secs(2);
 /// Request together with its intended recipient.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Envelope {
-    /// ID of the intended recipient, or `None` for any. A wiped node keeps its name and address,
-    /// and must not be mistaken for its former identity.
+    /// ID of the intended recipient, or `None` for any. A node whose data directory was wiped keeps its
+    /// name and address but gets a new ID, and must not accept requests meant for the old one.
     pub(super) to: Option<NodeId>,
     pub(super) request: Request,
 }
@@ -74,7 +74,7 @@ pub(super) enum Request {
     Share(TableUpdates),
     /// Handover message from the previous VIP holder about its connections.
     Depart(HandoverMessage),
-    /// Sync message for certificates and ticket secrets.
+    /// Message that synchronises TLS certificates and session ticket secrets between nodes.
     Compare(SyncMessage),
     /// Stick table updates with acknowledgements.
     Tally(TableUpdatesWithAck),
@@ -86,7 +86,8 @@ pub(super) enum Request {
     RemoveNode(NodeId),
     /// Requests the node's report on its ability to hold the VIPs.
     Eligibility,
-    /// Notice that the cluster was recovered without the recipient.
+    /// Notice that the cluster was forcibly recovered without the recipient, which is therefore no longer a
+    /// member.
     Fence(Fence),
 }
 
@@ -112,7 +113,8 @@ pub(super) enum Response {
     Members(Vec<Member>),
     /// True if the responder requests a full sync of the stick tables.
     Shared(bool),
-    /// True if the responder relays packets to the requester.
+    /// Response to a handover message: true if the responder relays the packets of the previous VIP
+    /// holder's connections to that node.
     Departed(bool),
     Compared(SyncMessage),
     File(ConfigResponse),
@@ -193,7 +195,8 @@ pub(super) struct Peer {
     link: Link,
     counts: Arc<Counts>,
     chunk_timeout: Duration,
-    /// Heartbeat schedule, set only on heartbeat clients.
+    /// Schedule for sending heartbeats. Only set if openraft uses this client for heartbeats rather than
+    /// log replication or votes.
     schedule: Option<HeartbeatSchedule>,
     idle: IdleConnections,
 }

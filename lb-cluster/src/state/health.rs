@@ -1,4 +1,5 @@
-//! Replicated health verdicts. Only servers that are not simply up have one. No I/O.
+//! Health verdicts: the server states that the cluster has agreed on, replicated through Raft. A server
+//! that is plainly up has no verdict. Does no I/O.
 
 use super::{NodeId, Outcome};
 use serde::{Deserialize, Serialize};
@@ -70,7 +71,8 @@ pub struct Found {
     pub duration: Option<u64>,
 }
 
-/// Committed ruling on a server, with its evidence.
+/// Health state of a server that the cluster has committed through Raft, with the check results that
+/// support it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     /// Agreed health state.
@@ -83,11 +85,11 @@ pub struct Verdict {
     pub at: u64,
     /// Nodes that checked the server, each with whether it found the server up.
     pub views: Vec<(NodeId, bool)>,
-    /// Details of a check result that supports the ruling.
+    /// Details of a check result that supports the agreed server state.
     pub found: Found,
 }
 
-/// Proposed verdict on one server.
+/// A node's proposal for the cluster-wide health state of one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// Server that the verdict concerns.
@@ -104,13 +106,13 @@ pub struct Verdicts {
 }
 
 impl Verdicts {
-    /// Applies each verdict independently, so that one rejected by a full table does not block the
-    /// rest.
+    /// Applies each server health verdict independently, so that one rejected because the verdict table is
+    /// full does not block the rest.
     pub(super) fn apply(&mut self, findings: &[Finding]) -> Outcome {
         let mut refused = 0;
         for Finding { target, verdict } in findings {
             let known = self.all.get(target);
-            // Two nodes may propose the same verdict concurrently.
+            // Skip a verdict that is already stored, since two nodes may propose the same one concurrently.
             let same = known.map_or(verdict.ruling == Ruling::Up, |known| {
                 known.ruling == verdict.ruling && known.views == verdict.views
             });
@@ -145,7 +147,7 @@ impl Verdicts {
         self.revision
     }
 
-    /// Returns the verdict on `target`, or `None` if it is up.
+    /// Returns the cluster's health verdict on the server `target`, or `None` if that server is up.
     pub fn get(&self, target: TargetId) -> Option<&Verdict> {
         self.all.get(&target)
     }
@@ -194,7 +196,8 @@ mod tests {
         let mut verdicts = Verdicts::default();
         let all: Vec<_> = (0..MAX_VERDICTS as u128).map(|target| finding(target, Ruling::Down)).collect();
         assert_eq!(verdicts.apply(&all), Outcome::Done);
-        // Verdicts that fit are applied even though another in the batch is rejected.
+        // The verdict table is full. Verdicts that need no new entry are applied even though another in the
+        // same batch is rejected.
         let more = [finding(u128::MAX, Ruling::Down), finding(0, Ruling::Up), finding(1, Ruling::Disputed)];
         assert!(matches!(verdicts.apply(&more), Outcome::Refused(_)));
         assert_eq!((verdicts.get(TargetId(u128::MAX)), verdicts.get(TargetId(0))), (None, None));

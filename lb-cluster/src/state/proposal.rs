@@ -12,7 +12,7 @@ pub struct RequestId {
     pub node: NodeId,
     /// Incarnation of the receiving node: an identifier generated at each start.
     pub life: u64,
-    /// Sequence number within the incarnation.
+    /// Sequence number of the request within one run (incarnation) of the node that received it.
     pub number: u64,
 }
 
@@ -21,7 +21,8 @@ pub struct RequestId {
 pub struct Proposal {
     /// ID for deduplication.
     pub id: RequestId,
-    /// All requests of the same incarnation below this number have completed, successfully or not.
+    /// Request number below which all requests from the same run (incarnation) of the proposing node have
+    /// completed, successfully or not.
     pub floor: u64,
     /// Change to apply.
     pub change: Change,

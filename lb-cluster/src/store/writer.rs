@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 /// Number of write jobs that can be queued before callers have to wait.
 const QUEUE_CAPACITY: usize = 256;
 
-/// Duration of a write after which a long queue indicates a stall rather than a burst.
+/// Time for which one write must have been in progress before a long write queue is attributed to a stalled
+/// disk rather than a burst of writes.
 const BACKLOG_DELAY: Duration = Duration::from_millis(100);
 /// Interval between write attempts while the disk is full.
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -111,8 +112,8 @@ impl Writer {
     pub fn has_room(&self) -> bool {
         let is_low = self.low_on_space.load(Ordering::Relaxed);
         if is_low {
-            // The thread rechecks the space after each job. If the queue is full, a check is coming
-            // anyway.
+            // Queue an empty job, because the writer thread rechecks the disk space after each job. If the
+            // queue is full, a check is coming anyway.
             let _ = self.jobs.try_send(Job { writes: Vec::new(), done: Box::new(drop) });
         }
         !is_low
@@ -141,9 +142,9 @@ fn disk_space_message(is_low: bool) -> String {
     text.to_owned()
 }
 
-/// Writes a batch, retrying while the disk is full; batches are idempotent. Meanwhile the node
-/// counts as stalled ([`Writer::stalled`]) and gives up the VIPs. Returns no store if the file
-/// cannot be reopened in this run.
+/// Writes a batch, retrying while the disk is full, which is safe because batches are idempotent. Meanwhile
+/// the node counts as stalled ([`Writer::stalled`]) and gives up the VIPs. Returns the result along with
+/// the store, or with `None` if the database file could not be reopened after an error.
 fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, Result<(), Error>) {
     if batch.writes.is_empty() {
         return (Some(store), Ok(()));

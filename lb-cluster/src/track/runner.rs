@@ -32,8 +32,8 @@ pub fn pair() -> io::Result<(Watch, OwnedFd)> {
     Ok((Watch { socket: ours, failing: 0, tracker: None }, theirs))
 }
 
-/// The node's end of the script channel. Dropping it stops the scripts and joins their threads if
-/// it owns them.
+/// The node's end of the socket on which the `track-script` threads report their results. Dropping it stops
+/// the scripts, and joins their threads if they run in this process.
 #[derive(Debug)]
 pub struct Watch {
     socket: OwnedFd,
@@ -43,7 +43,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Takes ownership of script threads in this process, to join them on drop.
+    /// Takes ownership of the `track-script` threads that run in this process, so that dropping this value
+    /// joins them.
     pub fn with(mut self, tracker: Tracker) -> Self {
         self.tracker = Some(tracker);
         self
@@ -94,8 +95,8 @@ impl Tracker {
     }
 }
 
-/// Returns whether the node has disconnected. It never writes, so any result other than would-block
-/// means that it has.
+/// Returns whether the node has closed its end of the socket. The node never writes to it, so any read
+/// result other than would-block means that it has.
 fn is_disconnected(watch: &OwnedFd) -> bool {
     !matches!(recv(watch.as_raw_fd(), &mut [0], MsgFlags::empty()), Err(Errno::EAGAIN | Errno::EINTR))
 }

@@ -21,8 +21,8 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    /// Restarts the burst after the VIPs were acquired, a link or member recovered, or another host
-    /// claimed a VIP.
+    /// Restarts the initial burst of gratuitous ARP and neighbour advertisements. Called after the VIPs
+    /// were acquired, a link or cluster member recovered, or another host claimed a VIP.
     pub fn burst(&mut self) {
         self.sent = 0;
     }

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 /// Initial and maximum time for which a preferred node must be healthy before it gets the VIPs.
 const HOLD_OFF_RANGE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
-/// Time without a move to a preferred node after which the wait resets.
+/// Time without a VIP move to a preferred node after which the wait before such a move returns to its
+/// initial length.
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(1200);
 
 /// Candidate for the VIPs, as seen by the current holder.
@@ -32,11 +33,11 @@ pub struct Preference {
     order: Vec<String>,
     /// Per peer: start of its current healthy period.
     healthy_since: BTreeMap<NodeId, Moment>,
-    /// Number of moves to preferred nodes.
+    /// Number of times that the cluster has moved the VIPs to a preferred node.
     moves: u32,
     /// Time at which `moves` last changed.
     changed: Moment,
-    /// Number of moves that no longer count for the backoff.
+    /// Number of past VIP moves that are too old to lengthen the wait before the next move.
     expired_moves: u32,
 }
 
@@ -46,8 +47,8 @@ impl Preference {
         Self { order, ..Self::default() }
     }
 
-    /// Updates the cluster-wide count of moves. Every node tracks it, since any of them may be the
-    /// next holder.
+    /// Records how many times the cluster has moved the VIPs to a preferred node; recent moves lengthen the
+    /// wait before the next one. Every node tracks the count, since any of them may be the next VIP holder.
     pub fn remember(&mut self, now: Moment, moves: u32) {
         if moves != self.moves {
             (self.moves, self.changed) = (moves, now);
@@ -133,7 +134,7 @@ mod tests {
         assert_eq!(preference.better(s(9), "c", peers(false, true)), None);
         assert_eq!(preference.better(s(10), "c", peers(false, true)), Some(B));
         assert_eq!(preference.better(s(11), "b", peers(true, true)), None);
-        // An unhealthy report restarts the wait.
+        // Reporting the preferred node as unhealthy restarts the period for which it must stay healthy.
         assert_eq!(preference.better(s(15), "b", peers(false, true)), None);
         assert_eq!(preference.better(s(21), "b", peers(true, true)), None);
         assert_eq!(preference.better(s(31), "b", peers(true, true)), Some(A));
@@ -146,7 +147,8 @@ mod tests {
         assert_eq!(preference.better(s(1), "c", peers(true, true)), None);
         assert_eq!(preference.better(s(10), "c", peers(true, true)), None);
         assert_eq!(preference.better(s(11), "c", peers(true, true)), Some(A));
-        // If the best node fails while waiting, the next best is chosen immediately.
+        // If the most preferred node fails before its waiting period ends, the next best node is chosen
+        // immediately.
         let mut preference = prefers();
         assert_eq!(preference.better(s(0), "c", peers(false, true)), None);
         assert_eq!(preference.better(s(9), "c", peers(true, true)), None);

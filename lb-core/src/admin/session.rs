@@ -18,7 +18,7 @@ const GET_SOCKETS: &str = "_getsocks";
 /// The behaviour of a session after it has processed a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
-    /// The session ends.
+    /// Non-interactive mode: the session ends after one command line.
     Once,
     /// The session waits for another command.
     Interactive,
@@ -348,7 +348,7 @@ impl Session<'_> {
                 Ok(pieces) => self.send_pieces(pieces, out, stream).await?,
                 Err(text) => self.message(3, &text, out),
             },
-            // `run_command` has already proposed these changes.
+            // Nothing to do here: `run_command` has already applied these state changes.
             Outcome::Change(_) | Outcome::ChangeWithMessage(..) => {}
         }
         if let Some(why) = stale.filter(|_| command::warns_if_stale(words)) {
@@ -357,7 +357,7 @@ impl Session<'_> {
         Ok(false)
     }
 
-    /// Runs one command and proposes the change that it returns, if any.
+    /// Runs one command and applies the state change that it returns, if any, on this node or cluster-wide.
     async fn run_command(
         &self,
         command: &Command,

@@ -21,13 +21,14 @@ pub struct Announcer {
     pub name: String,
     /// The backend's logger.
     pub logger: Option<Arc<Logger>>,
-    /// `option log-health-checks`.
+    /// Whether `option log-health-checks` is enabled.
     pub log_checks: bool,
-    /// `email-alert`.
+    /// Destination of `email-alert` messages, if configured.
     pub mailbox: Option<Mailbox>,
     /// The backend's statistics counters.
     pub stats: Arc<ProxyStats>,
-    /// The backend's servers. Weak, because they hold this announcer.
+    /// The backend's servers. The reference is weak to avoid a cycle, because the servers refer to this
+    /// announcer.
     pub servers: Weak<ServerList>,
 }
 

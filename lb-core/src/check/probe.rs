@@ -37,7 +37,7 @@ pub struct Probe {
     shared: AtomicBool,
     /// Pending requests to the check task, as [`Wake`] bits.
     wake_requests: AtomicU8,
-    /// Pending `observe` result for the check task to process.
+    /// Failure detected in live traffic (`observe`) that the check task has not processed yet.
     observed: Mutex<Option<Report>>,
     /// Wakes the check task.
     pub(crate) wakeup: Notify,
@@ -54,7 +54,7 @@ pub enum Wake {
     Soon = 1,
     /// Run the next check immediately.
     Now = 2,
-    /// Let the policy re-evaluate the server.
+    /// Make the health check policy, which may share results between cluster nodes, re-evaluate the server.
     Look = 4,
 }
 
@@ -128,7 +128,7 @@ impl Probe {
         self.pace.interval(&self.lock().health, down)
     }
 
-    /// Wakes the check task with a request.
+    /// Sends the request `wake`, such as "check now", to the task that runs this check.
     pub fn ask(&self, wake: Wake) {
         self.wake_requests.fetch_or(wake as u8, Relaxed);
         self.wakeup.notify_one();
@@ -144,12 +144,13 @@ impl Probe {
         self.shared.store(shared, Relaxed);
     }
 
-    /// Takes the pending `observe` result.
+    /// Takes the failure detected in live traffic (`observe`), if one is waiting to be processed.
     pub(crate) fn take_observed(&self) -> Option<Report> {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Adopts another node's report and sets the counter to fully up or fully down.
+    /// Adopts the check result of another cluster node and sets the rise/fall counter to fully up or fully
+    /// down.
     fn adopt_result(&self, up: bool, report: &Report) {
         let mut last = self.lock();
         let value = if up { last.health.top() } else { 0 };
@@ -169,8 +170,8 @@ impl Probe {
         *self.due.lock().unwrap_or_else(PoisonError::into_inner) = Some(due);
     }
 
-    /// Copies the check state from the same server in the previous plan. Results and schedule are
-    /// copied only if `healthy` is set, which means that the check is unchanged.
+    /// Copies the check state from the same server in the configuration before a reload. Results and
+    /// schedule are copied only if `healthy` is set, which means that the check's settings are unchanged.
     pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
         self.enabled.store(previous.enabled.load(Relaxed), Relaxed);
         self.failures.store(previous.failures.load(Relaxed), Relaxed);
@@ -211,8 +212,8 @@ pub struct Observed {
     errors: AtomicU32,
     /// Number of times `on-error` was triggered (`hanafail`).
     pub reactions: AtomicU64,
-    /// Time of the last good response, in milliseconds since process start. Maintained only when
-    /// check results are shared.
+    /// Time of the server's last good response, in milliseconds since process start. Maintained only when
+    /// cluster nodes share their health check results.
     answered: AtomicU64,
     /// Time of the last failed or broken connection, in milliseconds since process start.
     unreached: AtomicU64,
@@ -256,8 +257,8 @@ impl Server {
         }
     }
 
-    /// Applies a state agreed by the cluster, along with one node's report. Returns whether the
-    /// state changed.
+    /// Applies the server state that the cluster agreed on, along with the check result of one of its
+    /// nodes. Returns whether the state changed.
     pub fn adopt(self: &Arc<Self>, probe: &Probe, to: Operational, report: &Report) -> bool {
         let up = to != Operational::Stopped;
         if probe.lock().health.is_up() != up {
@@ -298,7 +299,8 @@ impl Server {
         }
     }
 
-    /// Timestamps a local traffic event as evidence for the cluster's health decision.
+    /// Records the time of a good response or failed connection in this node's live traffic, as evidence
+    /// for the cluster's decision on the server's health.
     fn record_traffic_event(&self, probe: &Probe, event: Event) {
         let at = match event {
             Event::GoodResponse => &self.observed.answered,
@@ -312,8 +314,8 @@ impl Server {
         }
     }
 
-    /// Returns the time since the last good response, unless a connection has failed since.
-    /// Maintained only when check results are shared.
+    /// Returns the time since the server's last good response, unless a connection has failed since.
+    /// Maintained only when cluster nodes share their health check results.
     pub fn answered(&self) -> Option<Duration> {
         let (answered, unreached) =
             (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
@@ -321,8 +323,8 @@ impl Server {
         (answered > unreached).then(|| Duration::from_millis(age))
     }
 
-    /// Returns the time since the last failed connection, unless a good response followed. Like
-    /// [`Self::answered`], maintained only when check results are shared.
+    /// Returns the time since the last failed connection to the server, unless a good response followed.
+    /// Like [`Self::answered`], maintained only when cluster nodes share their health check results.
     pub fn unreached(&self) -> Option<Duration> {
         let (answered, unreached) =
             (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));

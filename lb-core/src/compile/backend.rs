@@ -147,7 +147,7 @@ fn servers(
     context: &mut Context<'_>,
 ) -> Vec<Arc<Server>> {
     let known = registry::servers(previous);
-    // Servers are recreated if the backend's check settings have changed.
+    // On a reload, the existing servers are only reused if the backend's check settings are unchanged.
     let same_checks = previous.is_some_and(|previous| previous.checks == fingerprint(&proxy.checks));
     let mut servers = Vec::new();
     let mut ids = IdAllocator::new(proxy.servers.iter().filter_map(|line| line.id), 1);
@@ -205,7 +205,7 @@ fn servers(
             let (known, kept) = (known.get(&*name), keeps(&name));
             if let Some(known) = known
                 && same_checks
-                // TLS servers are always recreated because their certificate files may have
+                // A reload never reuses an existing TLS server, because its certificate files may have
                 // changed.
                 && tls.is_none()
                 && registry::is_unchanged(known, &config, id)
@@ -223,7 +223,8 @@ fn servers(
                 (None, Some((saved, InitialAddress::Known(ServerAddress::Inet(address)))), _) => {
                     ServerAddress::Inet(SocketAddr::new(address.ip(), saved.port))
                 }
-                // Keep the saved port, which may have been set through the runtime API.
+                // Keep the port saved in the server state file, which may have been set through the runtime
+                // API.
                 (None, Some((saved, _)), Some(ServerAddress::Inet(address))) if saved.port != 0 => {
                     ServerAddress::Inet(SocketAddr::new(address.ip(), saved.port))
                 }

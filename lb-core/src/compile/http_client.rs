@@ -9,8 +9,8 @@ use haproxy_cfg_parser::model::{Place, ServerLine};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compiles the `httpclient.*` settings. `needs_tls` loads the default CAs, which takes
-/// milliseconds.
+/// Compiles the `httpclient.*` settings. The default CA certificates take milliseconds to load, so they are
+/// only loaded if `needs_tls` is set.
 pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &mut Context<'_>) -> Settings {
     let global = &context.config.global;
     let (config, place) = (&global.http_client, global.place.clone().unwrap_or_default());
@@ -35,7 +35,8 @@ pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &
             context.error(&place, format!("'httpclient.ssl.ca-file' : {why}"));
             None
         }
-        // A system without CA certificates can still use plain HTTP.
+        // Ignore a failure to load the default CA certificates: a system without them can still use plain
+        // HTTP.
         compiled => compiled.and_then(Result::ok),
     };
     let defaults = Settings::default();

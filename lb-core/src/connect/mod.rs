@@ -31,11 +31,12 @@ use crate::net::Io;
 use crate::server::{KillHandle, Server, Slot};
 use std::sync::Arc;
 
-/// An active server connection or HTTP/2 stream, with the guards that account for it.
+/// An active server connection or HTTP/2 stream, with the RAII guards that count it as in use and hold its
+/// `maxconn` slot.
 #[derive(Debug)]
 pub struct Upstream<L = Link> {
-    /// Kill handle that closes the connection when the server goes down, if configured. Dropped
-    /// before the connection.
+    /// Registration that lets the connection be shut down when its server goes down, if that is configured.
+    /// Must be dropped before the connection.
     pub tie: Option<KillHandle>,
     /// Connection or stream to the server.
     pub io: L,
@@ -54,6 +55,7 @@ pub struct Private {
     pub server: Arc<Server>,
     /// Idle socket.
     pub io: Io,
-    /// The server's address change count when the connection was opened.
+    /// Number of times that the server's address had changed when the connection was opened. A different
+    /// count means that the connection leads to an old address.
     pub moves: u32,
 }

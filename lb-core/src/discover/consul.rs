@@ -96,7 +96,8 @@ impl Service {
         self.resolve(&instances).await;
         let (mut found, mut warning) = servers(&instances, &self.hosts);
         if is_filtered {
-            // Keep the instances that ACLs hide: they have not been deregistered.
+            // Keep the service instances that Consul's ACLs hide from this response: they have not been
+            // deregistered.
             let visible: HashSet<String> = found.iter().map(|one| one.name.clone()).collect();
             self.complete.retain(|one| !visible.contains(&one.name));
             let room = discovery.line.max.saturating_sub(found.len());
@@ -134,7 +135,7 @@ impl Service {
                 }
             }
         };
-        // Unfinished lookups are repeated with the next response.
+        // Ignore a timeout: unfinished DNS lookups are repeated when Consul's next response arrives.
         let _ = tokio::time::timeout(RESOLVE_TIMEOUT, resolve_all).await;
     }
 }

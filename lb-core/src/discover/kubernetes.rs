@@ -127,7 +127,7 @@ impl Slices {
         ready_servers(self.slices.values(), self.line.port.as_deref())
     }
 
-    /// Updates the slices from a list or from one batch of events.
+    /// Updates the EndpointSlices from a full list request or from one batch of watch events.
     async fn await_change(&mut self, discovery: &Discovery) -> Result<(), String> {
         let mut batch_start: Option<Instant> = None;
         while batch_start.is_none_or(|start| start.elapsed() < BATCH.1) {
@@ -174,7 +174,8 @@ impl Slices {
     fn apply(&mut self, line: &[u8]) -> Result<bool, String> {
         let event: Event = serde_json::from_slice(line).map_err(|error| error.to_string())?;
         if event.kind == "ERROR" {
-            // Usually 410 Gone: the resource version has been compacted.
+            // The error is usually 410 Gone, meaning that the watched resource version is too old. Start
+            // again with a full list.
             (self.version, self.watch) = (None, None);
             return Ok(false);
         }

@@ -67,7 +67,8 @@ impl Control {
     /// Fails if the runtime or the thread cannot be created.
     pub(super) fn start(&self, shared: &Shared, plan: &Plan) -> io::Result<()> {
         let checks = plan.backends.load().iter().any(|backend| !backend.watches.load().is_empty());
-        // The runtime API may add servers with health checks later.
+        // A runtime API socket also requires the control thread, because servers with health checks may be
+        // added through it later.
         let commands = plan.binds.iter().any(|bind| bind.listener.level.is_some());
         let probed = !listen::probe_targets(plan).is_empty();
         let idle = plan.resolvers.is_empty()
@@ -119,7 +120,7 @@ struct ControlThread {
     errands: Mailboxes,
     stage: Arc<ActivePlan>,
     authority: Arc<dyn Authority>,
-    /// Keeps the engine from finishing until it is dropped.
+    /// Never used to send. The engine's shutdown waits until this sender has been dropped.
     shutdown_guard: mpsc::Sender<Infallible>,
     /// Number of traffic threads still running.
     alive: Arc<AtomicU32>,
@@ -180,8 +181,8 @@ impl ControlThread {
                 .for_each(deliver::drive);
             drop((plan, yielding));
             tokio::select! {
-                // Handle a pending reload before shutdown: its plan may have served requests whose
-                // spans must be exported.
+                // Handle a pending reload before shutdown: the new configuration may already have served
+                // requests whose OpenTelemetry spans must be exported.
                 biased;
                 Ok(()) = self.reloads.changed() => {}
                 Ok(()) = revised.changed() => {}
@@ -202,8 +203,8 @@ impl ControlThread {
             });
         }
         if !traces.is_empty() {
-            // Wait for the last requests so that their spans are exported, unless a flush is
-            // requested first.
+            // Wait for the traffic threads to finish their last requests, so that those OpenTelemetry spans
+            // are exported too, unless a flush is requested first.
             let mut call = None;
             while call.is_none() && self.alive.load(Ordering::Acquire) > 0 {
                 tokio::select! {

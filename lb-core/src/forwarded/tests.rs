@@ -37,7 +37,7 @@ fn headers_are_written_as_haproxy_writes_them() {
         ("", "", "proto=http;for=127.0.0.1"),
         ("host", "", "host=\"\""),
         ("host", "host: e.x:80", "host=\"e.x:80\""),
-        // HAProxy 3.2 rejects hyphens in host names.
+        // HAProxy 3.2 treats a host name with a hyphen as invalid, and sends an empty `host` parameter.
         ("host", "host: my-site.com", "host=\"\""),
         ("by", "", "by=127.0.0.1"),
         ("for for_port by by_port", "", "by=\"127.0.0.1:80\";for=\"127.0.0.1:1234\""),

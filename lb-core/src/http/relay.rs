@@ -21,7 +21,7 @@ use std::time::Instant;
 /// Maximum number of body bytes that are copied after the head so that both fit one plain write.
 const MAX_COALESCED_LEN: usize = 4096;
 
-/// Event that a pending pump is waiting for.
+/// Event that a blocked body transfer (`Pump`) is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiting {
     /// Data from the sender.
@@ -30,7 +30,7 @@ pub enum Waiting {
     Write,
 }
 
-/// Why a pump stopped before the end of its body.
+/// Reason why a body transfer (`Pump`) stopped before the end of the body.
 #[derive(Debug)]
 pub enum PumpError {
     /// The sender closed its side before the end of the body.
@@ -71,7 +71,7 @@ pub struct Pump {
     /// Whether bytes after the body belong to the sender's next message and must be preserved.
     keeps_surplus: bool,
     finished: bool,
-    /// Event that the pump was waiting for when it last returned `Pending`.
+    /// Event that this body transfer was waiting for when it last returned `Pending`.
     pub waiting: Waiting,
     /// Time of the last progress, for inactivity timeouts.
     pub last_progress: Instant,
@@ -79,8 +79,8 @@ pub struct Pump {
     pub taken: u64,
     /// Bytes written to the receiver.
     pub written: u64,
-    /// Value of `taken` when a read last blocked. Used to send an immediate TCP ACK only if more data has
-    /// arrived since.
+    /// Number of bytes taken from the sender (`taken`) when a read last blocked. Used to send an immediate
+    /// TCP ACK only if more data has arrived since.
     acknowledged: u64,
     /// Body size as HAProxy counts it: the data, the trailers' names and values, and one for the
     /// end of a chunked body.
@@ -88,7 +88,7 @@ pub struct Pump {
 }
 
 impl Pump {
-    /// Creates a pump that sends `head` and the start of the body in one write. `chunked` selects
+    /// Creates a body transfer that sends `head` and the start of the body in one write. `chunked` selects
     /// chunked encoding for the receiver.
     #[inline(always)]
     pub fn new(framing: Framing, chunked: bool, head: Vec<u8>, now: Instant) -> Self {
@@ -141,13 +141,13 @@ impl Pump {
         self.skips_data = true;
     }
 
-    /// Consumes the pump and returns the head's buffer for reuse.
+    /// Consumes this body transfer and returns the buffer that held the message head, for reuse.
     pub fn into_head(self) -> Vec<u8> {
         self.before
     }
 
-    /// Takes the head's buffer for reuse if everything has been written. Otherwise returns an empty
-    /// one.
+    /// Returns the buffer that held the message head, for reuse, if all its bytes have been written.
+    /// Otherwise returns an empty vector.
     pub fn reclaim(&mut self) -> Vec<u8> {
         if self.is_done() { std::mem::take(&mut self.before) } else { Vec::new() }
     }
@@ -259,8 +259,9 @@ impl Pump {
             && long < LARGE_BUFFER as u64
             && match self.body.remaining() {
                 Some(left) => left > long,
-                // The end of a chunked body is unpredictable, so a large read could include more bytes of a
-                // pipelined request than the regular buffer can hold afterwards.
+                // Body of unknown length. Do not use the large buffer for a chunked request: a large read
+                // could include more bytes of the next pipelined request than the regular buffer can hold
+                // afterwards.
                 None => self.taken > 2 * long && (!self.keeps_surplus || self.body.ends_at_close()),
             }
     }
@@ -327,7 +328,8 @@ impl Pump {
                 self.finished = true;
             }
         }
-        // Remove the decoded framing between the payload and the undecoded rest.
+        // Remove the chunk framing just parsed from the buffer, so that the bytes not yet decoded directly
+        // follow the payload.
         buffer.close_gap(data, at);
         self.taken += at as u64;
         self.counted_size += data as u64;

@@ -13,7 +13,8 @@ use std::sync::atomic::Ordering;
 pub struct LeaseTerm {
     permit: ListenLease,
     number: u64,
-    /// Index of the lease's guard counter that this guard incremented and must decrement when dropped.
+    /// Index of the lease's reference counter that was incremented for this value and must be decremented
+    /// when it is dropped.
     counter_index: usize,
 }
 
@@ -51,7 +52,7 @@ impl Drop for LeaseTerm {
 pub struct Covered {
     /// Each VIP with its listen lease.
     ips: Arc<[(IpAddr, ListenLease)]>,
-    /// The listen lease of the first VIP.
+    /// The first VIP's listen lease, which permits this node to accept connections to that VIP.
     permit: ListenLease,
 }
 
@@ -68,7 +69,7 @@ impl Covered {
         Self { ips, permit }
     }
 
-    /// Returns the listen lease of the first VIP.
+    /// Returns the first VIP's listen lease, which permits this node to accept connections to that VIP.
     pub fn permit(&self) -> &ListenLease {
         &self.permit
     }
@@ -89,7 +90,8 @@ impl Covered {
         permits
     }
 
-    /// Registers a wildcard socket with each VIP's lease for as long as the result is alive.
+    /// Registers a socket bound to a wildcard address with the lease of each VIP that it covers, until the
+    /// returned value is dropped.
     ///
     /// # Errors
     /// Fails if the descriptor cannot be duplicated.

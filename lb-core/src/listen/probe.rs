@@ -34,7 +34,7 @@ pub(crate) struct ProbeTarget<'a> {
     /// The name of the listener's frontend.
     pub(crate) frontend: &'a str,
     pub(crate) probe: &'a Arc<Probe>,
-    /// The listen leases of the VIPs that this listener serves.
+    /// The listen leases (permissions to accept connections) of the VIPs that this listener serves.
     pub(crate) permits: Vec<ListenLease>,
 }
 
@@ -66,8 +66,8 @@ pub(crate) struct ListenerProber {
     /// The name of the listener's frontend.
     pub(crate) frontend: String,
     pub(crate) probe: Arc<Probe>,
-    /// The leases on which failures are recorded. There is only one if the listener is bound to a
-    /// VIP.
+    /// The VIP leases on which a failed self-test is recorded. There is only one if the listener is bound
+    /// to a specific VIP rather than a wildcard address.
     pub(crate) permits: Vec<ListenLease>,
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) errands: Mailboxes,
@@ -97,8 +97,8 @@ impl ListenerProber {
                     complaints.extend(self.permits.iter().map(ListenLease::report_failure));
                 }
                 failures = failures.saturating_add(1);
-                // Log only on the second failure: a listener that has just got its lease may not be
-                // listening yet.
+                // Log only on the second failed self-test: just after this node acquires the VIP, the
+                // listener may not be listening yet.
                 if failures == 2 {
                     self.log(
                         Severity::Warning,
@@ -166,7 +166,7 @@ impl ListenerProber {
         let permit = self.listener.permit.clone();
         let tenure = permit.as_ref().map(ListenLease::tenure);
         if tenure == Some(None) {
-            // Without the lease, the socket is not expected to be listening.
+            // This node does not hold the VIP's lease, so the socket is not expected to be listening.
             return true;
         }
         match self.probe.connect().await {
@@ -177,7 +177,7 @@ impl ListenerProber {
             // A connect timeout means that the accept queue is full, which is not a failure as long as the
             // traffic threads still respond.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => self.threads_respond().await,
-            // Other errors give no information about the listener.
+            // Any other connect error does not show that the listener is broken, so the self-test passes.
             Err(_) => true,
         }
     }

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Name(u32);
 
-/// A filter's interned names, accessed when its files are compiled and when spans are encoded.
+/// Interned names of one OpenTelemetry filter, accessed when its configuration files are compiled and when
+/// spans are encoded.
 #[derive(Debug, Default)]
 pub(super) struct Names(Mutex<Vec<Arc<str>>>);
 

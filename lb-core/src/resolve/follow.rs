@@ -81,7 +81,8 @@ pub(super) fn assign_addresses(
     for index in 0..followers.len() {
         let Some(one) = followers.get(index) else { break };
         let now = one.server.address().ip();
-        // An address set through the runtime API is kept until the DNS-assigned address disappears.
+        // Keep an address set through the runtime API for as long as DNS still returns the address that it
+        // had assigned to this server.
         if now.is_some() && one.held.is_some_and(|assigned| kept.addresses().any(|ip| ip == assigned)) {
             continue;
         }
@@ -106,9 +107,9 @@ pub(super) fn assign_addresses(
 /// An instruction to start or stop resolving an SRV target's host name for a server.
 #[derive(Debug)]
 pub(super) enum TargetChange {
-    /// Start resolving this target name.
+    /// Start resolving this SRV target's host name for the server.
     Begin(ResolvedServer, String),
-    /// Stop resolving this target name.
+    /// Stop resolving this SRV target's host name for the server.
     End(Arc<Server>, String),
 }
 
@@ -124,7 +125,8 @@ fn locate(follower: &mut ResolvedServer, service: &Service, known: bool) -> Opti
     match from_additional {
         Some(ip) => {
             follower.assign_address(SocketAddr::new(ip, service.port), ADDITIONAL_RECORD_SOURCE);
-            // Stop resolving the target if it was being resolved separately.
+            // The SRV response included the target's address, so stop any separate DNS queries for the
+            // target.
             (known && !before).then(|| TargetChange::End(server, service.target.clone()))
         }
         // The target is already being resolved.
@@ -249,8 +251,8 @@ mod tests {
         assert_eq!((answer(2), server.address().ip()), (1, Some(ip(2))));
     }
 
-    /// Each case lists the backends, a series of responses, and every server's address after each
-    /// response in HAProxy 3.2 (0 for none).
+    /// Each case lists the backends, a series of DNS responses, and the address that HAProxy 3.2 gave every
+    /// server after each response (0 for none).
     #[test]
     fn servers_of_one_name_are_spread_over_its_addresses() {
         type Answer = (&'static [u8], &'static [u8]);

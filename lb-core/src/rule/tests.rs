@@ -144,7 +144,8 @@ fn headers_are_changed() {
     }
 }
 
-/// The expected values were recorded from HAProxy 2.6.12.
+/// Checks the conditions of `set-var`, such as `ifexists`. The expected values were recorded from HAProxy
+/// 2.6.12.
 #[test]
 fn variables_are_set_on_conditions() {
     for (old, condition, new, expected) in [

@@ -36,8 +36,8 @@ impl KillStatus {
     }
 }
 
-/// Kill handle that keeps a connection in its server's registry. Must be dropped before the
-/// connection is closed.
+/// Handle that keeps a connection registered with its server, so that a server state change can shut it
+/// down. Must be dropped before the connection is closed.
 #[derive(Debug)]
 pub struct KillHandle {
     server: Arc<Server>,
@@ -46,7 +46,8 @@ pub struct KillHandle {
 }
 
 impl KillHandle {
-    /// Returns the shared shutdown flag, for the exchange that uses the connection.
+    /// Returns the flag that tells the request using this connection whether a server state change shut it
+    /// down.
     pub fn severed(&self) -> &Arc<KillStatus> {
         &self.severed
     }
@@ -82,7 +83,8 @@ impl Server {
             held.exchanges += 1;
             Arc::clone(&held.severed)
         };
-        // The server may have gone down between its selection and this registration.
+        // The server may have gone down after it was selected but before this connection was registered, so
+        // the shutdown would have missed the connection.
         if !self.up() {
             self.end_sessions();
         }

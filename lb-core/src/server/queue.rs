@@ -59,7 +59,7 @@ impl Drop for Slot {
 pub enum Turn {
     /// The request has obtained a slot.
     Slot(Slot, u32),
-    /// The server went down, so the request must select another.
+    /// The server went down while the request was queued, so the request must select another server.
     Again(u32),
 }
 
@@ -215,7 +215,8 @@ impl Waiting {
 
     /// Waits until the request is dequeued. Cancel safe.
     pub async fn turn(&mut self) -> Turn {
-        // The queue holds the sender until it sends, and `self` keeps the queue alive.
+        // Receiving cannot fail: the queue holds the channel's sender until it sends, and `self` keeps the
+        // queue alive.
         (&mut self.receiver).await.unwrap_or(Turn::Again(0))
     }
 }

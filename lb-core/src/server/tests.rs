@@ -119,7 +119,8 @@ fn aborted_request_passes_its_slot_on() {
     let (first, mut second, third) = (bench.wait(None), bench.wait(None), bench.wait(None));
     assert_eq!(third.position(), 1);
     drop(slot);
-    // HAProxy 2.6.12 logs an aborted request's position as the number dequeued meanwhile, plus one.
+    // For a request aborted in the queue, HAProxy 2.6.12 logs as its queue position the number of requests
+    // dequeued while it waited, plus one.
     assert_eq!(third.position(), 2);
     drop(third);
     // Only `second` is still queued: `first` was assigned the freed slot. Dropping `first` without polling

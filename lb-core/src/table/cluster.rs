@@ -3,9 +3,9 @@
 //! Each node counts locally and replicates its counts, and an entry's value is their sum. Concurrent
 //! updates are therefore never lost, and no request waits for another node.
 //!
-//! An entry has one block of words per node: first this node's, then the last values received from each
-//! other node. For values that are not counters (tags, servers), the last write wins. Overwriting a counter
-//! discards all nodes' earlier counts.
+//! An entry stores a separate set of values for each node: first this node's, then the last values received
+//! from each other node. For values that are not counters (tags, servers), the last write wins. Overwriting
+//! a counter discards all nodes' earlier counts.
 //!
 //! Totals (counters other than rates and `conn_cur`) outlive the node that counted them, because rules use
 //! them to ban clients. When a node restarts, the other nodes send its totals back to it. When a node is
@@ -59,8 +59,8 @@ impl Tables {
         self.cluster_notify.subscribe()
     }
 
-    /// Encodes the changes since the previous call as messages for all other nodes. If there are
-    /// any, they form a new batch.
+    /// Encodes the table changes since the previous call as messages for all other nodes. If anything has
+    /// changed, the messages form a new batch, the unit that those nodes acknowledge.
     pub fn news(&self) -> Vec<Vec<u8>> {
         let (mut messages, mut batch) = (Vec::new(), None);
         for table in self.shared() {
@@ -337,7 +337,7 @@ mod tests {
             &self.0[node].all()[0]
         }
 
-        /// Returns the number by which node `on` identifies node `of`.
+        /// Returns the node number under which simulated node `on` stores the counts of node `of`.
         fn number(of: usize, on: usize) -> usize {
             if of < on { of + 1 } else { of }
         }
@@ -408,9 +408,11 @@ mod tests {
     struct DelayedCluster {
         nodes: Nodes,
         links: [[VecDeque<InFlight>; 3]; 3],
-        /// Per node: the last batch received from each other node.
+        /// For each simulated node: the number of the last batch of table updates received from each other
+        /// node.
         received: [[u64; 3]; 3],
-        /// Per node: the last batch that each other node has acknowledged.
+        /// For each simulated node: the number of its last batch of table updates that each other node has
+        /// acknowledged.
         acked: [[u64; 3]; 3],
         limit: u64,
     }
@@ -549,7 +551,8 @@ mod tests {
         let message = nodes.0[0].teach(&mut FullSync::default()).unwrap();
         assert_eq!(nodes.0[0].hear(1, true, &message), Some(()));
         for length in 0..message.len() {
-            // Truncation at an entry boundary yields a valid message, so ignore the result.
+            // A truncated message must not cause a panic. One cut at an entry boundary is still valid, so
+            // ignore the result.
             let _ = nodes.0[0].hear(1, true, &message[..length]);
         }
         assert_eq!(nodes.0[0].hear(1, true, &message[..message.len() - 1]), None);

@@ -73,7 +73,8 @@ impl Tracker {
     pub fn count(&self, events: &[(Event, u64)]) {
         let now = Timestamp::now();
         self.table.count(&self.entry, events, now);
-        // Touch the entry, so that peers receive the counts of a long-lived connection.
+        // Mark the entry as updated, so that peers receive the counts of a long-lived connection before it
+        // ends.
         self.table.touch_at(&self.entry, now);
     }
 }

@@ -15,8 +15,8 @@ const LEASE_SKEW_MARGIN: Duration = Duration::from_millis(10);
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(75);
 /// Minimum interval between two campaigns by the same node.
 const CAMPAIGN_RETRY_INTERVAL: Duration = Duration::from_millis(25);
-/// Number of maximum election timeouts without a leader after which only Raft's randomised timers
-/// start elections.
+/// Time without a leader, as a multiple of the maximum election timeout, after which this node stops
+/// starting elections itself and leaves them to Raft's randomised timers.
 const CAMPAIGN_WINDOW_TIMEOUTS: u32 = 3;
 
 /// A pending leadership transfer. The request is repeated, because it may be lost or the successor may be
@@ -24,7 +24,8 @@ const CAMPAIGN_WINDOW_TIMEOUTS: u32 = 3;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     term: u64,
-    /// Successor that was confirmed as electable before the VIPs were released, if any.
+    /// Node chosen as the next leader, if one was confirmed as electable before this node released the
+    /// VIPs.
     successor: Option<NodeId>,
     last_attempt: Option<Instant>,
 }

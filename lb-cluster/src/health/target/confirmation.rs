@@ -1,4 +1,5 @@
-//! Decides which ruling to propose for a server, from local and peer check results.
+//! Decides which cluster-wide health state (a `Ruling`) to propose for a server, from the check results of
+//! this node and its peers.
 
 use super::{CHECK_GRACE, CONFIRMING_PEERS, Outputs, PeerResult, Target, request_confirmation};
 use crate::health::assignment::ProbeGroup;
@@ -7,15 +8,17 @@ use crate::health::view::{Standing, tally};
 use crate::state::{NodeId, Ruling};
 use std::time::Duration;
 
-/// Delay per position in the server's node ranking before a node other than the assigned checker proposes a
-/// verdict. Staggering avoids duplicate proposals.
+/// Delay before a node other than a server's assigned checker proposes a health state for it, multiplied by
+/// that node's position in the server's ranking of nodes. Staggering avoids duplicate proposals.
 const PROPOSAL_STAGGER: Duration = Duration::from_millis(50);
-/// Delay before repeating a proposal that has not taken effect.
+/// Delay before proposing a server's health state to Raft again, if the first proposal has not taken
+/// effect.
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Target {
-    /// Returns the ruling to propose, or `None` if the current one holds or results are
-    /// outstanding. `votes` lists the votes behind the current ruling.
+    /// Returns the health state to propose for the server, or `None` if the cluster's current one still
+    /// holds or check results are outstanding. `votes` lists the nodes' check results behind the current
+    /// state.
     pub fn decide(
         &mut self,
         group: &ProbeGroup,
@@ -47,8 +50,8 @@ impl Target {
         Some(ruling)
     }
 
-    /// Counts the peers' confirmations of a local failure, querying all peers if the first ones
-    /// disagree.
+    /// Counts the other nodes that confirm a health check failure seen by this node. Only a few nodes are
+    /// queried at first, and all of them if those disagree.
     pub(super) fn confirm(&mut self, group: &ProbeGroup, now: Duration, out: &mut Outputs) -> Option<Ruling> {
         let suspicion = self.suspicion.as_mut()?;
         let (round, raised) = suspicion.down_round?;
@@ -69,8 +72,8 @@ impl Target {
                 Some(heard) if heard.round >= round => {
                     *if heard.view.good { &mut good } else { &mut bad } += 1
                 }
-                // A failure from an earlier round also counts as confirmation, provided that the peer
-                // checked after this node's first failure.
+                // A failure that the peer reported for an earlier confirmation request also counts,
+                // provided that it checked the server after this node's first failure.
                 Some(heard) if heard.round >= suspicion.first_round && !heard.view.good => bad += 1,
                 _ if late => {}
                 _ => pending += 1,
@@ -84,13 +87,14 @@ impl Target {
         ruling
     }
 
-    /// Returns a peer's check result if it is recent. Peers report every check while the nodes disagree or
-    /// while their own result contradicts the ruling.
+    /// Returns a peer's check result if it is recent. Peers report every check while the nodes disagree, or
+    /// while their own result contradicts the cluster's agreed state for the server.
     pub(super) fn recent_result(&self, node: NodeId, now: Duration) -> Option<&PeerResult> {
         self.peer_results.get(&node).filter(|heard| now <= heard.at + self.inter * 3 + CHECK_GRACE)
     }
 
-    /// Returns the ruling that ends a dispute, once all nodes agree.
+    /// Returns the health state that ends a disagreement between the nodes about a server, once all of them
+    /// agree.
     pub(super) fn settle_dispute(&self, own: Standing, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
         let late = now >= self.since + self.inter * 3 + CHECK_GRACE;
         let (mut good, mut bad, mut pending) = if own.is_up() { (1, 0, 0) } else { (0, 1, 0) };
@@ -104,7 +108,8 @@ impl Target {
         }
         match (good, bad, pending) {
             (_, _, 1..) => None,
-            // Wait three intervals, so that intermittent passes do not count as agreement.
+            // No node reports the server down. Wait three check intervals before ending the dispute, so
+            // that an intermittently passing server does not count as agreement.
             (_, 0, _) if now < self.since + self.inter * 3 => None,
             (_, 0, _) => Some(own.ruling()),
             (0, _, _) => Some(Ruling::Down),
@@ -112,8 +117,9 @@ impl Target {
         }
     }
 
-    /// Requests checks from peers that did not vote on the down verdict, if they could overturn it.
-    /// A node that voted alone may be the only one unable to reach the server.
+    /// Requests checks from the peers that did not vote when the server was declared down, if their results
+    /// could overturn that decision. A node that voted alone may be the only one unable to reach the
+    /// server.
     fn consult(&mut self, group: &ProbeGroup, votes: &[(NodeId, bool)], out: &mut Outputs) {
         let has_voted =
             |node: &NodeId| self.consulted.contains(node) || votes.iter().any(|(known, _)| known == node);
@@ -127,7 +133,8 @@ impl Target {
         self.consulted.extend(others);
     }
 
-    /// Returns a new ruling for a down server that has recovered or that other nodes can reach.
+    /// Returns the new cluster-wide health state for a server marked down, if it has recovered or other
+    /// nodes can reach it.
     pub(super) fn reconsider(&self, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
         let own = &self.local.as_ref()?.view;
         let heard = || group.others().filter_map(|node| self.recent_result(node, now));

@@ -69,7 +69,7 @@ impl Cluster {
             };
             match started {
                 Ok(node) => break Some(node),
-                // The previous instance's writer thread still holds the database lock.
+                // The writer thread of this node's previous run still holds the database lock, so retry.
                 Err(Error::Store(crate::store::Error::Locked { .. })) => {}
                 Err(error) => panic!("{error}"),
             }
@@ -157,7 +157,8 @@ async fn three_nodes_reelect_after_losing_the_leader() {
     let mut cluster = Cluster::new(3);
     cluster.start(0).await;
     cluster.start(1).await;
-    // Two of three configured nodes must not bootstrap, although they are a majority.
+    // Only two of the three configured nodes are running. Although they are a majority, they must not
+    // bootstrap a cluster without the third.
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert!(cluster.running().all(|(_, node)| node.status().seats.is_empty()));
     cluster.start(2).await;
@@ -215,7 +216,8 @@ async fn wiped_node_replaces_its_former_identity() {
     cluster.stop(lost).await;
     std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
     cluster.start(lost).await;
-    // The wiped node neither votes nor leads until it is added.
+    // The node whose data directory was deleted neither votes nor leads until it is added to the cluster
+    // again.
     assert!(cluster.node(lost).status().seats.is_empty());
     let leader = || {
         cluster.until(|cluster| {
@@ -259,14 +261,14 @@ async fn voter_that_missed_a_join_admits_the_new_node() {
             Err(error) => eprintln!("{error}"),
         }
     }
-    // Make a second initial member miss an entry that the new node has, so that, like the stopped member,
-    // it cannot be elected.
+    // One of the three initial members is already stopped. Make a second one miss an entry that the newly
+    // added node has, so that neither of the two can be elected.
     let behind = loop {
         let leader = cluster.leader().await;
         let behind = (0..3).find(|index| ![leader, away].contains(index)).unwrap();
         let last = cluster.node(behind).status().last;
         cluster.stop(behind).await;
-        // Two of four nodes cannot commit the entry, but both append it.
+        // Only two of the four nodes are running, so they append the entry but cannot commit it.
         let _ = cluster.node(leader).propose(weight(7)).await;
         if cluster.node(3).status().last > last {
             break behind;

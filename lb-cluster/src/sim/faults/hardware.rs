@@ -11,13 +11,14 @@ pub(super) fn flush_guard(index: usize) {
     let flushed = with(|sim| {
         let now = sim.executor.now();
         let this = &sim.world.machines[index];
-        // Skip the fault if the agent is paused or absent, because it could not react (see
-        // `docs/cluster-design.md`).
+        // Skip the fault if the VIP agent (the helper that configures the kernel) is paused or absent,
+        // because it could not react to the loss of its nftables rules (see `docs/cluster-design.md`).
         if this.agent.is_busy(now) || this.agent.monitor.is_none() {
             return false;
         }
         let holds = sim.holds(index);
-        // Do not remove the guard while the VIP is left over from a previous process.
+        // Do not remove the guard (the nftables rules that block the VIP without a lease) while a previous
+        // lb process has left the VIP on the interface.
         if this.kernel.address > now && !holds {
             return false;
         }
@@ -37,7 +38,8 @@ pub(super) fn flush_guard(index: usize) {
     }
 }
 
-/// Checks safety rule 3: a VIP whose guard is missing is removed within 20 ms.
+/// Checks safety rule 3 of the simulation: if the nftables rules that guard a VIP disappear, the VIP is
+/// removed within 20 ms.
 fn check_unguarded_vip(index: usize) {
     with(|sim| {
         let now = sim.executor.now();

@@ -79,7 +79,8 @@ pub(super) fn pause_agent(index: usize) {
     });
 }
 
-/// Kills only the VIP agent; the worker then shuts down gracefully.
+/// Kills only the VIP agent, the privileged helper that configures the VIPs. The worker process then shuts
+/// down gracefully.
 pub(super) fn kill_agent(index: usize) {
     if is_exempt(index) {
         return;

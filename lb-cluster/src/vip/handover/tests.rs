@@ -21,7 +21,8 @@ fn draining(relays: bool) -> Handover {
     handover
 }
 
-/// Steps every 10 ms and returns the time of the first action that is `wanted`.
+/// Advances the handover state machine in steps of 10 ms and returns the time of the first action that
+/// satisfies `wanted`.
 fn first(
     handover: &mut Handover,
     inputs: impl Fn(u64) -> Inputs,

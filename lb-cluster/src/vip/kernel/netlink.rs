@@ -34,8 +34,8 @@ impl Socket {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;
         if groups != 0 {
-            // Enlarge the buffer: other processes can cause bursts of events, and a lost event is
-            // treated as the worst case.
+            // Enlarge the buffer: other processes can cause bursts of events, and after an overflow lb must
+            // assume that the lost events affected its VIPs or rules.
             let _ = setsockopt(&fd, RcvBufForce, &EVENT_BUFFER_SIZE);
         }
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
@@ -48,8 +48,8 @@ impl Socket {
         Ok(getsockname::<NetlinkAddr>(self.fd.as_raw_fd())?.pid())
     }
 
-    /// Drops the events caused by requests from `port` in the kernel, so that a large update cannot
-    /// overflow this socket.
+    /// Attaches a socket filter that makes the kernel drop the events caused by requests from the netlink
+    /// port ID `port`, so that a large update cannot overflow this socket.
     pub(super) fn ignore_events_from(&self, port: u32) -> io::Result<()> {
         const LOAD_WORD: u16 = 0x20;
         const EQUAL: u16 = 0x15;

@@ -22,10 +22,10 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Time allowed for the previous holder to list its connections.
+/// Time allowed for the previous VIP holder to send the list of connections that it still serves.
 const CONNECTION_LIST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time in milliseconds for which a connection stays marked as local; comfortably longer than
-/// `CONNECTION_LIST_TIMEOUT`.
+/// Time in milliseconds for which a connection stays marked as served by this node, so that it is not
+/// relayed. Comfortably longer than `CONNECTION_LIST_TIMEOUT`.
 const LOCAL_TTL_MS: u64 = 30_000;
 /// Time in milliseconds for which a connection stays marked as local if it reuses the addresses and
 /// ports of a relayed one.
@@ -72,9 +72,10 @@ pub(super) struct RelayInterface {
 pub(super) struct Relay {
     table: String,
     installed: bool,
-    /// VIP locations on the most recent previous holder.
+    /// Link-layer location of each VIP on the node that held the VIPs immediately before this one.
     places: Vec<VipLocation>,
-    /// Whether the connection list of the most recent previous holder is still incomplete.
+    /// Whether the node that last held the VIPs has yet to finish sending the list of connections that it
+    /// still serves.
     awaiting_list: bool,
     /// Local connections to the VIPs that already existed at the handover.
     local: HashSet<Connection>,
@@ -86,7 +87,8 @@ impl Relay {
         Self { table, ..Self::default() }
     }
 
-    /// Starts relaying to the previous holder at `places`, except for the local connections `own`.
+    /// Starts relaying packets to the previous VIP holder, whose MAC addresses are in `places`, except
+    /// those of this node's own connections `own`.
     pub(super) fn begin(
         &mut self,
         interfaces: &[RelayInterface],
@@ -148,7 +150,8 @@ impl Relay {
         &self.table
     }
 
-    /// Relays `connections` to the node at `places`, replacing any earlier assignment.
+    /// Relays the packets of `connections` to the node whose MAC addresses are in `places`, even if they
+    /// were relayed to another node before.
     pub(super) fn assign(
         &mut self,
         interfaces: &[RelayInterface],
@@ -173,7 +176,7 @@ impl Relay {
         install.into_iter().chain(changes.into_iter().flatten()).collect()
     }
 
-    /// Stops relaying those `connections` that are assigned to the node at `places`.
+    /// Stops relaying those `connections` that are relayed to the node whose MAC addresses are in `places`.
     pub(super) fn unassign(&mut self, places: &[VipLocation], connections: &[Connection]) -> Vec<Vec<u8>> {
         let mut ended = Vec::new();
         for connection in connections {
@@ -184,7 +187,8 @@ impl Relay {
         self.change(&ended, msg_type::DELETE_ELEMENT)
     }
 
-    /// Restores the table and its assignments after another process has changed or deleted it.
+    /// Restores the nftables table and its entries for relayed connections after another process has
+    /// changed or deleted it.
     pub(super) fn reinstall(&self, interfaces: &[RelayInterface]) -> Vec<Vec<u8>> {
         if !self.installed {
             return Vec::new();
@@ -193,18 +197,21 @@ impl Relay {
         [vec![self.build(interfaces)], self.change(&relayed, msg_type::NEW_ELEMENT)].concat()
     }
 
-    /// Stops relaying packets of unknown connections, once the previous holder has listed its own.
+    /// Stops relaying packets of unknown connections to the previous VIP holder. Called once that node has
+    /// sent the complete list of its connections.
     pub(super) fn settle(&mut self) -> Vec<u8> {
         self.local = HashSet::new();
         self.awaiting_list = false;
         acknowledged(&Table { name: &self.table }, |batch| {
-            // Add the elements first, since deleting ones that have expired would fail.
+            // Deleting a map element that has already expired would fail, so add the elements again before
+            // deleting them.
             self.settling(batch, (msg_type::NEW_ELEMENT, CREATE), Some(1));
             self.settling(batch, (msg_type::DELETE_ELEMENT, 0), None);
         })
     }
 
-    /// Stops relaying to the node at `places`, and deletes the table if nothing is left to relay.
+    /// Stops relaying to the previous VIP holder whose MAC addresses are in `places`, and deletes the
+    /// nftables table if nothing is left to relay.
     pub(super) fn end(&mut self, places: &[VipLocation]) -> Vec<Vec<u8>> {
         let is_there = |mac: &Mac| places.iter().any(|place| place.mac == *mac);
         let ended: Vec<_> = self.relayed.extract_if(|_, mac| is_there(mac)).collect();
@@ -247,7 +254,8 @@ impl Relay {
         some.collect()
     }
 
-    /// Appends a message that adds or deletes the VIPs whose connection lists are incomplete.
+    /// Appends an nftables message that adds the VIPs to, or deletes them from, the map of VIPs whose
+    /// previous holder has not yet listed all its connections.
     fn settling(&self, batch: &mut MessageBuffer, message: (u16, u16), millis: Option<u64>) {
         let table = Table { name: &self.table };
         for kind in FAMILIES {
@@ -288,7 +296,8 @@ impl Relay {
             }
             for (number, way) in interfaces.iter().enumerate() {
                 let chain = format!("in{number}");
-                // Run directly after the guard's chain.
+                // This priority makes the chain run directly after that of the guard, which blocks VIP
+                // traffic without a lease.
                 table.chain(batch, &chain, 0, GUARD_PRIORITY + 1, &way.interface);
                 FAMILIES.iter().for_each(|kind| write(&table, batch, &chain, *kind, way));
             }
@@ -432,8 +441,8 @@ fn connection_type(kind: IpFamily) -> u32 {
     [PORT, kind.data_type(), PORT].iter().fold(kind.data_type(), |all, part| all << 6 | part)
 }
 
-/// Returns the name of the map from VIPs with incomplete connection lists to the previous holder's
-/// MAC address.
+/// Returns the name of the nftables map from each VIP to the MAC address of its previous holder, used until
+/// that node has listed all its connections.
 fn settling(kind: IpFamily) -> String {
     format!("settling{}", kind.version())
 }

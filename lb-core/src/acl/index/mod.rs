@@ -151,7 +151,8 @@ fn text<'a>(sample: &'a Sample<'_>) -> Option<Cow<'a, [u8]>> {
     sample.borrow().cast(Type::Str).map(Sample::into_bytes)
 }
 
-/// Returns the bytes of an entry's text, sharing the allocation unless raw bytes must be decoded.
+/// Returns a pattern's text as bytes. Shares the allocation, unless the text encodes non-UTF-8 bytes that
+/// must be decoded.
 pub(super) fn bytes(text: &Arc<str>) -> Arc<[u8]> {
     match raw::bytes(text) {
         Cow::Borrowed(_) => Arc::clone(text).into(),

@@ -26,7 +26,8 @@ const MAX_LAZY_STATES: usize = 5_000;
 pub(super) struct RegexIndex<T> {
     ignore_case: bool,
     by_literal: SubstringIndex<RegexEntry<T>>,
-    /// Regexes with no required literal, by entry ID.
+    /// Regexes that cannot be indexed because no literal substring occurs in all their matches, by entry
+    /// ID.
     unindexed: OrdMap<u64, RegexEntry<T>>,
     count: usize,
     compiled: Arc<RegexCache>,
@@ -92,7 +93,8 @@ impl<T: Clone> RegexIndex<T> {
         let pieces = pieces.unwrap_or_default();
         self.remove_entry(&pieces, id);
         let rule = RegexEntry { text: Arc::clone(text), precompiled, value };
-        // Index by the rarest literal, which is the most selective.
+        // Of the literal substrings that every match must contain, index the regex by the one that the
+        // fewest other regexes use, since it is the most selective.
         match pieces.iter().min_by_key(|literal| (self.by_literal.count(literal), Reverse(literal.len()))) {
             Some(literal) => self.by_literal.put(literal, id, rule),
             None => drop(self.unindexed.insert(id, rule)),
@@ -115,7 +117,8 @@ impl<T: Clone> RegexIndex<T> {
         })
     }
 
-    /// Removes the entry, whether it is indexed under one of these literals or unindexed.
+    /// Removes the regex `id` from the index, whether it is stored under one of the literal substrings in
+    /// `pieces` or in the unindexed list.
     fn remove_entry(&mut self, pieces: &[Vec<u8>], id: u64) {
         match pieces.iter().find(|literal| self.by_literal.has(literal, id)) {
             Some(literal) => self.by_literal.remove(literal, id),

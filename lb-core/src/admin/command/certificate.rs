@@ -267,7 +267,8 @@ row!(
 const CHALLENGE_READY_USAGE: &str =
     "Not enough parameters: \"acme challenge_ready <certfile> domain <domain>\"";
 
-/// Builds an edit of the file named by the first argument, or fails with `missing`.
+/// Builds an edit of the file named by the command's first argument. Without that argument, fails with the
+/// error message `missing`.
 fn edit_named_file(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Outcome {
     match call.arg(0) {
         "" => Outcome::Error(missing.into()),

@@ -84,7 +84,7 @@ impl Command {
 pub(super) struct Call<'a> {
     /// The state shared by all runtime API sessions.
     pub(super) context: &'a Context,
-    /// The plan that was active when the command started.
+    /// The compiled configuration that was active when the command started.
     pub(super) plan: &'a Plan,
     /// The session's privilege level.
     pub(super) level: Level,
@@ -126,9 +126,9 @@ pub(super) enum Outcome {
     Info(String),
     /// An error message.
     Error(String),
-    /// A change to propose, with no output on success.
+    /// A state change to apply, on this node or cluster-wide, with no output on success.
     Change(Change),
-    /// A change to propose, and the message to print once it is applied.
+    /// A state change to apply, on this node or cluster-wide, and the message to print once it is applied.
     ChangeWithMessage(Change, String),
     /// Verbatim output, or an error, that is produced asynchronously.
     Deferred(Deferred),
@@ -180,7 +180,8 @@ pub(super) enum Severity {
     Word,
 }
 
-/// All listed commands in `help` order: sorted by name, with the session commands last.
+/// All commands that `help` lists, in its order: sorted by name, followed by the commands that act on the
+/// CLI session itself.
 pub(super) static COMMANDS: &[Command] = &[
     certificate::ABORT_CA_FILE,
     certificate::ABORT,
@@ -304,7 +305,7 @@ static UNLISTED: &[Command] = &[session::EXPERIMENTAL, session::EXPERT];
 /// Commands that require `experimental-mode`.
 static EXPERIMENTAL: &[Command] = &[variable::SET];
 
-/// Number of trailing entries of `COMMANDS` that appear in every command list.
+/// Number of entries at the end of `COMMANDS` that every help listing includes.
 pub(super) const ALWAYS_SHOWN: usize = 3;
 
 /// Finds the command whose name is a prefix of `words`.

@@ -167,7 +167,7 @@ enum Match {
     Regex(Pattern),
 }
 
-/// Literal bytes or a log format.
+/// Data of a check step: either literal bytes or a log-format string evaluated on each run.
 #[derive(Debug)]
 enum Template {
     Bytes(Vec<u8>),

@@ -220,7 +220,8 @@ fn hello(bytes: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// Waits for a complete agent reply line. The driver, which has access to the server, parses it.
+/// Waits for a complete reply line from the agent. The code that runs the check parses the line later,
+/// because that needs access to the server.
 pub(super) fn agent(view: &ExpectInput<'_>, _: bool) -> Verdict {
     match view.input.iter().position(|byte| matches!(byte, b'\r' | b'\n' | 0)) {
         Some(end) if view.input.get(end) != Some(&0) => {

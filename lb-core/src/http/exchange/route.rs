@@ -199,8 +199,8 @@ impl Run<'_> {
         self.exchange.request_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.client.len());
     }
 
-    /// Runs `tcp-request content` rules. They logically precede HTTP parsing, so a rejected request
-    /// is logged as unread.
+    /// Runs `tcp-request content` rules. They logically precede HTTP parsing, so a request that they reject
+    /// is logged as if it had never been read.
     async fn run_content_rules(&mut self, rules: &Ruleset) -> Option<After> {
         match self.run_rules(rules).await {
             Ok(verdict) => {
@@ -349,7 +349,8 @@ impl Run<'_> {
             .into_iter()
             .flatten()
             .any(|option| option.except.iter().any(|(net, bits)| contains(*net, *bits, address)));
-        // `if-none` only applies if every enabled option has it.
+        // If both the frontend and the backend enable the option, `if-none` only applies if both specify
+        // it.
         let if_none = [frontend, backend].into_iter().flatten().all(|option| option.if_none);
         if excepted || (if_none && self.exchange.request.headers.contains(&chosen.header)) {
             return;

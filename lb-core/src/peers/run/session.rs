@@ -86,7 +86,7 @@ pub(super) struct Session<'h> {
     sent: usize,
     /// Control messages waiting to be sent.
     control: Vec<u8>,
-    /// Index of the table whose definition was sent last.
+    /// Index of the table whose definition was sent last, to which the peer applies subsequent updates.
     defined: Option<usize>,
     /// ID of the last update sent, per table.
     last_sent: Vec<u64>,
@@ -202,9 +202,9 @@ impl<'h> Session<'h> {
         {
             self.hub.resync.set(Resync::From(self.peer));
         } else if self.resync_requested || !self.hub.is_local(self.peer) {
-            // Skip the request if it was already sent or the peer is remote. The local peer, which is the
-            // process being replaced, is always sent one request, because it has entries that no other peer
-            // received.
+            // No resync is wanted from this peer, so skip the request. The exception is the local peer (the
+            // old process during a reload): it is always sent one request, because it has entries that no
+            // other peer received.
             return;
         }
         self.resync_requested = true;
@@ -265,7 +265,8 @@ impl<'h> Session<'h> {
         let body = &mut body;
         match kind {
             DEFINE => {
-                // Skip updates for unsupported definitions and unknown tables.
+                // If the table definition is unsupported or names an unknown table, ignore the updates that
+                // follow it.
                 let Some(definition) = Definition::parse(body) else {
                     self.current = None;
                     return Some(());

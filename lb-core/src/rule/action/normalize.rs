@@ -108,7 +108,8 @@ fn strip_dotdot(path: &[u8], full: bool) -> Vec<u8> {
             return segments.push(segment);
         }
         match segments.last() {
-            // The empty segment before the leading slash is not a parent.
+            // `..` removes the preceding segment, unless that is another `..` or the empty segment before
+            // the leading slash.
             Some(&before) if segments.len() > 1 && before != b".." => {
                 segments.pop();
             }

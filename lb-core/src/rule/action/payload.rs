@@ -60,7 +60,7 @@ impl Payload {
         }
         let status = u16::try_from(status).map_err(|_| Error::from("the status is out of range"))?;
         if let Some(ActionArg::Str(name)) = build.keyed("errorfiles") {
-            // If the `http-errors` section lacks the status, use the proxy's error page.
+            // If the `http-errors` section has no page for this status, use the proxy's error page.
             let own = section(name, build.context).remove(&status);
             return Ok(own.map_or(Self::Page(status), Self::Fixed));
         }
@@ -115,8 +115,8 @@ impl Computed {
         let text = |format: &Format| exchange.map(|exchange| format.text(exchange)).unwrap_or_default();
         let mut message = Message::new(self.status);
         for (name, value) in &self.headers {
-            // Omit headers with an empty value. HAProxy 2.6.12 does so here, but not in
-            // `set-header`.
+            // Omit headers with an empty value. HAProxy 2.6.12 does so for the `hdr` arguments of a
+            // generated response, but not for `set-header`.
             let value = text(value);
             if !value.is_empty() {
                 message = message.header(name, value);

@@ -61,7 +61,8 @@ fn side(args: &Args<'_>) -> Side {
     side_at(args.place)
 }
 
-/// Returns the message that an unprefixed fetch such as `hdr` reads at this place.
+/// Returns whether a fetch without a `req.` or `res.` prefix, such as `hdr`, reads the request or the
+/// response when used at `place`.
 pub(super) fn side_at(place: Place) -> Side {
     if place.is_response() { Side::Response } else { Side::Request }
 }
@@ -70,7 +71,7 @@ pub(super) fn side_at(place: Place) -> Side {
 enum Split {
     /// Comma-separated elements.
     Elements,
-    /// Whole lines.
+    /// Each header line is one value, even if it contains commas.
     Lines,
 }
 

@@ -51,8 +51,8 @@ pub trait Fetch: Send + Sync {
     /// Evaluates the fetch. Returns `None` if it has no value.
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>>;
 
-    /// Calls `test` on each occurrence until it returns true. Returns `None` if there is no
-    /// occurrence.
+    /// Calls `test` on each value of the fetch (such as each occurrence of a header) until it returns true.
+    /// Returns `None` if there is no value.
     fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
         self.eval(exchange).map(test)
     }
@@ -72,7 +72,7 @@ pub struct FetchSpec {
     pub name: &'static str,
     /// Type of the resulting sample.
     pub output: Type,
-    /// Data that the fetch needs.
+    /// Data that must be available for the fetch to work, such as an HTTP request or response.
     pub needs: Needs,
     /// Compiles the fetch from its arguments.
     pub build: fn(&Args<'_>, &mut Context<'_>) -> Built,

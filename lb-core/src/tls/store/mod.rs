@@ -51,7 +51,7 @@ pub struct Store {
     /// Hashes of the TLS files' on-disk content, keyed by file kind and name. Cluster replication uses them
     /// to detect that nodes have different files on disk.
     file_hashes: Mutex<HashMap<String, u64>>,
-    /// Cache of certificates generated for clients.
+    /// Cache of the server certificates generated on demand (`generate-certificates`).
     pub(crate) generated: Arc<Cache>,
     pub(crate) updates: Updates,
     /// Signals that a certificate, CA file or CRL has been replaced at run time.
@@ -185,7 +185,8 @@ impl Store {
         lock(&self.endpoints).push(Arc::downgrade(endpoint));
     }
 
-    /// Registers a server to be rebuilt when its files change, and prunes dropped ones.
+    /// Registers a server's TLS connector to be rebuilt when its files change, and forgets connectors that
+    /// have been dropped.
     pub(crate) fn register_connector(&self, connector: &Arc<Connector>) {
         let mut known = lock(&self.connectors);
         if known.len() == known.capacity() {

@@ -124,7 +124,8 @@ async fn connect(
                 address.and_then(|address| std::os::unix::net::UnixStream::connect_addr(&address));
             connected.and_then(wrap_unix).map_err(classify)
         }
-        // A server without an address is in maintenance, so only forced persistence gets here.
+        // A server without an address is in maintenance, so this is only reached when `force-persist`
+        // selects it anyway.
         ServerAddress::Unresolved(_) | ServerAddress::Reversed => {
             Err(ConnectError::Refused(io::ErrorKind::AddrNotAvailable.into()))
         }
@@ -226,8 +227,8 @@ fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::R
     Ok((socket, at_once))
 }
 
-/// Wraps a connected Unix socket. Such a connect never blocks for long: it succeeds, or fails
-/// immediately if the backlog is full.
+/// Wraps a connected Unix socket for asynchronous I/O. Connecting a Unix socket never blocks for long: it
+/// succeeds, or fails immediately if the backlog is full.
 fn wrap_unix(stream: std::os::unix::net::UnixStream) -> io::Result<(Io, usize)> {
     stream.set_nonblocking(true)?;
     Ok((Io::Unix(UnixStream::from_std(stream)?), 0))

@@ -16,7 +16,7 @@ use line::{OUTPUT_LEN, SEPARATORS_LEN};
 use std::ops::Range;
 use wide::u8x16;
 
-/// A range of bytes in the arena.
+/// A range of bytes in the arena, the buffer that stores all header names and values of a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     start: u32,
@@ -324,7 +324,8 @@ impl Headers {
         self.slots.iter().map(|slot| (slot.id, self.bytes(slot.name), self.bytes(slot.value)))
     }
 
-    /// Returns whether `slot`, which must have the ID of `key`, also has its name.
+    /// Returns whether the header in `slot` has the name of `key`. The caller must already have checked
+    /// that their header IDs are equal.
     #[inline]
     fn matches(&self, slot: &Slot, key: &HeaderKey) -> bool {
         key.id() != HeaderId::Other || self.bytes(slot.name) == key.name()

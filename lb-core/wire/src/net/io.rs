@@ -99,7 +99,8 @@ fn try_direct(
     act: impl FnOnce(RawFd) -> io::Result<usize>,
 ) -> Option<io::Result<usize>> {
     let mut done = None;
-    // After a short read or write, clear the readiness: the event loop reports the next change.
+    // A short read or write means that the socket would block next time, so clear tokio's readiness flag.
+    // The event loop sets it again when the socket becomes ready.
     let _ = stream.try_io(interest, || match act(stream.as_raw_fd()) {
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
             Err(error)
@@ -373,7 +374,7 @@ impl Io {
     }
 
     /// Makes the next close invisible to the peer (`silent-drop`). Uses `TCP_REPAIR` if permitted;
-    /// otherwise the reset is sent with `ttl` so that it expires on the way.
+    /// otherwise the TCP reset is sent with the IP time-to-live `ttl`, so that it expires on the way.
     pub fn vanish(&self, ttl: u8) {
         if let Self::Tls(tls) = self {
             tls.hush();
@@ -391,7 +392,7 @@ impl Io {
     #[inline]
     pub fn acknowledge(&self) {
         if !matches!(self, Self::Unix(_)) {
-            // On failure the message is only delayed.
+            // If setting `TCP_QUICKACK` fails, the rest of the peer's message is only delayed.
             let _ = socket2::SockRef::from(&self.fd()).set_tcp_quickack(true);
         }
     }

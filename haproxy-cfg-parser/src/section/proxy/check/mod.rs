@@ -30,7 +30,8 @@ pub(crate) struct Checks {
     own_option: bool,
 }
 
-/// Stage mask for sample expressions in health checks.
+/// Bit mask of the processing stages in which a health check's sample expressions run, used to verify that
+/// their fetches are available.
 pub(super) const CHECK_STAGES: u32 = Stage::Check.bit();
 
 impl Checks {

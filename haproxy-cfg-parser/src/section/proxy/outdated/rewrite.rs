@@ -55,7 +55,8 @@ fn header(body: &str, replacement: &str) -> Option<Rewrite> {
         first.eq_ignore_ascii_case(name).then(|| rest.to_owned())
     };
     let (regex, value) = if grouped && rest.starts_with(')') {
-        // The first group holds only the header name and is dropped, so renumber the other groups.
+        // The regex's first capture group holds only the header name, which `replace-header` does not
+        // match. Drop that group and renumber the others.
         let rest = rest.get(1..)?;
         let value = match replacement.strip_prefix("\\1") {
             Some(value) => value.to_owned(),
@@ -84,7 +85,8 @@ fn of_value(rest: &str) -> Option<&str> {
     }
 }
 
-/// Decrements each back-reference in `text`. Returns `None` if `text` refers to group 1.
+/// Renumbers the back-references in `text` (`\2` becomes `\1`, and so on) for a regex whose first group was
+/// removed. Returns `None` if `text` refers to that group.
 fn shift(text: &str) -> Option<String> {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();

@@ -121,7 +121,7 @@ fn escaped(byte: u8) -> String {
 mod tests {
     use super::*;
 
-    /// Expected output was recorded from HAProxy 2.6.12.
+    /// Checks how `show errors` dumps raw bytes. The expected output was recorded from HAProxy 2.6.12.
     #[test]
     fn bytes_are_shown_as_haproxy_shows_them() {
         let bytes = [

@@ -88,7 +88,7 @@ impl Filter {
     }
 }
 
-/// Parses a time whose default unit is seconds.
+/// Parses a time into milliseconds. A number without a unit is in seconds.
 fn milliseconds(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let units = [("ms", 1), ("", 1000), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
