@@ -3,7 +3,7 @@
 use super::network::{Request, Response, send_request};
 use super::node::COMMIT_TIMEOUT;
 use super::{Error, Raft, Role, Seat, Status};
-use crate::runtime::{since, timeout};
+use crate::runtime::{since, sleep, timeout};
 use crate::state::{Member, NodeId};
 use crate::transport::{self, Caller, Link};
 use openraft::ChangeMembers;
@@ -13,6 +13,9 @@ use std::time::Duration;
 
 /// Time allowed for a new node to copy the log and become a voter.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time that a command is given to complete its own membership change.
+const JOINT_CONSENSUS_GRACE: Duration = Duration::from_millis(500);
 
 /// Adds `member` as a voter, replacing any voter of the same name. Leader only.
 pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Result<NodeId, Error> {
@@ -74,6 +77,29 @@ pub(super) async fn remove(raft: &Raft, node: NodeId, election: Duration) -> Res
     match timeout(COMMIT_TIMEOUT, raft.change_membership(change, false)).await {
         Ok(result) => result.map(drop).map_err(failed),
         Err(_) => Err(failed(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
+    }
+}
+
+/// Completes a membership change that a crash or a timeout has left in joint consensus. Until then, every
+/// election needs a majority of both the old and the new voters.
+pub(super) async fn complete_interrupted_changes(raft: Raft) {
+    let mut changes = raft.server_metrics();
+    let joint_entry = || {
+        let metrics = raft.server_metrics().borrow_watched().clone();
+        let is_joint = metrics.membership_config.membership().get_joint_config().len() > 1;
+        (*metrics.membership_config.log_id()).filter(|_| is_joint && metrics.state.is_leader())
+    };
+    loop {
+        if let Some(entry) = joint_entry() {
+            sleep(JOINT_CONSENSUS_GRACE).await;
+            if joint_entry() == Some(entry) {
+                // An empty change proceeds to the new voters. After a failure, the loop tries again.
+                let change = raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false);
+                let _ = timeout(COMMIT_TIMEOUT, change).await;
+            }
+        } else if changes.changed().await.is_err() {
+            return;
+        }
     }
 }
 

@@ -165,6 +165,7 @@ impl Node {
             replica,
             settings.listed.clone(),
         ));
+        tasks.spawn(membership::complete_interrupted_changes(raft.clone()));
         let service = Service {
             caller: caller.clone(),
             eligibility: eligibility.clone(),
