@@ -89,15 +89,16 @@ const SLOT_MARGIN: Duration = Duration::from_micros(500);
 /// thread: slightly more than two default heartbeat intervals.
 const COARSE_TIMER_SLACK: Duration = Duration::from_millis(104);
 
-/// Sleeps for at least `time`, then until the thread's next wake-up, but at most about 170 ms
-/// longer.
+/// Sleeps for at least `time`, and then until another event wakes the thread, which saves a separate
+/// wake-up. The extra delay is at most about 170 ms.
 pub(crate) async fn sleep_coarse(time: Duration) {
     let from = now() + time;
     coarse_timer::sleep_between(from, latest(from)).await;
 }
 
-/// Timer that ticks immediately and then one period after each consumed tick. With a long period, ticks may
-/// be slightly late, so that they can share a thread wake-up.
+/// Periodic timer. The first tick is immediate, and each later one is due one period after the previous
+/// `tick` call returned. With a long period, a tick may be slightly delayed until another event wakes the
+/// thread, which saves a wake-up.
 #[derive(Debug)]
 pub(crate) struct Interval {
     next: Instant,
@@ -122,8 +123,8 @@ impl Interval {
         }
     }
 
-    /// Schedules a coarse tick after `next`, like [`sleep_coarse`]. Clears the period, so the caller must
-    /// schedule the following tick.
+    /// Schedules the next tick for `next`, but lets it wait a little for another event to wake the thread,
+    /// like [`sleep_coarse`]. Clears the period, so the caller must schedule the following tick.
     pub(crate) fn reset_coarse(&mut self, next: Instant) {
         (self.next, self.latest, self.period) = (next, latest(next), Duration::ZERO);
     }
@@ -197,8 +198,8 @@ impl Tasks {
     }
 
     pub(crate) fn spawn(&mut self, future: impl Future<Output = ()> + Send + 'static) {
-        // tokio's generic task code is instantiated four times for each future type. Boxing gives all
-        // futures one type, so that they share these instances.
+        // The compiler generates four copies of tokio's task code for each type of spawned future. Boxing
+        // gives all futures the same type, which reduces the code size.
         let future: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(future);
         #[cfg(test)]
         if sim::now().is_some() {

@@ -1,11 +1,12 @@
 //! In-memory replication of certificates, certificate lists and TLS ticket keys.
 //!
-//! The data includes private keys, so it never enters the Raft log or reaches a disk. A starting
-//! node fetches it from its peers.
+//! The data includes private keys, so it never enters the Raft log or reaches a disk. A starting node
+//! fetches it from its peers.
 //!
-//! Encrypting the log instead would need keys that outlive the renewal of the nodes' own
-//! certificates. These changes also need no total order: nodes compare a digest of their records
-//! after each change and periodically, and exchange the newer versions.
+//! Storing the data encrypted in the Raft log would require encryption keys that survive the renewal of the
+//! nodes' own certificates. The log is not needed for ordering either, because each certificate, list or
+//! key set is a separately versioned record. Nodes compare a digest of their records after each change and
+//! periodically, and exchange the newer versions.
 
 mod records;
 
@@ -51,15 +52,16 @@ pub(crate) struct SecretReplicator(Arc<Inner>);
 struct Inner {
     notes: Mutex<Records>,
     me: Mutex<Option<NodeId>>,
-    /// Records not yet applied to the engine, by name. The flag is true for a new change and false for a
-    /// record received during the initial sync.
+    /// Replicated certificates and ticket secrets that are not yet applied to the running proxy, by name.
+    /// The flag is true for a new change, and false for existing state, such as that fetched from peers at
+    /// startup.
     due: Mutex<BTreeMap<String, (Body, bool)>>,
     /// Wakes the thread that applies pending records.
     bell: Mutex<Option<mpsc::SyncSender<CompletionSender>>>,
     written: watch::Sender<()>,
     is_leader: AtomicBool,
-    /// Whether the first sync with a peer since startup is complete. Records received afterwards are
-    /// treated as new changes, not as existing state.
+    /// Whether this node has fetched the existing certificates and ticket secrets from a peer since
+    /// startup. Any that arrive afterwards are treated as new changes.
     is_level: AtomicBool,
     /// Current peers with which this node has completed a sync since its start.
     synced_peers: Mutex<BTreeSet<NodeId>>,
@@ -101,8 +103,8 @@ impl SecretReplicator {
         self.reapply_all(Duration::ZERO);
     }
 
-    /// Reapplies all records after a reload, since the newly loaded configuration lacks runtime changes.
-    /// Blocks for at most `limit`.
+    /// Reapplies all replicated certificates and ticket secrets after a reload, because the newly loaded
+    /// configuration lacks the changes made at runtime. Blocks for at most `limit`.
     pub(crate) fn reapply_all(&self, limit: Duration) {
         {
             let (records, mut pending) = (lock(&self.0.notes), lock(&self.0.due));
@@ -154,7 +156,8 @@ impl SecretReplicator {
         self.0.is_leader.load(Ordering::Relaxed)
     }
 
-    /// Returns whether this node has received all records of `peer` since its start.
+    /// Returns whether this node has received all of `peer`'s certificates and ticket secrets since this
+    /// node started.
     pub(crate) fn is_synced_with(&self, peer: NodeId) -> bool {
         lock(&self.0.synced_peers).contains(&peer)
     }
@@ -215,8 +218,8 @@ fn unix_seconds() -> i64 {
     i64::try_from(wall_millis() / 1000).unwrap_or(i64::MAX)
 }
 
-/// Applies pending records to the engine. Records that fail stay pending, because a certificate
-/// list may arrive before one of its certificates.
+/// Applies the pending certificates, certificate lists and ticket secrets to the running proxy. Those that
+/// fail stay pending, because a certificate list may arrive before one of its certificates.
 fn apply_pending(inner: &Inner, stage: &ActivePlan) {
     let mut left = std::mem::take(&mut *lock(&inner.due));
     loop {
@@ -296,8 +299,9 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
 async fn sync_peer(mut line: Line, mirror: SecretReplicator) {
     let mut written = mirror.0.written.subscribe();
     let mut last_response: Option<SyncMessage> = None;
-    // Digests of this node's and the peer's records in the previous sync round. If they still differ but
-    // neither has changed, one node has reached its record limit and retrying is futile.
+    // Digests of this node's and the peer's replicated TLS data in the previous round. If a round leaves
+    // both unchanged although they differ, one node has no room for more records, so repeating the exchange
+    // at once would not help.
     let mut before = None;
     loop {
         written.borrow_and_update();

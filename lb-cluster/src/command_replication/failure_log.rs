@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 /// Minimum interval between warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Summary of the apply failures that have not been logged yet.
+/// Summary of the replicated runtime API changes that this node failed to apply since it last logged a
+/// warning about them.
 #[derive(Debug, Default)]
 pub(super) struct FailureLog {
     last_warning: Option<Instant>,

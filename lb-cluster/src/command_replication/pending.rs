@@ -27,8 +27,9 @@ impl PendingRequests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a new request. Numbering and insertion share one lock, so that `floor` never skips a
-    /// request that has a number but is not registered yet.
+    /// Assigns the next sequence number to a runtime API request and records the request as pending. Both
+    /// steps happen under one lock. Otherwise `floor`, which returns the lowest pending number, could miss
+    /// a request that is numbered but not yet recorded.
     pub(super) fn register(&self) -> PendingRequest<'_> {
         let mut requests = self.requests();
         requests.last += 1;
@@ -56,8 +57,9 @@ impl PendingRequest<'_> {
         self.waiting.requests().results.keys().next().copied().unwrap_or(self.number)
     }
 
-    /// Takes the result of applying the request's change. Call it once the engine has applied the log
-    /// entry. A change that a later one superseded before it was applied yields `Ok`.
+    /// Takes the result of this runtime API request. Call it once the request's Raft log entry has been
+    /// applied to the running proxy. Returns `Ok` if the change was skipped because a later change had
+    /// superseded it.
     pub(super) fn result(&self) -> Applied {
         self.waiting.requests().results.get_mut(&self.number).and_then(Option::take).unwrap_or(Ok(()))
     }

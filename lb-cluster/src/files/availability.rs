@@ -25,8 +25,8 @@ impl Availability {
         Self(levels.collect())
     }
 
-    /// Describes the first backend whose availability is below both `min_up` per cent and its value
-    /// in `before`. A new backend's baseline is 100%.
+    /// Returns a message about the first backend whose share of servers that are up is both below `min_up`
+    /// per cent and lower than in `before`. A backend that is missing from `before` is compared with 100%.
     pub fn find_regression(&self, before: &Self, min_up: u8) -> Option<String> {
         self.0.iter().find_map(|(backend, (up, all))| {
             let (was_up, was) = before.0.get(backend).copied().filter(|(_, all)| *all > 0).unwrap_or((1, 1));

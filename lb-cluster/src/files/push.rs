@@ -38,8 +38,8 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for committing, through Raft, a change to the replicated record of configuration versions
 /// (`Register`).
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time by which the trial of a pushed configuration may exceed the period in which server health is
-/// monitored, to allow for loading the configuration and for a leader change.
+/// Extra time, beyond the period in which server health is monitored, within which the cluster must keep or
+/// roll back a pushed configuration. It allows for loading the configuration and for a leader change.
 const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
 /// Interval between polls of the replicated record of configuration versions (`Register`), or of a node
 /// that is validating a pushed configuration.
@@ -48,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum wait for reachable nodes to roll back.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum wait for the rollback of a pushed configuration once all nodes that have not rolled back are
+/// Shorter timeout for the rollback of a pushed configuration, used when the only nodes still awaited are
 /// unreachable.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -62,7 +62,7 @@ pub struct PushRequest {
     /// Time for which servers are monitored before the pushed configuration is accepted, in seconds; see
     /// [`WATCH`].
     pub watch: u64,
-    /// Whether to overwrite files that were edited manually.
+    /// Whether to replace a node's configuration file even if it has been edited locally.
     pub force: bool,
     /// Channel that returns the result to the runtime API session.
     pub answer: oneshot::Sender<Result<String, String>>,
@@ -353,8 +353,8 @@ fn list(names: &[String]) -> String {
     }
 }
 
-/// Commits the start of a pushed configuration's trial period through Raft, and waits for this node to
-/// apply that entry.
+/// Commits the Raft log entry that makes the nodes load a pushed configuration on trial, and waits for this
+/// node to apply that entry.
 async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) -> Result<(), String> {
     let decision = register.tried(trial.clone()).decision();
     let deadline = now() + COMMIT_TIMEOUT;

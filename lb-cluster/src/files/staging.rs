@@ -40,7 +40,7 @@ pub struct StagingArea {
     texts: Vec<(Digest, Text)>,
     /// Version of the configuration that this node is running.
     pub version: u64,
-    /// Configuration version that failed to load, with the error.
+    /// Version number of a pushed configuration that this node failed to load, with the error message.
     pub failed: Option<(u64, String)>,
     /// Availability of the backend servers just before the running configuration was installed.
     pub before: Option<Availability>,
@@ -80,7 +80,8 @@ impl StagingArea {
         }
     }
 
-    /// Releases the reservation of `push`, so that another push can be validated.
+    /// Discards the pushed configuration `push` if it occupies the staging area, so that another push can
+    /// be validated.
     pub fn withdraw(&mut self, push: PushId) {
         self.reservation.take_if(|held| held.candidate.push == push);
     }

@@ -36,8 +36,8 @@ const MAX_NAME: usize = 128;
 /// Shared health event to be logged or counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HealthEvent {
-    /// The cluster committed this health state for a server that had been failing this node's checks for
-    /// the given time.
+    /// The cluster agreed on the given health state for a server. The duration is how long the server had
+    /// been failing this node's own checks by then.
     Agreed(Ruling, Duration),
     /// The cluster-wide health state of a server changed: server name, old state, new state.
     RulingChanged(String, Ruling, Ruling),
@@ -70,7 +70,7 @@ pub struct Core {
     /// Position of the incremental scan that removes the committed health states of servers that are no
     /// longer registered on any node.
     orphan_cursor: TargetId,
-    /// Pending wake-ups for the engine's check tasks.
+    /// Requests to wake the proxy's health check task of a server, which the caller has not delivered yet.
     pub wakes: Vec<(TargetId, Wake)>,
     /// Events not yet logged.
     pub events: Vec<HealthEvent>,
@@ -164,8 +164,9 @@ impl Core {
             None => self.trust.is_trusted(),
         };
         let prober = all.iter().find(is_fit).or(all.first()).copied().unwrap_or(self.me);
-        // If the replicated table of server health states has no room for this server, act as if there were
-        // no quorum, so that each node checks the server independently.
+        // If the replicated table of server health states is full and lacks this server, the cluster cannot
+        // record a state for it. Act as if there were no quorum, so that each node checks the server
+        // independently.
         let quorum = self.quorum && (!self.verdicts.is_full() || self.verdicts.get(target).is_some());
         ProbeGroup { me: self.me, all, prober, quorum }
     }
@@ -203,8 +204,8 @@ impl Core {
         self.targets.get(&id)?.peer_result()
     }
 
-    /// Updates a server's local state and rise/fall status, which a runtime command may have
-    /// changed.
+    /// Copies a server's state from the proxy, where a runtime API command may have changed it. `counts_up`
+    /// is whether the server is up according to its `rise`/`fall` counter.
     pub fn sync_state(&mut self, id: TargetId, state: Standing, counts_up: bool) {
         if let Some(target) = self.targets.get_mut(&id) {
             target.sync_state(state, counts_up);
@@ -319,8 +320,9 @@ impl Core {
         self.updated.insert(id);
     }
 
-    /// Expires unreachable peers and returns at most `max_findings` server health states to propose through
-    /// Raft. `wall` is the time in milliseconds since the Unix epoch.
+    /// Discards the check results of peers that have timed out, and re-evaluates the servers' health.
+    /// Returns at most `max_findings` state changes to propose through Raft. `wall` is the time in
+    /// milliseconds since the Unix epoch.
     pub fn tick(&mut self, max_findings: usize, wall: u64, now: Duration) -> Vec<Finding> {
         self.expire_peers(now);
         let mut findings = Vec::new();

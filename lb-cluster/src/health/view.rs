@@ -43,7 +43,8 @@ pub struct View {
 }
 
 impl View {
-    /// Returns whether the server is up, or `None` if the last check contradicts its state.
+    /// Returns whether the server is up, or `None` if the last check disagrees with the server's state
+    /// because the `rise` or `fall` threshold has not been reached yet.
     pub fn is_sure(&self) -> Option<bool> {
         match (self.good, self.standing.is_up()) {
             (true, true) => Some(true),
@@ -75,8 +76,8 @@ pub enum Note {
     View {
         /// Server that was checked.
         target: TargetId,
-        /// Number of the latest request to recheck this server that the sender had seen when its check
-        /// started.
+        /// Sequence number of the latest recheck request (`Doubt`) that the sender had received for this
+        /// server when the check started. It shows the requesting node whether the result is recent enough.
         round: u32,
         /// Result of the check.
         view: View,
@@ -97,7 +98,8 @@ impl Note {
 pub struct Frame {
     /// ID of the sender.
     pub from: NodeId,
-    /// Whether the sender trusts its own checks.
+    /// Whether the sender considers its own health checks reliable. It does not after most of the servers
+    /// that it checks have failed at once, which suggests a local network fault.
     pub fit: bool,
     /// Digest of the set of backend servers for which the sending node shares health checks.
     pub digest: u64,
@@ -114,8 +116,8 @@ pub struct Frame {
 pub fn tally(good: usize, bad: usize, pending: usize, whole: bool) -> Option<Ruling> {
     match (good, bad, pending) {
         (0, 0, _) => None,
-        // Until all peers have been queried, declaring the server down requires unanimity, so one passing
-        // result makes its health disputed.
+        // Only some peers have been queried so far, and they can declare the server down only unanimously.
+        // A mix of passing and failing results therefore means that the nodes disagree (`Disputed`).
         (1.., 1.., _) if !whole => Some(Ruling::Disputed),
         // Even if all outstanding checks fail, failures cannot reach a majority, so the server's health is
         // disputed.

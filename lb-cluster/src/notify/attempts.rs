@@ -24,7 +24,8 @@ pub(crate) enum Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
     Notify(Notice),
-    /// Runs the `notify-verify` command for the acquisition in this term.
+    /// Runs the `notify-verify` command, which checks that the VIPs' traffic reaches this node. The value
+    /// is the Raft term in which this node acquired the VIPs.
     Verify(u64),
 }
 
@@ -51,13 +52,15 @@ impl Attempts {
         Self { verify, failures: 0 }
     }
 
-    /// Resets the retry state, because a new VIP event is about to run the `notify` command.
+    /// Resets the failure count, because the `notify` command is about to run for a new acquisition or
+    /// release of the VIPs.
     pub(super) fn reset(&mut self) {
         self.failures = 0;
     }
 
-    /// Records the result of `job`, a run of the `notify` or `notify-verify` command. Returns the Raft term
-    /// of the VIP acquisition with the resulting progress, if known, and the next job with its delay.
+    /// Records the result of `job`, a run of the `notify` or `notify-verify` command. Returns two optional
+    /// values. The first is the progress to report, with the Raft term in which this node acquired the
+    /// VIPs. The second is the next command to run, with its delay.
     pub(super) fn finish(&mut self, job: Job, succeeded: bool) -> (Option<(u64, Progress)>, Option<NextJob>) {
         // Never repeat the `notify` command for a release of the VIPs: that could undo the command with
         // which the next holder moved the address to itself.

@@ -1,14 +1,14 @@
-//! VIP groups with independent holders (`spread`). Each group is a separate Raft instance on the same
-//! nodes.
+//! VIP groups that different nodes can hold (the `spread` setting). Each group is a separate Raft instance
+//! on the same nodes. The main cluster's leader cannot grant the groups' leases instead, because they must
+//! survive its failure.
 //!
-//! A VIP has at most one holder even while nodes restart with a different grouping. A holder needs a quorum
-//! of nodes that use its grouping, and any two quorums share a node. That node must have restarted to
-//! change its grouping, and it then stays quarantined for longer than any lease, so the old holder's lease
-//! expires before a new holder can be elected.
+//! A VIP has at most one holder even during a rolling restart that changes how VIPs are divided into
+//! groups. A holder needs a quorum of nodes that use the same division, and any two quorums share a node.
+//! That node must have restarted to change its division, and after a restart it stays out of elections for
+//! longer than any lease. The old holder's lease therefore expires before a new holder can be elected.
 //!
-//! The main cluster's leader cannot grant the groups' leases, because they must survive its failure. All
-//! groups share one thread and one port; the settings fingerprint in the handshake selects the group. Their
-//! membership follows the main cluster's (`cluster::members`).
+//! All groups share one thread and one port. A hash of the settings, sent in the connection handshake,
+//! selects the group. The groups' membership follows the main cluster's (`cluster::members`).
 
 use super::prepared::NodeSetup;
 use super::{Error, Node, Replica, Service, Settings};

@@ -1,14 +1,16 @@
-//! Authorises leadership transfer votes, which may be granted before the leader's lease expires.
+//! Authorises votes in an election that a leadership transfer has triggered.
 //!
-//! Such a vote bypasses the leases on which VIP safety depends. openraft trusts the candidate's
-//! transfer flag; lb accepts it only if the leader has named that candidate.
+//! Such a vote may be granted before the leader's lease expires, so it bypasses the leases that keep two
+//! nodes from holding a VIP at once. openraft grants it to any candidate that sets the transfer flag in its
+//! vote request. lb also requires that the leader has named that candidate as its successor.
 
 use crate::runtime::{now, since, timeout};
 use crate::state::NodeId;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Maximum time a vote request waits for the leader's transfer announcement.
+/// Maximum time for which a vote request that claims a leadership transfer is held back, waiting for the
+/// leader's message that names the candidate as its successor.
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_millis(50);
 
 /// Most recent leadership transfer announced by a leader.
@@ -30,8 +32,8 @@ impl Handover {
         self.named.send_replace(Some((successor, now())));
     }
 
-    /// Returns whether the leader named `candidate`, waiting briefly in case the announcement is
-    /// still in flight.
+    /// Returns whether the leader has recently named `candidate` as the target of a leadership transfer.
+    /// Waits briefly, because the candidate's vote request may arrive before the leader's message.
     pub(super) async fn allows(&self, candidate: NodeId) -> bool {
         let mut named = self.named.subscribe();
         let is_it = |named: &Option<(NodeId, Instant)>| {

@@ -1,10 +1,12 @@
 //! Acknowledges heartbeats while the local disk is stalled.
 //!
-//! openraft holds back every `AppendEntries` response until all accepted entries are on disk. One
-//! stalled follower could then end the leader's VIP lease, although a heartbeat promises nothing
-//! about those entries. A *rejected* request is answered at once, so this module submits a request
-//! that cannot match the log: a conflict shows that Raft has accepted the leader's vote and renewed
-//! its promise not to elect another.
+//! openraft holds back every `AppendEntries` response until all accepted entries are on disk. A follower
+//! with a stalled disk would thus stop acknowledging heartbeats and could make the leader's VIP lease
+//! expire, although a heartbeat promises nothing about those entries.
+//!
+//! openraft does respond at once to a request that it *rejects*. This module therefore replaces the
+//! heartbeat with a request that cannot match the log. A conflict response shows that openraft has accepted
+//! the leader and renewed its promise not to elect another, so the module reports success to the leader.
 
 use super::{Raft, Types};
 use crate::store::Writer;
@@ -21,7 +23,8 @@ const SLOW_WRITE: Duration = Duration::from_millis(10);
 /// Log index beyond the end of any log, used to make an `AppendEntries` request conflict.
 const UNREACHABLE_INDEX: u64 = u64::MAX / 2;
 
-/// A leader's vote and the last entry of its log that is known to be on the local disk.
+/// The Raft vote (term and node ID) of a leader, and the last entry from that leader's log that is known to
+/// be on this node's disk.
 type Durable = (VoteOf<Types>, Option<LogIdOf<Types>>);
 
 /// Handler of `AppendEntries` requests.
@@ -33,7 +36,8 @@ impl HeartbeatAck {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Passes `request` to Raft, without waiting for the disk if it refers only to durable entries.
+    /// Passes `request` to Raft and returns the response. If the disk is stalled but all entries that the
+    /// request refers to are already on it, responds without waiting for the disk.
     pub(super) async fn append_entries(
         &self,
         raft: &Raft,

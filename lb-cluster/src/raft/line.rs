@@ -56,8 +56,9 @@ impl Line {
         let old = match self.is_legacy {
             Some(true) => Request::Share(tally.parcel),
             _ => match (self.request(Request::Tally(tally), limit).await, unsure) {
-                // The peer refused the request, so resend the updates in the old format. If it accepts
-                // that, it runs an older lb version that does not acknowledge updates.
+                // The peer may have refused the request because it runs an older lb version that does not
+                // support acknowledgements. Resend the stick table updates in the old format, which has
+                // none.
                 (Err(transport::Error::Refused(_)), Some(parcel)) => Request::Share(parcel),
                 (answer, _) => {
                     self.is_legacy = answer.is_ok().then_some(false);

@@ -89,7 +89,8 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<Types>>) -> io::Result<()> {
         self.cache().committed = committed;
-        // No flush: a stale commit index only delays recovery after a restart.
+        // Do not sync the Raft commit index to disk. If a crash loses this write, the restarted node only
+        // takes longer to catch up.
         if !self.writer.is_backlogged() {
             self.writer.write(vec![Write::Note(Fact::Committed, encode(&committed)?)], Box::new(drop)).await;
         }

@@ -58,21 +58,25 @@ pub(super) enum Request {
     Transfer(TransferLeaderRequest<Types>),
     /// Requests the node's ID, its configured members and whether it is in a cluster.
     Census,
-    /// Proposal forwarded to the leader, without retries.
+    /// Proposed log entry that a node forwards to the leader. The sender does not retry if the request
+    /// fails.
     Propose(Decision),
     /// Queries whether the node is healthy. Versions before 0.3 use this instead of `Eligibility`.
     Condition,
-    /// Proposal forwarded to the leader, possibly as a retry.
+    /// Proposed log entry that a node forwards to the leader. Unlike with `Propose`, the sender may retry,
+    /// so the response distinguishes failures that had no effect.
     Agree(Decision),
     /// Requests the leader's read index.
     ReadPlace,
-    /// Shared health check updates.
+    /// Health check results and recheck requests, which nodes exchange to agree on the state of backend
+    /// servers.
     Health(Frame),
     /// Requests the cluster's member list.
     Members,
     /// Stick table updates in the old format, without acknowledgements.
     Share(TableUpdates),
-    /// Handover message from the previous VIP holder about its connections.
+    /// Message from a node that is handing over the VIPs, about the established connections that it still
+    /// serves.
     Depart(HandoverMessage),
     /// Message that synchronises TLS certificates and session ticket secrets between nodes.
     Compare(SyncMessage),
@@ -113,8 +117,8 @@ pub(super) enum Response {
     Members(Vec<Member>),
     /// True if the responder requests a full sync of the stick tables.
     Shared(bool),
-    /// Response to a handover message: true if the responder relays the packets of the previous VIP
-    /// holder's connections to that node.
+    /// Response to a VIP handover message: true if the responding node will forward the packets of the
+    /// requesting node's draining connections to the requesting node.
     Departed(bool),
     Compared(SyncMessage),
     File(ConfigResponse),
@@ -160,8 +164,9 @@ pub(super) struct Network {
     pub(super) idle: IdleConnections,
 }
 
-/// Connections of clients that openraft has dropped, with the time of the drop. They are kept because each
-/// vote request uses a new client, whose timeout is too short to connect to a distant node.
+/// Idle connections to peers, each with the time at which openraft dropped the network client that owned
+/// it. They are kept for reuse because openraft creates a new client for each vote request, and the vote
+/// timeout is too short to open a new connection to a distant node.
 type IdleConnections = Arc<Mutex<BTreeMap<NodeId, (Instant, Connection)>>>;
 
 fn lock(idle: &IdleConnections) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Connection)>> {

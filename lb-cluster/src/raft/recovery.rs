@@ -1,11 +1,13 @@
-//! Disaster recovery: a node that has lost its quorum for good becomes a cluster of its own, and
-//! fences the former members when they return.
+//! Disaster recovery (`cluster recover`): a node that has lost its quorum for good becomes a cluster of its
+//! own. It then *fences* each former member that returns, by sending it a [`Fence`] notice with the new
+//! membership.
 //!
-//! Both steps append a membership entry to the local log in the name of a leader that does not
-//! exist, so they need no change to the stored format. Each recovery starts a new *epoch* by raising
-//! the term to the next multiple of `TERMS_PER_EPOCH`. A node whose membership dates from an earlier
-//! epoch than the sender of a [`Fence`] is stale. Once fenced it is no longer a voter, and its log
-//! is ahead of those of the other stale nodes, so it refuses them its vote.
+//! The recovering node and each fenced node append a membership entry to their local log in the name of a
+//! leader that does not exist, so the stored format needs no change. Each recovery starts a new *epoch* by
+//! raising the Raft term to the next multiple of `TERMS_PER_EPOCH`. A node is stale if its membership dates
+//! from an earlier epoch than that of the notice's sender. A fenced node is no longer a voter. Its log is
+//! also ahead of those of the remaining stale nodes, so it refuses to vote for them and cannot help them to
+//! revive the old cluster.
 
 use super::network::{Request, send_request};
 use super::{Error, Node, Raft, Replica, Status, Types};
@@ -128,8 +130,8 @@ async fn force_membership(
     }
 }
 
-/// Keeps sending a `Fence` notice to every member that a recovery dropped and that has not been added
-/// again.
+/// Repeatedly notifies every member that `cluster recover` removed, and that has not been added again, that
+/// it no longer belongs to the cluster.
 pub(super) async fn fence_former_members(
     raft: Raft,
     caller: Caller,
@@ -142,7 +144,8 @@ pub(super) async fn fence_former_members(
         let status = Status::of(&metrics);
         let is_same = |one: &Member, other: &Member| one.name == other.name && one.address == other.address;
         let mut former = replica.look(|state, _| state.former_members());
-        // The survivor's log may predate the addition of some configured nodes.
+        // After a recovery, also notify the configured nodes that are not recorded as former members. They
+        // may have joined the old cluster after the last entry in the recovered node's log.
         let unrecorded = listed.iter().filter(|member| !former.iter().any(|known| is_same(known, member)));
         let unrecorded: Vec<Member> = unrecorded.filter(|_| is_recovered(&metrics)).cloned().collect();
         former.extend(unrecorded);

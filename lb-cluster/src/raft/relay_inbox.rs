@@ -18,8 +18,8 @@ pub(crate) enum HandoverMessage {
     Leaves(Vec<VipLocation>),
     /// Batch of connections that the sender continues to serve, in the format of version 0.2.
     Runs(Vec<Connection>),
-    /// Keepalive: the sender has listed all connections whose packets must be relayed to it, and some of
-    /// them are still open.
+    /// Keepalive from a previous VIP holder that still has open connections. It also indicates that the
+    /// sender has reported all the connections whose packets must be relayed to it.
     Stays,
     /// All connections have closed, so relaying can stop.
     Over,
@@ -32,8 +32,9 @@ pub(crate) enum HandoverMessage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConnectionUpdate {
     pub(crate) places: Vec<VipLocation>,
-    /// Whether the update starts a new connection list. A node that has lost the list rejects other
-    /// updates, which makes the sender resend the whole list.
+    /// Whether this update replaces the receiver's list of the sender's draining connections, rather than
+    /// amending it. A receiver that has lost its list rejects updates without this flag, which makes the
+    /// sender resend the whole list.
     pub(crate) first: bool,
     pub(crate) added: Vec<Connection>,
     pub(crate) ended: Vec<Connection>,

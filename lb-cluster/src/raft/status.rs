@@ -47,13 +47,14 @@ pub struct Status {
     pub leader: Option<NodeId>,
     /// Members of the cluster. Empty before bootstrap.
     pub seats: Vec<Seat>,
-    /// Send time of the latest request acknowledged by a quorum, from which the VIP lease is
-    /// measured. `None` unless this node leads; meaningless with a single voter.
+    /// Send time of the latest request that a quorum has acknowledged. The VIP lease is measured from this
+    /// time. `None` unless this node is the leader. With a single voter there are no acknowledgements, so
+    /// this is simply the current time.
     pub quorum_acked: Option<Instant>,
     /// Per follower: send time of the last request it acknowledged. Empty unless this node leads.
     pub acked: BTreeMap<NodeId, Instant>,
-    /// Whether an entry of the current term is committed. Until then, a leader's state may lack its
-    /// predecessors' commits.
+    /// Whether a log entry of the current term has been committed. Until then, a new leader's state may
+    /// lack entries that earlier leaders committed.
     pub settled: bool,
     /// Whether this node has learned of its removal from the cluster.
     pub removed: bool,
@@ -85,8 +86,8 @@ impl Status {
             member: member.clone(),
             voter: voters.contains(node),
         });
-        // Detect this node's removal from the new voter set of a joint configuration, because a removed
-        // node rarely receives the final configuration.
+        // Treat this node as removed as soon as a joint consensus configuration omits it from the new voter
+        // set. A removed node rarely receives the final configuration that follows.
         let latest = metrics.membership_config.membership().get_joint_config().last();
         let left_out = latest.is_some_and(|latest| !latest.contains(&metrics.id));
         let applied = metrics.last_applied.as_ref();
@@ -123,8 +124,9 @@ fn acked(metrics: &RaftMetrics<Types>) -> BTreeMap<NodeId, Instant> {
     all.filter_map(|(node, acked)| Some((*node, instant(**acked.as_ref()?)?))).collect()
 }
 
-/// Converts an instant from Raft's clock to ours. The order of the two clock reads ensures that the
-/// result errs early, since a lease is measured from it.
+/// Converts an instant from openraft's clock to the clock of `runtime::now`. That clock is read first, so a
+/// delay between the two reads can only make the result earlier. A lease measured from the result is
+/// therefore never too long.
 fn instant(raft: InstantOf<Types>) -> Option<Instant> {
     let now = runtime::now();
     now.checked_sub(raft.elapsed())

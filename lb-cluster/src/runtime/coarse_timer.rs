@@ -1,8 +1,9 @@
-//! Coarse timers, which fire when the thread is woken by another event. An idle node thus wakes for
-//! little more than its leader's heartbeats.
+//! Coarse timers, which may fire late. Instead of waking the thread when it is due, such a timer waits, up
+//! to a deadline, until another event wakes the thread. An idle node thus wakes for little more than its
+//! leader's heartbeats.
 //!
-//! Most of the cost of a wake-up is cache misses, so avoiding wake-ups saves more CPU time than
-//! shortening the work that each one does.
+//! Most of the cost of a wake-up is cache misses, so avoiding wake-ups saves more CPU time than shortening
+//! the work that each one does.
 
 use crate::runtime::{now, sleep};
 use std::cell::RefCell;

@@ -1,8 +1,9 @@
 //! Rate limit workload: clients send requests to random nodes, which count them in a cluster-wide stick
 //! table.
 //!
-//! Invariant I7: the live processes together admit at most the limit, plus one node's share of the limit
-//! for each process that started later (its table starts empty) and for each removed node.
+//! The workload checks invariant I7: the running lb processes together admit no more requests than the
+//! limit plus an allowance. The allowance is one node's share of the limit for each removed node, and for
+//! each process started after the initial ones, because such a process starts with an empty table.
 
 use super::with;
 use haproxy_cfg_parser::{Source, SystemWorld, parse};

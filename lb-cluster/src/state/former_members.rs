@@ -1,7 +1,9 @@
-//! The members that `cluster recover` removed from the cluster, which are fenced if they return.
+//! The members that `cluster recover` removed from the cluster. If one of them returns, it is notified that
+//! it is no longer a member.
 //!
-//! The list is stored as a [`Decision::Sections`] under an ID that no real node has. Reusing that kind of
-//! log entry, as the maintenance flags also do, keeps the stored format unchanged.
+//! The list has no entry type of its own, so that the stored format of the Raft log stays unchanged. Like
+//! the maintenance flags, it is stored as a [`Decision::Sections`] entry under a node ID that no real node
+//! has.
 
 use super::{Decision, Member, NodeId, Sections, State};
 use xxhash_rust::xxh3::xxh3_64;

@@ -1,8 +1,9 @@
 //! Maintenance flags of the nodes.
 //!
-//! To keep the format of the Raft log and snapshots unchanged, a flag reuses the entry type for a
-//! node's configuration fingerprints ([`Decision::Sections`]), under an ID that no real node has.
-//! That ID is derived from the node's name, so the flag survives the replacement of the node.
+//! A flag has no entry type of its own, so that the format of the Raft log and snapshots stays unchanged.
+//! Instead it is stored as a [`Decision::Sections`] entry, which normally holds hashes of a node's
+//! configuration, under a node ID that no real node has. That ID is derived from the node's name, so the
+//! flag still applies to a replacement node with the same name.
 
 use super::{Decision, NodeId, Sections, State};
 use xxhash_rust::xxh3::xxh3_64;

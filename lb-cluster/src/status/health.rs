@@ -16,7 +16,8 @@ const RULINGS: [Ruling; 5] = [Ruling::Up, Ruling::Stopping, Ruling::Down, Ruling
 /// One node's view of server health. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// State of health sharing: `on`, `off`, or `alone` while there is no quorum.
+    /// Whether the nodes share their health check results: `on`, `off`, or `alone` if sharing is enabled
+    /// but suspended for lack of a quorum.
     pub sharing: &'static str,
     /// Whether this node trusts the results of its own health checks. It stops doing so when most of the
     /// servers that it checks fail at once, which suggests a local network fault.
@@ -36,7 +37,8 @@ pub struct Server {
     pub id: String,
     /// Health verdict that the cluster has agreed on.
     pub verdict: &'static str,
-    /// Time of the health verdict, in milliseconds since the Unix epoch; `None` for a server that is up.
+    /// Time at which the cluster agreed on the server's current health state, in milliseconds since the
+    /// Unix epoch; `None` for a server that is up.
     pub since: Option<u64>,
     /// The server state that this node currently uses when it routes traffic.
     pub here: &'static str,
@@ -121,8 +123,8 @@ fn sees(standing: Standing) -> &'static str {
     standing.ruling().name()
 }
 
-/// Formats each node's view of the server as `lb1=up(L4OK)`. Adds `?` if that node's last check result
-/// disagrees with the state shown.
+/// Formats each node's health check result for the server, such as `lb1=up(L4OK)`. Adds `?` if a node's
+/// last check disagrees with its state because `rise` or `fall` has not been reached yet.
 fn views(server: &Server) -> String {
     let observation = |observation: &Observation| {
         let doubt = if observation.passed == (observation.sees != "down") { "" } else { "?" };

@@ -110,7 +110,8 @@ impl Observer {
         send_order(&self.orders, order)
     }
 
-    /// Returns the commands, metrics and statistics page sections to register with the engine.
+    /// Returns the cluster's runtime API commands, metrics and statistics page sections, for registration
+    /// with the proxy.
     pub fn extension(&self) -> Extension {
         let (metrics, panel) = (self.clone(), self.clone());
         Extension {

@@ -1,10 +1,11 @@
 //! Stick table replication. Each node sends its updates to the others in batches, after a delay of a few
 //! milliseconds. Updates bypass the Raft log and never delay a request.
 //!
-//! Nodes also acknowledge each other's batches, which lets limits apply cluster-wide
-//! (`lb_core::table::AckTracker`). When checking a limit, a node assumes that each peer has counted as much
-//! as the node's own unacknowledged updates contain, to allow for updates that have not arrived yet. After
-//! a timeout, a node stops waiting for a dead peer's acknowledgements, but only if it has a quorum.
+//! Nodes also acknowledge each other's batches, so that rate and connection limits can apply cluster-wide
+//! (`lb_core::table::AckTracker`). When a node checks a limit, its peers may have counted requests that it
+//! has not received yet. To allow for these, it assumes that each peer has counted as many as it has itself
+//! in its unacknowledged batches. A node stops waiting for an unresponsive peer's acknowledgements after a
+//! timeout, but only if it has a quorum.
 
 mod outbox;
 
@@ -39,9 +40,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without contact after which a peer's connection counts and its share of the limits are
 /// dropped.
 const PEER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time without a quorum after which this node considers itself isolated. It is long enough that a single
-/// status poll during a leader change does not trigger it, and shorter than [`PEER_TIMEOUT`], so that an
-/// isolated node never treats its peers as dead.
+/// Time without a quorum after which this node considers itself isolated. It is long enough to ignore the
+/// brief loss of quorum during a leader change. It is shorter than [`PEER_TIMEOUT`], so that an isolated
+/// node detects its own isolation before it would treat its peers as dead.
 const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Batch of stick table updates sent to a peer.
@@ -63,12 +64,12 @@ pub struct TableUpdates {
 pub struct TableUpdatesWithAck {
     /// The table updates.
     pub parcel: TableUpdates,
-    /// Number of the sender's last batch of table updates that is sent completely with this message, or 0
-    /// if unknown.
+    /// Sequence number of the latest batch of stick table updates that the sender has sent in full,
+    /// counting this message, or 0 if unknown.
     pub told: u64,
-    /// Acknowledgement, as a pair: the ID of the receiver's current run, and the number of the last batch
-    /// that the sender got from that run. It also confirms that the sender has sent all updates that it
-    /// counted before that batch arrived.
+    /// Acknowledgement of the receiver's stick table updates: the receiver's incarnation ID (which changes
+    /// on restart) and the number of the last batch received from it. By acknowledging a batch, the sender
+    /// also confirms that it has sent all of its own updates from before that batch arrived.
     pub heard: (u64, u64),
 }
 
@@ -84,14 +85,15 @@ struct Inner {
     events: Events,
     /// Number of other non-witness nodes in the configuration.
     listed: usize,
-    /// Signalled when a peer's batch number or acknowledgement advances.
+    /// Signalled when a peer delivers a new batch of stick table updates or acknowledges one of this node's
+    /// batches.
     peer_progress: Notify,
     stage: Mutex<Option<Arc<ActivePlan>>>,
     /// Stick tables for tests in which a cluster node runs without a proxy.
     #[cfg(test)]
     test_tables: Mutex<Option<Arc<Tables>>>,
-    /// State of each peer. The stick tables number the nodes with this node as 0, so the peer at index `i`
-    /// is their node `i + 1`.
+    /// Replication state of each peer. The stick tables identify nodes by number and reserve 0 for this
+    /// node, so the peer at index `i` has the number `i + 1`.
     nodes: Mutex<Vec<Option<PeerState>>>,
 }
 
@@ -101,11 +103,12 @@ struct PeerState {
     incarnation: u64,
     /// Time of the peer's last message.
     last_received: Instant,
-    /// Generation number that this node's set of replicated tables had when the peer's current full sync
-    /// started.
+    /// Generation of this node's replicated stick tables when the peer's current full sync started. The
+    /// generation changes whenever a table is recreated, which makes a new full sync necessary.
     sync_generation: u64,
-    /// Generation number that this node's set of replicated tables had during the peer's last completed
-    /// full sync, or 0 if none has completed.
+    /// Generation of this node's replicated stick tables that the peer's last completed full sync filled,
+    /// or 0 if none has completed. If a table has since been recreated, the generation differs and another
+    /// full sync is requested.
     synced_generation: u64,
     /// Number of the last batch of table updates that was received completely from the peer.
     received_batch: u64,
@@ -197,8 +200,9 @@ impl TableReplicator {
     /// Applies a peer's updates and acknowledgements. Returns true to request a full sync from it.
     pub(crate) fn receive_with_ack(&self, tally: &TableUpdatesWithAck) -> bool {
         let wanted = self.receive(&tally.parcel);
-        // While a full sync is needed, ignore the batch numbers: they may refer to updates sent to this
-        // node before it restarted.
+        // While this node still needs a full sync from the peer, ignore the message's batch number and
+        // acknowledgement. They may refer to updates that this node received before it restarted and no
+        // longer has.
         let Some(inner) = self.0.as_ref().filter(|_| !wanted) else { return wanted };
         let mut nodes = lock(&inner.nodes);
         if let Some(known) = nodes.iter_mut().flatten().find(|known| known.node == tally.parcel.from) {
@@ -307,7 +311,8 @@ impl Inner {
         peers.iter().filter_map(heard).min().unwrap_or(made)
     }
 
-    /// Logs that limits have become node-local for lack of a quorum, or cluster-wide again.
+    /// Logs that stick table limits admit only this node's share because the quorum is lost (`isolated`),
+    /// or that they apply cluster-wide again.
     fn log_isolation(&self, isolated: bool) {
         let (severity, text) = match isolated {
             true => {
@@ -415,9 +420,9 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 }
             }
         }
-        // Note which of the peers' batches will be acknowledged before collecting the local updates. An
-        // acknowledgement then follows every local update that was counted before the acknowledged batch
-        // arrived.
+        // Read the batch numbers to acknowledge first, and only then collect the local updates. This order
+        // guarantees that a peer which receives an acknowledgement has also been sent every update that
+        // this node made before the acknowledged batch arrived.
         let received = inner.received_batches();
         let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
         let sent = tables.heard.made();
@@ -447,8 +452,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
 async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
     let mut full_sync = Some((true, FullSync::default()));
     loop {
-        // Send each message that restores a restarted peer's counts in its own batch, because older lb
-        // versions drop the rest of a batch after such a message.
+        // A restarted peer is sent the counts that it had before its restart. Send each of these messages
+        // in a batch of its own, because older lb versions ignore the rest of a batch after such a message.
         if let Some(message) = inner.with_restore(line.to(), |queued| queued.last().cloned()).flatten() {
             let parcel =
                 TableUpdates { from: me, life: inner.life, lesson: None, messages: vec![message.clone()] };
@@ -473,8 +478,8 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
             parcel.lesson = Some((std::mem::take(first), parcel.messages.is_empty()));
         }
         let ends = parcel.lesson.is_some_and(|(_, last)| last);
-        // Send batch numbers only once the full sync is complete, because until then the peer may still
-        // lack earlier updates.
+        // Leave the batch number and acknowledgement at zero until the full sync is complete. They would
+        // imply that the peer has all of this node's earlier updates, which is not yet true.
         let place = place.filter(|_| full_sync.is_none() || ends).unwrap_or_default();
         let tally = TableUpdatesWithAck { parcel, told: place.sent, heard: place.received };
         match line.send_table_updates(tally, REQUEST_TIMEOUT).await {

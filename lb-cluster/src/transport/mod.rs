@@ -1,10 +1,10 @@
-//! Transport between nodes: framed requests and responses over TCP, secured by mutual TLS or a
-//! pre-shared key. Payloads are opaque bytes.
+//! Transport between nodes: framed requests and responses over TCP, secured by mutual TLS or a pre-shared
+//! key. Payloads are opaque bytes.
 //!
-//! A connection from an address that belongs to no member is closed before any byte is read.
-//! Handshakes are limited in number and duration. A peer must prove its name by certificate (or
-//! possession of the secret) and present the cluster's settings fingerprint before it may send
-//! requests. Anything else closes the connection and is counted.
+//! A connection from an address that belongs to no member is closed before any byte is read. Handshakes are
+//! limited in number and duration. Before a peer may send requests, it must authenticate with a certificate
+//! for its name or with the pre-shared key, and present a hash of its `cluster` settings that matches this
+//! node's. Otherwise the connection is closed and the failure is counted.
 
 mod counters;
 mod frame;

@@ -260,7 +260,8 @@ async fn garbage_and_stalled_handshakes_fail() {
     let mut noise = test_server.raw(2).await;
     noise.write_all(&[0x5a; 4096]).await.unwrap();
     test_server.until(|counted| counted.handshakes == 1).await;
-    // A handshake that stalls after its first bytes times out and frees its slot.
+    // The server times out a TLS handshake that stalls after its first bytes, and counts it as the second
+    // failed handshake.
     let mut slow = test_server.raw(2).await;
     slow.write_all(&[0x16, 0x03, 0x01]).await.unwrap();
     test_server.until(|counted| counted.handshakes == 2).await;

@@ -1,10 +1,11 @@
-//! The VIP backend of a node: the listen lease, which lets the engine listen on the VIPs until a deadline,
-//! plus a VIP agent if the VIPs are added to interfaces.
+//! The VIP backend of a node. It grants the proxy a listen lease, the permission to listen on the VIPs
+//! until a deadline. If the VIPs must also be added to interfaces, it delegates that to a privileged
+//! helper, the VIP agent.
 //!
-//! The listen lease expires on its own, but only this process enforces it. `bind-only` VIPs therefore
-//! satisfy every invariant listed in `sim` except I1 (at most one node serves a VIP) while the process is
-//! paused: a stopped process keeps its listening sockets, and the kernel accepts connections that go
-//! unanswered until they are reset.
+//! The listen lease expires on its own, but only this process enforces it. With `bind-only` VIPs, which
+//! have no agent, a paused process can therefore violate invariant I1 in `sim` (at most one node serves a
+//! VIP). The process keeps its listening sockets, so the kernel accepts connections that go unanswered
+//! until they are reset. All other invariants still hold.
 
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};
@@ -17,18 +18,19 @@ use lb_core::listen::ListenLease;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Implementation of `VipBackend` that lets the proxy engine listen on the VIPs until a deadline, and
-/// optionally has a VIP agent add them to network interfaces.
+/// Implementation of `VipBackend` that lets the proxy listen on the VIPs until a deadline. It optionally
+/// uses a privileged helper, the VIP agent, to add the VIPs to network interfaces.
 #[derive(Debug)]
 pub struct DefaultVipBackend {
     listen_lease: ListenLease,
     agent: Option<Remote>,
     /// Status of the `track-script` commands, which must pass for this node to hold the VIPs.
     scripts: Option<Arc<Mutex<Watch>>>,
-    /// Whether the lease to listen on the VIPs was revoked because it had already expired when granted.
+    /// Whether this node's permission to listen on the VIPs was revoked because its deadline had passed by
+    /// the time it took effect, for example after a process pause.
     late: bool,
-    /// Number of times that the lease to listen on the VIPs was revoked because it had already expired when
-    /// granted.
+    /// Number of times that this node's permission to listen on the VIPs was revoked because its deadline
+    /// had passed by the time it took effect.
     fenced: u64,
     graceful_drain: GracefulDrain,
     prober: Option<Box<dyn Prober>>,

@@ -20,8 +20,8 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the successor to confirm that it will relay the packets of this node's established
 /// connections.
 const RELAY_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long draining connections may pass the VIP packet filter (the guard) each time the drain is
-/// extended.
+/// Time for which the VIP packet filter keeps passing the packets of draining connections after each call
+/// of `extend_drain`.
 const DRAIN_EXTENSION: Duration = Duration::from_secs(1);
 /// Interval at which a former VIP holder polls whether the new holder's `notify` command has succeeded.
 const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,7 +40,8 @@ pub(super) struct Outgoing {
 struct Release {
     term: u64,
     takeover: Takeover,
-    /// Signalled once the new holder's `notify` command has succeeded.
+    /// Signalled once the node that took over the VIPs reports that its `notify` command, which directs the
+    /// VIPs' traffic to it, has succeeded.
     serving: Option<oneshot::Receiver<()>>,
     /// Receives the list of this node's established VIP connections, while a listing is in progress.
     listing: Option<oneshot::Receiver<Vec<Connection>>>,
@@ -84,8 +85,9 @@ impl Driver {
         self.tasks.spawn(prepare(node, line, places, result));
     }
 
-    /// Returns this node's VIPs with their MAC addresses, to which other nodes relay packets. The list is
-    /// empty if connections cannot survive a handover.
+    /// Returns this node's VIPs with the MAC addresses of their interfaces. After a handover, the new VIP
+    /// holder forwards the packets of this node's established connections to those MAC addresses. The list
+    /// is empty if connections cannot survive a handover.
     fn relay_places(&mut self) -> Vec<VipLocation> {
         if self.config.backend.spares() { self.config.backend.places() } else { Vec::new() }
     }
@@ -113,7 +115,8 @@ impl Driver {
             .is_some_and(|ready| ready.relays || lingers && ready.request.successor.is_some())
     }
 
-    /// Records the planned release of the VIPs held in `term`.
+    /// Records that this node has deliberately released the VIPs that it held in Raft term `term`. `drains`
+    /// is true if its established connections may still finish.
     pub(super) fn start_drain(&mut self, term: u64, drains: bool) {
         self.outgoing.machine.released(since(self.origin), drains);
         let serving = (drains && self.config.lingers).then(|| {
@@ -163,8 +166,8 @@ impl Driver {
         release.takeover
     }
 
-    /// Returns the number of connections that are still draining, if known. Counts sockets as well as
-    /// sessions, because the kernel may still be sending a response that the engine has finished.
+    /// Returns the number of connections that are still draining, if known. Counts open sockets as well as
+    /// proxy sessions, because the kernel may still be sending a response after its session has ended.
     fn remaining_connections(&self) -> Option<usize> {
         let release = self.outgoing.release.as_ref().filter(|release| release.listing.is_none())?;
         Some(release.list.as_ref()?.borrow().len().max(self.config.backend.running()))
@@ -177,8 +180,8 @@ impl Driver {
         self.tasks.spawn(async move { drop(result.send(runtime::run_blocking(list).await)) });
     }
 
-    /// Once the listing of draining connections has finished, sends the result to every node that could
-    /// hold the VIPs.
+    /// Collects the result of the background task that lists this node's draining connections, if it has
+    /// finished, and sends the list to every node that could hold the VIPs.
     fn collect_listing(&mut self, status: &Status) {
         let listing = self.outgoing.release.as_mut().and_then(|release| release.listing.as_mut());
         let Some(local) = listing.and_then(|listing| listing.try_recv().ok()) else { return };
@@ -192,8 +195,8 @@ impl Driver {
             self.config.events.tell(Severity::Notice, text);
         }
         let sender = release.list.get_or_insert_with(watch::Sender::default);
-        // An empty list while sessions are still running means that the listing failed, so keep the
-        // previous list.
+        // If the kernel reported no connections although proxy sessions are still running, the query must
+        // have failed. Keep the previous list of draining connections in that case.
         if !list.is_empty() || running == 0 {
             sender.send_replace(Arc::new(list));
         }
@@ -206,8 +209,9 @@ impl Driver {
     }
 }
 
-/// Prepares a VIP handover to the peer that `line` connects to. Confirms that the peer can be elected, and
-/// requests that it relay the packets of established connections back to this node, at `places`.
+/// Prepares a VIP handover to the peer that `line` connects to. First confirms that the peer can be
+/// elected. Then requests that the peer forward the packets of this node's established connections to the
+/// MAC addresses in `places`.
 async fn prepare(
     node: Arc<Node>,
     mut line: Line,
@@ -220,7 +224,8 @@ async fn prepare(
         && !places.is_empty()
         && !result.is_closed()
         && line.send_handover(HandoverMessage::Leaves(places), RELAY_REQUEST_TIMEOUT).await.unwrap_or(false);
-    // Sending fails only if the driver has cancelled the handover.
+    // Ignore a send error: it only means that the handover was cancelled and the result is no longer
+    // needed.
     let _ = result.send(if is_electable { Preparation::Confirmed { relays } } else { Preparation::Failed });
 }
 

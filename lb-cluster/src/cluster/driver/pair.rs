@@ -1,10 +1,12 @@
-//! Connects pair mode (`vip::pair`) to Raft and to the VIP state machine.
+//! Connects pair mode (`vip::pair`), the failover of a two-node cluster, to Raft and to the VIP state
+//! machine.
 //!
-//! In pair mode, a node may hold the VIPs *alone*, without a quorum, even while its peer becomes the Raft
-//! leader. With two voters, a leader therefore starts a lease only after the peer has freshly reported that
-//! it does not hold them. The leader's query counts as contact for the peer, so the peer cannot start
-//! holding alone during that lease. If the peer does hold the VIPs, it receives the leadership and
-//! continues under a Raft lease without a gap.
+//! In pair mode, a node that has lost contact with its peer may hold the VIPs *alone*, without a quorum. It
+//! may still be doing so when the peer becomes the Raft leader. With two voters, a leader therefore queries
+//! the other node before it starts a lease, and proceeds only if that node does not hold the VIPs.
+//! Receiving the query counts as contact with the leader, so the other node cannot start holding the VIPs
+//! alone during that lease. If the other node does hold them, the leader transfers the leadership to it,
+//! and it keeps the VIPs under a Raft lease without a gap.
 
 use super::{Driver, DriverConfig};
 use crate::raft::{Rank, Status};
@@ -75,17 +77,18 @@ impl Driver {
             }));
         } else {
             pair.holds_alone &= self.holder.held_until().is_some() || !backend.settled;
-            // Do not reacquire the VIPs during a leadership transfer. The VIP state machine cannot enforce
-            // this itself: its `continue_in` method, which keeps the VIPs across a change of Raft term,
-            // clears its record of the transfer.
+            // Hide this node's leadership from the VIP state machine during a leadership transfer, so that
+            // it does not reacquire the VIPs. The state machine's own record of the transfer is not enough,
+            // because `continue_in` clears that record.
             inputs.leads = inputs.leads.filter(|_| !is_transferring);
         }
         self.report_pair(has_lease, inputs.now);
     }
 
-    /// Keeps both nodes of a pair from holding the VIPs at once: a new lease is measured from no later than
-    /// the last query that the peer answered with "not holding the VIPs". Returns true if the peer does
-    /// hold them and must therefore become the leader.
+    /// Prevents both nodes of a two-node cluster from holding the VIPs at once. The peer may be holding
+    /// them without a quorum, so a new lease starts no later than the last query to which the peer
+    /// responded that it does not. Returns true if the peer does hold the VIPs, in which case this node
+    /// must transfer the leadership to it.
     fn await_clearance(&self, status: &Status, holds: bool, inputs: &mut Inputs) -> bool {
         let Some(peer) = only_peer(status).filter(|_| inputs.leads.is_some()) else { return false };
         if holds && self.pair.as_ref().is_none_or(|pair| !pair.holds_alone) {
@@ -119,8 +122,9 @@ impl Driver {
             pair.machine.observe(event, inputs.now);
         }
         let is_pair = match status.seats.iter().filter(|seat| seat.voter).count() {
-            // With no voters yet, a node may serve the VIPs if the cluster has not been created, but not if
-            // it has found an existing cluster and waits to be added.
+            // A node that knows of no voters has not joined a cluster yet. It may serve the VIPs if it
+            // already holds them or has found no existing cluster, but not while it merely waits to be
+            // added to one.
             0 => holds || !self.node.has_found_cluster.load(Ordering::Relaxed),
             voters => voters <= 2 && !status.removed,
         };

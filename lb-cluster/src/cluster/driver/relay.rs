@@ -70,7 +70,9 @@ impl Driver {
             self.node.relay_inbox().end(&name);
             self.stop_relay(&name);
         }
-        // A new relay would wait behind the backlog, and the VIPs could arrive before it.
+        // Refuse a new request to relay packets while earlier relay updates are still queued. It would wait
+        // behind them, so this node could acquire the VIPs before it is able to relay the previous holder's
+        // connections.
         let ready = !self.holds() && self.config.backend.spares() && !self.config.backend.has_relay_backlog();
         self.node.relay_inbox().set_ready(ready, self.predecessor());
     }

@@ -29,8 +29,9 @@ pub(super) struct ReportedState {
 }
 
 impl Driver {
-    /// Returns whether a quorum (on the leader) or the leader (on other nodes) responded within the
-    /// election timeout.
+    /// Returns whether this node is in contact with a quorum. A leader must have been acknowledged by a
+    /// quorum within the election timeout; any other node must have received a message from the leader
+    /// within that time.
     pub(super) fn has_quorum(&self, status: &Status) -> bool {
         let heard = if status.role == Role::Leader { status.quorum_acked } else { self.node.leader_heard() };
         heard.is_some_and(|heard| since(heard) < self.config.election)

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 /// Allowance for the skew between the times at which the voters' leader leases expire.
 const LEASE_SKEW_MARGIN: Duration = Duration::from_millis(10);
-/// Delay between the campaigns of successive nodes. Exceeds the heartbeat interval, because the
-/// last heartbeat may have reached only some of them.
+/// Delay between the times at which successive nodes start an election after losing the leader. It exceeds
+/// the heartbeat interval, because each node counts from the last heartbeat that it received, and the
+/// leader's final heartbeat may have reached only some nodes.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(75);
 /// Minimum interval between two campaigns by the same node.
 const CAMPAIGN_RETRY_INTERVAL: Duration = Duration::from_millis(25);
@@ -37,9 +38,9 @@ impl Transfer {
 }
 
 impl Driver {
-    /// Starts an election as soon as the lost leader's lease has expired on all voters. Nodes
-    /// campaign one after another to avoid split votes. Returns true while a campaign may become
-    /// due.
+    /// Starts an election once the leader has been silent for long enough that its lease has expired on all
+    /// voters. Nodes take turns, to avoid split votes. Returns true while the leader is silent and this
+    /// node may soon have to start an election.
     pub(super) fn campaign_if_due(&mut self, status: &Status) -> bool {
         let silence = self.node.leader_heard().map(since);
         let Some(silence) = silence.filter(|silence| {
@@ -67,8 +68,8 @@ impl Driver {
         self.transfer.is_some_and(|transfer| transfer.term == status.term)
     }
 
-    /// Sends or repeats a pending leadership transfer. Call only once VIP traffic is blocked, because a
-    /// transfer bypasses leases.
+    /// Sends or repeats the request for a pending leadership transfer. Call only once this node blocks VIP
+    /// traffic, because the new leader takes the VIPs without waiting for this node's lease to expire.
     pub(super) fn transfer_if_due(&mut self, status: &Status, leads: Option<u64>) {
         let Some(transfer) = self.transfer.filter(|transfer| Some(transfer.term) == leads) else { return };
         if transfer.last_attempt.is_some_and(|at| since(at) <= self.config.election / 3) {
@@ -77,9 +78,9 @@ impl Driver {
         let prepared = transfer
             .successor
             .filter(|node| self.reachable_peers(status).any(|(seat, _)| seat.node == *node));
-        // After a handover, this node may not reacquire the VIPs in the same term. If no other node can
-        // serve, transfer to any voter: that at least stops this node's heartbeats and so leads to a new
-        // term.
+        // A node that has given up the VIPs may not reacquire them in the same Raft term. If no other node
+        // can serve them, transfer the leadership to any voter. That stops this node's heartbeats and
+        // forces a new term, in which this node can acquire the VIPs again.
         let needs_new_term = transfer.last_attempt.is_none() && self.standing.rank > Rank::Unable;
         let any_voter =
             || status.seats.iter().find(|seat| needs_new_term && seat.voter && seat.node != status.node);

@@ -1,4 +1,5 @@
-//! `ProbePolicy` implementation, which the engine's check tasks call around each health check.
+//! Implements `ProbePolicy`, the hooks that the proxy calls before and after each health check, so that the
+//! cluster's nodes can share their results.
 
 use super::{Health, LockedState};
 use crate::health::view::{Standing, View};

@@ -90,9 +90,9 @@ impl Sim {
         }
     }
 
-    /// Requests that the leader remove another member, however few voters would remain. Does nothing unless
-    /// all members are healthy, so that the removal is certain to complete and the simulation's
-    /// availability check can assume the new membership.
+    /// Requests that the leader remove a member other than itself, even if few voters would remain. Does
+    /// nothing unless all members are healthy. The removal is then certain to complete, so the simulation
+    /// can use the new membership when it checks that the VIP is available.
     fn remove_any(&mut self, index: usize) {
         let is_sound = |machine: &Machine| {
             let is_connected =

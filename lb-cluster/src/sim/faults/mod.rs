@@ -109,9 +109,9 @@ fn start_later(index: usize, least: f64, most: f64) {
     });
 }
 
-/// Returns whether the machine is exempt from process faults: it is not a cluster member, or it holds the
-/// VIP without the packet filter that disables the VIP when the lease expires. In the latter case a fault
-/// would leave the VIP active, which the protocol cannot prevent.
+/// Returns whether the simulation must not inject process faults on this machine. That applies to a machine
+/// outside the cluster, and to one that has the VIP but no packet filter to block it when the lease
+/// expires. A fault on the latter would leave the VIP active, which the protocol cannot prevent.
 fn is_exempt(index: usize) -> bool {
     with(|sim| sim.world.machines[index].kernel.is_unguarded() || sim.world.machines[index].outside)
 }

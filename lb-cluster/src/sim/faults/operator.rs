@@ -58,8 +58,8 @@ pub(super) fn wipe_disk(index: usize) {
         with(|sim| {
             let id = sim.world.random.u64(1..);
             let this = &mut sim.world.machines[index];
-            // Safety rule 9 requires a wiped node to get a new ID. If the simulation deliberately disables
-            // that rule, keep the old ID.
+            // A node that has lost its data must get a new ID (safety rule 9 in `sim`). Keep the old ID
+            // only if this simulation run deliberately disables that rule.
             let id = if sim.world.options.disabled_rule == Some(9) { this.id().0 } else { id };
             this.disk = Disk::new(id);
         });
@@ -114,8 +114,8 @@ pub(super) fn mismatch_timeouts(index: usize) {
         let now = sim.executor.now();
         let at = now + sim.world.ms(1500.0, 3500.0);
         sim.executor.at(at, move || restore_timeouts(index));
-        // Force leader step-downs, so that the node with mismatched election timeouts would get the VIPs if
-        // its peers failed to reject it.
+        // Make the leader step down several times, to give the node with mismatched election timeouts
+        // chances to be elected. It can acquire the VIPs only if its peers wrongly accept it.
         for _ in 0..4 {
             let at = now + sim.world.ms(1150.0, 2200.0);
             sim.executor.at(at, || {

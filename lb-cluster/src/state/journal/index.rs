@@ -1,11 +1,12 @@
-//! Index of journal entries by the object they affect, so that compaction costs depend only on
-//! related entries.
+//! Index of the recorded runtime API changes by the object that they affect, such as a server or a map key.
+//! It lets compaction find the changes that a new one supersedes without scanning the whole journal.
 
 use super::Entry;
 use lb_core::admin::{Change, PatternEdit};
 use std::collections::BTreeMap;
 
-/// Object affected by a change. A change can supersede only changes with a related subject.
+/// Object that a runtime API change affects. Compaction uses it to find the earlier changes that a new
+/// change may supersede.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Server(String, String),
@@ -25,8 +26,8 @@ pub(super) enum Subject {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Index(BTreeMap<Subject, Vec<u64>>);
 
-/// Returns the objects that `change` affects. An edit of a map or ACL applies to its version `version` and
-/// may affect several keys.
+/// Returns the objects that the runtime API change `change` affects. For an edit of a map or ACL, `version`
+/// is the version of the list being edited, and there may be several objects, one per key.
 fn subjects(change: &Change, version: u32) -> Vec<Subject> {
     if let Some((backend, server)) = change.server() {
         return vec![Subject::Server(backend.to_owned(), server.to_owned())];

@@ -85,13 +85,15 @@ pub(super) fn enable_promote_secondaries(placed: &mut InterfaceAddress) {
     placed.prefix = HOST_PREFIX;
 }
 
-/// Sets `arp_announce` to 2, so that ARP requests use the node's own address. A request sent from a
-/// VIP would advertise that VIP at this node.
+/// Sets the interface's `arp_announce` sysctl to 2, so that ARP requests use the node's own address as
+/// their source. A request with a VIP as its source would make neighbours send that VIP's traffic to this
+/// node.
 pub(super) fn set_arp_announce(placed: &InterfaceAddress) {
     let file = format!("/proc/sys/net/ipv4/conf/{}/arp_announce", placed.interface);
     if placed.ip.is_ipv4() && !std::fs::read(&file).is_ok_and(|value| value.trim_ascii() == b"2") {
-        // Errors are ignored. If the sysctl is not set, ARP requests may be sent from a released VIP and
-        // dropped by the VIP packet filter, so a long-idle neighbour may become unreachable.
+        // Errors are ignored. Without this sysctl, the kernel may send ARP requests with a released VIP as
+        // their source, which the VIP packet filter drops. A neighbour whose ARP entry has expired may then
+        // be unreachable.
         let _ = std::fs::write(&file, "2");
     }
 }

@@ -96,7 +96,8 @@ impl GuardKind {
     }
 }
 
-/// Kernel operations that the VIP agent needs.
+/// Kernel operations with which the privileged VIP helper (the agent) adds, announces, filters and removes
+/// the VIPs.
 pub trait Kernel {
     /// Returns the current monotonic time.
     fn now(&self) -> Moment;
@@ -118,22 +119,23 @@ pub trait Kernel {
     /// # Errors
     /// On failure, the filter is unchanged.
     fn drain(&mut self, time: Duration) -> io::Result<()>;
-    /// Starts relaying VIP packets that belong to no local connection to the previous VIP holder, whose MAC
-    /// addresses are in `places`.
+    /// Starts forwarding packets to the previous VIP holder, whose MAC addresses are in `places`. Only
+    /// packets that are addressed to a VIP and belong to no local connection are forwarded.
     ///
     /// # Errors
     /// On failure, those packets are delivered locally.
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()>;
-    /// Registers connections that the previous VIP holder still serves, so that their packets continue to
-    /// be relayed to it after `settle` restricts relaying to registered connections.
+    /// Adds `connections` to the list of connections that the previous VIP holder still serves. Once
+    /// `settle` has been called, only the packets of listed connections are forwarded to that node.
     ///
     /// # Errors
-    /// On failure, their packets are delivered locally.
+    /// On failure, the packets of `connections` are delivered locally.
     fn name(&mut self, connections: &[Connection]) -> io::Result<()>;
     /// Marks the list of connections that still drain on the previous VIP holder as complete. From then on,
     /// only the packets of connections in that list are relayed to it.
     fn settle(&mut self);
-    /// Stops relaying to the node at `places`, or to all nodes if the list is empty.
+    /// Stops forwarding VIP packets to the previous VIP holder whose MAC addresses are in `places`, or to
+    /// all previous holders if `places` is empty.
     fn relay_no_more(&mut self, places: &[VipLocation]);
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     ///
@@ -156,8 +158,8 @@ pub trait Kernel {
     fn vip_carrier(&self) -> bool {
         self.carrier()
     }
-    /// Starts relaying the packets of `connections` to the node at `places` if `relays` is true, and stops
-    /// otherwise.
+    /// Starts (if `relays` is true) or stops forwarding the packets of `connections` to the previous VIP
+    /// holder whose MAC addresses are in `places`.
     ///
     /// # Errors
     /// On failure, those packets may be delivered locally.
@@ -555,7 +557,8 @@ impl Kernel for Linux {
 
     fn demolish(&mut self) {
         if self.kind == GuardKind::Kernel {
-            // Errors are ignored: on failure the nftables table remains, but it blocks VIP traffic.
+            // Errors are ignored. If the nftables table cannot be removed, it keeps blocking VIP traffic,
+            // which is safe.
             let _ = self.filter.execute(&self.guard.uninstall());
         }
     }
