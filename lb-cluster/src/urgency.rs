@@ -1,8 +1,8 @@
 //! Scheduling priority for the threads that renew the VIP lease.
 //!
-//! These threads need a few microseconds of CPU many times per second, or the VIP moves. They use
-//! the lowest real-time priority if permitted, and nice -20 otherwise. The kernel prevents
-//! real-time threads from monopolising a CPU (`sched_rt_runtime_us`).
+//! These threads need a few microseconds of CPU many times per second. If they are starved, the lease
+//! expires and the VIP moves to another node. They use the lowest real-time priority if permitted, and nice
+//! -20 otherwise. The kernel prevents real-time threads from monopolising a CPU (`sched_rt_runtime_us`).
 
 use crate::sys;
 use nix::sys::resource::{Resource, setrlimit};

@@ -1,4 +1,4 @@
-//! Checks that replaying the compacted journal of runtime API changes gives the same engine state as
+//! Checks that replaying the compacted journal of runtime API changes leaves a proxy in the same state as
 //! applying every change.
 #![allow(clippy::unwrap_used)]
 
@@ -25,7 +25,7 @@ fn plan(map: &Path) -> Plan {
     compile(&Arc::new(config), &options).unwrap().0
 }
 
-/// Renders all engine state that runtime commands can change, for comparison.
+/// Renders all proxy state that runtime API commands can change, so that two proxies can be compared.
 fn engine_state(plan: &Plan) -> String {
     let mut out = String::new();
     for server in plan.backends.load()[0].servers.load().iter() {
@@ -127,8 +127,9 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// Asserts that three engines reach the same state: one applies every change, one replays only the final
-/// journal, and one replays the journal after the first `seen_by_all` changes and catches up at the end.
+/// Asserts that three proxies reach the same state after the runtime API `changes`. The first applies every
+/// change. The second replays only the final, compacted journal of changes. The third replays the journal
+/// after the first `seen_by_all` changes, and catches up at the end.
 fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
     let home = tempfile::tempdir().unwrap();
     let map = home.path().join("a.map");

@@ -1,4 +1,4 @@
-//! Applies committed runtime API changes to this node's engine, in log order.
+//! Applies runtime API changes that Raft has committed to this node's running proxy, in log order.
 
 use super::SharedState;
 use super::failure_log::FailureLog;
@@ -24,7 +24,7 @@ pub(super) enum ApplierCommand {
     Replay(SyncSender<()>),
 }
 
-/// State of the thread that applies committed changes to the engine.
+/// State of the thread that applies runtime API changes to the running proxy once Raft has committed them.
 pub struct Applier {
     common: Arc<SharedState>,
     stage: Arc<ActivePlan>,
@@ -238,8 +238,9 @@ impl Applier {
     }
 }
 
-/// Returns whether `entry` still applies: the local configuration matches the proposer's for the
-/// changed setting, or does not define it.
+/// Returns whether the runtime API change in `entry` applies on this node. It does if the local
+/// configuration gives the changed setting the same value as the proposing node's configuration did, or
+/// does not define the setting.
 fn base_matches(plan: &Plan, entry: &Entry) -> bool {
     let own = if entry.base == 0 { 0 } else { entry.change.base(plan) };
     own == 0 || own == entry.base

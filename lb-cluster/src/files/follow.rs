@@ -58,9 +58,11 @@ pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
 enum Progress {
     /// Nothing more to do until the cluster commits a change to its list of configuration versions.
     Done,
-    /// Another step can follow immediately.
+    /// The local configuration may not match the cluster's yet, and the next step towards it can start
+    /// immediately.
     More,
-    /// The step failed and should be retried after a delay.
+    /// The attempt to bring the local configuration in line with the cluster's failed, and should be
+    /// retried after a delay.
     RetryLater,
 }
 
@@ -95,7 +97,8 @@ async fn reconcile(
     if step == Step::Idle {
         return Progress::Done;
     }
-    // A restarted node first replays stale log entries and must catch up before it acts.
+    // A restarted node replays old Raft log entries, which may name an outdated configuration version.
+    // Apply all committed entries before changing the configuration file.
     if !catch_up(node, replica).await {
         return Progress::RetryLater;
     }

@@ -135,8 +135,9 @@ impl Files {
         self.0.stage.get().map(|stage| Availability::read(&stage.plan()))
     }
 
-    /// Sends `order` to the config writer on a dedicated thread. The response may take minutes, and
-    /// the runtime's blocking pool would delay shutdown until then.
+    /// Sends `order` to the privileged process that writes the configuration file, and waits for the
+    /// response on a dedicated thread. The response may take minutes, and a task in tokio's blocking pool
+    /// would delay shutdown for that long.
     async fn call_writer(&self, order: Order) -> Result<Report, String> {
         let Some(writer) = self.0.clerk.get().cloned() else {
             return Err(push::PUSH_DISABLED_MESSAGE.to_owned());
@@ -162,7 +163,7 @@ impl Files {
         (of == *digest).then_some(text)
     }
 
-    /// Handles a push-related request from the node named `from`.
+    /// Handles a request that belongs to a configuration push, sent by the node named `from`.
     pub(crate) async fn handle_request(&self, from: &str, ask: ConfigRequest) -> ConfigResponse {
         if !self.accepts_pushes() {
             return ConfigResponse::Closed;

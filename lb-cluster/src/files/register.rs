@@ -1,13 +1,14 @@
-//! Replicated register of configuration versions: the accepted one, the one on trial, and the last
-//! one rolled back.
+//! Replicated register (a single value, shared through Raft) that tracks pushed configuration versions: the
+//! accepted one, the one on trial, and the last one rolled back.
 //!
-//! The register is stored in the log as a [`Decision::Sections`], which every lb version can
-//! decode, so an older node persists and forwards it without interpreting it. Such an entry may be
-//! applied again, late. Each register state therefore has a revision number (`turn`), and the
+//! The register is stored in the Raft log as a [`Decision::Sections`], the entry type with which a node
+//! publishes fingerprints of its configuration sections. Every lb version can decode that type, so an older
+//! node persists and forwards the register without interpreting it. A duplicate of such an entry may be
+//! applied after newer entries. Each register state therefore has a revision number (`turn`), and the
 //! highest revision wins.
 //!
-//! Within the per-node section fingerprints, the register uses node IDs that no real node has. The
-//! log and snapshot formats thus remain those of lb 0.1, and a node of that version can rejoin.
+//! To avoid overwriting a node's fingerprints, the register uses node IDs that no real node has. The log
+//! and snapshot formats thus remain those of lb 0.1, and a node of that version can rejoin.
 
 use crate::state::{Decision, NodeId, Sections, State};
 use openssl::sha::sha256;
@@ -19,7 +20,8 @@ use std::fmt::{self, Write};
 /// rotation. A Raft log entry that is applied again, late, overwrites only its own slot, so it can displace
 /// the latest revision only if it is eight revisions old.
 const REVISION_SLOTS: u64 = 8;
-/// Maximum length of a rollback reason in bytes, so that the register fits in one log entry.
+/// Maximum length of a rollback reason in bytes, so that the replicated record of configuration versions,
+/// which includes the reason, fits in one Raft log entry.
 const MAX_REASON_LENGTH: usize = 8 << 10;
 
 /// SHA-256 digest of a configuration.
@@ -86,7 +88,8 @@ pub struct Undone {
     pub why: String,
 }
 
-/// One revision of the replicated register of configuration versions.
+/// Replicated record of which pushed configuration versions are accepted, on trial and rolled back. Each
+/// change produces a new revision of this record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Register {
     turn: u64,
@@ -153,9 +156,9 @@ impl Register {
     }
 }
 
-/// Returns the pseudo node ID under which slot `slot` of the configuration version register is stored. The
-/// slots are stored in the replicated map of per-node configuration fingerprints, so each uses an ID and a
-/// name that no real node has.
+/// Returns the pseudo node ID that is the storage key of slot `slot`. The revisions of the configuration
+/// version register rotate through a few slots. These are entries in the replicated map of per-node
+/// configuration fingerprints, so each uses an ID and a name that no real node has.
 fn slot_node_id(slot: u64) -> NodeId {
     NodeId(u64::MAX - slot)
 }

@@ -15,7 +15,7 @@ pub struct Mark {
     pub before: Digest,
     /// Whether the version was written and loaded successfully.
     pub done: bool,
-    /// Record of the preceding install.
+    /// Record of the configuration version that was installed before this one.
     pub previous: Option<Box<Mark>>,
 }
 
@@ -26,7 +26,8 @@ pub struct Standing {
     pub path: String,
     /// Digest of the file's current content.
     pub digest: Digest,
-    /// Record of the last install, or `None` if no version was ever installed.
+    /// Record of the last pushed configuration version that this node installed, or `None` if it has
+    /// installed none.
     pub mark: Option<Mark>,
 }
 
@@ -49,8 +50,8 @@ impl Standing {
         match &self.mark {
             None => (0, false),
             Some(mark) if mark.digest == self.digest => (mark.number, false),
-            // The node stopped after writing the install record but before replacing the configuration
-            // file.
+            // The process stopped after recording the new configuration version on disk but before
+            // replacing the configuration file, so the previous version is still installed.
             Some(mark) if !mark.done && mark.before == self.digest => {
                 (mark.previous.as_ref().map_or(0, |previous| previous.number), false)
             }
@@ -126,8 +127,9 @@ mod tests {
         let third = second.taken_back("why").tried(trial(version(3, "c"))).settled();
         let before = mark(1, "a", "old");
         let second_mark = Mark { previous: Some(Box::new(before.clone())), ..mark(2, "b", "a") };
-        // Cases: the node has a rolled-back version, has an older version, or crashed between writing the
-        // install record and replacing the file.
+        // The assertions below cover three states of a node. It runs a configuration version that was
+        // rolled back, it runs an outdated version, or it crashed after recording a new version on disk but
+        // before replacing the configuration file.
         let has = |text: &str, mark: &Mark| standing(text, Some(mark.clone()));
         assert_eq!(next(&second.taken_back("why"), "lb1", &has("b", &second_mark), None), Step::Restore);
         assert_eq!(next(&third, "lb1", &has("b", &second_mark), None), Step::Install(version(3, "c")));

@@ -51,11 +51,12 @@ pub enum Report {
     Failed(String),
 }
 
-/// The node's end of the channel to the config writer.
+/// The node's end of the channel to the privileged process that writes and reloads the configuration file.
 #[derive(Debug)]
 pub struct ConfigWriter(Mutex<UnixStream>);
 
-/// Creates the channel. The stream is the privileged end, for use with [`receive`] and [`answer`].
+/// Creates the channel over which the node requests changes to its configuration file. The returned stream
+/// is the privileged process's end, for use with [`receive`] and [`answer`].
 ///
 /// # Errors
 /// Fails if the socket pair cannot be created or configured.

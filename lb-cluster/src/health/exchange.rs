@@ -22,7 +22,7 @@ const ACTIVE_TICK: Duration = Duration::from_millis(20);
 const IDLE_TICK: Duration = Duration::from_millis(200);
 /// Delay before retrying an unreachable peer.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// A peer with Raft contact within this time counts as alive.
+/// A peer counts as alive if this node has had Raft contact with it within this time.
 const RAFT_CONTACT_WINDOW: Duration = Duration::from_millis(300);
 /// The minimum time for which health updates are batched before being sent, and the interval between sends
 /// while updates keep arriving.

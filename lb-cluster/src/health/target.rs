@@ -47,10 +47,11 @@ struct PeerResult {
 struct Suspicion {
     /// Time of the first failed check.
     since: Duration,
-    /// Number of the request for peers to recheck the server that was sent after the first failed check.
+    /// Sequence number of the first request for peers to recheck the server. This node sends that request
+    /// after the first failed local check.
     first_round: u32,
-    /// Number and start time of the request for peers to recheck the server that was sent when it reached
-    /// `fall` consecutive failures.
+    /// Number and send time of the second request for peers to recheck the server. This node sends that
+    /// request once the server has failed `fall` consecutive local checks.
     down_round: Option<(u32, Duration)>,
     /// Peers included in the latest request to recheck the server.
     queried: BTreeSet<NodeId>,
@@ -146,7 +147,8 @@ impl Target {
         self.inter
     }
 
-    /// Returns whether the server is agreed to be up and is not failing locally.
+    /// Returns whether the cluster considers the server up and this node has no failed check awaiting
+    /// confirmation by its peers.
     pub fn is_settled(&self) -> bool {
         self.ruling == Ruling::Up && self.suspicion.is_none()
     }
@@ -213,8 +215,8 @@ impl Target {
         self.check_round = self.round;
     }
 
-    /// Copies the server's current state and rise/fall status (`counts_up`) from the proxy engine, where a
-    /// runtime command may have changed either.
+    /// Copies two values from the running proxy, where a runtime API command may have changed them: the
+    /// server's load-balancing `state`, and whether its rise/fall counter says that it is up (`counts_up`).
     pub fn sync_state(&mut self, state: Standing, counts_up: bool) {
         self.state = state;
         self.ruling_pending &= self.ruling.is_up() != Some(state.is_up());
@@ -264,8 +266,8 @@ impl Target {
         lost
     }
 
-    /// Sends the local check result to all peers if it changed, answers a new request to recheck the
-    /// server, or contradicts the cluster's decision on the server's health.
+    /// Sends the local check result to all peers in three cases: the result has changed, it answers a new
+    /// request to recheck the server, or it contradicts the cluster's decision on the server's health.
     fn broadcast_result(&mut self, out: &mut Outputs) {
         let Some(LocalResult { view, round }) = &self.local else { return };
         let known = self.last_sent.as_ref().is_some_and(|(told, at)| view.repeats(told) && at >= round);
@@ -284,8 +286,9 @@ impl Target {
         let Some(LocalResult { view, .. }) = &self.local else { return };
         let down = view.standing == Standing::Down;
         if view.good {
-            // A passing check cancels the pending request for peers to confirm a failure, unless the server
-            // is still down and counting towards `rise` after a runtime command.
+            // A passing check cancels the pending request for peers to confirm a failure. The exception is
+            // a server that a runtime API command has marked down and that has not yet passed `rise`
+            // checks.
             self.suspicion.take_if(|_| !down);
             return;
         }
@@ -350,8 +353,8 @@ impl Target {
         out: &mut Outputs,
     ) -> Option<Duration> {
         self.flapping.record(ruling, now);
-        // The replicated state does not store decisions that a server is up, so such a decision comes
-        // without a check result.
+        // A cluster decision that a server is up carries no check result, because the replicated state does
+        // not store such decisions. Use a matching result from this node or a peer instead.
         let found = if found == Found::default() {
             self.matching_result(ruling.is_up() != Some(false)).unwrap_or_default()
         } else {
@@ -383,8 +386,9 @@ impl Target {
         failing
     }
 
-    /// Returns the state to use for load balancing, or `None` to keep the current one. `answered`
-    /// is the age of the last successful response to live traffic.
+    /// Combines local checks with the cluster's decision on the server's health, and returns the state to
+    /// use for load balancing, or `None` to keep the current one. `answered` is the time since the server
+    /// last responded successfully to live traffic.
     pub fn resolve(&self, group: &ProbeGroup, answered: Option<Duration>, now: Duration) -> Option<Standing> {
         let good = self.local.as_ref().is_some_and(|own| own.view.good);
         let own = self.local.as_ref().map(|own| own.view.standing);

@@ -1,8 +1,9 @@
 //! The `notify` command, which runs when this node acquires or releases the VIPs.
 //!
-//! Invocations run one at a time, in event order, each with a timeout. The privileged monitor
-//! process runs the command and takes its path from the configuration; the worker only reports the
-//! events. A failed `acquired` call is repeated, because it may be what moves a cloud address.
+//! Invocations run one at a time, in event order, each with a timeout. The privileged monitor process runs
+//! the command and takes its path from the configuration; the worker only reports the events. A failed
+//! `acquired` call is repeated, because in a cloud the command may be the step that routes the VIP to this
+//! node.
 
 mod attempts;
 mod queue;

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Maximum number of queued notifications. Each carries the full state, so old ones can be dropped.
+/// Maximum number of queued notifications. Old ones can be dropped, because the latest one alone says
+/// whether this node holds the VIPs.
 const MAX_QUEUED: usize = 64;
 
 /// Notification that this node acquired or released the VIPs.
@@ -16,7 +17,7 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// Returns the event name passed as the command's first argument.
+    /// Returns the event name that is passed to the `notify` command as its first argument.
     pub fn name(self) -> &'static str {
         if self.acquired { "acquired" } else { "released" }
     }
@@ -43,8 +44,8 @@ impl Queue {
         }
     }
 
-    /// Queues a final "released" notification if the node disconnected from the `notify` runner while it
-    /// held the VIPs.
+    /// Queues a final "released" notification if the last one was "acquired". Called when the worker
+    /// process disconnects from the process that runs the `notify` command.
     pub(super) fn end(&mut self) {
         if let Some(last) = self.last.filter(|last| last.acquired) {
             self.push(Notice { acquired: false, ..last });

@@ -1,10 +1,10 @@
-//! Maintains the roster of nodes allowed to connect: the cluster's members or, before bootstrap,
-//! the configured nodes.
+//! Maintains the roster of nodes allowed to connect: the cluster's members or, before bootstrap, the
+//! configured nodes.
 //!
-//! A voter that missed a membership change would reject the new node's vote requests and, if that
-//! node leads, its log entries. If that voter is needed for a quorum, no leader could ever be
-//! elected. A node without a leader therefore queries its known peers for their members and admits
-//! those too, until it has contact with a known leader.
+//! A voter that missed the addition of a node would refuse that node's connections, and so never receive
+//! its vote requests or log entries. If that voter is needed for a quorum, no leader could ever be elected.
+//! A node without a leader therefore queries its known peers for their member lists and admits those
+//! members too, until it has contact with a leader that is in its own member list.
 
 use super::listing;
 use super::network::{Request, Response, send_request};
@@ -27,7 +27,7 @@ use std::time::Duration;
 
 /// Interval at which a node without a leader queries its peers for their member lists.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval at which the task checks for loss of the leader while one is reachable.
+/// Interval at which a node that has contact with a leader checks whether it has lost that contact.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Maximum number of nodes admitted because peers list them as members.

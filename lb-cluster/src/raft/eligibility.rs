@@ -30,7 +30,8 @@ const REPORT_TTL: Duration = Duration::from_millis(2500);
 /// node of a lower rank. Variant order is part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Rank {
-    /// The node cannot hold the VIPs: it is a witness, is stopping, or has lost its link.
+    /// The node cannot hold the VIPs: it is a witness (a node that only votes), it is stopping, or its
+    /// network interface has lost its link.
     #[default]
     Unable,
     /// An operator has put the node into maintenance.
@@ -47,7 +48,8 @@ pub(crate) enum Rank {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SelfReport {
     pub(crate) rank: Rank,
-    /// Whether the node holds the VIPs without a quorum, in pair mode.
+    /// Whether the node holds the VIPs without a quorum. This is possible only in a two-node cluster (pair
+    /// mode), where a tie-breaker host stands in for the quorum.
     pub(crate) holds_alone: bool,
     /// Whether the node holds the VIPs and its `notify` command, if any, has succeeded.
     pub(crate) serving: bool,
@@ -107,12 +109,12 @@ impl Eligibility {
         self.lock().last_query
     }
 
-    /// Waits for a query from a peer.
+    /// Waits until a peer queries this node's ability to hold the VIPs.
     pub(crate) async fn queried(&self) {
         self.0.queried.notified().await;
     }
 
-    /// Waits for a report from a peer.
+    /// Waits until a peer's report on its ability to hold the VIPs arrives.
     pub(crate) async fn updated(&self) {
         self.0.updated.notified().await;
     }

@@ -1,6 +1,6 @@
 //! Alternating heartbeat schedule. The leader and half of its followers form a quorum, so while all
-//! respond, each heartbeat goes to one half in turn. The lease is renewed just as often, at half
-//! the cost.
+//! followers respond, each heartbeat goes to one half in turn. Every heartbeat still renews the leader's
+//! lease, with half as many messages.
 
 use super::Types;
 use crate::state::NodeId;

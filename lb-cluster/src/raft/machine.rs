@@ -65,7 +65,7 @@ impl Machine {
         Arc::clone(&self.replica)
     }
 
-    /// Returns the recorded VIP holder.
+    /// Returns the node that the replicated state records as the VIP holder, with its Raft term.
     pub(super) fn holder(&self) -> Option<LeaseTerm> {
         self.applied().state.holder()
     }
@@ -86,8 +86,9 @@ impl Machine {
         self.replica.applied()
     }
 
-    /// Persists a snapshot, unless a newer one exists whose log prefix may already be purged. The
-    /// log may be purged only once the snapshot is durable.
+    /// Persists a snapshot and waits until it is durable, because Raft may then purge the log entries that
+    /// it covers. Does nothing if a newer snapshot is stored: the entries between the two may already be
+    /// purged.
     async fn save_snapshot(&self, snapshot: Applied) -> io::Result<()> {
         let _turn = self.snapshot_lock.lock().await;
         let kept =

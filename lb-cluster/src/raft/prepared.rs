@@ -24,7 +24,8 @@ const LISTEN_BACKLOG: i32 = 128;
 const ENTRIES_PER_REQUEST: u64 = 15;
 /// Number of entries between snapshots.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
-/// Number of entries retained for lagging followers.
+/// Number of Raft log entries kept after a snapshot, so that a lagging follower can catch up without
+/// receiving the snapshot.
 const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
 /// Smallest allowed value for the upper end of the election timeout range. With less, a loaded machine
 /// would miss lease renewals and drop the VIPs.
@@ -107,8 +108,8 @@ impl Prepared {
         Ok(Self { setup, listener, directory, store, groups, doors, replica })
     }
 
-    /// Gives each VIP group its own holder. The cluster leader holds the first group; each further
-    /// group gets a separate Raft log.
+    /// Lets a different node hold each VIP group. The cluster's Raft leader holds the first group. Each
+    /// further group gets its own Raft instance and log, whose leader holds that group.
     ///
     /// # Errors
     /// Fails if a group's log is corrupt or not writable.
@@ -151,8 +152,8 @@ impl NodeSetup {
         Ok(Self { raft_identity: settings.cluster.clone(), settings, config, node, contents })
     }
 
-    /// Returns the longest leader lease that this node may have granted by acknowledging a leader, also
-    /// considering the election timeout configured in its previous run. A restarted voter has forgotten
+    /// Returns the longest leader lease that this node may have granted before it restarted: the larger of
+    /// the maximum election timeouts of this run and the previous one. A restarted voter has forgotten
     /// those leases, so it must stay out of elections until they have expired, even on a slow clock.
     pub(super) fn longest_lease(&self) -> io::Result<Duration> {
         let before = self.contents.fact(Fact::Election).map(decode::<Duration>).transpose()?;

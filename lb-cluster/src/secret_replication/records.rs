@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Maximum number of records. The limits are chosen so that a sync message with the full index and
-/// one batch of records fits in a frame.
+/// Maximum number of records. This and the size limits ensure that a sync message, which may list the name
+/// and version of every record and carry one batch of records, fits in one transport frame.
 const MAX_RECORDS: usize = 2000;
 /// Maximum size of all records together, in bytes.
 const MAX_TOTAL_SIZE: usize = 32 << 20;
@@ -15,7 +15,8 @@ const MAX_TOTAL_SIZE: usize = 32 << 20;
 const MAX_RECORD_SIZE: usize = 256 << 10;
 /// Maximum length of a record's name in bytes.
 const MAX_NAME_LENGTH: usize = 255;
-/// Batch size of a sync message in bytes. The last record may exceed it.
+/// Size in bytes at which no more records are added to a sync message. This is a soft limit: the record
+/// that crosses it is still included.
 const BATCH_SIZE: usize = 128 << 10;
 
 /// Version of a record. The higher node ID breaks ties, so that all nodes pick the same winner.
@@ -66,7 +67,8 @@ pub struct Records {
 pub struct SyncMessage {
     /// Digest of the sender's record names and versions.
     pub digest: u64,
-    /// The sender's record names and versions, included if the digests differ.
+    /// Names and versions of the sender's records. Included only if the two nodes' digests of their records
+    /// differ, so that the receiver can determine which records the sender lacks.
     pub index: Option<Vec<(String, Version)>>,
     /// Records that the receiver lacks.
     pub notes: Vec<(String, Record)>,

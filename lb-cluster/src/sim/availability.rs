@@ -16,8 +16,8 @@ const MAX_OUTAGE: Time = 2500 * MS;
 /// Longest allowed outage once a node has been put into maintenance. It replaces `MAX_OUTAGE`, because such
 /// a node waits for a more suitable node to acquire the VIP before doing so itself.
 const MAX_MAINTENANCE_OUTAGE: Time = 6000 * MS;
-/// Time for which the VIP must be served before the next fault or repair is simulated. It exceeds the time
-/// after which a stalled disk or a failing script starts a handover.
+/// Time for which the VIP must be served before the next fault or repair is simulated. It is long enough
+/// for a stalled disk or a failing script to trigger a VIP handover first.
 const STABLE_TIME: Time = 1700 * MS;
 /// Time after a fault by which a holder without a quorum has lost its lease.
 const LEASE_END: Time = 400 * MS;
@@ -30,8 +30,8 @@ pub(super) fn check_during_faults() {
         let was_served = with(|sim| sim.is_served());
         let breaks_quorum = lasting::inject();
         let begun = with(|sim| sim.executor.now());
-        // Renewing a lease needs no disk, so the VIP holder must keep serving unless the injected fault has
-        // cost it its quorum or its ability to serve.
+        // The VIP holder must keep serving unless the injected fault has cost it its quorum or its ability
+        // to serve. A stalled disk does neither, because renewing a lease writes nothing to disk.
         let mut has_lease = was_served && !breaks_quorum;
         let (mut served, mut unserved) = (begun, begun);
         loop {

@@ -142,8 +142,8 @@ impl VipBackend for InstrumentedBackend {
 
     fn announce(&mut self) {
         self.fault_point("announce");
-        // Safety rule 4: announcements are repeated. With the rule disabled, only the first is
-        // sent.
+        // Safety rule 4 requires repeated VIP announcements (gratuitous ARP, neighbour advertisements). If
+        // the simulation deliberately disables that rule, only the first announcement is sent.
         if !std::mem::replace(&mut self.announced, true) || !super::is_rule_disabled(4) {
             self.inner.announce();
             self.wake_agent();
@@ -241,8 +241,9 @@ impl super::Sim {
             }
             return;
         }
-        // If the simulation deliberately disables a safety rule, do not report a VIP deadline beyond the
-        // leader's lease, so that the run fails on the harm that follows instead.
+        // A test may disable a safety rule to show that the rule is needed. In that case, do not report
+        // that the node allows VIP traffic beyond its lease, so that the run continues and detects the
+        // resulting harm.
         if self.world.options.disabled_rule.is_none() && ends.is_none_or(|ends| until > ends) {
             self.record_violation(format!(
                 "I2: {index} requests the guard until {until:?}, but its lease expires at {ends:?}"

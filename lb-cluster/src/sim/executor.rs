@@ -218,7 +218,8 @@ impl Executor {
         let chosen = if count > 1 { self.random.usize(..count) } else { 0 };
         let index = self.processes.iter().enumerate().filter(|(_, life)| runnable(life)).nth(chosen)?.0;
         let ready = &mut self.processes[index].ready;
-        // Mostly FIFO, like a real executor, with occasional reordering.
+        // Poll runnable tasks mostly in FIFO order, like a real executor, but occasionally pick one out of
+        // order.
         let ahead =
             if ready.len() > 1 && self.random.u8(..8) == 0 { self.random.usize(..ready.len()) } else { 0 };
         let task = ready.remove(ahead)?;

@@ -30,8 +30,8 @@ impl Requests {
         self.lives.get(&(id.node, id.life))?.done.get(&id.number)
     }
 
-    /// Returns whether the proposer has finished with the request, so that this copy is a stale
-    /// duplicate.
+    /// Returns whether the node that proposed request `id` has stopped retrying it. A log entry that still
+    /// carries such a request is a stale duplicate.
     pub fn is_over(&self, id: RequestId) -> bool {
         self.lives.get(&(id.node, id.life)).is_some_and(|life| id.number < life.floor)
     }

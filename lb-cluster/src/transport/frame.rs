@@ -7,7 +7,8 @@ use tokio::time::timeout;
 
 /// Maximum size of a frame body, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
-/// Protocol version, covering both the framing and the payloads.
+/// Version of the protocol between cluster nodes. It covers both the frame format and the encoding of the
+/// messages in frames.
 const VERSION: u8 = 1;
 const HEADER_SIZE: usize = 6;
 

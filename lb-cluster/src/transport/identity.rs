@@ -44,8 +44,8 @@ impl Credentials {
     }
 }
 
-/// Shared TLS context that authenticates this node and verifies its peers. A renewal affects all
-/// clones.
+/// Shared TLS context that authenticates this node and verifies its peers. Renewing the credentials affects
+/// all clones.
 #[derive(Clone)]
 pub struct Identity {
     /// The TLS context, and the earliest expiry in the certificate's chain as Unix time.

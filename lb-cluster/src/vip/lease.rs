@@ -3,10 +3,11 @@
 use super::Moment;
 use std::time::Duration;
 
-/// Fraction of the election timeout used for the lease. Leases cannot overlap even if each clock
-/// drifts by 8%.
+/// Fraction of the election timeout for which a VIP lease lasts. The margin keeps the leases of successive
+/// leaders from overlapping even if each node's clock drifts by 8%.
 const LEASE_FRACTION: (u32, u32) = (4, 5);
-/// Maximum delay with which the nftables guard closes after its deadline.
+/// Maximum delay between the end of a lease and the moment at which the nftables rules start to block VIP
+/// traffic.
 pub(super) const MAX_GUARD_DELAY: Duration = Duration::from_millis(15);
 
 /// Duration of the VIP lease in a cluster.

@@ -25,8 +25,9 @@ const ECHO_VALIDITY: Duration = Duration::from_millis(400);
 /// `ECHO_VALIDITY` by more than clock drift plus the delay in blocking VIP traffic, so that the previous
 /// holder has stopped by then.
 const QUIET_WINDOW: Duration = Duration::from_millis(500);
-/// Longest gap between two echo replies, or two address conflicts, for which they still count as one
-/// uninterrupted run.
+/// Longest gap between two echo replies from the tie-breaker host for it to count as continuously
+/// reachable. The same limit decides whether two claims to the VIPs by another host belong to one ongoing
+/// conflict.
 const MAX_GAP: Duration = Duration::from_millis(160);
 /// Additional time for which the peer must be silent before an unhealthy node starts probing, so that a
 /// healthy peer acquires the VIPs first.
@@ -38,7 +39,8 @@ const MAINTENANCE_DELAY: Duration = Duration::from_secs(3);
 pub struct Probe {
     /// Whether to query ARP or NDP for the VIPs.
     pub vips: bool,
-    /// Whether to announce the intent to acquire the VIPs.
+    /// Whether to announce to the peer that this node is about to acquire the VIPs, so that both do not
+    /// acquire them at once.
     pub intent: bool,
     /// Whether to announce that this node holds the VIPs, so that the peer learns this even if its ARP or
     /// NDP queries do not reach this node.
@@ -61,15 +63,18 @@ pub enum ProbeEvent {
 pub trait Prober: Send + std::fmt::Debug {
     /// Sends one probe.
     fn send(&mut self, probe: Probe);
-    /// Returns the next observation, in the order of arrival.
+    /// Returns the next received echo reply or competing claim to the VIPs, in the order of arrival.
     fn receive(&mut self) -> Option<ProbeEvent>;
 }
 
-/// Inputs to one step of the pair mode state machine.
+/// Inputs to one step of the state machine that decides which node of a two-node cluster holds the VIPs
+/// while there is no quorum.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inputs {
     pub(crate) now: Moment,
-    /// Time of the last contact with the peer that could support a Raft lease.
+    /// Time of the last contact with the peer. On the leader, that is the last quorum acknowledgement. On
+    /// the follower, it is the last Raft message or query from the leader. A leader's lease cannot have
+    /// been renewed since.
     pub(crate) contact: Moment,
     pub(crate) rank: Rank,
     /// Whether this node currently serves the VIPs.
@@ -96,18 +101,20 @@ pub(crate) struct Pair {
     last_probe: Option<Moment>,
     /// Send time of the latest answered probe.
     answered: Option<Moment>,
-    /// Start of the current period in which the tie-breaker host answered the probes and no other host
-    /// claimed a VIP, as the send time of that period's first probe.
+    /// Start of the current period in which the tie-breaker host has answered the probes and no other host
+    /// has claimed a VIP. The value is the send time of the first probe in that period.
     quiet_since: Option<Moment>,
     /// Time at which another host last answered for a VIP, or the peer last announced its intent to acquire
     /// the VIPs.
     contested: Moment,
-    /// Times of the first and the latest address conflict in the current uninterrupted run of conflicts.
+    /// Times of the first and the latest claim to the VIPs by another host during the ongoing address
+    /// conflict. A gap longer than `MAX_GAP` between claims starts a new conflict.
     conflict: Option<(Moment, Moment)>,
 }
 
 impl Pair {
-    /// Creates the state of a node whose clock starts at `origin`.
+    /// Creates the initial state. Times are measured from `origin`. `is_senior` gives this node priority if
+    /// both nodes try to acquire the VIPs.
     pub(crate) fn new(origin: Instant, is_senior: bool, heartbeat: Duration, election: Duration) -> Self {
         Self {
             origin,
@@ -186,8 +193,9 @@ impl Pair {
                 is_quiet && answered_within(MAX_GAP) && silence >= self.election
             };
         if inputs.holds {
-            // Restart the period in which no other host has claimed the VIPs, so that a node that loses
-            // them must wait out a new `QUIET_WINDOW`, announcing its intent, before it reacquires them.
+            // Discard the time for which no other host has claimed the VIPs. If this node loses them, it
+            // must then wait for a full `QUIET_WINDOW` again, announcing its intent, before it reacquires
+            // them.
             self.quiet_since = None;
         }
 

@@ -1,9 +1,9 @@
-//! `prefer`: decides when the holder hands the VIPs to a preferred node. No I/O.
+//! Implements the `prefer` keyword: decides when the VIP holder hands the VIPs to a preferred node. No I/O.
 //!
-//! A move can break connections, so a preferred node must first stay healthy for a while. The wait
-//! grows with each recent move, so that a flapping node does not drag the VIPs along. For the same
-//! reason, a better node is passed over while an even better one is healthy and still waiting: the
-//! VIPs move once, not twice.
+//! A move can break connections, so a preferred node must first stay healthy for a waiting period. The
+//! period grows with each recent move, so that a flapping node does not keep moving the VIPs. Also, while
+//! the most preferred healthy node is still in its waiting period, the VIPs do not go to the second best.
+//! They thus move once instead of twice.
 
 use super::Moment;
 use crate::state::NodeId;
@@ -27,7 +27,8 @@ pub struct Peer<'a> {
     pub fit: bool,
 }
 
-/// Preference order, with the peers' health history and the backoff from earlier moves.
+/// State that decides when the VIPs move to a preferred node: the order of preference, how long each peer
+/// has been healthy, and the count of earlier moves, which lengthens the wait.
 #[derive(Clone, Debug, Default)]
 pub struct Preference {
     order: Vec<String>,
@@ -35,7 +36,7 @@ pub struct Preference {
     healthy_since: BTreeMap<NodeId, Moment>,
     /// Number of times that the cluster has moved the VIPs to a preferred node.
     moves: u32,
-    /// Time at which `moves` last changed.
+    /// Time at which the count of VIP moves to a preferred node (`moves`) last changed.
     changed: Moment,
     /// Number of past VIP moves that are too old to lengthen the wait before the next move.
     expired_moves: u32,
@@ -57,7 +58,7 @@ impl Preference {
         }
     }
 
-    /// Clears the peers' health history. Call while this node is not the holder.
+    /// Forgets how long each peer has been healthy. Call while this node does not hold the VIPs.
     pub fn rest(&mut self) {
         self.healthy_since.clear();
     }

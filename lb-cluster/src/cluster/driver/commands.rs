@@ -73,7 +73,7 @@ async fn set_maintenance(node: &Node, name: &str, on: bool) -> Result<(), Error>
     let is_applied = |state: &State, _| state.in_maintenance(name) == on;
     let mut applied = replica.places();
     let wait = async { while !replica.look(is_applied) && applied.changed().await.is_ok() {} };
-    // Ignore a timeout: the flag is committed even if this node has not applied it yet.
+    // Ignore a timeout: Raft has committed the maintenance flag, even if this node has not applied it yet.
     let _ = timeout(APPLY_TIMEOUT, wait).await;
     Ok(())
 }

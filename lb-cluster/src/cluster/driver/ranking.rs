@@ -21,8 +21,8 @@ const DISK_STALL_LIMIT: Duration = Duration::from_secs(1);
 /// Time allowed for a peer to detect and report a fault that affects all nodes at once. A report obtained
 /// sooner could wrongly make the peer look healthier than this node.
 const FAULT_DETECTION_TIME: Duration = Duration::from_millis(300);
-/// Time for which a new leader that is not healthy looks for a better node before it acquires the
-/// VIPs.
+/// Time for which a new leader that is not healthy delays acquiring the VIPs, while it searches for a
+/// healthier node to transfer the leadership to.
 const SEARCH_TIME: Duration = Duration::from_millis(300);
 /// Time for which a new leader that is in maintenance looks for a better node before it acquires the VIPs.
 /// Longer than `SEARCH_TIME`, so that other nodes can finish starting.
@@ -160,8 +160,8 @@ impl Driver {
     pub(super) fn publish_standing(&self) {
         let standing = &self.standing;
         let rank = match standing.rank {
-            // Report this node as unable to hold the VIPs if its disk is stalled, because it could not be
-            // elected, or if it is shutting down, because it would hand them over again.
+            // Report this node as unable to hold the VIPs in two cases. With a stalled disk, it could not
+            // be elected. While shutting down, it would have to hand the VIPs over again.
             _ if standing.is_stalled || self.retiring_since.is_some() => Rank::Unable,
             Rank::Healthy if self.is_catching_up() => Rank::Degraded,
             rank => rank,
@@ -228,7 +228,8 @@ impl Driver {
         self.best_peer(status, |peer| peer.report.rank > rank && is_informed(peer))
     }
 
-    /// Returns the planned handover that this node should make, if any.
+    /// Returns the cause and successor of a voluntary VIP handover, if this node should start one. The
+    /// causes are shutdown, an operator's request, maintenance, a healthier peer and a preferred peer.
     pub(super) fn handover_request(&mut self, status: &Status, leads: Option<u64>) -> Option<Request> {
         let preferred = self.preferred_peer(status);
         let request = |cause, successor| Some(Request { cause, successor, term: status.term });

@@ -178,8 +178,8 @@ fn orphaned_verdict_is_deleted() {
     for other in (0..3).filter(|other| *other != first) {
         nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
-    // The peers reported failures without first being prompted to start a check by the first node's
-    // confirmation request. Those failures do not count as confirmations, so no verdict is proposed yet.
+    // A peer's failed check confirms a failure only if the check started after the peer was requested to
+    // recheck the server. The peers' checks above did not, so node `first` proposes no verdict yet.
     exchange(&mut nodes, at(16));
     assert!(nodes[first].tick(9, 0, at(16)).is_empty());
     let findings = nodes[first].tick(9, 0, at(16) + INTER * 4);
@@ -260,8 +260,8 @@ fn failures_before_first_tick_use_actual_probe_count() {
     assert!(!core.events.contains(&HealthEvent::Trusts(false)) && core.trusts_own_checks());
 }
 
-/// Returns a node with `servers` servers that has received an identical server list from its only
-/// peer.
+/// Returns the health check state of a node that has `servers` servers. Its only peer has reported that it
+/// has the same servers.
 fn alone_with_a_silent_peer(servers: u128) -> Core {
     let mut core = Core::new(NodeId(1));
     core.update_membership(NodeId(1), [NodeId(2)], true, true);

@@ -27,7 +27,8 @@ fn touches(edit: &PatternEdit, key: &str) -> bool {
 }
 
 impl Journal {
-    /// Returns the list version that `change` targets, or 0 if it is not a list edit.
+    /// Returns the version of the map or ACL that `change` targets, or 0 if `change` does not edit a map or
+    /// ACL.
     pub(super) fn version(&self, change: &Change) -> u32 {
         let Change::Patterns { list, edit } = change else { return 0 };
         match edit {

@@ -26,7 +26,8 @@ struct PacketMatch {
     icmp: Option<u8>,
     base: u32,
     offset: u32,
-    /// Whether TCP packets are exempt while connections to a released VIP drain.
+    /// Whether the rule still lets matching TCP packets pass after a VIP is released, so that its open
+    /// connections can finish.
     allows_drain: bool,
 }
 
@@ -115,15 +116,15 @@ impl Guard {
         self.admit(time, Duration::ZERO)
     }
 
-    /// Returns a batch that lets only TCP packets pass, for `time` from now. ARP and neighbour
-    /// discovery for the VIPs are blocked.
+    /// Returns an nftables batch that lets only the VIPs' TCP packets pass, for `time` from now, so that
+    /// open connections can finish. ARP and neighbour discovery for the VIPs are blocked.
     pub(super) fn drain(&self, time: Duration) -> Vec<u8> {
         self.admit(Duration::ZERO, time)
     }
 
-    /// Returns a batch that sets, for each IPv6 VIP, the address that replaces it as the source of
-    /// neighbour solicitations during a drain. A solicitation from the VIP would redirect the
-    /// neighbour to this node.
+    /// Returns an nftables batch that sets, for each IPv6 VIP, the address that replaces it as the source
+    /// of neighbour solicitations while the released VIP's connections drain. A solicitation sent from the
+    /// VIP would make the neighbour send the VIP's traffic to this node again.
     pub(super) fn solicit_from(&self, sources: &[(Ipv6Addr, Ipv6Addr)]) -> Vec<u8> {
         let table = self.table();
         let entries = sources.iter().map(|(vip, own)| (vip.octets().to_vec(), Some(own.octets().to_vec())));
@@ -161,8 +162,8 @@ impl Guard {
         }
     }
 
-    /// Returns whether `event` reports a change to the guard's table by a netlink socket other than
-    /// `port`.
+    /// Returns whether `event` reports a change to the nftables table of the VIP packet filter, made by a
+    /// netlink socket whose port ID is not `port`.
     pub(super) fn is_external_change(&self, event: &Message<'_>, port: u32) -> bool {
         changes_table(event, &self.table, port)
     }
@@ -269,7 +270,8 @@ impl PacketMatch {
         if self.protocol == IPV6 { IpFamily::V6 } else { IpFamily::V4 }
     }
 
-    /// Appends the expressions that match the packet and load its address into the register.
+    /// Appends the nftables expressions that match the packet type and load the address to compare with the
+    /// VIPs into an nftables register.
     fn load_address(&self, list: &mut MessageBuffer) {
         meta(list, PROTOCOL);
         equals(list, &self.protocol.to_be_bytes());
