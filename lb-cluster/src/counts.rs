@@ -20,7 +20,7 @@ pub struct Counts {
     pub fenced: Count,
     /// Time remaining on the VIP lease at each renewal.
     pub margin: Histogram,
-    /// Lease renewals with less than half of the lease remaining.
+    /// Number of times the VIP lease was renewed with less than half of its duration remaining.
     pub narrow: Count,
     /// Response times of Raft requests to other nodes.
     pub answers: Histogram,
@@ -28,7 +28,8 @@ pub struct Counts {
     pub unanswered: Count,
     /// Outcomes of runtime API changes proposed on this node.
     pub proposals: Proposals,
-    /// Committed changes that this node could not apply.
+    /// Number of runtime API changes that were committed to the Raft log but that this node failed to
+    /// apply.
     pub unmade: Count,
     /// Metrics of shared health checks.
     pub health: HealthCounts,
@@ -37,16 +38,17 @@ pub struct Counts {
 /// Outcomes and latency of proposed runtime API changes.
 #[derive(Debug, Default)]
 pub struct Proposals {
-    /// Changes committed and applied locally.
+    /// Number of runtime API changes proposed by this node that were committed to the Raft log and applied
+    /// locally.
     pub made: Count,
     /// Runtime API changes that were rejected, either by this node before proposing them or by the
     /// replicated state machine because they conflict with an earlier change.
     pub refused: Count,
-    /// Changes that were definitely not committed.
+    /// Number of proposed runtime API changes that are known not to have been committed to the Raft log.
     pub uncommitted: Count,
     /// Proposed runtime API changes for which this node could not learn whether they were committed.
     pub unknown: Count,
-    /// Latency of each proposal.
+    /// Latency of each runtime API change that this node proposed to Raft.
     pub took: Histogram,
 }
 

@@ -60,16 +60,17 @@ pub(super) struct Driver {
     transfer: Option<Transfer>,
     /// Raft term and time at which an operator requested a step-down that is still pending.
     step_down: Option<(u64, Instant)>,
-    /// Whether this node is barred from holding the VIPs, as a witness or after retiring.
+    /// Whether this node must never hold the VIPs, because it is a witness or has given them up
+    /// permanently.
     ineligible: bool,
     /// Time at which this node was told to give up the VIPs permanently. It does so once their connections
     /// have drained.
     retiring_since: Option<Instant>,
     stopping: Option<Instant>,
     next_heartbeat: Instant,
-    /// To save CPU, an idle follower runs the VIP state machines only occasionally, not on every wake-up.
-    /// Holds the time of the next such run, and the time until which they run on every wake-up because the
-    /// leader has queried this node's health.
+    /// Two times that control how often an idle follower runs the VIP state machines; to save CPU, it skips
+    /// them on most wake-ups. The first is the time of the next run. The second is the end of the period
+    /// after a health query from the leader, during which no wake-up is skipped.
     full_step_times: (Instant, Instant),
     /// Time at which this node last started a pre-vote to replace an unreachable leader.
     last_campaign: Option<Instant>,
@@ -184,9 +185,10 @@ impl Driver {
         }
     }
 
-    /// Returns whether a stopping node may exit. A former leader waits up to `STEP_DOWN_TIMEOUT` to be
-    /// replaced, because its successor needs its vote and its transfer announcement to the other voters.
-    /// With only two voters, the successor also needs this node to obtain its first VIP lease.
+    /// Returns whether a node that is shutting down may exit. A former leader waits up to
+    /// `STEP_DOWN_TIMEOUT` for a new leader to be elected, because it must still announce the leadership
+    /// transfer to the other voters and vote for its successor. With only two voters, the successor also
+    /// needs this node's acknowledgement to obtain its first VIP lease.
     fn may_exit(&self, status: &Status) -> bool {
         let Some(begun) = self.stopping else { return false };
         let is_replaced = match pair::only_peer(status) {
@@ -305,14 +307,16 @@ impl Driver {
         self.config.flags.lingers.store(lingers, Ordering::Relaxed);
         let quorum = self.has_quorum(status);
         self.report(status, quorum);
-        // Prefer local knowledge of the holder: the Raft log does not show this node as the holder if there
-        // is no quorum or if the node has reacquired the VIPs.
+        // If this node holds the VIPs, report it as the holder regardless of the replicated state. That
+        // state may not name this node if there is no quorum, or if the node has released and reacquired
+        // the VIPs.
         let own = self.holder.held_term().map(|term| LeaseTerm { node: status.node, term });
         let holder = own.or_else(|| self.node.holder());
         let until = self.holder.held_until().map(|until| self.origin + until);
         let (leader_heard, counted) = (self.node.leader_heard(), self.node.counters().read());
         self.config.view_tx.send_modify(|view| {
-            // Clone the status, with its member list, only if it has changed.
+            // Reuse the previously published Raft status if it is unchanged, to avoid cloning its member
+            // list.
             let known = view.take().map(|view| view.status).filter(|known| known == status);
             let status = known.unwrap_or_else(|| status.clone());
             *view = Some(View { status, holder, until, quorum, leader_heard, counted });
@@ -370,8 +374,8 @@ impl Driver {
         }
     }
 
-    /// Appends `decision` to the Raft log in the background. The log entry only records a VIP move; it does
-    /// not authorise one.
+    /// Proposes `decision` to Raft without waiting for the result. Waiting is unnecessary, because the log
+    /// entry only records that the VIPs have moved; the move does not depend on it.
     fn propose_in_background(&mut self, decision: Decision) {
         let node = Arc::clone(&self.node);
         self.tasks.spawn(async move {

@@ -1,5 +1,5 @@
-//! Keeps a VIP group's Raft membership equal to the cluster's. The group's leader adds and removes
-//! nodes to match.
+//! Keeps the Raft membership of each additional VIP group equal to that of the main cluster. Such a group
+//! runs its own Raft instance, whose leader adds and removes nodes to match.
 
 use crate::raft::{Node, Role, Seat, Status};
 use crate::runtime::{interval, since};

@@ -60,7 +60,8 @@ pub struct CheckResult {
     pub said: String,
     /// Number of the configuration version currently installed on the node.
     pub version: u64,
-    /// Path of the node's file, if the push would overwrite a manual edit.
+    /// Path of the node's configuration file, if that file was edited manually and the pushed configuration
+    /// would overwrite the edit.
     pub edited: Option<String>,
 }
 

@@ -1,6 +1,7 @@
 //! Assigns each server to a prober, the node that runs its health checks, by rendezvous hashing. All nodes
-//! compute the same ranking for a server, and the first node that trusts its own checks is the prober. When
-//! a node joins or leaves, only its own servers move. No I/O.
+//! compute the same ranking of nodes for a server. The prober is the highest-ranked node that considers its
+//! own check results reliable; a node stops doing so when most of its checks fail at once. When a node
+//! joins or leaves, only the servers assigned to that node change prober. No I/O.
 
 use crate::state::{NodeId, TargetId};
 use std::cmp::Reverse;

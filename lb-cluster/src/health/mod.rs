@@ -1,22 +1,24 @@
-//! Shared health checks. One node, the prober, checks each server. A server is declared down only
-//! after other nodes have confirmed the failure, and a node whose own checks disagree uses its own
-//! result.
+//! Health checks shared between cluster nodes. Each server is checked by one node, its prober. The cluster
+//! declares a server down only after other nodes have confirmed the failure. A node whose own checks
+//! contradict that decision uses its own result.
 //!
 //! - [`assignment`]: assignment of servers to probers.
 //! - [`view`]: messages between nodes, and vote counting.
 //! - [`target`]: state of one server on one node.
-//! - [`flapping`]: flap detection. [`trust`]: detection of a node that loses many servers at once.
-//!   [`round_robin`]: fair iteration over servers.
+//! - [`flapping`]: flap detection.
+//! - [`trust`]: detection of a node on which the checks of many servers fail at once.
+//! - [`round_robin`]: fair iteration over servers.
 //! - [`core`]: state of all servers on one node. This and the modules above perform no I/O.
-//! - [`policy`]: interface to the engine, on its control thread. [`exchange`]: communication with
-//!   peers, on the cluster thread.
+//! - [`policy`]: interface to the proxy, on the thread that runs the checks.
+//! - [`exchange`]: communication with peers, on the cluster thread.
 //!
-//! Nodes exchange their observations in batches and keep them in memory. Only verdicts enter the
-//! Raft log, and the state holds one only for a server that is not simply up.
+//! Nodes exchange check results in batches and keep them in memory. Only the cluster's decisions on a
+//! server's health (verdicts) enter the Raft log. The replicated state stores a verdict only for a server
+//! whose agreed state is not `Ruling::Up`.
 //!
-//! The tests simulate dead, hanging and flapping servers, node crashes, partitions and packet loss.
-//! They check that no node marks a server down that both it and a majority can reach, and that a
-//! dead server is detected within HAProxy's detection time plus 200 ms and one commit.
+//! The tests simulate dead, hanging and flapping servers, node crashes, partitions and packet loss. They
+//! check that no node marks a server down that both it and a majority can reach, and that a dead server is
+//! detected within HAProxy's detection time plus 200 ms and one Raft commit.
 
 mod assignment;
 mod core;

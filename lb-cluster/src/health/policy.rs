@@ -1,8 +1,8 @@
-//! Connects the proxy engine to the health checks that cluster nodes share. The control thread, which runs
-//! the checks, and the cluster thread access the shared-check state under a lock that traffic threads never
-//! take.
+//! Connects the proxy to the health checks that cluster nodes share. The state of these checks is protected
+//! by a lock. Only two threads take it: the control thread, which runs the checks, and the cluster thread.
 //!
-//! Traffic threads only store two timestamps in atomics and wake the check's task.
+//! Threads that handle traffic never take the lock. They only record in atomics when a server last
+//! responded and when it last could not be reached, and wake the server's check task.
 
 mod logging;
 mod probes;
@@ -22,7 +22,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Minimum interval between warnings that the verdict table is full.
+/// Minimum interval between warnings that the replicated table of server health states has reached its size
+/// limit.
 const TABLE_FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Cloneable handle to this node's state for sharing health check results with the cluster.
@@ -33,7 +34,8 @@ struct Inner {
     enabled: bool,
     origin: Instant,
     inside: Mutex<LockedState>,
-    /// Incremented whenever there may be messages to send or verdicts to propose.
+    /// Counter that is incremented whenever there may be health check messages to send to peers, or server
+    /// health states to propose to Raft.
     work_signal: watch::Sender<u64>,
     events: Events,
     counts: Arc<Counts>,
@@ -95,7 +97,8 @@ impl Health {
         self.0.inside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Subscribes to the signal that there may be messages to send or verdicts to propose.
+    /// Returns a receiver that is notified when there may be health check messages to send to peers, or
+    /// server health states to propose to Raft.
     pub(super) fn work_signal(&self) -> watch::Receiver<u64> {
         self.0.work_signal.subscribe()
     }
@@ -126,7 +129,7 @@ impl Health {
         findings
     }
 
-    /// Returns whether all servers are up with no failure pending.
+    /// Returns whether all health-checked servers are up and none has a failed check awaiting confirmation.
     pub(super) fn is_settled(&self) -> bool {
         self.lock().core.is_settled()
     }
@@ -161,12 +164,14 @@ impl Health {
         self.lock().core.status_frame(to)
     }
 
-    /// Builds the next request for a peer.
+    /// Builds the next health check request for the peer `to`, with this node's status and any pending
+    /// updates.
     pub(super) fn request_for(&self, to: NodeId) -> Frame {
         self.lock().core.frame(to)
     }
 
-    /// Returns whether updates are pending for a peer.
+    /// Returns whether this node has health check messages, or a change in its own status, that it has yet
+    /// to send to the peer `to`.
     pub(super) fn has_updates(&self, to: NodeId) -> bool {
         self.lock().core.has_updates(to)
     }
@@ -177,8 +182,8 @@ impl Health {
         self.lock().core.last_received(node).map_or(Duration::MAX, |heard| now.saturating_sub(heard))
     }
 
-    /// Returns the idle time after which to send `node` a keepalive. The time is shorter on the node with
-    /// the lower ID, so that this one sends first.
+    /// Returns the idle time after which to send `node` a keepalive. Of any two nodes, the one with the
+    /// lower ID uses a shorter time, so that it sends its keepalive first.
     pub(super) fn keepalive_interval(&self, node: NodeId) -> Duration {
         let now = self.now();
         let state = self.lock();

@@ -28,9 +28,9 @@ const MAX_PACKET_SIZE: usize = 32;
 pub(crate) enum RunnerEvent {
     /// Progress of the `notify` command for the VIP acquisition in the given Raft term.
     Progress(u64, Progress),
-    /// A retry or verification of the `notify` command is due for this Raft term. It runs only after the
-    /// node confirms that it still holds the VIPs by repeating its notification, so that a paused node
-    /// cannot take the address back from its successor.
+    /// The `notify` command is due to be retried or verified for the VIP acquisition in the given Raft
+    /// term. The node must first confirm that it still holds the VIPs, by sending its notification again.
+    /// Otherwise a node that was paused could run the command and take the VIPs back from the new holder.
     Due(u64),
 }
 
@@ -53,7 +53,8 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Takes ownership of a runner thread in this process, to join it on drop.
+    /// Takes ownership of `runner`, the thread that runs the `notify` command, so that dropping this sender
+    /// joins the thread.
     pub fn with(mut self, runner: Runner) -> Self {
         self.runner = Some(runner);
         self
@@ -89,7 +90,8 @@ impl Drop for Sender {
 pub struct Runner(JoinHandle<()>);
 
 impl Runner {
-    /// Spawns the thread. It exits once the sender has disconnected and the queue is empty.
+    /// Spawns the thread that runs `command` for the notifications received on `notices`. The thread exits
+    /// once the sender has disconnected and all queued notifications have been processed.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
@@ -97,7 +99,8 @@ impl Runner {
         Self::start_verified(notices, command, None)
     }
 
-    /// Like [`Self::start`], with an optional command that verifies each acquisition.
+    /// Like [`Self::start`], but also takes the optional `notify-verify` command, which checks that traffic
+    /// to the VIPs reaches this node after it has acquired them.
     #[doc(hidden)]
     pub fn start_verified(
         notices: OwnedFd,
@@ -114,11 +117,12 @@ impl Runner {
     }
 }
 
-/// Runs the commands until the sender has disconnected and the queue is empty.
+/// Runs the `notify` command for each notification received on `notices`, and the `notify-verify` command
+/// if one is configured. Returns once the sender has disconnected and no notification is queued.
 fn run(notices: &OwnedFd, command: &Command, verify: Option<&Verification>) {
     let mut inbox = Inbox { notices, queue: Queue::default(), is_open: true, has_received: false };
     let report = |event: RunnerEvent| {
-        // This fails only if the node has stopped.
+        // Ignore errors: sending fails only if the cluster node at the other end of the socket has stopped.
         let _ = send(
             notices.as_raw_fd(),
             &postcard::to_allocvec(&event).unwrap_or_default(),
@@ -176,7 +180,8 @@ struct Inbox<'a> {
     notices: &'a OwnedFd,
     queue: Queue,
     is_open: bool,
-    /// Whether any notification has arrived, including a repeated one, which is not queued.
+    /// Whether any notification has arrived. A duplicate notification also sets this flag, although it is
+    /// not queued.
     has_received: bool,
 }
 
@@ -216,7 +221,8 @@ fn receive(notices: &OwnedFd, queue: &mut Queue) -> bool {
     }
 }
 
-/// Runs `program` to its end, or kills it on timeout. Notifications are queued meanwhile.
+/// Runs `program` until it exits, or kills it on timeout. Notifications of VIP changes that arrive in the
+/// meantime are queued.
 fn execute(
     program: &str,
     event: &str,
@@ -259,8 +265,9 @@ mod tests {
 
     fn command(home: &Path, script: &str, limit: Duration) -> Command {
         let program = home.join("moved");
-        // Write the script from a subprocess: another test's child could inherit a writable
-        // descriptor and cause `ETXTBSY`.
+        // Write the script from a subprocess. If this process opened the file for writing, a child forked
+        // by a concurrent test could inherit the descriptor, and executing the script would fail with
+        // `ETXTBSY`.
         let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" > \"$0\"; chmod 700 \"$0\"";
         let written =
             std::process::Command::new("sh").args(["-ec", write]).arg(&program).arg(script).status();

@@ -14,7 +14,8 @@ use std::time::Duration;
 /// Time allowed for a new node to copy the log and become a voter.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time that a command is given to complete its own membership change.
+/// Time for which the cluster may stay in joint consensus before the leader assumes that the membership
+/// change was interrupted and completes it.
 const JOINT_CONSENSUS_GRACE: Duration = Duration::from_millis(500);
 
 /// Adds `member` as a voter, replacing any voter of the same name. Leader only.
@@ -93,7 +94,8 @@ pub(super) async fn complete_interrupted_changes(raft: Raft) {
         if let Some(entry) = joint_entry() {
             sleep(JOINT_CONSENSUS_GRACE).await;
             if joint_entry() == Some(entry) {
-                // An empty change proceeds to the new voters. After a failure, the loop tries again.
+                // Proposing an empty membership change makes openraft leave joint consensus and switch to
+                // the new set of voters. If that fails, the enclosing loop tries again.
                 let change = raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false);
                 let _ = timeout(COMMIT_TIMEOUT, change).await;
             }
@@ -108,7 +110,7 @@ pub(super) fn remote_leader(status: &Status) -> Option<&Seat> {
     status.seats.iter().find(|seat| status.role != Role::Leader && Some(seat.node) == status.leader)
 }
 
-/// Sends a change to `leader`. Returns the id of the node that was added or removed.
+/// Forwards a membership change to `leader`. Returns the ID of the node that was added or removed.
 pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) -> Result<NodeId, Error> {
     let mut link = Link::new(caller.clone(), leader.member.clone());
     let name = &leader.member.name;

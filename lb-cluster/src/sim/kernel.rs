@@ -56,7 +56,8 @@ pub(super) struct AgentProcess {
 #[derive(Debug)]
 pub(super) struct SimKernel {
     machine: usize,
-    /// Generation of the owning agent. Calls from a killed agent have no effect.
+    /// Identifies which run of the machine's VIP agent owns this handle. Once that agent has been killed,
+    /// the number is out of date and calls through the handle have no effect.
     generation: u64,
 }
 
@@ -201,9 +202,12 @@ fn run_agent(machine: usize, number: u64) {
 }
 
 impl SimKernel {
-    /// Simulates a random scheduling delay of the VIP agent around a kernel operation; `long` allows a long
-    /// pause. Returns the time at which the agent resumes. Other simulated processes run inside this call
-    /// and may advance the clock beyond that time; the excess does not count as a pause of this agent.
+    /// Simulates a random scheduling delay of the VIP agent around a kernel operation. The delay is at most
+    /// 2 ms, or 500 ms if `long` is true.
+    ///
+    /// Returns the time at which the delay ends. The simulated clock may be later than that on return,
+    /// because other simulated processes run during this call. That extra time does not count as a delay of
+    /// the agent.
     fn inject_delay(&self, long: bool) -> Time {
         let until = with(|sim| {
             let now = sim.executor.now();
@@ -249,8 +253,9 @@ impl Kernel for SimKernel {
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
-        // Inject no long pause here: no process can protect itself against a pause between reading the
-        // clock and opening the VIP packet filter (see `docs/cluster-design.md`).
+        // Simulate only a short delay here. A long pause between reading the clock and opening the VIP
+        // packet filter would keep the filter open beyond the lease, and no process can prevent that (see
+        // `docs/cluster-design.md`).
         let now = self.inject_delay(false);
         let opened = self.if_alive(|sim| {
             let late = sim.world.ms(0.0, 12.0);

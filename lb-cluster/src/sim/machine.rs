@@ -136,8 +136,8 @@ impl Machine {
         self.status().is_some_and(|status| status.role == Role::Leader && status.settled)
     }
 
-    /// Returns whether the process has started but is still waiting for leases from before its restart to
-    /// expire.
+    /// Returns whether the lb process is running but has not started its Raft node yet. After a restart, it
+    /// first waits for any VIP lease that it acknowledged before the restart to expire.
     pub(super) fn is_in_quarantine(&self) -> bool {
         self.process.is_some() && self.node.strong_count() == 0
     }
@@ -202,8 +202,8 @@ pub(super) fn start(machine: usize) {
     let (shown, view) = watch::channel(None);
     let (writer, work) = Writer::new();
     let mut driver_config = DriverConfig::new(&settings, Box::new(backend), None, shown);
-    // Safety rule 8: a witness never holds VIPs. With the rule disabled, it is treated as a normal
-    // node.
+    // Tests can disable the safety rule that a witness never holds VIPs (rule 8), to verify that the
+    // simulation detects the violation. The witness then acts as a normal node.
     driver_config.witness &= !super::is_rule_disabled(8);
     let mut setup = NodeSetup::new(settings, contents).unwrap_or_else(|error| unreachable!("{error}"));
     let config = Arc::make_mut(&mut setup.config);

@@ -88,7 +88,8 @@ fn read() {
     });
 }
 
-/// Returns the first of the change `numbers` that `node` has not applied.
+/// Returns the first of `numbers` whose change `node` has not applied. Each number identifies one server
+/// weight change that the simulated operator proposed.
 pub(super) fn missing(node: &Node, numbers: &[u32]) -> Option<u32> {
     let state = node.state();
     let known: BTreeSet<u32> = state
@@ -103,7 +104,7 @@ pub(super) fn missing(node: &Node, numbers: &[u32]) -> Option<u32> {
     numbers.iter().copied().find(|number| !known.contains(number))
 }
 
-/// Adds the pending new or wiped node to the cluster, if there is one.
+/// Adds a machine to the Raft cluster if one is waiting to join, because it is new or its disk was wiped.
 fn admit() {
     with(|sim| {
         let Some(to_admit) = sim.world.to_admit else { return };

@@ -51,8 +51,8 @@ pub(super) struct World {
     pub(super) acquired: Option<(u64, usize)>,
     /// The machine to which the other hosts on the LAN currently send the VIP's traffic.
     pub(super) neighbour: Option<usize>,
-    /// The test's numbered state changes that the cluster has acknowledged as committed, each with the time
-    /// of acknowledgement.
+    /// Configuration changes by the simulated operator that the cluster has acknowledged as committed. Maps
+    /// each change's sequence number to the time of the acknowledgement.
     pub(super) acknowledged: BTreeMap<u32, Time>,
     pub(super) proposed: u32,
     pub(super) history: History,
@@ -75,7 +75,8 @@ pub(super) struct World {
     pub(super) trace: Vec<String>,
 }
 
-/// Returns whether the simulation has disabled safety rule `rule`.
+/// Returns whether the current simulation run has disabled the safety mechanism numbered `rule`. Tests
+/// disable one to verify that the simulation detects the resulting violation.
 pub(crate) fn is_rule_disabled(rule: u8) -> bool {
     super::CLOCK_SNAPSHOT.get().is_some_and(|clocks| clocks.disabled_rule == Some(rule))
 }

@@ -80,7 +80,7 @@ impl Files {
         self.nodes.insert(published.node, published.clone());
     }
 
-    /// Returns the fingerprints that `node` published last.
+    /// Returns the fingerprints of the configuration sections that `node` last published to the cluster.
     pub fn of(&self, node: NodeId) -> Option<&Sections> {
         self.nodes.get(&node)
     }

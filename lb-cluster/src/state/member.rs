@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// Raft node ID. It is random and lives in the data directory, so a node that has lost its votes
-/// can never be mistaken for the node that cast them.
+/// Raft node ID. It is chosen at random and stored in the data directory. A node whose data directory is
+/// wiped therefore gets a new ID, and cannot vote a second time in the same term under its old one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 

@@ -37,7 +37,7 @@ pub enum Decision {
     Yielded(LeaseTerm),
     /// Fingerprints of one node's configuration sections.
     Sections(Sections),
-    /// New health verdicts on servers.
+    /// New cluster-wide decisions on the health of backend servers.
     Health(Vec<Finding>),
 }
 
@@ -46,7 +46,7 @@ pub enum Decision {
 pub struct LeaseTerm {
     /// Node that holds the VIPs.
     pub node: NodeId,
-    /// Raft term in which the node is leader and holder.
+    /// Raft term in which the node is the leader and holds the VIPs.
     pub term: u64,
 }
 
@@ -154,7 +154,7 @@ impl State {
         &self.files
     }
 
-    /// Returns the health verdicts on servers.
+    /// Returns the health state that the cluster has agreed on for each backend server.
     pub fn health(&self) -> &Verdicts {
         &self.health
     }

@@ -124,7 +124,8 @@ fn retried_request_is_applied_once() {
     let ask = |number, weight_of| Decision::Change(Box::new(proposal(number, &weight("a", weight_of))));
     assert_eq!(state.apply(1, &ask(1, 5)), Outcome::Done);
     assert_eq!(state.apply(2, &ask(2, 6)), Outcome::Done);
-    // A retry of the first request arrives late, after a leader change.
+    // A retry of request 1 arrives after request 2, as can happen after a leader change. It must report
+    // success without being applied again.
     assert_eq!(state.apply(3, &ask(1, 5)), Outcome::Done);
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
     assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));
@@ -139,7 +140,8 @@ fn stale_duplicate_request_is_rejected() {
     };
     assert_eq!(state.apply(1, &ask(1, 5)), Outcome::Done);
     assert_eq!(state.apply(2, &ask(2, 6)), Outcome::Done);
-    // A delayed duplicate arrives after the proposer has received its response.
+    // A delayed duplicate of request 1 must be rejected, because request 2 has shown that the proposer
+    // already received the response to request 1.
     assert!(matches!(state.apply(3, &ask(1, 5)), Outcome::Refused(why) if why.contains("completed")));
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
     assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));
@@ -163,7 +165,8 @@ fn deleted_dynamic_server_leaves_only_a_tombstone() {
     assert!(matches!(journal.record(3, &proposal(3, &add(&[]))), Outcome::Refused(_)));
     journal.record(4, &proposal(4, &delete));
     assert!(journal.holds(&delete) && journal.size() == (0, 0) && journal.reaches(0));
-    // A node that has applied only the first two log entries must still receive the server's deletion.
+    // Log entry 1 added a server and entry 4 deleted it. A node that has applied only entries 1 and 2 must
+    // still receive the deletion.
     assert_eq!(journal.after(2).into_iter().map(|(_, entry)| entry.change).collect::<Vec<_>>(), [delete]);
     assert!(journal.after(4).is_empty());
 }

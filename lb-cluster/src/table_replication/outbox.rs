@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Payload size per request in bytes. The last message may exceed it.
+/// Target payload size of one replication request, in bytes. Messages are added until this size is reached,
+/// so a request can exceed it by up to one message.
 const BATCH_SIZE: usize = 48 << 10;
 /// Maximum number of queued messages. On overflow, the queue is dropped and the peer gets a full
 /// sync.
@@ -85,7 +86,8 @@ impl Outbox {
         self.lock().messages.is_empty()
     }
 
-    /// Waits until updates or new progress are queued.
+    /// Waits until there is something to send to the peer: stick table updates, or a change in the
+    /// replication progress.
     pub(super) async fn filled(&self) {
         self.filled.notified().await;
     }

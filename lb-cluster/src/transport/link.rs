@@ -98,7 +98,8 @@ impl Link {
             self.sent = true;
             return crate::sim::call(&self.caller, &self.peer, request, limit).await;
         }
-        // Take the stream, so that a cancelled call cannot leave its response for the next call.
+        // Move the stream out of `self`, so that it is closed if this call is cancelled. Otherwise the next
+        // call could read the response to this call's request.
         let kept = self.connection.stream.take().filter(is_open);
         self.sent = false;
         let mut sent = false;

@@ -1,5 +1,5 @@
-//! Server side of the transport. Several services can share one listener; a peer selects one by its
-//! settings fingerprint.
+//! Server side of the transport between nodes. Several services can share one listener. A connecting peer
+//! sends a fingerprint of its cluster settings, and is served by the service that has the same fingerprint.
 
 use super::counters::Event;
 use super::frame::{self, FrameType};
@@ -93,8 +93,9 @@ impl<H: Handler> ServiceRegistry<H> {
 
 /// State of one listener.
 struct Server<H> {
-    /// Service passed to [`serve_all`]. It counts rejected connections and is the fallback when no
-    /// registered service has the peer's settings fingerprint.
+    /// Default service, built from the handler passed to [`serve_all`]. It handles peers whose fingerprint
+    /// of the cluster settings matches no registered service. Rejected connections are recorded in its
+    /// counters.
     front: Arc<ServiceEntry<H>>,
     registry: ServiceRegistry<H>,
     sources: Mutex<HashMap<IpAddr, usize>>,

@@ -10,7 +10,8 @@ use std::time::Duration;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for which new connections are refused before the VIPs are released.
 const MAX_REFUSE_TIME: Duration = Duration::from_millis(200);
-/// Minimum time for which new connections are refused, so that handshakes in progress are served.
+/// Minimum time between blocking new connections and releasing the VIPs, so that TCP handshakes already in
+/// progress can complete and be served.
 const MIN_REFUSE_TIME: Duration = Duration::from_millis(20);
 
 /// Next action of a drain.
@@ -33,8 +34,9 @@ pub(super) struct GracefulDrain {
 }
 
 impl GracefulDrain {
-    /// Returns the next action. `since` is the drain's age, `earlier` the number of connections
-    /// that predate it, and `all` the total.
+    /// Returns the next action of the drain. `since` is the time since the drain started, `earlier` is the
+    /// number of open connections that predate the drain, and `all` is the total number of open
+    /// connections.
     pub(super) fn step(&mut self, since: Duration, earlier: usize, all: usize) -> Step {
         match self.refused {
             Some(at) if since >= at + if all == 0 { MIN_REFUSE_TIME } else { MAX_REFUSE_TIME } => {

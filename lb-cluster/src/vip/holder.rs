@@ -63,7 +63,8 @@ pub enum Action {
     Remove,
     /// Announces the VIPs to the neighbours.
     Announce,
-    /// Transfers leadership, which is safe because the VIPs are released.
+    /// Transfers Raft leadership to another node. This action is emitted only after the VIPs have been
+    /// released, so the new leader can safely take them.
     Transfer,
     /// Reports to the cluster and the operator that the VIPs were acquired in this term.
     Acquired(u64),
@@ -84,7 +85,7 @@ pub enum Reason {
     Leaving,
 }
 
-/// State of the lease term in which this node currently holds the VIPs.
+/// The VIP lease that this node currently holds, with the Raft term in which it is valid.
 #[derive(Clone, Copy, Debug)]
 struct ActiveLease {
     term: u64,

@@ -38,8 +38,8 @@ pub type Moment = Duration;
 /// Backend that executes the VIP state machine's actions in order. Methods do not block; `sense`
 /// reports the results.
 pub trait VipBackend: Send {
-    /// Installs the guard in the closed state. The guard blocks VIP traffic unless it has been opened for a
-    /// lease.
+    /// Installs the VIP packet filter (the guard) in its blocking state. The filter passes VIP traffic only
+    /// after a call to `guard`, and only until the deadline given in that call.
     fn rebuild(&mut self);
     /// Lets VIP traffic through the packet filter (the guard) until `until`.
     fn guard(&mut self, until: Instant);
@@ -84,8 +84,8 @@ pub trait VipBackend: Send {
     fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
         Box::new(Vec::new)
     }
-    /// Starts relaying packets of connections that are not open on this node to the previous VIP holder at
-    /// `_places`.
+    /// Starts forwarding packets to the previous VIP holder if they belong to connections that are not open
+    /// on this node. `_places` gives that holder's MAC address for each VIP.
     fn relay(&mut self, _places: &[VipLocation]) {}
     /// Registers connections that are still served by the previous VIP holder, so that their packets are
     /// relayed to it.
@@ -96,16 +96,18 @@ pub trait VipBackend: Send {
     /// Stops relaying packets to the previous VIP holder at `_places`, or to all previous holders if the
     /// list is empty.
     fn relay_no_more(&mut self, _places: &[VipLocation]) {}
-    /// Starts relaying the connections `added` to the node at `places`, and stops relaying `ended`.
+    /// Starts forwarding the packets of the connections in `_added` to the node that serves them,
+    /// identified by its MAC addresses in `_places`. Stops forwarding those of the connections in `_ended`.
     #[doc(hidden)]
     fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
-    /// Returns whether this node is still technically able to hold the VIPs, even if the last
-    /// [`Self::sense`] reported it as unhealthy.
+    /// Returns whether this node could still hold the VIPs if no healthy node is available, even if the
+    /// last [`Self::sense`] reported it as unhealthy.
     #[doc(hidden)]
     fn is_degraded(&self) -> bool {
         false
     }
-    /// Returns whether updates of the packet relay are waiting to be applied. Polling the status advances them.
+    /// Returns whether changes to the set of connections relayed to a previous VIP holder are still queued.
+    /// Calling `sense` sends more of them to be applied.
     #[doc(hidden)]
     fn has_relay_backlog(&self) -> bool {
         false
@@ -128,7 +130,8 @@ pub struct VipStatus {
     pub settled: bool,
     /// Whether this node can serve traffic on the VIPs.
     pub fit: bool,
-    /// Whether an event since the last poll requires announcing the VIPs again.
+    /// Whether a network event since the last status poll requires the VIPs to be announced again by
+    /// gratuitous ARP or neighbour advertisement.
     pub stirred: bool,
     /// Number of times another host claimed a VIP that this node held.
     pub claims: u64,

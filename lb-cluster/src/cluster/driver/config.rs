@@ -84,8 +84,9 @@ impl DriverConfig {
         view_tx: watch::Sender<Option<View>>,
     ) -> Self {
         let preference = Preference::new(settings.preferred.clone());
-        // If both nodes of a two-node cluster (pair mode) could take the VIPs, the lower node name wins.
-        // `prefer` is not used for this, because the two nodes disagree on it while it is being changed.
+        // If both nodes of a two-node cluster (pair mode) could take the VIPs, the one whose name sorts
+        // first wins. The `prefer` setting is not used as the tie-breaker, because the nodes can have
+        // different values for it during a configuration change.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
         let is_pair = backend.prober().is_some().into();
         Self {

@@ -24,8 +24,8 @@ pub(super) struct Peer {
     last_received: Option<Duration>,
     /// Time of the last Raft contact with the peer.
     alive: Duration,
-    /// Values last sent to the peer: whether this node trusts its own checks, and the digest of its server
-    /// list.
+    /// Values last sent to the peer: whether this node considers its own health check results reliable, and
+    /// the digest of the list of servers that this node checks.
     told: Option<(bool, u64)>,
     pub(super) fit: bool,
     /// Digest of the peer's current server list, as it last reported.
@@ -114,8 +114,8 @@ impl Core {
         }
     }
 
-    /// Returns the idle time after which to send `node` a keepalive. It is longer while Raft has
-    /// contact with the node.
+    /// Returns the idle time after which to send `node` a health check keepalive. The time is longer if
+    /// there was recent Raft traffic with `node`, because that already shows that it is alive.
     pub fn keepalive_interval(&self, node: NodeId, now: Duration) -> Duration {
         let is_vouched_for = self.peers.get(&node).is_some_and(|peer| now < peer.alive + PEER_TIMEOUT / 2);
         if is_vouched_for { PEER_TIMEOUT } else { PEER_TIMEOUT * 9 / 20 }
@@ -133,8 +133,8 @@ impl Core {
         self.peers.get(&to).is_some_and(|peer| !peer.outbox.is_empty() || peer.told != own)
     }
 
-    /// Builds the next request for a peer. It carries either the server list or queued messages,
-    /// since both could exceed the frame size.
+    /// Builds the next health check request for the peer `to`. It carries either the list of servers that
+    /// this node checks or queued messages, because the two together could exceed the maximum frame size.
     pub fn frame(&mut self, to: NodeId) -> Frame {
         let mut frame = self.status_frame(to);
         if let Some(peer) = self.peers.get_mut(&to).filter(|_| frame.targets.is_none()) {
@@ -154,8 +154,9 @@ impl Core {
         }
     }
 
-    /// Builds a frame with this node's status but no queued messages. Responses use this form, because the
-    /// loss of a response goes unnoticed and its messages could not be requeued.
+    /// Builds a frame for the peer `to` with this node's status but none of the queued health check
+    /// messages. Responses use this form, because the sender cannot detect a lost response and so could not
+    /// resend the messages in it.
     pub fn status_frame(&mut self, to: NodeId) -> Frame {
         let mut frame =
             Frame { from: self.me, fit: self.trust.is_trusted(), digest: self.digest, ..Frame::default() };

@@ -16,9 +16,9 @@ const PROPOSAL_STAGGER: Duration = Duration::from_millis(50);
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Target {
-    /// Returns the health state to propose for the server, or `None` if the cluster's current one still
-    /// holds or check results are outstanding. `votes` lists the nodes' check results behind the current
-    /// state.
+    /// Returns the cluster-wide health state to propose for the server. Returns `None` if the current state
+    /// is still correct or check results are outstanding. `votes` lists the check result of each node that
+    /// contributed to the current state.
     pub fn decide(
         &mut self,
         group: &ProbeGroup,
@@ -63,8 +63,8 @@ impl Target {
         let late = now >= raised + self.inter * 2 + CHECK_GRACE;
         let (mut good, mut bad, mut pending) = (0, 1, 0);
         for node in group.others().take(if suspicion.all_queried { all } else { CONFIRMING_PEERS }) {
-            // Query any peer not queried yet, because confirmation was extended to all peers or this peer
-            // replaces an unreachable one.
+            // Ask the peer to check the server, unless it has been asked already. A peer can be new here
+            // because the query was widened to all peers, or because it replaces an unreachable peer.
             if suspicion.queried.insert(node) {
                 request_confirmation(self.id, round, std::iter::once(node), out);
             }
@@ -72,8 +72,9 @@ impl Target {
                 Some(heard) if heard.round >= round => {
                     *if heard.view.good { &mut good } else { &mut bad } += 1
                 }
-                // A failure that the peer reported for an earlier confirmation request also counts,
-                // provided that it checked the server after this node's first failure.
+                // Also count a failed check that the peer reported in response to an earlier request to
+                // check this server. The peer must have run that check after the server first failed on
+                // this node.
                 Some(heard) if heard.round >= suspicion.first_round && !heard.view.good => bad += 1,
                 _ if late => {}
                 _ => pending += 1,
@@ -108,8 +109,9 @@ impl Target {
         }
         match (good, bad, pending) {
             (_, _, 1..) => None,
-            // No node reports the server down. Wait three check intervals before ending the dispute, so
-            // that an intermittently passing server does not count as agreement.
+            // No node reports the server down. Still wait until three check intervals have passed since the
+            // nodes began to disagree, so that a server that passes only some checks is not marked up too
+            // early.
             (_, 0, _) if now < self.since + self.inter * 3 => None,
             (_, 0, _) => Some(own.ruling()),
             (0, _, _) => Some(Ruling::Down),

@@ -261,8 +261,9 @@ async fn voter_that_missed_a_join_admits_the_new_node() {
             Err(error) => eprintln!("{error}"),
         }
     }
-    // One of the three initial members is already stopped. Make a second one miss an entry that the newly
-    // added node has, so that neither of the two can be elected.
+    // Make the newly added node the only one that can be elected once the leader stops. One of the three
+    // initial members is already stopped and has an outdated log. Stop a second one while an entry is
+    // appended, so that its log is also behind that of the new node.
     let behind = loop {
         let leader = cluster.leader().await;
         let behind = (0..3).find(|index| ![leader, away].contains(index)).unwrap();

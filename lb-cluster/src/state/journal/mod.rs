@@ -1,13 +1,14 @@
-//! Compacted journal of runtime API changes: changes in log order, without those that later ones
-//! supersede.
+//! Compacted journal of runtime API changes. It holds the changes in Raft log order and drops those that
+//! later ones supersede.
 //!
-//! Replaying the retained changes gives the same engine state as applying all changes, for any
-//! configuration and any prefix already applied (checked by a property test). A lagging node can
-//! therefore resume at any index, and a starting node replays the whole journal.
+//! Replaying the retained changes leaves the proxy in the same state as applying every change. This holds
+//! for any configuration, and however many of the changes a node has already applied (a property test
+//! checks this). A lagging node can therefore resume at any log index, and a starting node replays the
+//! whole journal.
 //!
-//! The state stores changes rather than resulting values, because configurations may differ between
-//! nodes and only the engine can determine a change's effect. Each change carries a fingerprint of
-//! the configured value that it overrides. If the configuration has changed that value since, the
+//! The journal stores changes rather than resulting values, because configurations may differ between nodes
+//! and only the running proxy can determine a change's effect. Each change carries a fingerprint of the
+//! configured value that it overrides. If that value has since been edited in the configuration, the
 //! configuration wins.
 
 mod index;
@@ -49,7 +50,8 @@ pub struct Entry {
     pub base: u64,
     /// Change to apply.
     pub change: Change,
-    /// For a pattern list edit: the list version that it targets.
+    /// For an edit of a map or ACL: the version of the map or ACL (as in `prepare map`) that the edit
+    /// applies to.
     version: u32,
     /// Whether this change put a server into maintenance and thereby cleared a health state forced through
     /// the runtime API. Such an entry is kept even after the maintenance ends, so that a lagging node that
@@ -151,7 +153,8 @@ impl Journal {
         Outcome::Done
     }
 
-    /// Removes or shrinks the entry at index `at` according to `fate`.
+    /// Keeps, removes or shrinks the journal entry with log index `at`, as `fate` specifies. Shrinking
+    /// keeps only the part of the entry's change that has not been superseded.
     fn compact_entry(&mut self, at: u64, fate: Compaction) {
         if fate == Compaction::Keep {
             return;
@@ -237,7 +240,8 @@ impl Journal {
         self.added(self.index.of_server(backend, server)).is_some()
     }
 
-    /// Returns the current and the most recently prepared version of a pattern list.
+    /// Returns two version numbers of the map or ACL named `list`: the version in use, and the latest one
+    /// created by `prepare map` or `prepare acl`.
     pub fn numbers(&self, list: &str) -> (u32, u32) {
         self.lists.get(list).map_or((0, 0), |numbers| (numbers.current, numbers.next))
     }

@@ -51,8 +51,8 @@ pub(super) fn enters_maintenance(change: &Change) -> bool {
 }
 
 impl Journal {
-    /// Returns the arguments of the `add server` command among the journal entries at the log indexes
-    /// `known`, if there is one.
+    /// Returns the arguments of the `add server` command that created a server, or `None` if the journal
+    /// has no such command. `known` lists the log indexes of that server's journal entries.
     pub(super) fn added<'a>(&'a self, known: &[u64]) -> Option<&'a Vec<String>> {
         known.iter().find_map(|at| match &self.entries.get(at)?.change {
             Change::AddServer { words, .. } => Some(words),
@@ -90,8 +90,10 @@ impl Journal {
         kinds.next() == Some(true)
     }
 
-    /// Returns whether the compaction decision `fate` removes the entry at log index `at`, and that entry
-    /// either forces a server's health status or cleared such a status by entering maintenance.
+    /// Returns whether compaction is about to remove a journal entry that affects a forced health status
+    /// (`set server ... health`). Such an entry either forces the status, or clears it by putting the
+    /// server into maintenance. `at` is the entry's log index, and `fate` is the compaction decision for
+    /// it.
     pub(super) fn removes_health_override(&self, at: u64, fate: &Compaction) -> bool {
         let ended = |entry: &Entry| entry.ends || matches!(entry.change, Change::Health { .. });
         *fate == Compaction::Remove && self.entries.get(&at).is_some_and(ended)
@@ -105,8 +107,9 @@ impl Journal {
             && self.deleted(known).is_none()
     }
 
-    /// If `change` deletes a server that has already been deleted and re-added, returns `Entry::base` of
-    /// the first deletion: the fingerprint of how the configuration file defined the server at that time.
+    /// Handles a server that is deleted, added again and then deleted a second time by `change`. Returns
+    /// the fingerprint of the server's definition in the configuration file, as recorded by the first
+    /// deletion (`Entry::base`). Returns `None` in all other cases.
     pub(super) fn original_base(&self, change: &Change, known: &[u64]) -> Option<u64> {
         matches!(change, Change::DeleteServer { .. }).then(|| self.deleted(known)).flatten()
     }

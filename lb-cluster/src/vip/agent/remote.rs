@@ -293,8 +293,8 @@ mod tests {
         let send_report = |report: Report| {
             send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
         };
-        // A report that the agent sent before executing the command to reinstall the nftables guard must
-        // not mark the guard as missing.
+        // This report predates the agent's execution of the `rebuild` command, so it still shows the VIP
+        // packet filter (the guard) as missing. The client must keep treating the filter as installed.
         send_report(Report { done: 1, carrier: true, able: true, ..Report::default() });
         assert!(remote.sense().guarded && remote.sense().fit);
         send_report(Report { done: 2, ..Report::default() });

@@ -87,8 +87,9 @@ pub(crate) fn report<K: Kernel>(orders: &OwnedFd, agent: &VipAgent<K>, last: &mu
     if report != *last {
         match send(orders.as_raw_fd(), &encode(&report), MsgFlags::MSG_NOSIGNAL) {
             Ok(_) => *last = report,
-            // The socket to the cluster thread is full, so send the status on the next iteration. If that
-            // thread has stopped reading, its VIP lease expires anyway.
+            // The socket to the cluster thread is full, so retry sending the status on the next iteration.
+            // This is safe even if that thread is stuck, because it then stops renewing the VIP lease and
+            // the lease expires.
             Err(Errno::EAGAIN) => {}
             Err(error) => return Err(error.into()),
         }

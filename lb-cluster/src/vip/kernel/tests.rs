@@ -120,7 +120,8 @@ fn guard_blocks_vip_traffic_without_a_lease() {
         assert!(far.probe_is_answered() && far.announcement_arrives(&mut linux));
         linux.announce(2);
         assert!(far6.receives(is_advertisement));
-        // Opening the guard again replaces the remaining time.
+        // Each `open` call replaces the time for which the packet filter passes VIP traffic. This call
+        // shortens it from 60 s to 100 ms, so the VIP must be blocked after the sleep.
         linux.open(Duration::from_millis(100)).unwrap();
         sleep(Duration::from_millis(150));
         assert!(!far.probe_is_answered() && !far.announcement_arrives(&mut linux));
@@ -147,7 +148,8 @@ fn address_conflicts_are_detected_for_ipv4_and_ipv6() {
             sleep(FRAME_WAIT);
             assert_eq!(linux.told().claims, claims, "{ip}");
         }
-        // Other IPv6 traffic does not reach the conflict detection socket.
+        // The socket that detects address conflicts must receive only neighbour advertisements, so an IPv6
+        // ping must not reach it.
         sh(
             "ip -6 addr add fd00::1/64 dev near nodad; ping -6 -c 1 -W 1 -I near ff02::1 >/dev/null 2>&1 || true",
         );
