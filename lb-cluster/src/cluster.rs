@@ -49,9 +49,10 @@ pub struct View {
 /// Command sent to the cluster thread.
 #[derive(Debug)]
 pub(crate) enum DriverCommand {
-    /// Hands the VIPs and the leadership to another node. This node remains eligible.
+    /// Hands the VIPs and the Raft leadership to another node. This node may acquire them again later.
     StepDown,
-    /// Hands over the VIPs permanently. This node remains a voter.
+    /// Hands the VIPs over to another node and stops this node from acquiring them again. This node remains
+    /// a Raft voter.
     Retire,
     /// Adds a node to the cluster.
     Admit(Member, CommandReply),
@@ -59,7 +60,7 @@ pub(crate) enum DriverCommand {
     Remove(NodeId, CommandReply),
     /// Puts the named node into maintenance (`true`) or takes it out.
     Maintenance(String, bool, CommandReply),
-    /// Makes this node the only voter, after the others are lost.
+    /// Makes this node the only Raft voter, to recover the cluster after the other nodes have been lost.
     Recover(CommandReply),
     /// Stops the node.
     Stop,
@@ -72,7 +73,8 @@ pub(crate) type CommandReply = oneshot::Sender<Result<(), String>>;
 pub struct Cluster {
     observer: Observer,
     sharing: Arc<CommandReplicator>,
-    /// Flags of each VIP group's driver.
+    /// For each VIP group, the status flags that its event loop publishes, such as whether established
+    /// connections would survive a handover.
     flags: Vec<Arc<DriverFlags>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -95,8 +97,8 @@ impl Cluster {
         Self::start_spread(prepared, addresses, vec![(hands, notify)])
     }
 
-    /// Starts a node whose VIPs are split into groups ([`Prepared::spread`]). `hands` contains one
-    /// VIP backend per group, in group order.
+    /// Starts a node whose VIPs are split into groups that different nodes can hold ([`Prepared::spread`]).
+    /// `hands` contains, in group order, the backend that configures each group's VIPs in the kernel.
     ///
     /// # Errors
     /// Fails if `hands` is empty or the cluster thread cannot be spawned.
@@ -128,9 +130,10 @@ impl Cluster {
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let (replica, health) = (prepared.replica(), settings.health.clone());
         let runtime = runtime::build()?;
-        // A node may keep serving after it hands over the VIPs, with two exceptions. A loopback VIP reaches
-        // every node on the same machine. A VIP with `guard weak` has no packet filter, so nothing would
-        // stop this node from responding on it after the release.
+        // After handing over the VIPs, a node may keep serving its connections, unless a VIP is a loopback
+        // address or uses `guard weak`. Traffic to a loopback VIP reaches every node on the same machine. A
+        // `guard weak` VIP has no packet filter, so nothing would stop this node from responding on it
+        // after the handover.
         let may_linger = about
             .addresses
             .iter()
@@ -209,8 +212,8 @@ impl Cluster {
         Arc::clone(&self.sharing) as Arc<dyn Authority>
     }
 
-    /// Returns the health check policy for the engine. The policy selects the node that checks each server
-    /// and processes the results.
+    /// Returns the policy that the proxy's health checks use in a cluster. The policy selects the node that
+    /// checks each server and processes the results.
     pub fn probes(&self) -> Arc<dyn ProbePolicy> {
         Arc::new(self.observer.health.clone())
     }
@@ -221,8 +224,8 @@ impl Cluster {
         self.observer.command_senders().for_each(|orders| _ = orders.try_send(DriverCommand::StepDown));
     }
 
-    /// Releases the VIPs permanently, once their connections have ended or the drain has timed out.
-    /// The node gives up leadership but remains a voter.
+    /// Releases the VIPs permanently, once their connections have ended or the time allowed for draining
+    /// them has passed. The node gives up Raft leadership but remains a voter.
     pub fn retire(&self) {
         self.observer.command_senders().for_each(|orders| _ = orders.try_send(DriverCommand::Retire));
     }
@@ -255,9 +258,9 @@ impl Cluster {
 
     fn shutdown(&mut self) {
         if let Some(thread) = self.thread.take() {
-            // Send `Stop` explicitly: observers hold senders too, so dropping ours would not close the
-            // command channel. The cluster thread polls the channel constantly, so the send does not block
-            // for long.
+            // Send `Stop` explicitly: the `Observer` handles hold senders too, so dropping this one would
+            // not close the command channel. The cluster thread polls the channel constantly, so the send
+            // does not block for long.
             self.observer.command_senders().for_each(|orders| _ = orders.blocking_send(DriverCommand::Stop));
             let _ = thread.join();
         }
@@ -278,7 +281,7 @@ fn first_group_name(addresses: &[(IpAddr, &'static str)], parts: &[PreparedGroup
     raft::Group { addresses: own, preferred: Vec::new() }.name()
 }
 
-/// Starts a Raft node and runs its driver until the node stops.
+/// Starts a Raft node and runs its VIP failover event loop until the node stops.
 pub(crate) async fn run_node(
     starting: impl Future<Output = Result<Arc<Node>, Error>>,
     mut driver_config: DriverConfig,

@@ -93,7 +93,7 @@ fn vips_move_when_the_leader_steps_down_or_stops() {
     let first = holder(&peers, |_| true);
     peers[first].cluster.as_ref().unwrap().step_down();
     let second = holder(&peers, |index| index != first);
-    // Every node learns the new VIP holder.
+    // Wait until every node reports `second` as the VIP holder.
     let node = peers[second].cluster.as_ref().unwrap().view().unwrap().status.node;
     let begun = Instant::now();
     let knows = |peer: &Peer| {

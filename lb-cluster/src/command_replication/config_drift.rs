@@ -20,9 +20,9 @@ const MAX_LISTED_DIFFERENCES: usize = 8;
 /// Detects configuration drift between nodes and tracks the differences already reported.
 pub(super) struct DriftDetector {
     reported: BTreeSet<Difference>,
-    /// Names and fingerprints of the sections that the local engine has loaded.
+    /// Names and fingerprints of the configuration sections that this node's proxy has loaded.
     sections: watch::Receiver<Option<Vec<(String, u64)>>>,
-    /// Log index and membership at the last comparison.
+    /// Raft log index and cluster membership at the time the nodes' configurations were last compared.
     last_compared: Option<(u64, Vec<Seat>)>,
 }
 
@@ -47,8 +47,8 @@ impl DriftDetector {
         let own = Sections::new(status.node, seat.member.name.clone(), sections);
         let is_known = common.replica.look(|state, _| state.files().of(own.node) == Some(&own));
         if !is_known {
-            // Ignore a failure to commit the fingerprints through Raft, because the next drift check
-            // publishes them again.
+            // Publish the fingerprints of this node's configuration sections through Raft. A failure is
+            // ignored, because the next check for configuration drift publishes them again.
             let _ = node.agree(Decision::Sections(own), now() + COMMIT_TIMEOUT).await;
             return;
         }

@@ -46,7 +46,7 @@ const REQUEST_QUEUE_CAPACITY: usize = 256;
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// State shared by the runtime API sessions, the cluster thread and the thread that applies committed
-/// changes to the engine.
+/// changes to the running proxy.
 #[derive(Debug)]
 pub(crate) struct SharedState {
     pub(crate) replica: Arc<Replica>,
@@ -55,13 +55,12 @@ pub(crate) struct SharedState {
     /// This node's ID, and its incarnation: an identifier that changes on every start.
     me: (NodeId, u64),
     waiting: PendingRequests,
-    /// Log index up to which changes have been applied to the engine.
+    /// Raft log index up to which runtime API changes have been applied to the running proxy.
     applied_index: watch::Sender<u64>,
     /// Raft read index obtained at start-up. Log entries after it are new changes; those up to it are
     /// history that this node replays.
     live_after_index: AtomicU64,
-    /// Names and fingerprints of the local configuration sections, or `None` until the engine has
-    /// started.
+    /// Names and fingerprints of this node's configuration sections, or `None` until the proxy has started.
     sections: watch::Sender<Option<Vec<(String, u64)>>>,
 }
 
@@ -73,18 +72,18 @@ impl SharedState {
     }
 }
 
-/// Commits runtime API changes on a cluster node by replicating them through the Raft log. Implements the
-/// engine's `Authority` trait.
+/// Commits runtime API changes on a cluster node by replicating them through the Raft log. The proxy calls
+/// it through the `Authority` trait.
 pub struct CommandReplicator {
     common: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
     applier_tx: Mutex<Option<mpsc::UnboundedSender<ApplierCommand>>>,
     /// Replicator of stick tables, secrets and configuration files. It is held here because, like command
-    /// replication, it needs access to the engine.
+    /// replication, it needs access to the running proxy.
     shares: TableReplicator,
 }
 
-/// Receiving end of the sessions' requests, owned by the cluster thread.
+/// Receiving end of the channel that carries requests from runtime API sessions to the cluster thread.
 pub(crate) struct RequestQueue {
     pub(crate) common: Arc<SharedState>,
     pub(crate) requests: mpsc::Receiver<SessionRequest>,
@@ -134,7 +133,7 @@ impl CommandReplicator {
         response.await.map_err(|_| Undecided::Unknown("this node is stopping".to_owned()))
     }
 
-    /// Waits until the engine has applied all entries up to log index `place`.
+    /// Waits until all changes up to Raft log index `place` have been applied to the running proxy.
     async fn wait_applied(&self, place: u64, deadline: Instant) -> Result<(), String> {
         let mut made = self.common.applied_index.subscribe();
         let reached = made.wait_for(|made| *made >= place);
@@ -269,8 +268,8 @@ impl Authority for CommandReplicator {
         let (done, response) = std::sync::mpsc::sync_channel(1);
         let orders = self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if orders.is_some_and(|orders| orders.send(ApplierCommand::Replay(done)).is_ok()) {
-            // A timeout can be ignored: the applier thread continues to reapply the runtime changes in the
-            // background.
+            // Wait for the runtime API changes to be reapplied after the reload. A timeout is ignored,
+            // because the applier thread finishes the work in the background.
             let _ = response.recv_timeout(REPLAY_TIMEOUT);
         }
     }

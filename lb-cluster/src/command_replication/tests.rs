@@ -34,7 +34,8 @@ async fn proposal_in_flight_at_shutdown_has_unknown_outcome() {
     let (told, ()) = tokio::join!(propose(&sharing), async { drop(requests.recv().await) });
     let text = told.unwrap_err();
     assert!(text.starts_with("Commit status unknown: "), "{text}");
-    // With the channel closed, a further proposal is never sent.
+    // Close the request channel. A proposal made after that is never sent, so it must be reported as not
+    // committed.
     drop(requests);
     let text = propose(&sharing).await.unwrap_err();
     assert!(text.starts_with("Not committed: ") && text.ends_with("Nothing was changed."), "{text}");

@@ -6,14 +6,14 @@ use crate::state::TargetId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Minimum number of failed servers that can make a node distrust its own checks; a single failure proves
-/// nothing.
+/// Minimum number of servers that must fail together before a node suspects its own connectivity and
+/// distrusts its health checks. A single failure proves nothing.
 const MIN_FAILURES: usize = 2;
 /// Minimum time for which a node distrusts its own checks, in check intervals of the server that triggered
 /// the distrust.
 const MIN_DISTRUST_INTERVALS: u32 = 3;
 
-/// Recent check failures on this node, and the resulting trust state.
+/// Tracks this node's recent health check failures to decide whether it can trust its own checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
     /// For each server that recently failed this node's check, the time until which that failure counts as
@@ -36,14 +36,15 @@ impl Trust {
         self.distrust.is_none()
     }
 
-    /// Returns whether the failure of `target` contributes to this node's distrust of its own checks. This
-    /// node keeps checking such servers.
+    /// Returns whether server `target` is among the failed servers that make this node suspect its own
+    /// connectivity and distrust its health checks. This node keeps checking such servers.
     pub fn is_suspect(&self, target: TargetId) -> bool {
         self.distrust.as_ref().is_some_and(|distrust| distrust.lost.contains(&target))
     }
 
-    /// Records the failure of one server; `probed` is the number of servers assigned to this node. Returns
-    /// true if the node starts to distrust its own checks.
+    /// Records that a server failed this node's health check; `probed` is the number of servers that this
+    /// node checks. Returns true if so many have now failed that the node suspects its own connectivity and
+    /// starts to distrust its checks.
     pub fn record_failure(
         &mut self,
         target: TargetId,

@@ -91,15 +91,16 @@ pub struct Node {
     /// Maximum election timeout.
     pub(super) election: Duration,
     pub(super) started: Instant,
-    /// Whether this node, while it had no log, has found a peer that belongs to a cluster.
+    /// Whether this node, while its Raft log was still empty, found a peer that already belongs to a
+    /// cluster.
     pub(crate) has_found_cluster: Arc<AtomicBool>,
     tasks: Tasks,
     _directory: Option<Directory>,
 }
 
 impl Node {
-    /// Starts Raft, after waiting until any VIP lease that this node's votes supported before a restart has
-    /// expired.
+    /// Starts Raft. First waits for the expiry of any VIP lease that a leader may hold because this node
+    /// acknowledged it before restarting.
     ///
     /// # Errors
     /// Fails if the stored data is corrupt or the disk fails.
@@ -236,9 +237,8 @@ impl Node {
         Status::of(&self.metrics.borrow_watched())
     }
 
-    /// Updates the cached Raft `status` if it may be stale. Unless Raft has signalled a change
-    /// (`has_changed`), that is only the case on a leader, whose acknowledgement times advance, or after a
-    /// shutdown.
+    /// Refreshes the cached Raft `status` if Raft has signalled a change (`has_changed`) or has stopped. A
+    /// leader always refreshes it, because its acknowledgement times advance without such a signal.
     pub(crate) fn refresh_status(&self, status: &mut Status, has_changed: bool) {
         let metrics = self.metrics.borrow_watched();
         if has_changed || status.role == Role::Leader || metrics.running_state.is_err() {
@@ -262,13 +262,14 @@ impl Node {
         self.raft.runtime_config().tick(!paused);
     }
 
-    /// Forgets the last contact with a leader, which is meaningless once this node leads.
+    /// Clears the time of the last contact with a leader, which is meaningless once this node is the leader
+    /// itself.
     pub(crate) fn forget_leader_contact(&self) {
         *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Sends a heartbeat to all followers, or only to the half of them that `heartbeat_schedule` selects
-    /// for this round.
+    /// Sends a heartbeat to the followers. While all of them respond, each heartbeat goes to only half of
+    /// them in turn, because that half and the leader already form a quorum.
     pub(crate) fn send_heartbeat(&self) {
         self.heartbeat_schedule.start_round(&heartbeat_schedule::others(&self.metrics.borrow_watched()));
         // Do not wait if Raft's command queue is full, because Raft is then about to contact the followers
@@ -423,8 +424,9 @@ impl Node {
             }
             true
         };
-        // Do not wait for `write` to succeed: it may also wait for this node's disk, which the successor's
-        // election does not need.
+        // Return as soon as the successor and a quorum have the entry, or the write fails. Do not wait for
+        // `write` to succeed: it may also wait for this node's own disk, which the successor's election
+        // does not need.
         tokio::select! {
             biased;
             false = write => false,
@@ -432,8 +434,8 @@ impl Node {
         }
     }
 
-    /// Transfers leadership to voter `to`. This bypasses leases, so the VIPs must already be
-    /// released.
+    /// Transfers leadership to voter `to`. The new leader does not wait for this node's VIP lease to
+    /// expire, so the VIPs must already be released.
     ///
     /// # Errors
     /// Fails if this node is not the leader or has stopped.
@@ -441,8 +443,8 @@ impl Node {
         if self.status().role != Role::Leader {
             return Err(Error::NotCommitted("this node is not the leader".to_owned()));
         }
-        // Record the announced successor on this node too, because the successor will also request this
-        // node's vote.
+        // Record `to` as the designated successor on this node too. The successor will also request this
+        // node's vote, and the vote handler checks this record.
         self.handover.announce(to);
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)
     }
@@ -497,7 +499,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Waits for the next change. Returns false if the node has stopped.
+    /// Waits for the next change of the node's Raft status. Returns false if the node has stopped.
     pub async fn next(&mut self) -> bool {
         tokio::select! {
             biased;
@@ -520,9 +522,9 @@ async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> i
     if crate::sim::is_rule_disabled(5) {
         return Ok(());
     }
-    // The wait for old leases to expire is derived from the stored election timeout. Store the longer of
-    // the previous and current timeouts first, so that a crash during the wait cannot shorten the wait
-    // after the next start.
+    // The start-up wait for old VIP leases to expire is derived from the election timeout stored on disk.
+    // Before waiting, store the longer of the previous and current timeouts, so that a crash during the
+    // wait cannot shorten the wait after the next start.
     writer.flush(vec![Write::Set(Fact::Election, encode(&longest)?)]).await?;
     wait.await;
     writer.flush(vec![Write::Set(Fact::Election, encode(&election)?)]).await

@@ -197,12 +197,13 @@ impl Node {
         }
     }
 
-    /// Returns whether this node has had no leader or quorum contact for long enough that waiting
-    /// is pointless.
+    /// Returns whether this node has had no contact with a leader or quorum for `ISOLATION_TIMEOUTS`
+    /// election timeouts, so that it counts as cut off from the cluster. Reads then fail instead of waiting
+    /// for a leader.
     pub(super) fn is_isolated(&self) -> bool {
         let status = self.status();
-        // A new leader has no quorum acknowledgement yet, so contact with its predecessor counts
-        // too.
+        // A newly elected leader has not been acknowledged by a quorum yet, so its last contact with the
+        // previous leader also counts as contact with the cluster.
         let heard = status.quorum_acked.max(self.leader_heard());
         let others = status.seats.iter().filter(|seat| seat.voter).count() > 1;
         let limit = self.election * ISOLATION_TIMEOUTS;
@@ -227,7 +228,8 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
             Attempt::Retryable("the leader has changed".to_owned())
         }
-        // A new leader overwrote the local entry, but other nodes may still have it.
+        // A new leader overwrote the entry in this node's log. Other nodes may still have the entry and
+        // commit it, so the outcome is unknown.
         Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
             Attempt::Indeterminate("the leader has changed".to_owned())
         }
@@ -239,7 +241,8 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
 /// Returns an error message if the leader has had no recent quorum contact and should reject
 /// proposals.
 fn quorum_error(status: &Status) -> Option<String> {
-    /// Age at which quorum contact is stale; longer than any typical election timeout.
+    /// Time since the last quorum acknowledgement after which the leader rejects proposals. It is longer
+    /// than any typical election timeout.
     const MAX_QUORUM_AGE: Duration = Duration::from_secs(1);
     let others = status.seats.iter().filter(|seat| seat.voter).count() > 1;
     let heard = status.quorum_acked.is_some_and(|heard| since(heard) < MAX_QUORUM_AGE);

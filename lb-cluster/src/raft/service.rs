@@ -49,9 +49,9 @@ pub(crate) struct Service {
     pub(super) partial_snapshots: Mutex<HashMap<String, Vec<u8>>>,
 }
 
-/// Applies a timeout to a peer's request that is waiting for a disk write. When it expires, the peer has
-/// already retried on a new connection. Without it, a stalled disk would leave abandoned connections open
-/// until they used up the peer's connection limit.
+/// Applies a timeout to a peer's request that waits for a disk write. By the time the timeout expires, the
+/// peer has already retried on a new connection. Without the timeout, a stalled disk would leave abandoned
+/// connections open until they used up the peer's connection limit.
 async fn unless_stalled<T>(request: impl Future<Output = T>) -> Result<T, String> {
     const DISK_TIMEOUT: Duration = Duration::from_secs(1);
     crate::runtime::timeout(DISK_TIMEOUT, request)

@@ -1,5 +1,6 @@
-//! Simulated probes of two-node (`pair`) mode. The VIP's network segment and the tie-breaker are reachable
-//! whenever a machine has carrier; simulated network partitions affect only the cluster port.
+//! Simulates the connectivity probes of two-node (`pair`) mode. The VIP's network segment and the
+//! `tie-breaker` address are reachable whenever a machine has carrier. Simulated network partitions affect
+//! only the traffic between the cluster nodes.
 
 use super::with;
 use crate::vip::pair::{Probe, ProbeEvent, Prober};

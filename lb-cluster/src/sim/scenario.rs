@@ -195,9 +195,10 @@ fn check_liveness() {
     }
 }
 
-/// Checks that the preferred node holds the VIPs again after the faults. The faults last less than the
-/// initial delay before VIPs move to a more preferred node. No such move can therefore have happened during
-/// the faults, which could have doubled that delay or given the VIPs to the second most preferred node.
+/// Checks that the most preferred node holds the VIPs again after the injected faults. VIPs move to a more
+/// preferred node only after a delay, and the faults end before that delay does. An earlier move therefore
+/// cannot have doubled the delay or given the VIPs to the second most preferred node, so the VIPs must have
+/// returned by now.
 fn check_preferred_node() {
     with(|sim| {
         let now = sim.executor.now();

@@ -95,8 +95,8 @@ fn concurrent_operations_are_linearizable() {
     assert!(heard as u64 > count * 30, "{heard} operations in {count} runs");
 }
 
-/// A cluster-wide rate limit holds under faults, and most of it can be used. Runs `LB_SIM_COUNT`
-/// seeds (default 10), starting at `LB_SIM_SEED`.
+/// Under faults, the nodes together never exceed a cluster-wide rate limit, yet still admit most of the
+/// requests that it allows. Runs `LB_SIM_COUNT` seeds (default 10), starting at `LB_SIM_SEED`.
 #[test]
 fn nothing_exceeds_the_cluster_wide_rate_limit_under_faults() {
     let (first, count) =

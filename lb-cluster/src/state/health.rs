@@ -1,12 +1,12 @@
-//! Health verdicts: the server states that the cluster has agreed on, replicated through Raft. A server
-//! that is plainly up has no verdict. Does no I/O.
+//! Health verdicts: the server states that the cluster has agreed on, replicated through Raft. No verdict
+//! is stored for a server in the normal `Up` state. This module does no I/O.
 
 use super::{NodeId, Outcome};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Maximum number of stored verdicts, which bounds the size of snapshots.
+/// Maximum number of servers whose agreed health state is stored, which bounds the size of Raft snapshots.
 pub const MAX_VERDICTS: usize = 16_384;
 
 /// Cluster-wide ID of a health check: a hash of backend, server, address and check definition.
@@ -48,7 +48,8 @@ impl Ruling {
         }
     }
 
-    /// Returns whether the server is up for all nodes, or `None` if disputed.
+    /// Returns whether all nodes must treat the server as up, or `None` if the nodes disagree about its
+    /// health.
     pub fn is_up(self) -> Option<bool> {
         match self {
             Self::Up | Self::Stopping => Some(true),
@@ -65,7 +66,7 @@ pub struct Found {
     pub status: u8,
     /// Protocol-level result code, such as the HTTP status.
     pub code: i32,
-    /// Description of the result.
+    /// Text that describes the health check's result.
     pub info: Vec<u8>,
     /// Duration of the check, in milliseconds.
     pub duration: Option<u64>,
@@ -75,11 +76,11 @@ pub struct Found {
 /// support it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Agreed health state.
+    /// Health state of the server that the cluster has agreed on, such as up or down.
     pub ruling: Ruling,
     /// Display name in the form `BACKEND/SERVER`.
     pub name: String,
-    /// Node that proposed the verdict.
+    /// Node that proposed this health state for the server.
     pub by: NodeId,
     /// Proposer's wall-clock time in milliseconds since the Unix epoch. For display only.
     pub at: u64,
@@ -92,13 +93,14 @@ pub struct Verdict {
 /// A node's proposal for the cluster-wide health state of one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// Server that the verdict concerns.
+    /// Server whose health state is proposed.
     pub target: TargetId,
-    /// Verdict to store.
+    /// Proposed health state of the server, with the check results that support it.
     pub verdict: Verdict,
 }
 
-/// Table of current verdicts. A server without an entry counts as up.
+/// Table of the server health states that the cluster has agreed on. A server without an entry counts as
+/// up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdicts {
     all: BTreeMap<TargetId, Verdict>,
@@ -152,7 +154,7 @@ impl Verdicts {
         self.all.get(&target)
     }
 
-    /// Iterates over the verdicts in ID order, starting at `first`.
+    /// Iterates over the agreed health states of the servers in check ID order, starting at `first`.
     pub fn from(&self, first: TargetId) -> impl Iterator<Item = (TargetId, &Verdict)> {
         self.all.range(first..).map(|(target, verdict)| (*target, verdict))
     }
@@ -196,8 +198,8 @@ mod tests {
         let mut verdicts = Verdicts::default();
         let all: Vec<_> = (0..MAX_VERDICTS as u128).map(|target| finding(target, Ruling::Down)).collect();
         assert_eq!(verdicts.apply(&all), Outcome::Done);
-        // The verdict table is full. Verdicts that need no new entry are applied even though another in the
-        // same batch is rejected.
+        // The table of server health states is full, so the entry for a new server is rejected. Updates in
+        // the same batch that need no new entry must still be applied.
         let more = [finding(u128::MAX, Ruling::Down), finding(0, Ruling::Up), finding(1, Ruling::Disputed)];
         assert!(matches!(verdicts.apply(&more), Outcome::Refused(_)));
         assert_eq!((verdicts.get(TargetId(u128::MAX)), verdicts.get(TargetId(0))), (None, None));

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 pub struct RequestId {
     /// Node that received the command.
     pub node: NodeId,
-    /// Incarnation of the receiving node: an identifier generated at each start.
+    /// Incarnation of the node that received the command: an identifier generated each time that node
+    /// starts.
     pub life: u64,
     /// Sequence number of the request within one run (incarnation) of the node that received it.
     pub number: u64,
@@ -50,7 +51,8 @@ pub struct ChangeRecord {
 /// Maximum length of a change description, in characters.
 const MAX_DESCRIPTION_LENGTH: usize = 200;
 
-/// Describes a change for operators, omitting patterns, values, server arguments and agent strings.
+/// Describes a runtime API change for the audit history and log messages. Omits patterns, values, server
+/// arguments and agent strings, which could contain secrets.
 pub fn describe(change: &Change) -> String {
     let of = change.server().map_or_else(String::new, |(backend, server)| format!("{backend}/{server}"));
     let mut text = match change {

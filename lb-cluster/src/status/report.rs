@@ -49,7 +49,7 @@ pub struct Report {
     pub holder: Option<String>,
     /// Whether this node holds the VIPs.
     pub holds: bool,
-    /// Whether the VIPs are spread, so that each can have a different holder.
+    /// Whether `spread on` is in effect, so that different nodes can hold different VIPs.
     pub is_spread: bool,
     /// Status of each VIP.
     pub addresses: Vec<Address>,

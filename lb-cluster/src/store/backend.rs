@@ -18,8 +18,8 @@ pub(super) const MIN_RESERVED_BYTES: u64 = 16 << 20;
 /// last two redb transactions is current. If that bit flipped, the database would silently lose its last
 /// transaction, which may have stored a Raft vote.
 const HEADER_SIZE: usize = 320;
-/// Size of the header plus its checksum. The checksum occupies padding that redb never reads, in
-/// the same sector.
+/// Size of redb's file header plus the checksum that lb appends to it. The checksum occupies padding that
+/// redb never reads, in the same disk sector as the header.
 const CHECKSUMMED_HEADER_SIZE: usize = HEADER_SIZE + size_of::<u64>();
 
 /// Disk space preallocated for the file's current size and, if available, its next growth.
@@ -34,7 +34,8 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    /// Returns whether preallocation for the next growth failed because the disk is full.
+    /// Returns whether preallocating space for the database file's next growth failed because the disk is
+    /// full.
     pub(super) fn is_low_on_space(&self) -> bool {
         self.is_low_on_space.load(Ordering::Relaxed)
     }
@@ -42,7 +43,7 @@ impl Reservation {
     /// Preallocates space for a value of up to `longest` bytes.
     pub(super) fn reserve_for_value(&self, longest: u64) {
         self.max_value_size.store(longest, Ordering::Relaxed);
-        // Errors are ignored because the space is not needed yet.
+        // Preallocation errors are ignored, because the file does not need the extra space yet.
         let _ = self.file.metadata().map(|file| self.reserve_next_growth(file.len()));
     }
 

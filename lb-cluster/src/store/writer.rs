@@ -107,8 +107,8 @@ impl Writer {
         self.shutting_down.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether there is disk space for non-essential writes. If not, triggers another
-    /// check.
+    /// Returns whether there is disk space for non-essential writes. If not, makes the writer thread check
+    /// the free space again.
     pub fn has_room(&self) -> bool {
         let is_low = self.low_on_space.load(Ordering::Relaxed);
         if is_low {

@@ -136,8 +136,8 @@ fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>) {
     }
 }
 
-/// Runs the script once and returns its result with any failure reason, or `None` if the node has
-/// disconnected.
+/// Runs the script once and returns its result with any failure reason. Returns `None` if the cluster node
+/// has closed its end of the `watch` socket.
 fn run_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
     let (program, arguments) = script.words.split_first()?;
     let started = process::program(program)
@@ -208,7 +208,8 @@ mod tests {
         wait_for_state(&mut watch, false);
         std::fs::write(&second, "").unwrap();
         std::fs::remove_file(&first).unwrap();
-        // One script's recovery must not mask the other's failure, in either report order.
+        // The first script now passes again while the second starts to fail. The node must remain
+        // unhealthy, whichever of the two is reported first.
         thread::sleep(Duration::from_millis(100));
         wait_for_state(&mut watch, false);
         std::fs::remove_file(&second).unwrap();

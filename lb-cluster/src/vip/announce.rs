@@ -7,7 +7,8 @@ use std::time::Duration;
 /// Number of announcements in a burst.
 const BURST_LENGTH: u32 = 6;
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
-/// First interval after a burst, which doubles each time up to the maximum below.
+/// Interval between VIP announcements right after a burst. It doubles after each announcement, up to a
+/// maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Minimum interval between announcements, even if bursts are restarted continuously.

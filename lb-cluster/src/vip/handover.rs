@@ -11,10 +11,12 @@ use super::Moment;
 use crate::state::NodeId;
 use std::time::Duration;
 
-/// Delay before another attempt after the successor turned out not to be electable.
+/// Delay before retrying a VIP handover after finding that the chosen successor cannot be elected Raft
+/// leader.
 const PREPARE_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Initial and maximum delay before the next automatic handover, after one in which the VIPs returned to
-/// this node without another node having served them. Each such attempt costs a short outage.
+/// Initial and maximum delay before the next automatic VIP handover after a failed one. A handover has
+/// failed if the VIPs returned to this node before any other node served them. Each such failure causes a
+/// short outage.
 const BOUNCE_BACKOFF: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
 /// Interval between extensions of the time for which draining connections may pass the guard (the VIP
 /// packet filter).
@@ -45,7 +47,7 @@ const UNRELAYED_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Cause {
     /// The operator ran `cluster step-down`.
     Operator,
-    /// A preferred node is available.
+    /// A node that the configuration prefers as VIP holder is available.
     Preferred,
     /// Another node is healthier.
     Unhealthy,
@@ -93,13 +95,15 @@ pub(crate) struct Inputs {
     pub(crate) awaits_predecessor: bool,
     pub(crate) preparation: Option<Preparation>,
     pub(crate) takeover: Takeover,
-    /// Number of sessions and sockets still draining, known once the latest [`Action::List`] has finished.
+    /// Number of sessions and sockets still draining, or `None` until the latest listing of connections
+    /// ([`Action::List`]) has finished.
     pub(crate) remaining: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Starts confirming that the given successor can take over, cancelling any earlier confirmation.
+    /// Starts checking that the given node can take over the VIPs, cancelling any earlier check of this
+    /// kind.
     Prepare(NodeId),
     /// Reports that the handover to the given node was cancelled.
     Abandon(Cause, NodeId),
@@ -110,11 +114,12 @@ pub(crate) enum Action {
     Refuse,
     /// Lists the draining connections and sends the changes to the other nodes.
     List,
-    /// Ends the drain and blocks all VIP traffic. The string is the reason to report if connections remain.
+    /// Stops draining established connections and blocks all VIP traffic. The string is the reason to
+    /// report if connections remain.
     EndDrain(&'static str),
 }
 
-/// A prepared handover: the VIPs may be released.
+/// A VIP handover whose preparation has finished, so that this node may now release the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ready {
     pub(crate) request: Request,
@@ -171,7 +176,7 @@ impl Handover {
         self.drain.is_some_and(|drain| drain.refused.is_none())
     }
 
-    /// Allows the next automatic handover at once.
+    /// Clears the backoff delay, so that the next automatic VIP handover may start at once.
     pub(crate) fn reset_backoff(&mut self) {
         (self.not_before, self.backoff) = (Moment::ZERO, Duration::ZERO);
     }
@@ -242,7 +247,8 @@ impl Handover {
 }
 
 impl Drain {
-    /// Advances the drain. Returns `None` once it has ended.
+    /// Advances the draining of this node's connections after a VIP handover. Returns `None` once draining
+    /// has ended.
     fn step(mut self, inputs: &Inputs, actions: &mut Vec<Action>) -> Option<Self> {
         let now = inputs.now;
         let has_passed = |since: Option<Moment>, time| since.is_some_and(|since| now >= since + time);
@@ -277,8 +283,8 @@ impl Drain {
         Some(self)
     }
 
-    /// Returns whether the list of draining connections is final, because it was made after new connections
-    /// were refused and pending TCP handshakes had time to finish.
+    /// Returns whether the list of draining connections is final. It is final if it was made after this
+    /// node began to refuse new connections and pending TCP handshakes had had time to finish.
     fn has_final_list(&self) -> bool {
         self.refused.zip(self.listed).is_some_and(|(refused, listed)| listed >= refused + HANDSHAKE_GRACE)
     }

@@ -150,14 +150,15 @@ impl ProbeService {
         std::thread::Builder::new().name("lb-pair".into()).spawn(run).map(drop)
     }
 
-    /// Waits for packets and handles them. Fails once the channel is closed.
+    /// Waits for network packets and probe requests, and handles them. Fails once the node has closed the
+    /// request channel.
     fn serve(&mut self) -> io::Result<()> {
         let sockets = self.listeners.iter().chain(self.icmp.iter().map(|(_, socket)| socket));
         let sources = sockets.map(AsFd::as_fd).chain([self.channel.as_fd()]);
         let mut sources: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let _ = poll(&mut sources, PollTimeout::NONE);
-        // Report address conflicts before ICMP echo replies. The node takes a reply as evidence that no
-        // other host had claimed a VIP by then, so it must already know of any earlier conflict.
+        // Report address conflicts before ICMP echo replies. The cluster thread treats a reply as evidence
+        // that no other host had claimed a VIP by then, so every earlier conflict must reach it first.
         if self.report_frames() {
             self.report_replies();
         }
@@ -251,7 +252,8 @@ impl ProbeService {
         icmp.send_to(request.as_flattened(), &SocketAddr::new(*target, 0).into()).map(drop)
     }
 
-    /// Looks up the interfaces and the tie-breaker, which may change while lb runs.
+    /// Looks up the VIPs' interfaces and the address to ping (the configured `tie-breaker` or the default
+    /// gateway), which may change while lb runs.
     fn refresh(&mut self) -> io::Result<()> {
         let places = kernel::places(&self.vips);
         let link = |(vip, place): (&InterfaceAddress, &kernel::VipLocation)| {

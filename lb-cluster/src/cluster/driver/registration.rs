@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(300);
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of added, and of ended, connections in one message.
+/// Maximum length of each of the two lists in one message: the added connections and the ended connections.
 const CONNECTIONS_PER_MESSAGE: usize = 1000;
 
 pub(super) type ConnectionList = Arc<HashSet<Connection>>;
@@ -32,8 +32,9 @@ pub(super) async fn register(
         let current = Arc::clone(&list.borrow_and_update());
         match send_changes(&mut line, &places, known.as_deref(), &current).await {
             Ok(is_accepted) => known = is_accepted.then_some(current),
-            // The next iteration resends the changes. A peer that has lost the connection list rejects them
-            // and then receives the full list.
+            // After a failed send, the next iteration resends the changes to the list of draining
+            // connections. A peer that has lost that list rejects the changes and then receives the full
+            // list.
             Err(error) => tracing::debug!("cluster: cannot register draining connections: {error}"),
         }
         tokio::select! {

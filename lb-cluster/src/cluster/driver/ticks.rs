@@ -14,9 +14,9 @@ const PASSIVE_TICK: Duration = Duration::from_millis(40);
 /// Maximum tick interval of a stable VIP holder. Heartbeat responses, which renew its lease, also
 /// wake it.
 const HOLDER_TICK: Duration = Duration::from_millis(50);
-/// Delay from a received heartbeat to an idle follower's next tick. The tick uses a coarse timer that fires
-/// when the thread next wakes up, so it normally runs when the following heartbeat arrives and costs no
-/// extra wake-up.
+/// Delay from a received heartbeat to an idle follower's next event loop tick. The tick's timer does not
+/// wake the thread promptly, but fires when the thread next wakes up. The tick therefore normally runs when
+/// the following heartbeat arrives, and costs no extra wake-up.
 const IDLE_TICK_DELAY: Duration = Duration::from_millis(75);
 /// Interval at which an idle follower steps its VIP and handover state machines. On the ticks in between,
 /// it only publishes the time of the last leader contact.
@@ -24,7 +24,7 @@ const FULL_STEP_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for which a follower steps the VIP state machine on every tick after the leader has queried whether
 /// it can hold the VIPs.
 const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
-/// Minimum delay before an idle follower's next tick.
+/// Minimum delay before an idle follower's next event loop tick.
 const MIN_TICK_DELAY: Duration = Duration::from_millis(10);
 
 impl Driver {
@@ -40,9 +40,9 @@ impl Driver {
         let leads = status.role == Role::Leader;
         self.node.rest(leads || heard.is_some());
         if leads {
-            // Clear the time of the last contact with the previous leader. Otherwise, after stepping down,
-            // this node would take that old time for an election timeout and campaign against its
-            // successor.
+            // This node is now the leader, so clear the time of its last contact with the previous leader.
+            // If that stale time were kept, this node would see an expired election timeout as soon as it
+            // stepped down, and would campaign against its successor.
             self.node.forget_leader_contact();
         }
         if leads && now >= self.next_heartbeat {
@@ -52,8 +52,10 @@ impl Driver {
         heard
     }
 
-    /// Handles the leader's query whether this node can hold the VIPs: requests a fresh status from the VIP
-    /// backend, and skips no tick for `HEALTH_QUERY_WINDOW` so that the result is picked up promptly.
+    /// Handles the leader's query whether this node can hold the VIPs. Requests a fresh status from the
+    /// component that configures the VIPs in the kernel. An idle follower normally steps its VIP state
+    /// machine only on some ticks; for the next `HEALTH_QUERY_WINDOW` it does so on every tick, to read
+    /// that status promptly.
     pub(super) fn on_health_query(&mut self) {
         self.config.backend.look();
         self.full_step_times.1 = now() + HEALTH_QUERY_WINDOW;

@@ -47,7 +47,7 @@ pub struct Shown {
     pub foreign: Vec<Verdict>,
 }
 
-/// Summary of shared health for metrics.
+/// Metrics about the server health states that the cluster's nodes share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
     /// Whether this node currently uses the server health states agreed by the cluster.
@@ -60,7 +60,7 @@ pub struct Tally {
 }
 
 impl Health {
-    /// Returns a snapshot of the shared health of all servers.
+    /// Returns a snapshot of every server's cluster-wide health state, for status commands.
     pub fn shown(&self) -> Shown {
         let now = self.now();
         let inside = self.lock();
@@ -73,8 +73,8 @@ impl Health {
             at: known.get(id).map(|verdict| verdict.at),
             prober: core.has_quorum().then(|| core.probe_group(id, now).prober),
             views: views(target, core.me(), known.get(id)),
-            // Prefer the state that the proxy engine uses for the server, because the copy in `Core` may
-            // not reflect the cluster's latest decision yet.
+            // Prefer the state stored in the proxy's own server object, because the copy in `target.state`
+            // may not reflect the cluster's latest decision yet.
             state: inside
                 .servers
                 .get(&id)

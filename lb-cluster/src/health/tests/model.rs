@@ -1,5 +1,6 @@
-//! Deterministic model of nodes, servers and the network on a virtual clock. Nodes run checks like
-//! the engine, commits and frames are delayed, and all randomness comes from one seed.
+//! Deterministic model of nodes, servers and the network on a virtual clock. Nodes run health checks as the
+//! real proxy does, Raft commits and messages between nodes are delayed, and all randomness comes from one
+//! seed.
 
 use crate::health::core::{Core, HealthEvent};
 use crate::health::{Frame, Standing, View};
@@ -271,8 +272,8 @@ impl World {
         self.wake(node);
     }
 
-    /// Delivers the wake-ups that `node`'s shared-health logic has requested to its simulated check tasks,
-    /// and records the events that it has emitted.
+    /// Wakes the simulated health check tasks for which `node` has requested a wake-up, and records the
+    /// health events that the node has emitted.
     fn wake(&mut self, node: usize) {
         let own = &mut self.nodes[node];
         for (id, wake) in std::mem::take(&mut own.core.wakes) {
@@ -314,7 +315,7 @@ impl World {
             }
     }
 
-    /// Simulates one step of the engine's check task for a server.
+    /// Simulates one step of the task that runs the health check of `server` on `node`.
     fn check(&mut self, node: usize, server: usize) {
         let now = self.now;
         if let Some((end, good, status)) = self.nodes[node].tasks[server].busy {

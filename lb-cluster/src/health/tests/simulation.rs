@@ -1,4 +1,5 @@
-//! Simulations of shared health under faults, checking safety invariants and detection times.
+//! Simulations of `shared-health` (server health states agreed by the cluster) under faults, checking
+//! safety invariants and failure detection times.
 
 use super::model::{COMMIT, DOWN, FALL, FAST, INTER, Node, RISE, Reach, TIMEOUT, World};
 use crate::health::Standing;
@@ -16,7 +17,8 @@ fn haproxy(hangs: bool) -> Duration {
     INTER + FAST * (FALL - 1) + check * FALL
 }
 
-/// Returns the detection time allowed with shared health: HAProxy's plus the coordination overhead.
+/// Returns the maximum time in which the cluster must detect a dead server: HAProxy's detection time plus
+/// the overhead of agreeing through Raft.
 fn allowed(hangs: bool) -> Duration {
     // Allow a margin on top of HAProxy's detection time, because the simulation advances in 5 ms steps and
     // nodes apply a Raft commit a few steps late.
@@ -29,7 +31,8 @@ fn each(mut run: impl FnMut(u64, usize)) {
     }
 }
 
-/// Asserts that no node marks a server down that both it and a majority of live nodes can reach.
+/// Asserts that no node marks a server down while that node and a majority of the live nodes can reach the
+/// server.
 fn assert_none_lost(world: &World, seed: u64) {
     for server in 0..world.servers.len() {
         let reaches = |node: usize| world.reach[node][server] == Reach::Good && world.servers[server].alive;
@@ -182,8 +185,8 @@ fn differing_check_definitions_are_not_shared() {
         world.set_reach(odd, Reach::Refused);
         world.reach[odd][0] = Reach::Good;
         world.run(SECOND * 10, |world| assert_none_lost(world, seed));
-        // The last node's check of server 3 differs from the other nodes' check, so its result is not
-        // shared and that node alone marks the server down.
+        // Node `odd` is configured with a different health check for server 3 than the other nodes. Its
+        // result is therefore not shared, and it alone marks the server down.
         assert_eq!(world.nodes[odd].state[3], Standing::Down, "seed {seed}");
         assert!(world.nodes[..odd].iter().all(|node| node.state[3] == Standing::Up), "seed {seed}");
     });
@@ -193,8 +196,8 @@ fn differing_check_definitions_are_not_shared() {
 fn lone_verdict_is_rechecked_by_nodes_that_add_the_server() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 4);
-        // A new configuration reaches one node first, and only that node cannot reach the new
-        // server.
+        // Scenario: a new configuration adds a server and reaches one node first. That node is the only one
+        // that cannot reach the new server.
         let (first, new) = (world.rng.usize(..nodes), world.nodes[0].ids[0]);
         world.reach[first][0] = if world.rng.bool() { Reach::Refused } else { Reach::Silent };
         for node in (0..nodes).filter(|node| *node != first) {
@@ -323,8 +326,8 @@ fn random_faults_never_take_down_a_reachable_server() {
                     world.servers[server].alive = false;
                     world.run(SECOND * 4, |world| assert_none_lost(world, seed));
                     world.servers[server].alive = true;
-                    // Run without asserting that reachable servers are up, because the revived server stays
-                    // marked down until it has passed enough checks.
+                    // Run without asserting that reachable servers are up, because a server that has just
+                    // recovered stays marked down until it has passed enough checks.
                     world.run(SECOND * 4, |_| ());
                 }
                 1 => {

@@ -1,4 +1,4 @@
-//! Faults of disks, links, nftables guards and clocks.
+//! Simulated faults of disks, network links, the VIP packet filter and clocks.
 
 use super::start_later;
 use crate::sim::disk::FlushLatency;
@@ -17,8 +17,8 @@ pub(super) fn flush_guard(index: usize) {
             return false;
         }
         let holds = sim.holds(index);
-        // Do not remove the guard (the nftables rules that block the VIP without a lease) while a previous
-        // lb process has left the VIP on the interface.
+        // Skip this fault, which deletes the VIP packet filter, while a VIP left behind by a previous lb
+        // process is still on the interface.
         if this.kernel.address > now && !holds {
             return false;
         }

@@ -30,29 +30,31 @@ use rate_limit::RateLimiter;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum time that the call to open the guard (the VIP packet filter) may take. The guard's timeout is
-/// relative, so a slow call postpones its expiry by the same time. The kernel's own delay in closing the
-/// guard is additional.
+/// Maximum time that the call which lets traffic through the VIP packet filter may take. The call passes a
+/// relative timeout, so a slow call makes the filter block traffic correspondingly later. Any delay of the
+/// kernel in enforcing the timeout adds to this.
 const MAX_OPEN_DURATION: Duration = Duration::from_millis(3);
-/// Maximum number of attempts to open the guard (the VIP packet filter). An attempt that takes longer than
-/// `MAX_OPEN_DURATION` is repeated.
+/// Maximum number of attempts to make the packet filter admit VIP traffic. An attempt that takes longer
+/// than `MAX_OPEN_DURATION` is repeated, because the filter's relative timeout would then expire too late.
 const MAX_OPEN_ATTEMPTS: u32 = 3;
 /// Delay before retrying a failed installation of the guard, the nftables filter on VIP traffic.
 const REBUILD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum time by which one command can extend a drain, during which established connections to released
 /// VIPs continue.
 const MAX_DRAIN_EXTENSION: Duration = Duration::from_secs(2);
-/// Shortest time for which the guard (the nftables filter on VIP traffic) can be opened, since the kernel
-/// counts timeouts in milliseconds.
+/// Shortest time for which the VIP packet filter can be set to admit traffic, since the kernel counts
+/// timeouts in milliseconds.
 const MIN_GUARD_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// State of the VIP agent, which executes commands on a `Kernel`.
+/// State of the VIP agent, the privileged helper that executes the cluster thread's VIP commands on a
+/// `Kernel`.
 #[derive(Debug)]
 pub struct VipAgent<K> {
     kernel: K,
-    /// Lease length: the maximum time for which one command can make the nftables guard admit VIP traffic.
+    /// Length of the VIP lease: the maximum time for which one command can make the packet filter admit VIP
+    /// traffic.
     lease: Duration,
-    /// Time until which the guard admits VIP traffic, if it is open.
+    /// Time until which the packet filter admits VIP traffic, or `None` if the VIPs are not held.
     until: Option<Moment>,
     /// Deadline for established connections that drain after the VIPs were released.
     drains: Option<Moment>,
@@ -112,8 +114,8 @@ impl<K: Kernel> VipAgent<K> {
                 self.pending = (0..self.kernel.frames()).collect();
                 self.send();
             }
-            // Do not add or announce the VIPs while the nftables guard blocks their traffic. The agent
-            // reports the guard failure, which makes the node release the VIPs.
+            // Do not add or announce the VIPs while the VIP packet filter blocks their traffic. The agent
+            // reports the filter's failure, which makes the node release the VIPs.
             Order::Address | Order::Announce => {}
             Order::Remove => {
                 self.pending.clear();
@@ -138,7 +140,7 @@ impl<K: Kernel> VipAgent<K> {
         log_relay_error("update the connection relay", self.kernel.route(places, connections, relays));
     }
 
-    /// Handles kernel events: removal of the nftables guard or of a VIP, link changes and address
+    /// Handles kernel events: removal of the VIP packet filter or of a VIP, link changes and address
     /// conflicts.
     pub fn hear(&mut self, told: KernelEvents) {
         let held = self.until.is_some();
@@ -157,7 +159,8 @@ impl<K: Kernel> VipAgent<K> {
         self.report.claims += u64::from(if held { told.claims } else { 0 });
     }
 
-    /// Handles expired deadlines, retries the guard installation and sends pending announcements.
+    /// Handles expired deadlines, retries a failed installation of the VIP packet filter and sends pending
+    /// VIP announcements.
     pub fn tick(&mut self) {
         let now = self.kernel.now();
         if self.until.is_some_and(|until| now >= until) {
@@ -226,8 +229,9 @@ impl<K: Kernel> VipAgent<K> {
             if time > self.lease || self.kernel.open(time).is_err() {
                 break;
             }
-            // The guard's timeout is relative. If the process was paused during the call, the guard would
-            // close too late, so the loop sets the timeout again.
+            // The VIP packet filter admits traffic for a duration, not until a fixed time. If the process
+            // was paused during the `open` call, traffic would be admitted beyond `until`, so the loop
+            // recomputes the duration and tries again.
             if self.kernel.now() <= now + MAX_OPEN_DURATION {
                 (self.until, self.drains) = (Some(until), None);
                 return;
@@ -242,8 +246,8 @@ impl<K: Kernel> VipAgent<K> {
         self.kernel.close();
     }
 
-    /// Releases the VIPs but lets established connections continue. Does nothing if the nftables guard was
-    /// lost, because that has already cut those connections off.
+    /// Releases the VIPs but lets established connections continue. Does nothing if the VIP packet filter
+    /// was removed externally, because the agent has then already cut those connections off.
     fn drain(&mut self, until: Moment) {
         if !self.built || self.failed {
             return;

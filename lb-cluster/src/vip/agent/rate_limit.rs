@@ -5,7 +5,8 @@ use std::time::Duration;
 
 /// Number of frames that may be sent back to back.
 const BURST: u32 = 10;
-/// Interval between frames after a burst. Together with the burst, this allows fifty in any second.
+/// Interval between VIP announcement frames once the `BURST` allowance is used up. The two constants
+/// together allow at most fifty frames in any second.
 const FRAME_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Token bucket for announcement frames.

@@ -12,7 +12,8 @@ pub(super) const MAX_COMMAND_SIZE: usize = 24 << 10;
 /// Maximum number of TCP connections listed in one command to the VIP agent.
 pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
 
-/// Command to the VIP agent. Commands cannot choose which VIPs the agent manages.
+/// Command to the VIP agent, the privileged helper that configures the VIPs in the kernel. Commands cannot
+/// choose which VIPs the agent manages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
     /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
@@ -32,16 +33,16 @@ pub enum Order {
     Announce,
     /// Blocks VIP traffic except that of TCP connections, which may drain until the given time.
     Drain(Moment),
-    /// Starts relaying packets of connections that are not open on this node to the previous VIP holder at
-    /// these locations.
+    /// Starts relaying packets of connections that are not open on this node to the previous VIP holder,
+    /// whose MAC addresses are listed.
     Relay(Vec<VipLocation>),
     /// Registers connections that the previous VIP holder still serves, so that their packets are relayed
     /// to it.
     Name(Vec<Connection>),
     /// Marks the list of connections relayed to the previous VIP holder as complete.
     Settle,
-    /// Stops relaying packets to the previous VIP holder at these locations, or to all previous holders if
-    /// the list is empty.
+    /// Stops relaying packets to the previous VIP holder whose MAC addresses are listed, or to all previous
+    /// holders if the list is empty.
     RelayNoMore(Vec<VipLocation>),
 }
 
@@ -49,7 +50,8 @@ pub enum Order {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Command {
     Order(Order),
-    /// Starts (`true`) or stops relaying these connections to the node at these locations.
+    /// Starts (`true`) or stops relaying the packets of these connections to the node whose MAC addresses
+    /// are listed.
     Route(Vec<VipLocation>, Vec<Connection>, bool),
 }
 
@@ -65,12 +67,13 @@ pub struct Report {
     pub able: bool,
     /// Whether all interfaces have carrier.
     pub carrier: bool,
-    /// Number of events that required announcing the VIPs again.
+    /// Number of events after which the held VIPs must be announced again: a VIP was removed, a link came
+    /// up or another host claimed a VIP.
     pub stirred: u64,
     /// Number of frames in which another host claimed a VIP held by this node.
     pub claims: u64,
-    /// Number of commands to let VIP traffic through that arrived too late to be applied, so that the VIP
-    /// agent blocked the traffic instead.
+    /// Number of times that a command to let VIP traffic through could not be applied, for example because
+    /// it arrived too late. The VIP agent then blocks the traffic instead.
     pub fenced: u64,
 }
 

@@ -43,8 +43,9 @@ pub(in crate::vip) fn probe(mac: Mac, ip: IpAddr) -> (u16, Vec<u8>) {
     (IPV6, parts.concat())
 }
 
-/// Builds an ARP probe for address 0.0.0.0, which other hosts ignore. In a two-node cluster, it is used to
-/// send `tag` to the other node.
+/// Builds an ARP probe for address 0.0.0.0, which other hosts ignore, with `tag` as the target MAC address.
+/// In a two-node cluster, the tag signals to the peer that this node holds the VIPs or intends to acquire
+/// them.
 pub(in crate::vip) fn tagged(mac: Mac, tag: Mac) -> Vec<u8> {
     arp_probe(mac, tag, Ipv4Addr::UNSPECIFIED)
 }
@@ -119,7 +120,8 @@ pub(in crate::vip) fn advertisements_only() -> [SockFilter; 8] {
     ]
 }
 
-/// Returns the MAC and IP address that an ARP frame or neighbour advertisement associates.
+/// Parses an ARP frame or neighbour advertisement and returns the MAC address and the IP address claimed
+/// for it.
 pub(in crate::vip) fn claim(frame: &[u8]) -> Option<(Mac, IpAddr)> {
     let arp = || arp_claim(frame).map(|(mac, ip)| (mac, ip.into()));
     arp().or_else(|| advertised(frame).map(|(mac, ip)| (mac, ip.into())))

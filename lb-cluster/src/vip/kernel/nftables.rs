@@ -38,7 +38,8 @@ pub(super) const DYNAMIC: u32 = 0x20;
 pub(super) const REGISTER: u32 = 1;
 /// `NFT_REG32_00`, the first of the consecutive 4-byte registers.
 pub(super) const FIRST_WORD_REGISTER: u32 = 8;
-/// `NFT_REG_4`, the 16-byte register for map lookup results. No key is long enough to overlap it.
+/// `NFT_REG_4`, the 16-byte register for map lookup results. Lookup keys are loaded into the preceding
+/// registers and are too short to reach this one.
 pub(super) const VALUE_REGISTER: u32 = 4;
 const VERDICT: u32 = 0;
 

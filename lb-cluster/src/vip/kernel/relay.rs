@@ -27,8 +27,8 @@ const CONNECTION_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time in milliseconds for which a connection stays marked as served by this node, so that it is not
 /// relayed. Comfortably longer than `CONNECTION_LIST_TIMEOUT`.
 const LOCAL_TTL_MS: u64 = 30_000;
-/// Time in milliseconds for which a connection stays marked as local if it reuses the addresses and
-/// ports of a relayed one.
+/// Time in milliseconds for which a new connection to this node is exempt from relaying if it reuses the
+/// addresses and ports of a connection that is relayed to a previous VIP holder.
 const REUSED_PORT_TTL_MS: u64 = 24 * 3600 * 1000;
 /// Maximum number of relayed connections, and of local connections tracked during a handover.
 pub const MAX_RELAYED_CONNECTIONS: usize = 1 << 18;
@@ -67,7 +67,8 @@ pub(super) struct RelayInterface {
     pub(super) mac: Mac,
 }
 
-/// State of the relay table. Its methods return the nftables batches that apply each change.
+/// State of the nftables table that relays packets to previous VIP holders. Its methods return the nftables
+/// batches that apply each change.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relay {
     table: String,
@@ -197,8 +198,8 @@ impl Relay {
         [vec![self.build(interfaces)], self.change(&relayed, msg_type::NEW_ELEMENT)].concat()
     }
 
-    /// Stops relaying packets of unknown connections to the previous VIP holder. Called once that node has
-    /// sent the complete list of its connections.
+    /// Stops relaying packets of unlisted connections to the previous VIP holder. Called once that node has
+    /// sent the complete list of the connections that it still serves.
     pub(super) fn settle(&mut self) -> Vec<u8> {
         self.local = HashSet::new();
         self.awaiting_list = false;
@@ -296,8 +297,8 @@ impl Relay {
             }
             for (number, way) in interfaces.iter().enumerate() {
                 let chain = format!("in{number}");
-                // This priority makes the chain run directly after that of the guard, which blocks VIP
-                // traffic without a lease.
+                // This priority makes the relay chain run directly after the chain that blocks VIP traffic
+                // while this node has no lease.
                 table.chain(batch, &chain, 0, GUARD_PRIORITY + 1, &way.interface);
                 FAMILIES.iter().for_each(|kind| write(&table, batch, &chain, *kind, way));
             }
@@ -349,8 +350,8 @@ fn write(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, kind: IpFami
         load_key(list, kind);
         add_to_set(list, &own_set(kind), LOCAL_TTL_MS);
     });
-    // A SYN that reuses a relayed connection's ports starts a local connection, which must stay
-    // local.
+    // A SYN with the addresses and ports of a relayed connection starts a new connection to this node. Mark
+    // it as local, so that its later packets are not relayed.
     rule(batch, &|list| {
         begins(list);
         load_key(list, kind);
@@ -389,8 +390,8 @@ fn write(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, kind: IpFami
     }
 }
 
-/// Loads the packet's connection in the layout of [`key`], with each port padded to its own 4-byte
-/// register.
+/// Appends expressions that load the packet's addresses and ports into registers, in the layout of [`key`].
+/// Each port is padded to its own 4-byte register.
 fn load_key(list: &mut MessageBuffer, kind: IpFamily) {
     let (from, to) = if kind == IpFamily::V4 { (12, 16) } else { (8, 24) };
     let words = kind.length() / 4;
@@ -400,8 +401,8 @@ fn load_key(list: &mut MessageBuffer, kind: IpFamily) {
     payload(list, FIRST_WORD_REGISTER + 2 * words + 1, TRANSPORT_HEADER, 2, 2);
 }
 
-/// Loads the connection of the outgoing packet that an ICMP error quotes, like [`load_key`]. Linux
-/// sends TCP without IP options or extension headers, so the offsets are fixed.
+/// Like [`load_key`], but loads the addresses and ports of the outgoing packet that an ICMP error quotes.
+/// Linux sends TCP without IP options or extension headers, so the offsets are fixed.
 fn load_quoted_key(list: &mut MessageBuffer, kind: IpFamily) {
     const ICMP_HEADER: u32 = 8;
     let (length, words) = (kind.length(), kind.length() / 4);
@@ -435,7 +436,7 @@ fn octets(ip: IpAddr) -> Vec<u8> {
     }
 }
 
-/// Returns the `nft(8)` data type ID of the concatenation address, port, address, port.
+/// Returns the `nft(8)` data type ID of a connection key, which concatenates two pairs of address and port.
 fn connection_type(kind: IpFamily) -> u32 {
     const PORT: u32 = 13;
     [PORT, kind.data_type(), PORT].iter().fold(kind.data_type(), |all, part| all << 6 | part)
@@ -447,12 +448,14 @@ fn settling(kind: IpFamily) -> String {
     format!("settling{}", kind.version())
 }
 
-/// Returns the name of the set of local connections that could be mistaken for relayed ones.
+/// Returns the name of the nftables set of connections that this node serves itself and that would
+/// otherwise be mistaken for connections to relay.
 fn own_set(kind: IpFamily) -> String {
     format!("own{}", kind.version())
 }
 
-/// Returns the name of the map from relayed connections to the MAC address of their node.
+/// Returns the name of the nftables map from each relayed connection to the MAC address of the node that
+/// serves it.
 fn others(kind: IpFamily) -> String {
     format!("others{}", kind.version())
 }

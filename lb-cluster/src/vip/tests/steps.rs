@@ -103,7 +103,7 @@ fn repeated_guard_loss_backs_off_exponentially() {
     let mut holder = holder();
     let mut taken = Vec::new();
     for now in (1000..40_000).step_by(10) {
-        // Simulate a guard (the VIP packet filter) that is lost as soon as the VIPs are acquired.
+        // Simulate a VIP packet filter that disappears every time this node acquires the VIPs.
         let guarded = holder.held_until().is_none();
         let inputs = Inputs { guarded, other_fit: false, ..leader(now, now - 5) };
         if let Some(Action::Acquired(_)) = holder.step(&inputs).last() {
