@@ -3,8 +3,8 @@
 use crate::message::Messages;
 use haproxy_cfg_parser::{World, evaluate_condition};
 
-/// Returns the exit code: 0 if the condition is true, 1 if it is false, 2 if it cannot be
-/// evaluated.
+/// Evaluates a configuration condition for `lb -cc`. Returns the exit code: 0 if the condition is true, 1
+/// if it is false, 2 if it cannot be evaluated.
 pub(crate) fn evaluate(condition: &str, world: &dyn World, messages: &Messages) -> u8 {
     match evaluate_condition(condition, world) {
         Ok(true) => 0,

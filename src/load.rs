@@ -83,7 +83,8 @@ static ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
 /// Reads, validates and compiles the configuration at startup, printing all diagnostics.
 ///
 /// # Errors
-/// A [`Failure`]; the exit code is then 1.
+/// Fails if there is no configuration file, or if the configuration is unreadable or invalid. The process
+/// then exits with code 1.
 pub(crate) fn load(options: &Options, messages: &Messages) -> Result<Loaded, Failure> {
     prepare(options)?;
     load_in(options, messages, &HostWorld::new(options), Stage::Start)
@@ -106,10 +107,11 @@ fn prepare(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads, validates and compiles the configuration through `world`, printing all diagnostics.
+/// Reads, validates and compiles the configuration, printing all diagnostics. `world` provides access to
+/// files and the environment.
 ///
 /// # Errors
-/// A [`Failure`].
+/// Fails if there is no configuration file, or if the configuration is unreadable or invalid.
 pub(crate) fn load_in(
     options: &Options,
     messages: &Messages,
@@ -154,8 +156,8 @@ pub(crate) fn load_in(
         config.proxies.clear();
     }
     let mut held = node.as_ref().map(cluster::held_vips).unwrap_or_default();
-    // A VIP added by a reload only takes effect after a restart. Treat it as a VIP already, so that the
-    // `bind` lines that use it are accepted now.
+    // The cluster only starts managing a VIP added by a reload after the next restart. Add its address to
+    // the known VIPs anyway, so that `bind` lines that use it pass validation now.
     for added in config.cluster.iter().filter(|_| node.is_some()).flat_map(cluster::held_vips) {
         if held.iter().all(|known| known.ip != added.ip) {
             held.push(added);

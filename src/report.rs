@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Output format of an explicitly requested report, which is printed even for a valid
-/// configuration.
+/// Output format of the HAProxy compatibility report when it is requested on the command line. It is then
+/// printed even for a valid configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReportFormat {
     /// Human-readable text (`--report`).
@@ -50,7 +50,8 @@ impl<'a> Item<'a> {
 /// Report items by subject and then by reason, in alphabetical order.
 type Subjects<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Item<'a>>>;
 
-/// Differences between lb's and HAProxy's handling of a configuration, which need not be valid.
+/// Report of the differences between how lb and HAProxy handle a configuration. It can also be built for an
+/// invalid configuration.
 pub(crate) struct Report {
     gaps: Vec<Gap>,
 }

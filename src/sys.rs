@@ -53,8 +53,8 @@ pub(crate) fn add_environment(added: &[(&str, String)]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns resident pages that contain only zeros to the kernel. Huge pages make many such pages
-/// resident.
+/// Reduces memory use by releasing resident pages that contain only zeros. Huge pages make many such pages
+/// resident even though they were never written.
 ///
 /// # Errors
 /// Fails on an OS error or if the process has more than one thread.

@@ -55,8 +55,8 @@ fn haproxy_unit_matches_lb_unit_except_for_names() {
     assert_eq!(std::fs::read_to_string(packaging.join("as-haproxy/haproxy.service")).unwrap(), expected);
 }
 
-/// lb accepts the unit's `ExecReload` command line. With an invalid configuration it fails, with a
-/// message, before the reload signal is sent.
+/// Checks that lb accepts the `ExecReload` command line of the systemd unit. With an invalid configuration,
+/// that command must print an error and fail before the reload signal is sent.
 #[test]
 fn systemd_unit_validates_the_config_before_reloading() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -18,8 +18,9 @@ pub(crate) struct Channel(OwnedFd);
 pub(crate) enum ChannelMessage {
     /// The worker has started accepting connections.
     Ready,
-    /// Reload request: the bundle of files that were read, the newly bound sockets, and whether to
-    /// close the previous configuration's sessions immediately.
+    /// Reload request from the monitor process to the worker. The fields are a descriptor for the contents
+    /// of the files that the monitor read, the newly bound sockets, and whether to close the previous
+    /// configuration's sessions immediately.
     Reload(OwnedFd, Vec<OwnedFd>, bool),
     /// The worker has applied the reload.
     Reloaded,

@@ -1,5 +1,5 @@
-//! Postpones a stop signal while clients still depend on this node, because the next VIP holder's
-//! `notify` command has yet to move a cloud address.
+//! Postpones a stop signal while client traffic still reaches this node. With a cloud address, that lasts
+//! until the `notify` command of the next VIP holder has moved the address.
 
 use super::worker::VIP_DRAIN_TIMEOUT;
 use lb_cluster::Cluster;
@@ -23,8 +23,8 @@ impl PostponedStop {
         self.pending.map(|_| Instant::now() + POLL_INTERVAL)
     }
 
-    /// Returns the signals to handle now: those in `received`, without one that is postponed, and with
-    /// one whose wait has ended.
+    /// Returns the signals to handle now. These are the `received` signals, except for a stop signal that
+    /// has to be postponed. A signal postponed earlier is included once its wait is over.
     pub(super) fn filter(
         &mut self,
         received: impl IntoIterator<Item = Signal>,

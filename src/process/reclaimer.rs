@@ -75,8 +75,8 @@ mod tests {
         let sweep = || {
             sweeps.set(sweeps.get() + 1);
             match sweeps.get() {
-                // On the third sweep, report that nothing is left to free, and simulate another reload by
-                // sending a wake-up.
+                // On the third call of `sweep`, which stands in for freeing old configurations, report that
+                // nothing is left to free. Also send a wake-up to simulate another reload.
                 3 => wake.replace(None).is_some_and(|sender| {
                     let _ = sender.try_send(());
                     wake.set(Some(sender));

@@ -1,12 +1,12 @@
 //! Configuration reload while the proxy is running.
 //!
-//! Every fallible step happens before any state changes. The privileged process reads the files and
-//! binds the sockets. If that is the monitor, it sends the files ([`Bundle`]) and sockets to the
-//! worker, which compiles the new plan on top of the running one.
+//! Every fallible step happens before any state changes. The privileged process reads the files and binds
+//! the sockets. If that is a separate monitor process, it sends the files ([`Bundle`]) and sockets to the
+//! worker. The worker then compiles the new configuration, reusing state from the running one.
 //!
 //! Reading and compiling run on a low-priority thread that yields the CPU at short intervals
-//! (`lb_core::engine::Yielding`), so that a reload does not add latency to requests. A change to a
-//! setting that a running process cannot apply produces a warning.
+//! (`lb_core::engine::Yielding`), so that a reload does not add latency to requests. A change to a setting
+//! that a running process cannot apply produces a warning.
 
 use super::bundle::{Bundle, Overlay, Recorder, Replay};
 use super::channel::{Channel, ChannelMessage};
@@ -126,8 +126,8 @@ impl Reloader {
         checked.map_or_else(|()| Err(logs.clone()), |()| Ok(logs.clone()))
     }
 
-    /// Reloads in single-process mode: reads the files, binds new sockets and switches the engine
-    /// to the new plan.
+    /// Reloads in single-process mode: reads the configuration files, binds new sockets and switches the
+    /// running proxy (`engine`) to the new configuration.
     pub(crate) fn reload_in_process(&mut self, engine: &Engine) -> Result<(), ReloadError> {
         let running = engine.plan();
         let loaded = run_at_low_priority(|| self.load(&HostWorld::new(&self.options), Some(&running), true))?;
@@ -137,8 +137,9 @@ impl Reloader {
         Ok(())
     }
 
-    /// Performs the monitor's side of a reload: reads the files, binds the addresses not in `known`
-    /// and has the worker switch over.
+    /// Performs the monitor process's side of a reload: reads the configuration files, binds the addresses
+    /// that are not already bound (`known`), and sends both to the worker so that it switches to the new
+    /// configuration.
     pub(crate) fn reload_in_monitor(
         &mut self,
         channel: &Channel,
@@ -176,8 +177,9 @@ impl Reloader {
         }
     }
 
-    /// Performs the worker's side of a reload: compiles the monitor's bundle on top of the running
-    /// plan and switches to it.
+    /// Performs the worker's side of a reload. Compiles the configuration files that the monitor process
+    /// has read and sent in `file`, reusing state from the running configuration, and then switches to the
+    /// result.
     pub(crate) fn reload_in_worker(
         &mut self,
         engine: &Engine,

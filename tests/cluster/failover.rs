@@ -5,12 +5,12 @@ use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
 use std::time::Duration;
 
-/// Stops the holder with `signal` and checks that another node takes over and requests fail only in
-/// between. Returns the old and new holder.
+/// Stops the node that holds the VIP with `signal`. Checks that another node takes over, and that requests
+/// fail only during the failover. Returns the indices of the old and new VIP holders.
 fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
     let first = site.holder();
-    // A soft-stopping node drops SYNs just before it exits, and clients retransmit them after a second, so
-    // use a longer client timeout.
+    // On a soft stop (SIGUSR1), the node drops SYNs just before it exits. The test client retransmits them
+    // after one second, so give it a longer timeout in that case.
     let patience = if signal == Signal::SIGUSR1 { 3 } else { 1 };
     let watch = Watch::with_timeout(site.front, Duration::from_secs(patience));
     watch.wait_for_responses(&Site::name(first));

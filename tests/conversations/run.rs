@@ -27,8 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The log is considered complete after this long without a new line.
 const LOG_QUIET_PERIOD: Duration = Duration::from_millis(200);
 
-/// Configuration prefix. Its short timeouts make the proxy end and log a stalled message before the
-/// client gives up.
+/// Start of the proxy configuration used in these tests. Its timeouts are short, so that the proxy aborts
+/// and logs a stalled request or response before the test client gives up.
 const CONFIG_PREFIX: &str = "global
     nbthread 1
     maxconn 2000

@@ -91,8 +91,9 @@ fn configuration() -> String {
     text
 }
 
-/// Runs `program` under a separate helper process, because `getrusage` only reports the peak memory
-/// of the largest child.
+/// Measures the CPU time and peak memory that `program` needs to load `file`. Each measurement uses its own
+/// helper process as the parent, because `getrusage` reports only the highest peak among all of a process's
+/// children.
 fn measure(program: &Path, file: &Path) -> Cost {
     let done = Command::new(env::current_exe().unwrap()).arg(MEASURE).args([program, file]).output().unwrap();
     let errors = String::from_utf8_lossy(&done.stderr);

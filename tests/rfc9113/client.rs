@@ -86,9 +86,9 @@ frontend counts
         let source = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 160, 0, 0)) + self.clients);
         let mut client = Client::new(connect(source, self.front)?);
         client.send(&[PREFACE, &frame(SETTINGS, 0, 0, &[]), bytes].concat());
-        // Follow the test's frames with a PING and a final request. The PING ack shows that the proxy has
-        // processed the connection-level frames, and the response that it has processed the earlier
-        // streams.
+        // After the test case's frames, send a PING and a final request. The PING acknowledgement shows
+        // that the proxy has processed the connection-level frames. The response to the request shows that
+        // it has processed the earlier streams.
         client.send(&frame(PING, 0, 0, b"all done"));
         client.read_until(|received| received.pong)?;
         let get = fields(&[(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")]);

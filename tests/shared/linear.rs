@@ -43,8 +43,8 @@ pub(crate) fn is_linearizable<T: Ord + Copy>(history: &[Operation<T>], first: u6
     let mut open = vec![(vec![false; operations.len()], first)];
     while let Some((done, value)) = open.pop() {
         let left = || operations.iter().zip(&done).enumerate().filter(|(_, (_, done))| !**done);
-        // The next operation must have been called before the earliest response among those
-        // remaining.
+        // An operation can be linearised next only if it was called before any of the remaining operations
+        // returned. `limit` is the earliest of those return times.
         let Some(limit) = left().filter_map(|(_, (operation, _))| operation.answered).min() else {
             return true;
         };

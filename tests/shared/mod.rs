@@ -1,5 +1,5 @@
-//! Replication tests with three lb processes on loopback: runtime API changes reach every node in
-//! the same order and persist.
+//! Replication tests with a cluster of three lb processes on loopback. Runtime API changes must reach every
+//! node in the same order and must persist.
 
 mod certificates;
 mod commands;

@@ -276,8 +276,8 @@ impl Site {
     }
 
     /// Injects a fault into the VIP holder while a test client sends traffic, waits for another host to
-    /// respond, and removes the fault. With keepalived, the test client may keep reaching the faulty host
-    /// throughout.
+    /// respond, and removes the fault. When keepalived is tested instead of lb, it is not a failure if no
+    /// other host ever responds.
     pub(crate) fn run_fault(&mut self, fault: Fault, round: usize) -> Episode {
         let first = self.holder();
         let client = Client::start(&self.world, self.is_lb());

@@ -41,8 +41,8 @@ fn one_vip_moves_without_dropping_any_connection() {
         assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     }
     assert_eq!(site.holder(), 0);
-    // The VIP must return to its preferred node, and the connections opened before it moved away must still
-    // work.
+    // The third VIP, which `cluster step-down` moved away, must return to its preferred node. The
+    // connections opened before the move must keep working.
     let is_back = || {
         assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
         site.responder(THIRD) == Some(1)

@@ -1,5 +1,5 @@
-//! Maps the simple and extended query protocols to session calls. `pgwire` encodes and decodes the
-//! messages.
+//! Handles PostgreSQL's simple and extended query protocols by calling the client's `Session`. The `pgwire`
+//! crate encodes and decodes the messages.
 
 use crate::session::{Outcome, Prepared, Session, Transaction};
 use crate::sqlstate::error;
@@ -128,8 +128,8 @@ impl SimpleQueryHandler for QueryHandler {
                 _ => client.feed(PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await?,
             }
         }
-        // Set the status explicitly: `pgwire` would infer it from the responses, which do not
-        // reflect every transition.
+        // Set the transaction status explicitly. `pgwire` would infer it from the query responses, which do
+        // not reveal every change of status.
         client.set_transaction_status(self.status());
         send_ready_for_query(client, self.status()).await
     }

@@ -213,9 +213,10 @@ impl Node {
                 }
                 SyncAction::List { standby: false } => {
                     self.roster.write(&[&self.settings.name])?;
-                    // Record the state now, in case disabling synchronous replication (the next action)
-                    // fails. Commits then still wait for the standby, which is listed as in sync again if
-                    // it returns.
+                    // The standby has just been removed from the list of in-sync servers. Update the state
+                    // now, because the next action, disabling synchronous replication, may fail. In that
+                    // case commits still wait for the standby, and it is added to the list again if it
+                    // returns.
                     self.state = NodeState::Primary(SyncState::Settling(self.start.elapsed()));
                     eprintln!(
                         "standby {peer} is unavailable: commits will not wait for it, and it cannot be \
@@ -299,8 +300,8 @@ impl Node {
         ] {
             command.args(["-c", setting]);
         }
-        // Pass the locked file as stdin: every PostgreSQL process inherits it, so the lock stays held until
-        // the last one exits.
+        // Pass the leader lock file as stdin. Every PostgreSQL process inherits it, so the lock stays held
+        // until the last one exits.
         command.stdin(self.roster.share()?);
         self.server = Some(Process::start(&mut command)?);
         self.wait_for(false).await

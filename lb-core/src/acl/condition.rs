@@ -45,10 +45,12 @@ impl Condition {
 }
 
 impl Condition {
-    /// Returns ACLs that a lookup index can evaluate, at least one of which must match for the condition to
-    /// be true, so that the condition can be skipped if none does. ACLs evaluated after one with side
-    /// effects are excluded, because skipping the condition would lose those effects. Returns `None` if
-    /// there is no such set.
+    /// Returns a set of ACLs of which at least one must match for this condition to be true, or `None` if
+    /// there is no such set. Each can be evaluated through a lookup index, so the caller can cheaply skip
+    /// the condition when none matches.
+    ///
+    /// An ACL that is evaluated after one with side effects is never chosen, because skipping the condition
+    /// would lose those effects.
     pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
         let mut tests = Vec::new();
         for terms in self.any_of.iter().filter(|_| self.result_on_match) {
@@ -145,8 +147,9 @@ impl Term {
     }
 }
 
-/// Compiles the ACL called `name`, from the current section's `acl` lines or, if there are none, from the
-/// predefined ACL. Results are cached by name and by where the condition is evaluated (`place`).
+/// Compiles the ACL called `name` from the current section's `acl` lines. If there are none, uses the
+/// predefined ACL of that name. Results are cached by name and by the kind of rule that uses the ACL
+/// (`place`).
 fn compile_named_acl(
     name: &str,
     condition: &model::Condition,

@@ -251,8 +251,8 @@ impl Versions {
         self.next = self.next.max(version);
     }
 
-    /// Returns the distinct key/value pairs of `entries` that are missing from the given version,
-    /// or from the current one if `None`.
+    /// Returns the distinct key/value pairs of `entries` that this ACL or map does not contain yet. Checks
+    /// the given version of the list (see `prepare map`), or the current version if `None`.
     pub fn lacking<'a>(
         &self,
         version: Option<u32>,

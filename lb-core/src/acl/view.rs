@@ -1,5 +1,5 @@
-//! Views of pattern lists: their entries compiled for one match method. A change atomically swaps
-//! in a new compiled set, so requests read without locking.
+//! Lookup structures ("views") compiled from the entries of an ACL or map, each for one match method. A
+//! change to the entries atomically swaps in a new structure, so requests read without locking.
 
 use super::index::Index;
 use super::matcher::{self, Matcher};
@@ -23,8 +23,8 @@ pub(super) trait View: Send + Sync {
     fn update(&self, list: &Reference, edits: &[Edit]);
     /// Recompiles the view from all entries.
     fn rebuild(&self);
-    /// Matches the text and formats the result for `get map` and `get acl`. Returns `None` if those
-    /// commands omit this view.
+    /// Looks up `text` among the patterns and formats the result for the `get map` and `get acl` commands.
+    /// Returns `None` if those commands do not report on this compiled form of the list.
     fn find(&self, text: &str) -> Option<String>;
     /// Downcasts to a map view if the match method and output type are the given ones.
     fn as_map(self: Arc<Self>, _matcher: &str, _output: Type) -> Option<Arc<MapView>> {
@@ -53,8 +53,8 @@ pub struct MapView {
 }
 
 impl MapView {
-    /// Compiles a list into a map view. Expressions with the same match method and output type
-    /// share one view.
+    /// Compiles a map's pattern list into a lookup structure. Expressions that use the list with the same
+    /// match method and output type share one such structure.
     ///
     /// # Errors
     /// Fails if an entry has an invalid key or value.

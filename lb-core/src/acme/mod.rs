@@ -112,8 +112,8 @@ impl Section {
         }))
     }
 
-    /// Forces an immediate renewal. Returns `false` if this section does not manage the
-    /// certificate.
+    /// Forces an immediate renewal of the certificate `name`. Returns `false` if this `acme` section does
+    /// not manage that certificate.
     pub(crate) fn renew(&self, name: &str) -> bool {
         let is_known = self.certificates.iter().any(|known| known.name == name);
         if is_known {

@@ -47,8 +47,8 @@ pub trait Authority: Send + Sync {
         false
     }
 
-    /// Offers the TLS files that runtime API commands changed on this node for replication to the other
-    /// cluster nodes.
+    /// Submits TLS files for replication to the other cluster nodes, after runtime API commands have
+    /// changed them on this node.
     fn spread(&self, _copies: Vec<FileCopy>) {}
 
     /// Returns true if this node runs the tasks that only one node of a cluster may run. The only such task
@@ -83,10 +83,10 @@ impl Authority for Local {
     }
 }
 
-/// Holds the active plan and serialises runtime changes with reloads.
+/// Holds the active plan (the compiled configuration) and keeps runtime API changes from overlapping with a
+/// reload.
 ///
-/// A change either completes before a reload copies the runtime state, or is applied to the new
-/// plan.
+/// A change either completes before a reload copies the runtime state, or is applied to the new plan.
 #[derive(Debug)]
 pub struct ActivePlan {
     plan: Arc<ArcSwap<Plan>>,

@@ -180,8 +180,9 @@ impl Balance {
         }
     }
 
-    /// Returns the number of usable active servers, the number of usable backup servers and the
-    /// total weight of those in use.
+    /// Returns the number of usable active servers, the number of usable backup servers, and the total
+    /// weight of the servers that receive traffic. Backup servers receive traffic only if no active server
+    /// is usable.
     pub fn in_use(&self, servers: &[Arc<Server>]) -> (u32, u32, u32) {
         let usable = |backup: bool| {
             servers.iter().filter(move |server| server.config.backup == backup && server.usable()).zip(1u32..)

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 struct ScheduleEntry {
     /// Earliest position in the round-robin schedule at which the server should be selected next.
     turn: u32,
-    /// Tie-breaker derived from the rounding error of `turn`, in units of `1/weight`; always
-    /// negative.
+    /// Tie-breaker between servers that are due at the same `turn`. It is the fractional part of the
+    /// server's exact position minus one, in units of `1/weight`, so it is always negative.
     lag: i64,
     /// Position in the schedule at which the server was last selected, so that the least recently selected
     /// server wins ties.

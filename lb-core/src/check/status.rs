@@ -155,9 +155,9 @@ pub struct Report {
     pub info: Vec<u8>,
     /// Duration of the check in milliseconds; `None` for results from `observe`.
     pub duration: Option<u64>,
-    /// Set for an on-demand check that finished before the next was due and repeated the previous
-    /// outcome. Such a check confirms the current state but counts towards neither `rise` nor
-    /// `fall`.
+    /// Set for an extra check, run on demand, that finished before the next scheduled check was due and had
+    /// the same outcome as the previous check. It confirms the current state but counts towards neither
+    /// `rise` nor `fall`.
     pub early: bool,
 }
 

@@ -8,8 +8,8 @@ use haproxy_cfg_parser::may_serve_http;
 use haproxy_cfg_parser::model::{self, ProxyKind};
 use std::sync::Arc;
 
-/// Compiles a proxy's statistics page, if it has one. In a `listen` section, the frontend side owns
-/// it.
+/// Compiles a proxy's statistics page, if it has one. A `listen` section is both a frontend and a backend;
+/// its page is attached to the frontend.
 pub(super) fn page(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<Page>> {
     let lines = proxy.stats.as_ref().filter(|_| may_serve_http(proxy, context.config))?;
     let place = match proxy.kind {

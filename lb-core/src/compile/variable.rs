@@ -30,8 +30,8 @@ pub(crate) fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Opti
     let unmet = supported::check(&config);
     let mut all = found.iter().chain(&unmet).chain(&compiled);
     if let Some(finding) = all.find(|finding| finding.severity == Severity::Alert) {
-        // Reword the parser's message, which refers to the `set-var` directive and the `global`
-        // section.
+        // The `set var` command is checked by parsing it as a `global` section directive. Reword the
+        // parser's error message so that it refers to the command instead.
         let text = reason(finding).replace("in the global section.", "here.");
         let keyword = format!("'{keyword}': cannot set");
         return Err(text.replace(&keyword, "'set var': cannot set"));

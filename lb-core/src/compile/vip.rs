@@ -1,5 +1,6 @@
-//! Checks listeners against the VIPs. A VIP without an nftables guard (a filter that blocks its traffic
-//! while this node has no lease) needs its own socket, so that it can be released independently.
+//! Checks listeners against the VIPs. A node must not accept connections to a VIP while it lacks that VIP's
+//! lease. Unless nftables rules block that traffic, the VIP needs a socket of its own, which can stop
+//! listening without affecting other addresses.
 
 use super::Options;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Host};
@@ -11,8 +12,8 @@ use std::net::IpAddr;
 pub struct Vip {
     /// The IP address of the VIP.
     pub ip: IpAddr,
-    /// Whether an nftables guard drops packets to the VIP while this node has no lease, which makes
-    /// wildcard listeners safe.
+    /// Whether nftables rules drop packets to the VIP while this node does not hold its lease. If so, a
+    /// listener on a wildcard address cannot accept the VIP's connections on the wrong node.
     pub guarded: bool,
 }
 
@@ -43,8 +44,8 @@ pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     findings
 }
 
-/// Reports the wildcard addresses and hostnames on one configuration line that would accept connections to
-/// a VIP that has no nftables guard.
+/// Reports the wildcard addresses and hostnames on one configuration line that could accept connections to
+/// a VIP while this node lacks its lease. VIPs whose traffic nftables blocks in that case are exempt.
 fn check_line(
     bind: &Bind,
     keyword: &str,

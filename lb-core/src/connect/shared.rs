@@ -1,9 +1,8 @@
-//! Multiplexed HTTP/2 connections to servers. Each is driven by a task on one thread, until a
-//! thread without a usable connection takes it over.
+//! Multiplexed HTTP/2 connections to servers. Each request and its response use one stream.
 //!
-//! Each exchange uses one stream. Connections are looked up on the current thread, by destination
-//! and by the client identity that they present to the server. Only idle connections change
-//! threads.
+//! A connection is driven by a task on one thread. A request looks for a connection on its own thread,
+//! matching the destination and the client identity that the connection presents to the server, such as its
+//! PROXY header. A thread without a usable connection may take over an idle one from another thread.
 
 use super::H2Io;
 use super::pool::PURGE_DELAY;

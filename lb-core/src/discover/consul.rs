@@ -25,8 +25,9 @@ pub(super) struct Service {
     index: u64,
     /// The last known address of each host name in the current response.
     hosts: HashMap<String, IpAddr>,
-    /// Servers that the ACL token currently hides: those in the last response not filtered by Consul's
-    /// ACLs, minus any that a filtered response has listed since. They stay in the backend.
+    /// Servers to keep in the backend while Consul's ACLs hide them from lb's token. Set to all servers of
+    /// each unfiltered response. A server is removed from this list once it appears in an ACL-filtered
+    /// response, because it is then known not to be hidden.
     complete: Vec<DiscoveredServer>,
 }
 

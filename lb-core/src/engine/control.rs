@@ -1,7 +1,7 @@
-//! The control thread, which runs background work that must not delay traffic: health checks, email
-//! alerts, DNS resolution and forwarding to ring servers.
+//! The control thread, which runs background work that must not delay traffic: health checks, email alerts,
+//! DNS resolution and forwarding to ring servers.
 //!
-//! The thread has its own runtime and starts with the first plan that needs it. Across a reload,
+//! The thread has its own runtime and starts with the first configuration that needs it. Across a reload,
 //! the tasks of unchanged servers continue, so that no server is checked twice.
 
 use super::{Mailboxes, Phase, Shared, Yielding, discovered};
@@ -128,9 +128,9 @@ struct ControlThread {
 }
 
 impl ControlThread {
-    /// Runs the background tasks of each successive plan. As in HAProxy, health checks stop when
-    /// the engine starts draining. DNS resolution continues until exit because active requests may
-    /// need it.
+    /// Runs the background tasks of the current configuration and updates them after each reload. As in
+    /// HAProxy, health checks stop when the process starts draining connections. DNS resolution continues
+    /// until exit because active requests may need it.
     async fn run(mut self) {
         let mut checks = Drivers::new(Arc::clone(&self.probes));
         let mut sections = ResolverTasks::default();
@@ -269,9 +269,9 @@ async fn apply_acme_action(
 struct ResolverTasks(Vec<Weak<Resolvers>>);
 
 impl ResolverTasks {
-    /// Starts the tasks of new `resolvers` sections and passes the plan's backends to each section. A
-    /// removed section gets an empty backend list, and its task ends when the last plan that references it
-    /// is dropped.
+    /// Starts a task for each new `resolvers` section and passes the backends of `plan`, the compiled
+    /// configuration, to every section. A removed section gets an empty backend list. Its task ends once no
+    /// compiled configuration references the section.
     fn serve(&mut self, plan: &Plan) {
         let gone = |section: &Arc<Resolvers>| !plan.resolvers.iter().any(|known| Arc::ptr_eq(known, section));
         for section in self.0.iter().filter_map(Weak::upgrade).filter(gone) {

@@ -40,14 +40,14 @@ impl ListenLeases {
         self.0.iter().map(|(_, permit)| permit)
     }
 
-    /// Returns the number of open client connections to the VIPs of all groups. Each such connection holds
-    /// a `LeaseTerm` guard, and these are counted.
+    /// Returns the total number of open client connections to the VIPs of all VIP groups.
     pub fn running(&self) -> usize {
         self.all().map(|permit| permit.running().1).sum()
     }
 
-    /// Waits until the lease term of any VIP group differs from its entry in `seen`, then returns the
-    /// current term of each group.
+    /// Waits until any VIP group gains or loses its listen lease, then returns each group's lease term
+    /// number (`None` while the lease is not granted). `seen` holds the numbers that the caller last
+    /// observed.
     pub(crate) async fn terms_changed(&self, seen: &[Option<u64>]) -> Vec<Option<u64>> {
         let seen = seen.iter().copied().chain(std::iter::repeat(None));
         wait_any(self.all().zip(seen).map(|(one, seen)| one.turned(seen))).await;

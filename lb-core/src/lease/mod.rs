@@ -100,8 +100,8 @@ impl ListenLease {
         }
     }
 
-    /// Starts listening on all waiting sockets immediately, because clients may arrive before the
-    /// traffic threads are notified.
+    /// Calls `listen` on every bound socket that is waiting for this lease. This is not left to the traffic
+    /// threads, because clients may connect before those threads learn that the lease is granted.
     fn start_listening(&self) {
         let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -111,8 +111,9 @@ impl ListenLease {
         for (socket, backlog) in
             waiting.iter().filter_map(|(socket, backlog)| Some((socket.upgrade()?, *backlog)))
         {
-            // Remove the SYN-dropping filter of an earlier drain; this fails harmlessly if there is none. A
-            // `listen` error is ignored here because the accept loop reports it.
+            // Remove the SYN-dropping socket filter that an earlier VIP handover may have left. The call
+            // fails harmlessly if there is none. An error from the `listen` call below is ignored too,
+            // because the accept loop reports it.
             let _ = socket.detach_filter();
             if socket.listen(backlog).is_ok() {
                 sockets.push(Arc::downgrade(&socket));
@@ -170,8 +171,8 @@ impl ListenLease {
         self.0.parts.store(true, Ordering::Release);
     }
 
-    /// Silently drops new connection requests. Connections that were already established are still
-    /// served.
+    /// Makes the sockets listening under this lease silently drop incoming SYNs. Connections that were
+    /// already established are still served.
     pub fn refuse(&self) {
         let sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.refuses.store(true, Ordering::Release);
@@ -203,8 +204,8 @@ impl ListenLease {
         }
     }
 
-    /// Registers a wildcard socket that covers the VIPs `ips` of this lease, for the socket's
-    /// lifetime.
+    /// Registers a socket that is bound to a wildcard address and so also receives connections to this
+    /// lease's VIPs `ips`. The registration lasts as long as the socket.
     fn share(&self, socket: &Arc<SharedSocket>, ips: Vec<IpAddr>) {
         let mut shared = self.0.shared.lock().unwrap_or_else(PoisonError::into_inner);
         shared.retain(|(socket, _)| socket.strong_count() > 0);
@@ -414,8 +415,8 @@ mod tests {
         assert!(listening.is_some() && connects());
         permit.withdraw();
         assert!(!connects());
-        // Revoking the lease has already stopped the socket. Stopping it a second time must not break the
-        // connections that it accepts after the next grant.
+        // Revoking the lease has already made the socket stop listening, and `rest` stops it a second time.
+        // Check that the socket still accepts working connections once the lease is granted again.
         permit.rest(&socket);
         permit.grant(Instant::now() + LONG);
         assert!(permit.listen(&socket, 8).unwrap().is_some());

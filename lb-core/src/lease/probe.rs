@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-/// Time allowed for a listener to accept a self-test connection. After that, the node checks whether the
-/// traffic threads still respond.
+/// Time allowed for a listener to accept the test connection that this node makes to it. On a timeout, the
+/// node checks whether the threads that handle traffic still respond.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens self-test connections to one listener and recognises them when they are accepted.
@@ -30,9 +30,9 @@ impl Probe {
         self.at
     }
 
-    /// Returns true if the accepted connection from `source` to `reached` is the self-test probe in flight.
-    /// The probe's socket is bound to its port on the listener's own IP, so no other connection can have
-    /// that source.
+    /// Returns true if the accepted connection from `source` to `reached` is the test connection that this
+    /// node is making to its own listener. The test socket is bound to a known port on the listener's own
+    /// IP address, so no other connection can have that source.
     #[inline]
     pub fn is_from(&self, source: SocketAddr, reached: Option<SocketAddr>) -> bool {
         source.port() == self.port.load(Ordering::Acquire)

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 pub struct LeaseTerm {
     permit: ListenLease,
     number: u64,
-    /// Index of the lease's reference counter that was incremented for this value and must be decremented
-    /// when it is dropped.
+    /// Index of the lease's connection counter that this guard incremented and must decrement when dropped.
+    /// Connections accepted before and during a VIP handover are counted separately.
     counter_index: usize,
 }
 
@@ -104,8 +104,8 @@ impl Covered {
         Ok(socket)
     }
 
-    /// Returns the lease required for a connection to `reached`, or `None` if that address is not a
-    /// VIP.
+    /// Returns the listen lease that this node must hold to accept a connection to the local address
+    /// `reached`, or `None` if that address is not a VIP.
     pub fn at(&self, reached: SocketAddr) -> Option<&ListenLease> {
         // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6.
         let reached = reached.ip().to_canonical();

@@ -25,9 +25,10 @@ impl<'a> Admission<'a> {
         Self { rules: proxies.map(|proxy| (proxy.name.as_str(), rules(plan, proxy))).collect() }
     }
 
-    /// Returns true if connections accepted by the `bind` line `old` may continue under `new` after a
-    /// reload, because the TLS checks, expected PROXY or NetScaler header and rules are unchanged. `next`
-    /// describes the new configuration.
+    /// Returns true if connections accepted by the `bind` line `old` may continue under the line `new`
+    /// after a reload. That requires the same TLS checks, the same expected PROXY or NetScaler header, and
+    /// the same `tcp-request connection|session` rules. `self` and `next` hold the rule fingerprints of the
+    /// old and new configurations.
     pub(super) fn carries_over(&self, old: &BindSpec, next: &Self, new: &BindSpec) -> bool {
         let prelude = |spec: &BindSpec| (spec.listener.accept_proxy, spec.listener.accept_netscaler);
         let same_tls = match (&old.listener.tls, &new.listener.tls) {

@@ -73,10 +73,10 @@ impl fmt::Debug for Item {
 }
 
 impl Format {
-    /// Compiles a format for evaluation at `place`. On failure, records the errors in `context` and
-    /// returns `None`.
+    /// Compiles a log-format string. `place` is the kind of rule or directive that evaluates it. On
+    /// failure, records the errors in `context` and returns `None`.
     ///
-    /// Uses the log line style for [`Place::Log`] and the HTTP message style otherwise.
+    /// Values are rendered as in a log line for [`Place::Log`], and as in an HTTP message otherwise.
     pub fn compile(format: &model::LogFormat, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let style = if place == Place::Log { Style::Log } else { Style::Message };
         Self::styled(format, context, place, style)

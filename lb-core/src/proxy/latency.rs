@@ -57,8 +57,8 @@ impl Latency {
         }
     }
 
-    /// Sums one stage's histogram over all threads. Returns the bucket counts and the total in
-    /// microseconds.
+    /// Sums the per-thread latency histograms for one request stage (queue, connect, response or total),
+    /// selected by `index`. Returns the bucket counts and the sum of all samples in microseconds.
     pub fn total<'a>(threads: impl Iterator<Item = &'a Box<Self>>, index: usize) -> ([u64; BUCKETS], u64) {
         let (mut counts, mut sum) = ([0_u64; BUCKETS], 0_u64);
         for histogram in threads.filter_map(|thread| thread.histograms.get(index)) {

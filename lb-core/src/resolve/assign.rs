@@ -29,7 +29,8 @@ pub(super) fn address(
     best.map(|(_, ip)| ip)
 }
 
-/// Chooses among the addresses that came with an SRV record, trying the preferred family first.
+/// Chooses a server address from the additional A and AAAA records of an SRV response, trying the preferred
+/// address family first.
 pub(super) fn additional_address(
     service: &Service,
     current: Option<IpAddr>,
@@ -74,9 +75,10 @@ pub(super) struct SrvSlot {
 }
 
 /// Assigns sorted SRV records to servers. A server keeps its record while that record exists. Each new
-/// record goes to the server that has been free the longest, and surplus records stay unassigned. New and
-/// vanished records are processed together in hash order, so a server becomes free when its vanished record
-/// is reached.
+/// record goes to the server that has been without one the longest, and surplus records stay unassigned.
+///
+/// New and vanished records are processed in one pass, ordered by the hash of their target. A server whose
+/// record has vanished only becomes available when the pass reaches that record.
 pub(super) fn services(servers: &[SrvSlot], records: &[Service]) -> Vec<Assignment> {
     let mut moves = Vec::new();
     let mut free: Vec<usize> = Vec::new();

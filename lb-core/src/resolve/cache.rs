@@ -130,8 +130,9 @@ mod tests {
             ips.filter_map(|ip| ip.to_string().rsplit('.').next()?.parse().ok()).collect()
         };
         assert_eq!(given(&mut cache, 14), [6, 2, 12, 7, 1, 3, 5, 11, 4, 8, 10, 9, 6, 2]);
-        // Each case starts with addresses 1, 2 and 3 in the cache, and lists how many addresses are handed
-        // out first, the addresses in the next DNS response, and the three addresses expected after it.
+        // Each case starts with addresses 1, 2 and 3 in the cache. Its fields are the number of lookups
+        // made before a new DNS response arrives, the addresses in that response, and the expected results
+        // of the next three lookups.
         for (before, others, after) in [
             (2, &[1, 2, 3, 4, 5][..], [3, 5, 4]),
             (2, &[1, 2, 5], [2, 1, 5]),

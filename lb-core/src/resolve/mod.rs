@@ -108,8 +108,8 @@ impl Resolvers {
         }
     }
 
-    /// Sets the backends to manage. Those of their servers that refer to this `resolvers` section are
-    /// resolved by it.
+    /// Sets the current backends. This `resolvers` section resolves the addresses of those servers in
+    /// `backends` that are configured to use it.
     pub(crate) fn serve(&self, backends: Vec<Arc<Backend>>) {
         self.backends.send_replace(backends);
     }
@@ -128,7 +128,8 @@ impl Resolvers {
         Self { families, ..self }
     }
 
-    /// Returns all addresses of the preferred family, or those of the other family if there are none.
+    /// Resolves `name` and returns all its addresses in the preferred family (IPv4 or IPv6). If there are
+    /// none, returns those in the other family.
     pub(crate) async fn addresses(&self, name: String, lookup: Lookup) -> Vec<IpAddr> {
         let (reply, addresses) = oneshot::channel();
         // If the request queue is full, `reply` is dropped, so this function returns an empty list.
@@ -142,7 +143,8 @@ impl Resolvers {
         self.requests.try_send(Request::Follow { backend, server, name, is_renamed: false }).is_ok()
     }
 
-    /// Like [`Self::follow`], but renames the server before returning, so that the next command sees the new name.
+    /// Changes the host name that is resolved for a server, like [`Self::follow`], but stores the new host
+    /// name before returning, so that the next runtime API command sees it.
     pub(crate) fn rename(&self, backend: String, server: &Arc<crate::server::Server>, name: &str) -> bool {
         let Ok(permit) = self.requests.try_reserve() else { return false };
         let name = message::canonical(name);

@@ -184,8 +184,8 @@ impl Resolution {
         Step::Query(question)
     }
 
-    /// Records how many name servers received the query. If none did, it is retried after
-    /// `timeout retry`.
+    /// Records how many name servers the query was sent to. If it could not be sent to any, the query is
+    /// retried after `timeout retry`.
     pub(super) fn query_sent(&mut self, servers: usize) {
         if let State::PendingQuery(asking) = &mut self.state {
             asking.outstanding = servers;

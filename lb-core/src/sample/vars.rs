@@ -12,8 +12,8 @@ pub struct VarKey(u32);
 
 static NAMES: LazyLock<Mutex<HashMap<String, u32>>> = LazyLock::new(Mutex::default);
 
-/// Number of interned names at which the runtime API stops adding new ones. The configuration may
-/// exceed it.
+/// Maximum number of distinct variable names, beyond which the runtime API refuses to create new ones.
+/// Names in the configuration are accepted even above this limit.
 const MAX_NAMES: usize = 100_000;
 
 impl VarKey {
@@ -60,8 +60,8 @@ impl VarKey {
         self.0 & 7 == scope_bits(scope)
     }
 
-    /// Returns whether the variable's scope exists at `place`: `res` needs a response, and `check`
-    /// is never available.
+    /// Returns whether the variable can be used in the kind of rule or format given by `place`. Variables
+    /// of scope `res` are available only in response rules and logs, and those of scope `check` never are.
     pub(crate) fn is_reachable(self, place: Place) -> bool {
         match self {
             key if key.is(Scope::Check) => false,
@@ -128,7 +128,8 @@ impl Clone for Vars {
 }
 
 impl Vars {
-    /// Makes all later clones refer to the same variables, as the streams of an HTTP/2 connection do.
+    /// Makes all later clones share these variables instead of copying them. The streams of an HTTP/2
+    /// connection use this to share its session variables.
     pub(crate) fn share(&mut self) {
         self.merge_pending();
         let values = std::mem::take(&mut self.values);
@@ -187,8 +188,8 @@ impl Vars {
         }
         let mut waiting = lock(&self.pending);
         let waiting = waiting.get_or_insert_default();
-        // Replace any pending write to the same variable. A session's pending list lives as long as its
-        // connection and would otherwise keep growing.
+        // Writes from the `set-var` converter are queued in this list. Keep only the latest one for each
+        // variable: a session's list lasts as long as the connection and would otherwise keep growing.
         waiting.retain(|(name, _)| *name != key);
         waiting.push((key, value));
         self.has_pending.store(true, Ordering::Relaxed);

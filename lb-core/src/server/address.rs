@@ -27,8 +27,7 @@ impl Server {
         (**self.current_address.now.load()).clone()
     }
 
-    /// Returns whether the server uses a Unix socket, where connecting fails while the socket file
-    /// is missing.
+    /// Returns whether the server's address is a Unix socket, either a path or an abstract name.
     pub(crate) fn is_on_socket(&self) -> bool {
         matches!(**self.current_address.now.load(), ServerAddress::Unix(_) | ServerAddress::Abstract(_))
     }

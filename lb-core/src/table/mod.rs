@@ -141,8 +141,9 @@ impl Timestamp {
 }
 
 impl Table {
-    /// Returns the table to use after a reload. Reuses `before` if its settings and usage are
-    /// unchanged; otherwise creates a table and copies the compatible data into it.
+    /// Returns the stick table to use after a reload. Reuses the previous table, `before`, if neither its
+    /// settings nor the way stick rules and peers use it have changed. Otherwise creates a table and copies
+    /// the compatible data into it.
     pub(crate) fn reuse_or_migrate(
         spec: &StickTable,
         usage: &Usage<'_>,
@@ -267,8 +268,9 @@ impl Table {
         self.find_or_add(key, Timestamp::now(), false)
     }
 
-    /// Returns the entry for a key, creating it if needed. With `tracked`, also increments its
-    /// tracker count under the lock, so that it cannot be evicted before the tracker exists.
+    /// Returns the entry for a key, creating it if needed. If `tracked` is set, also increments the entry's
+    /// count of tracking sessions before releasing the lock, so that the entry cannot be evicted before the
+    /// caller starts tracking it.
     fn find_or_add(&self, key: &[u8], now: Timestamp, tracked: bool) -> Option<Arc<Entry>> {
         let kept = |entry: Arc<Entry>| {
             entry.trackers.fetch_add(tracked.into(), Relaxed);
@@ -374,8 +376,8 @@ impl Table {
             .for_each(|entries| entries.iter().for_each(&mut visit));
     }
 
-    /// Removes an entry, or returns false if it is tracked. In a cluster table, resets the entry's
-    /// values on all nodes instead.
+    /// Removes an entry. Returns false and keeps the entry if a session is tracking it. In a table shared
+    /// across the cluster, resets the entry's values on all nodes instead of removing it.
     pub fn clear(&self, entry: &Arc<Entry>) -> bool {
         if self.spec.cluster {
             let counts = self.layout.columns().filter(|column| column.data != Data::ConnCur);

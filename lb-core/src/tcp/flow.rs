@@ -177,8 +177,8 @@ impl Flow {
         Ok(moved)
     }
 
-    /// Splices data through a pipe. Falls back to copying, by resetting the count of full reads, if
-    /// reads are small or no pipe is available.
+    /// Moves data from `from` to `to` through a pipe with `splice(2)`. If reads are small or no pipe is
+    /// available, resets `full_reads`, which switches the flow back to copying through a buffer.
     fn splice(
         &mut self,
         cx: &mut Context<'_>,

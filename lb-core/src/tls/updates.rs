@@ -190,8 +190,8 @@ impl Updates {
 }
 
 impl Store {
-    /// Schedules OCSP updates, after compilation or after a runtime change to certificates or
-    /// lists. A certificate without a response is due immediately.
+    /// Schedules OCSP updates. Called after the configuration is compiled, and after a runtime change to
+    /// certificates or crt-lists. A certificate without an OCSP response is updated immediately.
     pub(crate) fn plan_updates(&self) {
         if self.defaults.disables_ocsp_update {
             return;
@@ -215,8 +215,9 @@ impl Store {
         self.updates.wakeup.notify_one();
     }
 
-    /// Schedules an immediate update, even if `ocsp-update` is off. Returns `false` if the
-    /// certificate is not scheduled and has no response or no responder.
+    /// Schedules an immediate OCSP update for the certificate `name`, even if `ocsp-update` is off. A
+    /// certificate that is not already being updated needs a loaded OCSP response and a responder to query;
+    /// returns `false` otherwise.
     pub(crate) fn update_now(&self, name: &str) -> bool {
         let files = self.files();
         let pair = files
@@ -237,7 +238,7 @@ impl Store {
         true
     }
 
-    /// Checks that a fetched response covers the certificate `name` and has a valid signature.
+    /// Checks that a fetched OCSP response applies to the certificate `name` and has a valid signature.
     ///
     /// # Errors
     /// Returns HAProxy's error message.
@@ -249,7 +250,8 @@ impl Store {
         ocsp::verify(response, issuer).map_err(|_| "OCSP_basic_verify() failed")
     }
 
-    /// Records an update's result and schedules the next. Returns the total successes and failures.
+    /// Records the result of an OCSP update for the certificate `name` and schedules its next update.
+    /// Returns the certificate's total numbers of successful and failed updates.
     pub(crate) fn record_ocsp_update(&self, name: &str, outcome: u8) -> (u32, u32) {
         let end = match self.files().certificates.get(name).and_then(StoredCertificate::pair) {
             Some(pair) => pair
@@ -295,8 +297,8 @@ mod tests {
     fn conflicting_ocsp_update_settings_are_rejected() {
         let updates = Updates::default();
         updates.register("a", Some(true), false, true).unwrap();
-        // A `crt-store` setting applies to lines without the option, but conflicts with an explicit
-        // one.
+        // Once a `crt-store` has turned `ocsp-update` on for a certificate, a line that omits the option
+        // inherits the setting. A line that turns it off is rejected.
         updates.register("a", None, false, false).unwrap();
         let why = updates.register("a", Some(false), false, false).unwrap_err();
         assert!(why.contains("different parameter 'ocsp-update' : previously 'on' vs 'off'"), "{why}");

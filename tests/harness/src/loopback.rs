@@ -25,7 +25,8 @@ const NETWORKS: u16 = 0x7fff;
 /// that are still unused.
 static RESERVED: Mutex<(Vec<UnixDatagram>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
 
-/// Returns the address of 127.64.0.0/10 that belongs to this process. Linux pids have at most 22 bits.
+/// Returns a loopback address unique to this process: 127.64.0.0/10 with the pid as the host part. A Linux
+/// pid always fits in those 22 bits.
 #[must_use]
 pub fn own_address() -> IpAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
@@ -40,9 +41,9 @@ pub fn own_address() -> IpAddr {
 pub fn free_port() -> io::Result<SocketAddr> {
     let (locks, ports) = &mut *RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        // Skip ports on which an unrelated program listens on the wildcard address. Test by connecting, not
-        // binding: a child that another thread forks at that moment would hold the bound socket until its
-        // exec, and the test's own bind would fail.
+        // Skip ports on which an unrelated program listens on the wildcard address. Probe by connecting
+        // rather than binding. If another thread forked during a trial bind, the child would hold the port
+        // until its `exec`, and the test's real bind would fail.
         let mut candidates = ports.by_ref().map(|port| SocketAddr::new(own_address(), port));
         if let Some(address) = candidates.find(|address| TcpStream::connect(address).is_err()) {
             return Ok(address);
@@ -73,7 +74,9 @@ impl Network {
     }
 }
 
-/// Locks one of `count` numbers by binding an abstract Unix socket, which the kernel releases even after SIGKILL.
+/// Reserves a number below `count` that no other test process holds. The number identifies a port block or
+/// a network, depending on `kind`. The lock is a bound abstract Unix socket, which the kernel releases even
+/// after SIGKILL.
 fn reserve(kind: &str, count: u16, locks: &mut Vec<UnixDatagram>) -> io::Result<u16> {
     // Start the search at an offset derived from the pid. This avoids port blocks and networks that another
     // test has just released, which may still have sockets in TIME_WAIT.

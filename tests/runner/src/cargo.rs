@@ -60,9 +60,9 @@ impl Workspace {
         let mut arguments = vec!["test", "--no-run", "--message-format=json-render-diagnostics"];
         arguments.extend(options.cargo_flags.iter().map(String::as_str));
         if options.only_libraries {
-            // Cargo derives features from the selected packages, and a different feature set would rebuild
-            // the dependencies. Also selecting the binary-only packages keeps the workspace's feature set;
-            // under `--lib` they are not compiled.
+            // Also select the packages that have no library. Cargo derives the enabled features from the
+            // selected packages, so leaving these out could change the features and rebuild the
+            // dependencies. `--lib` keeps the extra packages from being compiled.
             let packages =
                 self.packages.iter().filter(|package| is_selected(package) || !package.has_library);
             arguments.extend(packages.flat_map(|package| ["--package", &package.name]));

@@ -18,9 +18,11 @@ const CPU_BOUND: &[&str] = &[
     "lb_cluster::sim::tests::",
 ];
 
-/// Name prefixes of the tests that run alone because they need an idle CPU. lb reloads at the lowest thread
-/// priority; a planned VIP handover drops connections if the leadership transfer misses its deadline; and
-/// the `wire` tests replay dozens of recorded exchanges at once with sub-second timeouts.
+/// Name prefixes of the tests that run alone because they need an idle CPU:
+///
+/// - Reload tests, because lb reloads at the lowest thread priority.
+/// - VIP handover tests, because connections are dropped if the leadership transfer misses its deadline.
+/// - `wire` tests, because they replay dozens of recorded exchanges at once with sub-second timeouts.
 const ALONE: &[&str] = &[
     "process::reload::load::",
     "reloads::no_request_fails",
@@ -72,10 +74,12 @@ impl Invocation {
         copy
     }
 
-    /// Returns the command, in a session of its own where setsid(1) is installed.
+    /// Returns the command that runs this test. If setsid(1) is installed, the test runs in a session of
+    /// its own.
     ///
-    /// Linux shares the CPU equally between sessions (sched(7), "autogroup"), so a test with many busy threads cannot
-    /// starve its neighbours, least of all lb's reload thread, which runs at a low priority.
+    /// Linux shares the CPU equally between sessions (sched(7), "autogroup"), so a test with many busy
+    /// threads then cannot starve other tests. That matters most for lb's reload thread, which runs at a
+    /// low priority.
     pub fn command(&self) -> Command {
         let setsid = Tool { program: "setsid", package: "util-linux" }.find();
         let mut command = Command::new(setsid.as_ref().unwrap_or(&self.program));

@@ -110,8 +110,8 @@ impl Observations {
     }
 }
 
-/// Returns the longest gap between consecutive times from `from` to `to`, or zero if there are
-/// fewer than two.
+/// Returns the longest interval between two consecutive responses received from `from` to `to`, or zero if
+/// there are fewer than two. `answers` holds the arrival times.
 fn gap(answers: impl Iterator<Item = Instant>, from: Instant, to: Instant) -> Duration {
     let answers: Vec<_> = answers.filter(|at| *at >= from && *at <= to).collect();
     answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()

@@ -97,9 +97,9 @@ mod tests {
             if let Some(found) = required_literals(&text) {
                 let expression = pattern::parse(&text, false);
                 prop_assert!(expression.is_some(), "{} is wrong", text);
-                // The full regex parser merges a single-letter class such as `[a]` with the literals around
-                // it, which the simple parser does not. Each literal from the simple parser therefore need
-                // only be a substring of one from the full parser.
+                // Check that each literal found by the fast path is a substring of a literal found by the
+                // full regex parser. They need not be equal, because only the full parser merges a
+                // single-letter class such as `[a]` with the literals around it.
                 let expected = expression.map(|expression| parsed(&expression)).unwrap_or_default();
                 let known = |piece: &Vec<u8>| expected.iter().any(|all| memmem::find(all, piece).is_some());
                 prop_assert!(found.iter().all(known), "{} {:?} {:?}", text, found, expected);

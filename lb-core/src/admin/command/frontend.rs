@@ -62,8 +62,8 @@ fn set_state(
         None => return Err("No such frontend.".into()),
     };
     match forbidden(now) {
-        // In a cluster a repeated change is not an error: tools often send the same command to
-        // every node.
+        // In a cluster, it is not an error if the frontend is already in the requested state, because tools
+        // often send the same command to every node.
         Some(reason) if !call.shared || now == FrontendState::Shut => Err(reason.into()),
         _ => Ok(Outcome::Change(Change::Frontend { frontend: name.to_owned(), entrance })),
     }

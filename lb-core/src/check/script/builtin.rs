@@ -69,8 +69,8 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
     };
     let mut steps = numbered(steps);
     if let (CheckKind::Spop, Some(answer)) = (kind, steps.last_mut()) {
-        // Check messages must refer to the SPOP response as step 3, because the implicit connect counts as
-        // a step.
+        // Health check status messages must report the SPOP response as step 3: the implicit connect is
+        // step 1 and sending the HELLO frame is step 2.
         answer.number = 3;
     }
     Some(steps)
@@ -81,8 +81,8 @@ pub(super) fn agent(agent_send: Option<&str>) -> Vec<Step> {
     let agent_send = agent_send.map(|text| send(&raw::bytes(text)));
     let mut steps = numbered(agent_send.into_iter().chain([custom(protocol::agent, None)]).collect());
     if let Some(answer) = steps.last_mut() {
-        // Check messages always refer to reading the agent's reply as step 2, because the send counts as a
-        // step even without `agent-send`.
+        // Check status messages must always report reading the agent's reply as step 2. Sending counts as
+        // step 1 even if there is no `agent-send`.
         answer.number = 2;
     }
     steps

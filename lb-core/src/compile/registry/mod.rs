@@ -180,8 +180,9 @@ pub(super) fn is_unchanged(known: &Server, line: &ServerLine, id: u32) -> bool {
     known.id == id && canonical_text(&known.config) == canonical_text(line)
 }
 
-/// Returns true if a server keeps its current address across a reload. A hostname without
-/// `resolvers` is always resolved again.
+/// Returns true if the running server `known` can keep its current address when a reload replaces its
+/// configuration with `line`. That is never so for a hostname without `resolvers`, which every reload
+/// resolves again.
 pub(super) fn keeps_address(known: &Server, line: &ServerLine) -> bool {
     let follows_name = |line: &ServerLine| line.resolve.resolvers.clone();
     let is_name = matches!(line.address, Address::Inet { host: Host::Name(_), .. });

@@ -54,8 +54,9 @@ impl Run<'_> {
         let mut direct = self.direct_server(&backend);
         let retries = self.exchange.limits.retries.unwrap_or(backend.retries);
         let mut attempts = Attempts::new(retries, direct.as_ref());
-        // Prefer the server of this client's private connection (connection-level authentication or `option
-        // prefer-last-server`). If that server fails, the balancing algorithm picks another.
+        // If an idle server connection is reserved for this client, because of connection-level
+        // authentication or `option prefer-last-server`, try its server first. If that server fails, the
+        // balancing algorithm picks another.
         if direct.is_none() {
             direct = self.client.private.as_ref().and_then(|private| private.preferred(&backend));
         }

@@ -95,8 +95,9 @@ impl Run<'_> {
         Route::Backend(backend)
     }
 
-    /// Runs the request rules of the frontend or backend, with its statistics page after the
-    /// `http-request` rules. Returns `Some` if the request was handled.
+    /// Runs the request rules of a frontend or backend. Its statistics `page`, if any, gets the request
+    /// after the `http-request` rules. Returns `Some` if the request has been dealt with and must not be
+    /// forwarded.
     async fn request_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Option<After> {
         let already_ran = self.exchange.backend.is_none() && std::mem::take(&mut self.content_rules_ran);
         if !rules.tcp_request_content.is_empty()
@@ -221,8 +222,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs rules to a verdict, performing any waits that they request. Returns an error if a wait
-    /// ended the exchange.
+    /// Evaluates `rules` until they reach a verdict, pausing whenever an action has to wait, for example
+    /// for a DNS lookup. Returns an error if the exchange ended during such a pause.
     #[inline]
     pub(super) async fn run_rules(&mut self, rules: &Ruleset) -> Result<Verdict, After> {
         let mut next = 0;
@@ -336,8 +337,8 @@ impl Run<'_> {
         }
     }
 
-    /// Adds an address header if the frontend or backend enables it. The backend's header name
-    /// takes precedence, and the `except` networks of both apply.
+    /// Adds the header for `option forwardfor` or `option originalto` if the frontend or backend enables
+    /// that option. The backend's header name takes precedence, and the `except` networks of both apply.
     fn add_address(
         &mut self,
         frontend: Option<&ForwardFor>,
@@ -349,8 +350,8 @@ impl Run<'_> {
             .into_iter()
             .flatten()
             .any(|option| option.except.iter().any(|(net, bits)| contains(*net, *bits, address)));
-        // If both the frontend and the backend enable the option, `if-none` only applies if both specify
-        // it.
+        // If both the frontend and the backend set `option forwardfor` (or both set `option originalto`),
+        // `if-none` only applies if both specify it.
         let if_none = [frontend, backend].into_iter().flatten().all(|option| option.if_none);
         if excepted || (if_none && self.exchange.request.headers.contains(&chosen.header)) {
             return;

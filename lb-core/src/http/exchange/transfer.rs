@@ -153,8 +153,9 @@ impl Run<'_> {
             (self.exchange.client_timeout(), self.exchange.server_timeout(backend));
         let abort = aborts_on_close(backend);
         let mut sent_at = upload.is_done().then(clock::now);
-        // Connection options (such as upgrade) of a response head just received from an HTTP/2 server. Such
-        // a head is already decoded, so the next iteration skips HTTP/1 parsing.
+        // Set when a response head has just arrived from an HTTP/2 server, so that the next loop iteration
+        // skips HTTP/1 parsing. Holds the flags derived from that head, such as whether it is a protocol
+        // upgrade.
         let mut stream_head = None;
         let mut is_head_sent = upstream.io.stream().is_none();
         loop {
@@ -358,8 +359,9 @@ impl Run<'_> {
             // without a response.
             NoResponse::Killed if !self.body_read => return self.finish_killed(),
             NoResponse::Empty | NoResponse::Killed if reused => {
-                // The server may have just closed the idle connection. Closing without a response
-                // lets the client retry if that is safe. As in HAProxy, nothing is logged.
+                // The server may have closed the reused connection just as the request was sent. Close the
+                // client connection without a response, so that the client can retry if that is safe. As in
+                // HAProxy, nothing is logged.
                 self.close = true;
                 return After::Close;
             }

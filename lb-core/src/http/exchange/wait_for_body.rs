@@ -24,8 +24,8 @@ pub(super) enum Interrupted {
 }
 
 impl Run<'_> {
-    /// Runs response rules to a verdict, performing any waits that they request. The rest of the
-    /// request body is forwarded meanwhile.
+    /// Evaluates response rules until they reach a verdict, pausing whenever an action has to wait. While
+    /// `wait-for-body` waits for the response body, the rest of the request body is still forwarded.
     #[inline]
     pub(super) async fn response_rules(
         &mut self,

@@ -26,8 +26,8 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for a peer to resync from before this process considers itself up to date.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// If this process and a peer each open a connection to the other within this time, the two count as a
-/// simultaneous open.
+/// If a peer connects to this process within this time after this process connected to it, the two
+/// connections count as simultaneous, and the peer names decide which one is kept.
 const SIMULTANEOUS_OPEN_WINDOW: Duration = Duration::from_secs(2);
 /// Time for which a stopping process tries to send its stick tables to the process that replaces it.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -352,8 +352,8 @@ pub(crate) async fn push_to_successor(section: Arc<Section>) {
 pub(crate) struct Sections(Vec<(Arc<Section>, JoinHandle<()>)>);
 
 impl Sections {
-    /// Spawns tasks for new sections on the calling thread's `LocalSet` and aborts those of removed
-    /// ones.
+    /// Spawns a task on the calling thread's `LocalSet` for each new `peers` section in `plan`, and aborts
+    /// the tasks of removed sections.
     pub(crate) fn serve(&mut self, plan: &Plan) {
         self.0.retain(|(known, task)| {
             let stays = plan.peers.iter().any(|one| Arc::ptr_eq(one, known));

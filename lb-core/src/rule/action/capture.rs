@@ -6,8 +6,8 @@ use crate::rule::{Kind, Verdict};
 pub(super) const ROWS: &[ActionSpec] =
     &[action("capture", HTTP, capture), action("capture", &[Kind::TcpContent], capture)];
 
-/// Compiles `capture EXPR len N`, which uses its own slot, or `capture EXPR id N`, which uses a
-/// declared one.
+/// Compiles the `capture` action. `capture EXPR len N` stores the sample in a capture slot of its own, and
+/// `capture EXPR id N` stores it in a slot created by `declare capture`.
 fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let expr = build.expr(0)?;
     let response = build.kind.is_response();

@@ -162,8 +162,9 @@ fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, e
     let mut events = [(Event::Request, 1); 2];
     let events = match kind {
         Kind::HttpRequest => &events[..1],
-        // An HTTP frontend counts the request before the backend's `tcp-request content` rules run, so a
-        // key tracked by those rules must be counted here.
+        // An HTTP frontend updates the request counters of tracked keys before the backend's `tcp-request
+        // content` rules run. A key first tracked by those rules has missed that update, so count the
+        // request here.
         Kind::TcpContent
             if exchange.backend.is_some()
                 && exchange.frontend.mode == haproxy_cfg_parser::model::Mode::Http =>

@@ -17,8 +17,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("us_utime", Type::Int, Type::Str, |args, _| formatted(args, 1_000_000, false)),
 ];
 
-/// Compiles `http_date([offset[,unit]])` (RFC 9110 5.6.7). The unit applies to the input and the
-/// offset, and determines the fractional digits.
+/// Compiles `http_date([offset[,unit]])` (RFC 9110 5.6.7). The unit (`s`, `ms` or `us`) applies to the
+/// input and the offset. With `ms` or `us`, the seconds are printed with 3 or 6 decimal places.
 fn http_date(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
     let offset = args.int(0)?.unwrap_or(0);
     let (unit, digits) = match args.text(1) {

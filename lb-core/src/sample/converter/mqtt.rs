@@ -298,8 +298,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Parses the packet at the start of `bytes`. Unlike HAProxy, lb does not treat data after a short
-/// CONNACK as part of it.
+/// Parses the MQTT packet at the start of `bytes`. Unlike HAProxy, lb never reads past the declared length
+/// of a CONNACK packet into the data that follows it.
 fn packet(bytes: &[u8]) -> Result<Packet<'_>, ParseError> {
     let mut reader = Reader(bytes);
     let first = reader.byte().filter(|_| bytes.len() > 1).ok_or(ParseError::Incomplete)?;

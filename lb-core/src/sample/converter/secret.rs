@@ -13,7 +13,8 @@ pub(super) enum Secret {
 }
 
 impl Secret {
-    /// Parses the argument at `index`. `name` identifies it in error messages.
+    /// Parses the converter argument at `index` as a secret: either a base64 literal or the name of a
+    /// variable. `name` identifies the argument in error messages.
     ///
     /// # Errors
     /// Fails if the argument is neither base64 nor a variable name.

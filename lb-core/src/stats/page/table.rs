@@ -82,8 +82,8 @@ impl Table {
             }
         }
         let anchor = format!("{}/{name}", escaped(row.proxy()));
-        // Store the status in a `data-state` attribute, so that it can be shown next to the name on narrow
-        // screens.
+        // Store the row's status, such as `UP`, in a `data-state` attribute, so that the page can show it
+        // next to the proxy or server name on narrow screens.
         let status = cells::status().map_or(Value::None, |column| column.read(row));
         let _ =
             write!(out, "<th scope=\"row\" id=\"{anchor}\" data-state=\"{}\">", escaped(&status.text(false)));

@@ -56,8 +56,8 @@ impl Store {
         Ok(())
     }
 
-    /// Installs `files` and rebuilds the `bind` lines that use the crt-list `path`. If any rebuild
-    /// fails, nothing changes.
+    /// Makes `files` the current set of TLS files and rebuilds the certificate tables of the `bind` lines
+    /// that use the crt-list `path`. Nothing changes if any rebuild fails or if `apply` is false.
     pub(super) fn rebuild_list_users(&self, files: Files, path: &str, apply: bool) -> Result<(), String> {
         let mut changes: PendingInstalls = Vec::new();
         for endpoint in self.endpoints().into_iter().filter(|endpoint| endpoint.line.has_list(path)) {

@@ -74,9 +74,11 @@ pub async fn dial(
     dial_with(route, DialOptions { first, delay_ack: !first.is_empty(), lazy: false }, deadline).await
 }
 
-/// Like [`dial`], for a health check that may finish without blocking: the socket is only
-/// registered with the event loop when needed. Set `delay_ack` if data follows soon or never. It delays
-/// the final handshake ACK, so a connect-only check does not wake the server.
+/// Like [`dial`], but registers the socket with the event loop only once an operation would block. Meant
+/// for health checks, which may finish without blocking.
+///
+/// `delay_ack` delays the final ACK of the TCP handshake. Set it if data will be sent right away, or if
+/// none will be sent: a connect-only check then does not wake the server.
 ///
 /// # Errors
 /// Fails like [`dial`].

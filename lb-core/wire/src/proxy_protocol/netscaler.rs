@@ -9,7 +9,8 @@ use std::net::{IpAddr, SocketAddr};
 /// 16-bit length.
 const LEGACY_PREFIX_LEN: usize = 8;
 const PREFIX_LEN: usize = 12;
-/// Minimum number of input bytes if the client used IPv4 (`MIN_LEN_V4`) or IPv6 (`MIN_LEN_V6`).
+/// Minimum number of bytes needed to parse the NetScaler header of an IPv4 client. `MIN_LEN_V6` is the same
+/// limit for an IPv6 client.
 const MIN_LEN_V4: usize = 40;
 const MIN_LEN_V6: usize = 60;
 /// IP protocol number of TCP.

@@ -52,7 +52,8 @@ mod tests {
 
     const LAYERS: &[&str] = &["roof", "hall log::outlet", "log ground"];
 
-    /// Returns the layering violations in a sample crate whose `ground.rs` has the contents `ground`.
+    /// Builds a sample crate and returns its layering violations. `ground` is the source of its module
+    /// `ground.rs`, which is in the lowest layer.
     fn found(ground: &str) -> Vec<String> {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();

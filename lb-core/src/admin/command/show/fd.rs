@@ -30,8 +30,8 @@ fn fd(call: &Call<'_>) -> Result<Outcome, String> {
     numbers.sort_unstable();
     let mut out = String::new();
     for number in numbers {
-        // Skip descriptors that have been closed since, including the one used to read the
-        // directory.
+        // Skip descriptors that were closed after the descriptor directory was listed, including the one
+        // used to list it.
         let Ok(target) = std::fs::read_link(Path::new(PROC_FD_DIR).join(number.to_string())) else {
             continue;
         };

@@ -242,8 +242,9 @@ mod tests {
         assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
     }
 
-    /// Malformed headers that could affect framing are rejected even in lenient mode. HAProxy drops them,
-    /// and so finds a different message boundary than a parser that honours them.
+    /// Checks that a malformed header that could affect message framing is rejected even when other
+    /// protocol violations are accepted. HAProxy drops such a header, so it can disagree about the end of
+    /// the message with a parser that honours the header.
     #[test]
     fn violations_that_affect_framing_are_rejected() {
         for header in [

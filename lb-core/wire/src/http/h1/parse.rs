@@ -100,8 +100,8 @@ fn blank_prefix(input: &[u8]) -> usize {
     }
 }
 
-/// Parses a request head into `request`, which must be empty. It is only valid after
-/// [`Parsed::Complete`].
+/// Parses a request head into `request`, which must be empty. The contents of `request` are valid only if
+/// the result is [`Parsed::Complete`].
 pub fn parse_request(
     input: &[u8],
     max_headers: usize,
@@ -328,8 +328,9 @@ fn parse_plain_headers(
             (status, start + value_offset(&input[start..]))
         })?;
         if headers.stored() != stored {
-            // Processing the header stored new bytes in the header arena, overwriting the following lines
-            // that `lines` had copied there in advance. Restart the scan at the next line.
+            // `lines` copies upcoming input lines into the spare space of the header buffer ahead of time.
+            // `process_header` has just written to that space and overwritten the copy, so restart the scan
+            // at the next line.
             at += lines.taken();
             lines = Lines::of(&input[at..]);
         }
@@ -346,8 +347,8 @@ fn value_offset(line: &[u8]) -> usize {
     memchr::memchr(b':', line).map_or(0, |colon| colon + 1)
 }
 
-/// Validates the most recently added header and adds its size to the total that is logged. Its name and
-/// value total `length` bytes. The error is an HTTP status code.
+/// Validates the header most recently added to `headers`, and adds its size to the message size that is
+/// logged. `length` is the combined length of its name and value. The error is an HTTP status code.
 #[inline]
 fn process_header(
     id: HeaderId,
@@ -358,8 +359,8 @@ fn process_header(
     let before = headers.len();
     scan.on_header(id, headers).map_err(|refusal| refusal.status)?;
     // Add the header to the message size that is logged. As in HAProxy, a `Connection` or `Content-Length`
-    // header counts only as far as parsing has kept it, while headers that are removed after parsing count
-    // in full.
+    // header that the parser has shortened or dropped counts with its remaining size. Any other header
+    // counts in full, even if it is removed later.
     scan.counted_size += match id {
         HeaderId::Connection | HeaderId::ContentLength if headers.len() < before => 0,
         HeaderId::Connection | HeaderId::ContentLength => {
@@ -549,8 +550,8 @@ fn store_status_line(text: &[u8], response: &mut Response) -> Result<usize, usiz
     Ok(digits)
 }
 
-/// Returns the size that HAProxy counts for a response without headers or body, given the lengths
-/// of its status and reason. Logs show this instead of the wire size.
+/// Returns the size that HAProxy attributes to a response without headers or body, given the lengths of its
+/// status code and reason phrase. Logs report this size rather than the number of bytes on the wire.
 #[inline]
 pub fn message_weight(status: usize, reason: usize) -> u64 {
     (20 + 8 + status + reason + 1) as u64

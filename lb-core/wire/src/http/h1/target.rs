@@ -81,8 +81,9 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
         if strip_userinfo(&plain).eq_ignore_ascii_case(tidy) {
             tidy_host = Some(tidy.to_vec()).filter(|tidy| has_spare_port && tidy.len() != host.len());
         } else if lenience.tolerate(0) {
-            // Lenient mode accepts a `Host` that differs from the target's authority. As in HAProxy, the
-            // authority replaces `Host` only if the target is also being normalised.
+            // `option accept-unsafe-violations-in-http-request` allows a `Host` that differs from the
+            // authority in the request target. As in HAProxy, the authority replaces `Host` only if the
+            // target is rewritten anyway, to remove a default port or add a missing path.
             tidy_host = Some(strip_userinfo(&plain).to_vec()).filter(|_| has_spare_port || lacks_path);
         } else {
             return Err(Refusal::BAD);

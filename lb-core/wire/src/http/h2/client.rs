@@ -78,16 +78,16 @@ impl Connection {
         connection
     }
 
-    /// Creates a reverse HTTP connection opened by a server, which sends the client preface
-    /// although lb sends the requests.
+    /// Creates the HTTP/2 state for a reverse HTTP connection that a server opened to lb. The server sends
+    /// the connection preface, as a client normally would, but lb sends the requests.
     pub(super) fn from_server(limits: Limits) -> Self {
         let mut connection = Self::new(limits);
         connection.is_client = true;
         connection
     }
 
-    /// Creates a reverse HTTP connection opened by lb, which sends the client preface but receives
-    /// the requests.
+    /// Creates the HTTP/2 state for a reverse HTTP connection that lb opened. lb sends the connection
+    /// preface, as a client normally would, but receives the requests.
     pub(super) fn to_client(limits: Limits) -> Self {
         let mut connection = Self::new(limits);
         connection.preface_received.0 = true;

@@ -14,8 +14,8 @@ use slab::Slab;
 use std::collections::VecDeque;
 use std::task::Waker;
 
-/// Amount of pending output, in bytes, at which streams stop writing and a client is no longer
-/// read.
+/// Amount of unsent output, in bytes, at which backpressure starts: streams stop writing and, on a client
+/// connection, lb stops reading from the socket.
 const OUTPUT_HIGH_WATER: usize = 65_536;
 
 /// Maximum capacity of the output buffer that an idle connection keeps.
@@ -25,8 +25,8 @@ const MAX_IDLE_OUTPUT_CAPACITY: usize = 512;
 /// treated as errors.
 const MAX_RECENTLY_RESET: usize = 128;
 
-/// A newly opened stream: its slot in the stream table, and its request's connection options. The options
-/// are `None` if the request must be rejected with status 400.
+/// A newly opened stream: its slot in the stream table, and the flags parsed from its request head, such as
+/// `Expect: 100-continue`. The flags are `None` if the request must be rejected with status 400.
 pub type Opened = (usize, Option<h1::Connection>);
 
 /// Result of processing received bytes.
@@ -261,8 +261,8 @@ impl Connection {
         }
     }
 
-    /// Sends a graceful GOAWAY once the total stream limit is reached, allowing for requests
-    /// already in flight.
+    /// Sends a graceful GOAWAY once the connection has reached its limit on the total number of streams.
+    /// The last stream ID in the frame leaves room for requests that the client may already have sent.
     pub(super) fn enforce_total_limit(&mut self) {
         if self.limits.total > 0 && self.opened >= self.limits.total && self.goaway_stream_id.is_none() {
             let last = self

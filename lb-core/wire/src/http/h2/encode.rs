@@ -100,8 +100,8 @@ fn status(status: u16, out: &mut Vec<u8>) {
     out.extend_from_slice(&[8, 3, digit(status / 100), digit(status / 10), digit(status)]);
 }
 
-/// Encodes a response head with the length given by `frame`. Omits connection-specific headers (RFC
-/// 9113 section 8.2.2).
+/// Encodes a response head, adding `content-length` if `frame` specifies a non-zero body length. Omits
+/// connection-specific headers (RFC 9113 section 8.2.2).
 pub(super) fn response(response: &Response, frame: FramingHeader, out: &mut Vec<u8>) {
     // HTTP/1's 101 maps to a 200 response to extended CONNECT (RFC 8441 section 5).
     status(if response.status == 101 { 200 } else { response.status }, out);

@@ -30,7 +30,8 @@ pub(super) struct StreamState {
     pub(super) opened_at_poll: u32,
     /// Send window of the stream.
     pub(super) send_window: i64,
-    /// Receive window of the stream. `unannounced` counts the bytes consumed since the last WINDOW_UPDATE.
+    /// Flow-control receive window of the stream, in bytes. The next field, `unannounced`, counts the bytes
+    /// consumed since the last WINDOW_UPDATE was sent.
     pub(super) recv_window: i64,
     pub(super) unannounced: u32,
     /// Size of the stream's receive window when no received data is outstanding.
@@ -256,7 +257,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Sends a response head with the length given by `frame`. `ends` means that there is no body.
+    /// Sends a response head. `frame` supplies the body length for `content-length`, if known. `ends` means
+    /// that there is no body.
     #[inline]
     pub fn send_head(&self, response: &Response, frame: FramingHeader, ends: bool) {
         self.connection.lock().send_head(self.slot, response, frame, ends);
@@ -274,8 +276,8 @@ impl Stream {
         self.connection.lock().send_request(self.slot, request, ends)
     }
 
-    /// Polls for the next response head, stores it in `response` and returns its connection
-    /// options.
+    /// Polls for the next response head and stores it in `response`. Returns the flags derived from the
+    /// head, such as whether it is a protocol upgrade.
     pub fn poll_answer(
         &self,
         cx: &mut Context<'_>,
