@@ -12,7 +12,8 @@ use std::sync::Arc;
 /// code.
 pub(crate) fn report_loaded(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
     let code = verdict(loaded, options, messages);
-    // Like HAProxy, print nothing more for a valid configuration, unless the report was requested.
+    // Like HAProxy, print only the verdict for a valid configuration. The compatibility report is added if
+    // the check failed or the user requested it.
     if code == 1 || options.report.is_some() {
         print_report(&loaded.config, code, options, messages);
     }

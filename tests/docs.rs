@@ -241,8 +241,9 @@ fn redirect_paths(text: &str, root: &Path) -> String {
     redirected
 }
 
-/// Creates the file below `root` that `word` names, if it is one of the page's `files`, a certificate, a
-/// `certs/` directory or a pattern file. Certificates are copied from `keys`.
+/// Creates a file below `root` if `word`, taken from a documentation example, names one that the example
+/// needs. That can be one of the `files` shown on the same page, a certificate, a `certs/` directory or a
+/// pattern file. Certificates are copied from the directory `keys`.
 fn create_fixture(word: &str, root: &Path, keys: &Path, files: &HashMap<&str, String>) {
     let mut word = word.replace("${NODE}", "lb1").replace("$NODE", "lb1");
     if word.ends_with("/certs/") {
@@ -323,8 +324,9 @@ fn run_tutorial(page: &str) {
     assert_no_failures(&failures);
 }
 
-/// Builds a script that writes the files and runs the commands in page order. The output of each `sh run`
-/// block goes to a file named after the block's line number.
+/// Builds a shell script that follows a tutorial page: it writes the files and runs the commands of the
+/// page's code blocks, in order. The output of each `sh run` block goes to a file named after the block's
+/// line number.
 fn tutorial_script(blocks: &[Block]) -> String {
     let mut parts = Vec::new();
     for block in blocks {
@@ -383,10 +385,11 @@ fn run_script(script: &str, root: &Path, outputs: &Path) -> Result<(), String> {
     }
 }
 
-/// Lists the live processes that inherited [`OUTPUT_VARIABLE`] with the value `outputs`.
+/// Lists the live processes that a tutorial started: those whose environment has [`OUTPUT_VARIABLE`] set to
+/// `outputs`.
 ///
-/// `leftovers::kill_by_tmpdir` would need a private `TMPDIR`, which would hide these processes from the
-/// test runner's own clean-up after an interrupt.
+/// They are not identified by a private `TMPDIR`, as `leftovers::kill_by_tmpdir` would require. Changing
+/// `TMPDIR` would hide them from the test runner's own clean-up after an interrupt.
 fn tutorial_processes(outputs: &Path) -> Vec<Pid> {
     let marker = [OUTPUT_VARIABLE.as_bytes(), "=".as_bytes(), outputs.as_os_str().as_bytes()].concat();
     let mut pids = Vec::new();

@@ -218,8 +218,8 @@ fn reload_rereads_otel_files_and_stop_flushes_spans() {
 
     let mut fixture = Fixture::start(collector.addr(), 3_600_000, SCOPES);
     assert_eq!(fixture.get_status("/", &[]), 200);
-    // Wait for the session to end before sending SIGTERM, which does not wait for requests in progress. A
-    // request finishes shortly after its response is sent.
+    // SIGTERM does not wait for requests in progress, and lb still counts a request as in progress for a
+    // moment after sending its response. Wait until the session has ended before sending the signal.
     let sessions = || lb_harness::command(&fixture.files.path().join("cli"), "show sess", TIMEOUT).unwrap();
     assert!(eventually(TIMEOUT, || !sessions().contains("fe=web")));
     fixture.proxy.signal(Signal::SIGTERM).unwrap();

@@ -24,7 +24,8 @@ fn resolve(edges: &str) -> BTreeSet<String> {
     String::from_utf8_lossy(&output.stdout).lines().map(|line| line.replace(" (*)", "")).collect()
 }
 
-/// A feature that only a dev-dependency enables makes `./tests/run` recompile that crate and all that depend on it.
+/// The binary and the tests must enable the same Cargo features. If only a dev-dependency enabled a feature
+/// of some crate, `./tests/run` would compile that crate and all its dependents twice.
 #[test]
 fn binary_and_tests_share_one_feature_set() {
     let (demo, tests) = (resolve("normal,build"), resolve("normal,build,dev"));

@@ -1,5 +1,5 @@
-//! Generates haproxy.cfg(5), which lists every known keyword from the parser's and the engine's
-//! tables.
+//! Generates the haproxy.cfg(5) manual page, which lists every keyword known to the configuration parser
+//! and to `lb-core`.
 
 use super::roff::Roff;
 use haproxy_cfg_parser::model::Class;

@@ -150,7 +150,8 @@ impl PrivilegedHelpers {
 }
 
 impl HelperThreads {
-    /// Waits, after the node has exited, until all VIPs are removed and all notifications have run.
+    /// Waits until the helper threads have removed all VIPs and run all `notify` commands. Called after the
+    /// cluster node has stopped.
     pub(super) fn wait(self) {
         self.agents.into_iter().for_each(Service::wait);
         self.runners.into_iter().for_each(Runner::wait);

@@ -45,8 +45,8 @@ fn holder_cut_off_from_its_servers_hands_over() {
     let first = site.holder();
     site.wait_for_output(first, "show cluster health", "farm/s up up lb");
     web.cut(Some(site.source(first)));
-    // Keep sending requests: if another node runs the server's health checks, the VIP holder detects that
-    // it is cut off only through failed requests.
+    // Keep sending requests while waiting for the VIP to move. The health checks may run on another node,
+    // in which case only failed requests show the VIP holder that it cannot reach the server.
     let second = site.holder_among(|index| {
         let _ = http_request(site.front, "GET /slow", &[], "");
         index != first

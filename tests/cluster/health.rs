@@ -203,8 +203,8 @@ fn sharing_cuts_checks_to_a_third() {
         fixture.servers.iter().map(|web| web.checks().values().sum()).collect()
     };
     let _ = (checks(&shared), checks(&each));
-    // Count the checks of the clusters with and without `shared-health` over the same interval, so that
-    // machine load does not affect the ratio.
+    // Two clusters are running, one with `shared-health` and one without. Count their health checks over
+    // the same interval, so that machine load affects both counts equally.
     sleep(CHECK_INTERVAL * 40);
     let (one, three) = (checks(&shared), checks(&each));
     for (one, three) in one.iter().zip(&three) {

@@ -1,9 +1,9 @@
-//! Tests with three lb processes that elect a leader on loopback addresses and hold a VIP by
+//! Tests with three lb processes that elect a leader on loopback addresses. A node holds the VIP simply by
 //! listening on it.
 //!
-//! Clients record which node responded and when. Two things must never happen: a response from a
-//! node after another has taken over, unless the VIP was handed back, and a failed request outside
-//! a failover.
+//! Clients record which node responded and when, to check two rules. First, a node must not respond after
+//! another node has taken over the VIP, unless the VIP has since moved back. Second, requests may fail only
+//! during a failover.
 
 mod availability;
 mod backend;

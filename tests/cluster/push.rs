@@ -131,8 +131,8 @@ impl Fleet {
         self.nodes.iter().flatten().map(Proxy::stderr).collect()
     }
 
-    /// Asserts that every running node responds with `word` and that its configuration file
-    /// contains `text`.
+    /// Asserts that every running node uses a given configuration: its frontend returns `word`, which
+    /// identifies that configuration, and its configuration file equals `text`.
     fn assert_runs(&self, word: &str, text: &str) {
         for index in (0..3).filter(|index| self.nodes[*index].is_some()) {
             let runs = eventually(TIMEOUT, || probe_once(self.own[index]).as_deref() == Some(word));
@@ -294,8 +294,9 @@ fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
     let mut fleet = Fleet::start(&[]);
     let two = fleet.config("two", "");
     fleet.push_ok(0, &two, "--watch 1");
-    // This server accepts connections but never responds, so the bad configuration's first health check
-    // stays pending until all nodes have been killed.
+    // The test crashes all nodes while a bad pushed configuration is still being evaluated. This server
+    // accepts connections but never responds, so that configuration's first health check stays pending
+    // until the crash.
     let silent = TcpListener::bind(fleet.spare[0]).unwrap();
     let bad = fleet.config("bad", "").replace(
         &format!(" server s1 {} check inter 100ms", fleet.web.at),

@@ -19,8 +19,8 @@ const BUCKETS: usize = 20;
 
 #[test]
 fn checking_300_servers_is_cheap_and_evenly_spread() -> TestResult {
-    // Checking 300 servers takes only a few clock ticks of CPU time, so the bound is loose and catches only
-    // gross regressions.
+    // Health-checking 300 servers takes only a few clock ticks of CPU time, too little to measure
+    // precisely. The CPU limit asserted below is therefore loose and catches only gross regressions.
     let (ours, theirs) = compare(300, 2)?;
     assert!(ours.cpu <= theirs.cpu * 3 + Duration::from_millis(150), "lb {ours:?}, haproxy {theirs:?}");
     Ok(())

@@ -146,8 +146,8 @@ fn shutdown_while_awaiting_a_response_returns_502_and_keeps_alive() {
         assert!(is_open(&mut client) && is_open(&mut other));
         assert_eq!(fixture.rows().len(), 1);
         if is_lb() {
-            // Only lb rejects the ID of a closed session. HAProxy would reuse the ID for the next session,
-            // which is the one sending this command.
+            // Shutting down an already closed session must fail. This is tested only on lb, because HAProxy
+            // would reuse the closed session's ID for the runtime API session that sends this command.
             let again = fixture.cli(&format!("shutdown session {}", id(row)));
             assert_eq!(again, "No such session (use 'show sess').\n\n");
         }

@@ -117,7 +117,7 @@ fn one_node_orders_the_acme_certificate_for_all() {
     assert!(eventually(TIMEOUT, all), "{}", ALL.map(|index| trio.stderr(index)).concat());
     let is_stored = |index: &usize| folder.path().join(format!("site{index}.pem")).exists();
     assert!(eventually(TIMEOUT, || ALL.iter().all(is_stored)), "every node writes the certificate");
-    // The nodes share one ACME account. A leader change on a busy machine can create a second, but not one
-    // per node.
+    // The nodes should share one ACME account. A leader change on a busy machine can register a second one,
+    // so require only that there are fewer accounts than nodes.
     assert!(server.state.lock().unwrap().accounts.len() < ALL.len());
 }

@@ -1,4 +1,5 @@
-//! Simulates a tool that sends 1,000 commands to every node while one node is killed and restarted.
+//! Simulates a management tool that sends the same 1,000 runtime API commands to every cluster node, while
+//! one node is killed and restarted.
 
 use crate::shared::trio::{ALL, TIMEOUT, Trio};
 use lb_harness::eventually;

@@ -154,8 +154,8 @@ impl Demo {
         let server = format!(",{tier},");
         self.balancers().iter().all(|balancer| {
             let answer = self.cli(balancer, "show stat");
-            // `all` also holds if no line names `tier`. That is intended: the database tier may not be
-            // behind a load balancer.
+            // The `all` below is also true if no `show stat` line names the server `tier`. That is
+            // intended, because the database may not be behind a load balancer.
             !answer.is_empty()
                 && answer.lines().filter(|line| line.contains(&server)).all(|line| line.contains(",UP,"))
         })

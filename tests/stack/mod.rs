@@ -94,8 +94,9 @@ fn vip_fails_over_when_its_holder_is_killed() {
     let socket = demo.file(&format!("{second}.sock"));
     assert_eq!(lb_harness::command(&socket, "set server pages/web1 weight 1", TIMEOUT).unwrap().trim(), "");
     assert!(!demo.try_control("--kill", "nobody").status.success());
-    // The application's database connections went through the previous VIP holder and were closed with it.
-    // Once they are re-established, no request may fail.
+    // The application's database connections passed through the lb node that held the VIP before the
+    // failover, so they were lost with that node. Wait until they are re-established; after that, no
+    // request may fail.
     let api_works = || {
         http_request(demo.address("SITE"), "GET /api/notes", &[], "").is_ok_and(|answer| answer.status == 200)
     };
@@ -125,9 +126,10 @@ fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
 /// Number of times the long comparison alternates between HAProxy and lb.
 const ROUNDS: usize = 3;
 
-/// Stops and kills every web and app process twice, behind both HAProxy and lb. Any proxy loses a response
-/// that a killed process had started to send. How often that happens is random, so lb may lose one more
-/// such response per client than HAProxy does. No other request may fail.
+/// Restarts every web and app process under load, twice with SIGTERM and twice with SIGKILL, and compares
+/// the failed requests behind HAProxy and lb. No proxy can save a response that a killed process had
+/// started to send. The number of those is random, so lb may lose one more per client than HAProxy does. No
+/// other request may fail.
 #[test]
 #[ignore = "takes minutes: just stack"]
 fn restarts_lose_no_more_requests_than_with_haproxy() {

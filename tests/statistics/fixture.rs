@@ -34,8 +34,8 @@ pub(crate) struct Fixture {
     front: SocketAddr,
     refusing: SocketAddr,
     tcp: SocketAddr,
-    /// Barrier for the client and server of `/slow`: passed once when the request has arrived and
-    /// again when the client has disconnected.
+    /// Synchronises the test client with the mock server during a request for `/slow`. Both wait here
+    /// twice: once the request has arrived, and once the client has disconnected.
     slow: Arc<Barrier>,
     _proxy: Proxy,
 }

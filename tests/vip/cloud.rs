@@ -1,5 +1,5 @@
-//! Tests with an address that the `notify` command moves between nodes, as it would through a cloud
-//! provider's API. Here the command changes the test client's route.
+//! Tests with a VIP that lb's `notify` command moves between nodes, as it would by calling a cloud
+//! provider's API. In these tests, the command changes the test client's route to the VIP instead.
 
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::World;

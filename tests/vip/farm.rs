@@ -1,6 +1,6 @@
-//! Backend servers on a separate network. Measures failed requests through the VIP when a node is cut off
-//! from the servers that it health-checks, and when a server is killed or blackholed, compared with a
-//! standalone HAProxy.
+//! Measures failed requests through the VIP, with the backend servers on a separate network. In one
+//! scenario, a node is cut off from the servers that it health-checks. In the other, a server is killed or
+//! blackholed, and the result is compared with a standalone HAProxy.
 
 use crate::vip::load::{CLIENTS, Load, REQUEST_INTERVAL};
 use crate::vip::outages::env_number;

@@ -68,8 +68,8 @@ impl Fault {
         }
     }
 
-    /// Returns how long to observe a fault that need not move the VIP, or `None` if it must cause a
-    /// failover.
+    /// Returns how long the test observes the cluster after injecting this fault, if the VIP is allowed to
+    /// stay on its node. Returns `None` if the fault must cause a failover.
     pub(crate) fn observation_time(self) -> Option<Duration> {
         match self {
             Self::Loss => Some(Duration::from_secs(4)),

@@ -13,7 +13,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Client timeout. The VIP is unreachable for about a second, and TCP retransmits the lost packets.
+/// Timeout of the test clients. It must outlast the migration from keepalived, during which the VIP is
+/// unreachable for about a second and TCP has to retransmit the lost packets.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Node names: two that serve traffic and a witness.
 const NAMES: [&str; 3] = ["lb1", "lb2", "w1"];

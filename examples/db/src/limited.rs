@@ -1,4 +1,5 @@
-//! Message size limit, enforced below the codec because `pgwire` would buffer up to a gigabyte.
+//! Limits the size of client messages at the stream level, before decoding, because the `pgwire` decoder
+//! would buffer up to a gigabyte.
 
 use std::io;
 use std::pin::Pin;
@@ -8,10 +9,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Maximum size of a client message, in bytes.
 const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
-/// A stream that yields at most 2 MiB until its limit is [reset](Self::allow).
+/// A stream that bounds the size of client messages: it yields at most 2 MiB until its limit is
+/// [reset](Self::allow).
 ///
-/// The codec only reads while the message in its buffer is incomplete, so all bytes read since the
-/// last complete message belong to a single message.
+/// The PostgreSQL protocol decoder only reads while the message in its buffer is incomplete. All bytes read
+/// since the last complete message therefore belong to one message, so limiting them limits that message's
+/// size.
 #[derive(Debug)]
 pub struct Limited<S> {
     stream: S,

@@ -1,5 +1,5 @@
-//! Grouping keys for ACLs: those that differ only in their patterns can be evaluated with a single
-//! lookup.
+//! Computes the keys by which ACL tests are grouped. Tests that differ only in their patterns get the same
+//! key, so that the whole group can be evaluated with a single lookup.
 
 use haproxy_cfg_parser::model::{AclTest, Expr};
 
@@ -51,8 +51,8 @@ impl LookupKey {
         indexable.then(|| Self { sample: text.as_str().into(), matcher, ignore_case: test.ignore_case })
     }
 
-    /// Returns whether the match method trims delimiters from patterns, which can leave a pattern
-    /// empty.
+    /// Returns whether the ACL's match method is `dir` or `dom`. These strip delimiters from the ends of
+    /// each pattern, which can leave a pattern empty.
     pub(super) fn trims_delimiters(&self) -> bool {
         matches!(self.matcher, "dir" | "dom")
     }

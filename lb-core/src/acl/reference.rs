@@ -156,8 +156,8 @@ impl Reference {
         self.edited.load(Ordering::Relaxed)
     }
 
-    /// Returns the file, expression and initial content hash, which identify the list across
-    /// reloads.
+    /// Returns the values that identify this pattern list across reloads: its file name, the sample
+    /// expression of its `acl` line (for inline patterns), and the hash of its content as first loaded.
     pub(crate) fn origin(&self) -> (Option<&str>, &str, u64) {
         (self.file.as_deref(), &self.title, self.content_hash.load(Ordering::Relaxed))
     }
@@ -208,8 +208,8 @@ pub struct References {
 }
 
 impl References {
-    /// Returns the list of a file. On first use, calls `read` to load its keys and, for a map,
-    /// values.
+    /// Returns the shared pattern list of the file `name`. On first use, calls `read` to load the patterns
+    /// and, for a map file, their values.
     ///
     /// # Errors
     /// Propagates the error from `read`.

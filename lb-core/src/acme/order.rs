@@ -91,9 +91,9 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
     let url = client.directory_url("newOrder")?;
     let mut renewal = None;
     if let Some(id) = wanted.replaces.filter(|_| client.directory.get("renewalInfo").is_some()) {
-        // The CA refuses `replaces` if the old certificate belongs to another account or was already
-        // replaced. Unless the CA sent `Retry-After`, a failed order is therefore repeated without the
-        // field.
+        // The order's `replaces` field (RFC 9773) names the certificate being renewed. The CA rejects the
+        // order if that certificate belongs to another account or was already replaced. A failed order is
+        // therefore repeated without the field, unless the CA sent `Retry-After`.
         let result = client.post(&url, &json!({ "identifiers": names, "replaces": id }).to_string()).await;
         renewal = Some(result).filter(|result| result.is_ok() || wanted.retry_after.get().is_some());
     }

@@ -71,7 +71,8 @@ const DENIED: &str = "Permission denied";
 const MAX_ARGS: usize = 64;
 /// How long to keep discarding client input after the last response.
 const LINGER: Duration = Duration::from_secs(1);
-/// Maximum attempts to allocate a map or ACL version while other sessions prepare one concurrently.
+/// Maximum attempts of `prepare map` or `prepare acl` to allocate a new version number. An attempt can fail
+/// when another runtime API session prepares a version at the same time.
 const MAX_PREPARE_ATTEMPTS: usize = 8;
 
 struct Session<'a> {
@@ -199,9 +200,9 @@ impl Session<'_> {
         }
     }
 
-    /// Returns the error for a command that has outgrown the buffer, or `None` to keep reading.
-    /// Only commands that modify cluster state, sent by an authorised client, may have a longer
-    /// payload.
+    /// Returns the error for a command that is larger than the normal input buffer, or `None` if reading
+    /// may continue. Only a command that modifies cluster state, sent by an authorised client, may exceed
+    /// that size.
     fn oversize_error(&self, buffer: &[u8]) -> Option<String> {
         let first = memchr::memchr(b'\n', buffer).and_then(|end| buffer.get(..end));
         let text = String::from_utf8_lossy(first.unwrap_or_default());

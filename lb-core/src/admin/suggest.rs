@@ -54,15 +54,15 @@ fn list(title: &str, words: &[String], extension: &Extension) -> String {
 /// Maximum number of suggestions for a misspelt keyword.
 const MAX_SUGGESTIONS: usize = 5;
 
-/// Returns the commands that share the longest prefix with `words`. If the next word matches none
-/// of them, returns the closest ones.
+/// Returns the commands to suggest for the input `words`: those that share the most leading words with it.
+/// If the next input word matches none of these commands, returns the ones closest in spelling.
 fn matching<'a>(commands: &'a [HelpEntry], words: &[String]) -> Vec<&'a HelpEntry> {
     let shared = |command: &HelpEntry| command.words.iter().zip(words).take_while(|(a, b)| a == b).count();
     let most = commands.iter().map(shared).max().unwrap_or(0);
     let near = commands.iter().filter(|command| shared(command) == most);
     let Some(word) = words.get(most).filter(|word| !word.is_empty()) else { return near.collect() };
-    // If the input is a complete command followed by arguments, there is no misspelt keyword to rank
-    // suggestions by.
+    // The input is a valid command followed by arguments, so no keyword is misspelt. Return the matching
+    // commands without ranking them by spelling.
     if most > 0 && near.clone().any(|command| command.words.len() == most) {
         return near.collect();
     }

@@ -249,8 +249,9 @@ fn default_algorithm_is_random() {
 }
 
 proptest! {
-    /// Each server gets exactly its share over whole periods, and stays close to it within a
-    /// period.
+    /// Round robin selects each server exactly `weight` times per cycle, where a cycle has as many
+    /// selections as the sum of all weights. Partway through a cycle, each server's count stays close to
+    /// its proportional share.
     #[test]
     fn shares_are_exact(weights in prop::collection::vec(1u32..=20, 1..6), stat in any::<bool>()) {
         let (balance, servers) =

@@ -110,8 +110,9 @@ impl Cache {
         (store.objects().cloned().collect(), free)
     }
 
-    /// Returns how many responses are currently being served from `object`. The object must come from
-    /// [`Self::content`], because the count excludes that one reference and the cache's own.
+    /// Returns how many responses are currently being served from `object`, derived from its `Arc` count.
+    /// The references held by the cache and the caller's single reference, obtained from [`Self::content`],
+    /// are subtracted.
     pub(crate) fn readers(object: &Arc<Object>) -> usize {
         Arc::strong_count(object).saturating_sub(Store::REFERENCES + 1)
     }
@@ -139,8 +140,8 @@ impl Caching {
     /// Captures the cache key of a request. Returns `None` if the request has no host.
     pub(crate) fn new(cache: &Arc<Cache>, exchange: &Exchange) -> Option<Self> {
         let request = &exchange.request;
-        // Responses may differ by scheme. As in HAProxy, a target without a scheme counts as
-        // `https`.
+        // The cache key includes the scheme, because responses may differ between HTTP and HTTPS. As in
+        // HAProxy, a request that specifies no scheme counts as `https`.
         let target = request.target();
         let origin = target.get(..path_start(target)).unwrap_or_default();
         let scheme: &[u8] = match memchr::memmem::find(origin, b"://") {

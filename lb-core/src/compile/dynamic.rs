@@ -75,8 +75,8 @@ pub(crate) fn check_server(
     build_server(plan, backend, (name, words), false, &mut NamesInUse::of(backend)).map(drop)
 }
 
-/// Builds a server from the arguments that follow its name. Unless it was `discovered`, it starts
-/// in maintenance with its checks disabled.
+/// Builds a server at run time from its name and `server` line arguments. It starts in maintenance with its
+/// checks disabled, unless it was found by service discovery (`discovered`).
 fn build_server(
     plan: &Plan,
     backend: &Backend,
@@ -229,8 +229,9 @@ pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
                     None => {}
                 }
             }
-            // Cannot fail: `kept` contains no server whose name is already in use. Such servers are in
-            // `rebuilt`, and the loop below reports them.
+            // The insertion cannot fail, because no server in `kept` has a name that the backend already
+            // uses. Servers with a conflicting name are in `rebuilt` instead, and the loop below logs a
+            // warning for them.
             let _ = insert_servers(plan, new, kept);
             for (found, result) in rebuilt.iter().zip(add_discovered(plan, new, line, &rebuilt)) {
                 if let Err(why) = result {
@@ -316,7 +317,8 @@ pub(crate) fn removable(plan: &Plan, server: &Server) -> Result<(), DeleteBlocke
     Ok(())
 }
 
-/// Deletes a server, which must be in maintenance and unreferenced.
+/// Deletes a server (`del server`). The server must be in maintenance, have no connections, and not be
+/// referenced elsewhere in the configuration.
 ///
 /// # Errors
 /// Returns HAProxy's error message.
@@ -366,8 +368,8 @@ fn parse_server_line(backend: &Backend, name: &str, words: &[String]) -> Result<
     if words.is_empty() {
         return Err("'server' expects <name> and <addr>[:<port>] as arguments.".into());
     }
-    // Remove `track` before parsing: the tracked server does not exist in this one-line
-    // configuration.
+    // Remove the `track` option before parsing. The `server` line is parsed on its own in a temporary
+    // configuration, where the tracked server does not exist.
     let (track, words) = without_track(words);
     let words: Vec<String> =
         std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();

@@ -105,8 +105,8 @@ pub(super) fn load<'a>(
     (states.get(&proxy.name), wrong)
 }
 
-/// Preloads the counters of new objects from the `stats-file` (manual 3.1) and returns any
-/// warnings.
+/// Loads initial statistics counters from the `stats-file` (manual 3.1) for the proxies, listeners and
+/// servers that were not in the previous configuration. Returns any warnings.
 pub(super) fn preload_counters(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
     let Some(path) = plan.config.global.stats_file.as_deref() else { return Vec::new() };
     let wrong = match options.world.read(Path::new(path)) {

@@ -66,8 +66,8 @@ fn tls_details(tls: &SessionInfo, line: &ServerLine) -> Vec<u8> {
     ];
     let mut details = [&[flags][..], &verify.to_be_bytes()].concat();
     for (kind, value) in fields {
-        // Omit a value that is too long instead of truncating it, because a truncated name could be
-        // mistaken for another client's.
+        // Omit a TLV whose value exceeds 255 bytes instead of truncating it, because a truncated
+        // certificate common name could be mistaken for another client's.
         if let Some((length, value)) = value.and_then(|value| Some((u8::try_from(value.len()).ok()?, value)))
         {
             details.extend([kind, 0, length]);

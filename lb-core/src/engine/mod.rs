@@ -63,8 +63,8 @@ pub struct Hooks {
 /// State shared by all threads of an engine.
 pub(crate) struct Shared {
     pub(crate) plan: Arc<ArcSwap<Plan>>,
-    /// Access to the active plan (the compiled configuration) that keeps runtime API changes and reloads
-    /// from running concurrently.
+    /// Handle to the active compiled configuration. It serialises runtime API changes and reloads, so that
+    /// they never run concurrently.
     stage: Arc<admin::ActivePlan>,
     pub(crate) threads: usize,
     /// Reload counter. Threads pick up the new plan when it changes.
@@ -77,8 +77,8 @@ pub(crate) struct Shared {
     pub(crate) admin: Arc<admin::Context>,
     /// Number of traffic threads still running.
     pub(crate) alive: Arc<AtomicU32>,
-    /// Queue of runtime API sessions that were handed to the engine instead of being accepted on a `stats
-    /// socket`. The one traffic thread that takes `session_receiver` serves them.
+    /// Queue of runtime API sessions that were passed in through `serve_session` instead of being accepted
+    /// on a `stats socket`. A single traffic thread takes `session_receiver` and serves them all.
     pub(crate) sessions: mpsc::Sender<ForwardedSession>,
     pub(crate) session_receiver: Mutex<Option<mpsc::Receiver<ForwardedSession>>>,
     /// The receiving end of each thread's mailbox, taken by that thread at startup.
@@ -155,8 +155,8 @@ impl Engine {
             let shared = Arc::clone(&shared);
             move || serve(shared)
         })?;
-        // Record the process's boot time only once, so that neither a reload nor a second engine changes
-        // it.
+        // Record the process's start time only if it is still unset, so that neither a reload nor starting
+        // another `Engine` in the same process changes it.
         let _ =
             process::live().boot.compare_exchange(0, clock::millis(), Ordering::Relaxed, Ordering::Relaxed);
         Ok(Self { shared, control, server: Mutex::new(Some(server)) })
@@ -171,8 +171,8 @@ impl Engine {
         });
     }
 
-    /// Exports pending OpenTelemetry spans, for a process that exits without stopping the engine.
-    /// Blocks for up to about a second, or not at all if no tracing filter is configured.
+    /// Exports pending OpenTelemetry spans, for a process that is about to exit without stopping its
+    /// traffic threads. Blocks for up to about a second, or not at all if no tracing filter is configured.
     pub fn flush(&self) {
         self.control.flush(&self.shared.plan.load());
     }
@@ -207,16 +207,17 @@ impl Engine {
         self.shared.plan.load_full()
     }
 
-    /// Activates `plan`, which must have been compiled against the active plan. `sockets` are those
-    /// for newly added addresses ([`crate::listen::bind_new`]).
+    /// Switches to the compiled configuration `plan`, which must have been compiled with the active one as
+    /// its predecessor. `sockets` are the listening sockets for newly added addresses
+    /// ([`crate::listen::bind_new`]).
     ///
-    /// New requests use the new plan. Requests in progress finish on their own plan, or are
-    /// terminated if `hard` is set. A socket whose address remains is never closed; a removed one
-    /// has its accept queue drained first.
+    /// New requests use the new configuration. Requests in progress finish on the one they started with, or
+    /// are terminated if `hard` is set. A listening socket whose address remains is never closed; a removed
+    /// one has its accept queue drained first.
     ///
     /// # Errors
     /// Fails if a file descriptor cannot be duplicated or a thread cannot be started. The active
-    /// plan then stays in place.
+    /// configuration then stays in place.
     pub fn reload(&self, plan: Arc<Plan>, sockets: Sockets, hard: bool) -> io::Result<()> {
         let _yielding = Yielding::begin();
         let shared = &self.shared;
@@ -237,9 +238,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Drops replaced plans that are no longer in use. Returns true if some remain, in which case
-    /// the caller should try again later. Dropping a large plan is slow, so it happens here rather
-    /// than on a traffic thread.
+    /// Drops the compiled configurations that reloads have replaced and that are no longer in use. Returns
+    /// true if some remain, in which case the caller should try again later. Dropping a large configuration
+    /// is slow, so it happens here rather than on a traffic thread.
     pub fn sweep(&self) -> bool {
         let mut left = self.shared.retired_plans.lock().unwrap_or_else(PoisonError::into_inner);
         let (unused, used) =

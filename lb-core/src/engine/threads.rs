@@ -94,16 +94,16 @@ fn run(index: usize, shared: &Arc<Shared>) {
         Err(error) => return tracing::error!(%error, "cannot start a runtime"),
     };
     runtime.block_on(event_loop(index, shared));
-    // Dropping the runtime cancels all tasks. Clear the pools first, as their sockets are
-    // registered with it.
+    // Dropping the runtime will cancel all remaining tasks. Clear the server connection pools before that,
+    // because their sockets are registered with the runtime.
     runtime.block_on(async {
         shared::clear();
         pool::clear();
     });
 }
 
-/// Main loop of a traffic thread. Runs until the engine stops, or until draining leaves no
-/// connections.
+/// Main loop of a traffic thread. Runs until lb stops or, during a soft stop, until the thread has no
+/// connections left.
 async fn event_loop(index: usize, shared: &Arc<Shared>) {
     let mut phases = shared.phase.subscribe();
     set_phase(*phases.borrow_and_update());

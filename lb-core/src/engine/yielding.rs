@@ -7,7 +7,8 @@ use nix::time::ClockId;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The signal that triggers a yield. Nothing else sends `SIGURG`, and it is ignored by default.
+/// Signal that a timer sends to a long-running thread to make it yield the CPU. `SIGURG` is used because
+/// nothing else sends it and it is ignored by default.
 const SIGNAL: Signal = Signal::SIGURG;
 /// Interval between yields.
 const YIELD_INTERVAL: Duration = Duration::from_nanos(sys::MIN_TIME_SLICE.unsigned_abs());

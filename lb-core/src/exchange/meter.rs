@@ -4,7 +4,8 @@ use super::Exchange;
 use crate::proxy::ProxyCounters;
 use crate::table::Event;
 
-/// Numbers of bytes of a running exchange that have already been added to the statistics and stick tables.
+/// Byte counts of a transfer in progress that have already been added to the statistics and stick tables,
+/// so that the next update adds only the difference.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Meter {
     bytes_in: u64,

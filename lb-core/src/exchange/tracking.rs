@@ -1,5 +1,5 @@
-//! Stick counters (`track-sc`) of an exchange. A counter that the exchange's own rules do not track falls
-//! back to the one tracked by its connection.
+//! Stick counters (`track-sc`) of an exchange (one HTTP request or TCP session). If the exchange's own
+//! rules do not track a given counter, the counter tracked by its connection is used.
 
 use super::{Exchange, Session};
 use crate::table::{Event, Tracked, Tracker};

@@ -39,8 +39,8 @@ pub struct Element<'a> {
 /// Parser that returns a value and the remaining input.
 type ValueParser = fn(&[u8]) -> Option<(&[u8], &[u8])>;
 
-/// Parses a header value. Returns `None` if it is malformed. Input after the fourth parameter is
-/// ignored.
+/// Parses the value of a `Forwarded` header. Returns `None` if it is malformed. Once all four parameters
+/// (`proto`, `host`, `for` and `by`) have been read, the remaining input is ignored.
 pub fn element(mut text: &[u8]) -> Option<Element<'_>> {
     let mut found = Element::default();
     loop {
@@ -67,8 +67,8 @@ pub fn element(mut text: &[u8]) -> Option<Element<'_>> {
     }
 }
 
-/// Parses a node and returns it with the remaining input. A colon after the name must be followed
-/// by a port.
+/// Parses a node identifier (RFC 7239 section 6) and returns its name, its optional port and the remaining
+/// input. A colon after the name must be followed by a port.
 pub fn node(text: &[u8]) -> Option<(Name<'_>, Option<Port<'_>>, &[u8])> {
     let (name, rest) = node_name(text)?;
     let Some(port) = rest.strip_prefix(b":") else { return Some((name, None, rest)) };

@@ -79,8 +79,8 @@ pub struct Pump {
     pub taken: u64,
     /// Bytes written to the receiver.
     pub written: u64,
-    /// Number of bytes taken from the sender (`taken`) when a read last blocked. Used to send an immediate
-    /// TCP ACK only if more data has arrived since.
+    /// Value of `taken` (the bytes consumed from the sender) when a read last blocked. An immediate TCP ACK
+    /// is sent only if more data has arrived since then.
     acknowledged: u64,
     /// Body size as HAProxy counts it: the data, the trailers' names and values, and one for the
     /// end of a chunked body.
@@ -239,9 +239,9 @@ impl Pump {
         }
     }
 
-    /// Sends an immediate TCP ACK so that the sender does not stall mid-message on a delayed ACK.
-    /// For a close-delimited body this is only done once, since only the head is certain to be
-    /// followed by more data.
+    /// Sends an immediate TCP ACK so that the sender does not stall mid-message on a delayed ACK. If the
+    /// body is delimited by closing the connection, this is done only once, after the head: later on, there
+    /// may be no more data to wait for.
     #[inline]
     fn quick_ack(&mut self, from: &impl End) {
         let before = std::mem::replace(&mut self.acknowledged, self.taken);
@@ -281,8 +281,9 @@ impl Pump {
     /// Returns the large buffer to the pool and puts the sender's regular buffer back in its place.
     fn restore_buffer(&mut self, buffer: &mut Buffer) {
         if let Some(mut own) = self.saved_buffer.take() {
-            // The large buffer holds only bytes that follow the body. From a client they always fit in the
-            // regular buffer; from a server they are invalid, so losing some is harmless.
+            // Copy any bytes received after the end of the body from the large buffer to the regular one.
+            // Those from a client (a pipelined request) always fit. Those from a server are invalid, so
+            // losing some is harmless.
             own.clear();
             own.fill(buffer.filled());
             give_large(std::mem::replace(buffer, own));
@@ -291,15 +292,15 @@ impl Pump {
 
     /// Decodes the buffered input and prepares the next data and its output framing.
     pub fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), PumpError> {
-        // Clear `before`, the bytes written ahead of the payload, unless part of it, such as the message
-        // head, is still unsent.
+        // `before` holds output that precedes the payload, such as the message head. Clear it once all of
+        // it has been sent.
         if self.before_at >= self.before.len() {
             self.before.clear();
             self.before_at = 0;
         }
         let mut data = 0;
-        // Offset of the next undecoded byte. Data after chunk framing is moved up to keep the
-        // payload contiguous.
+        // Offset of the next undecoded byte in the buffer. Each chunk's data is moved back over the
+        // preceding chunk framing, so that the payload stays contiguous.
         let mut at = 0;
         while !self.finished {
             let step = self.body.step(buffer.slice(at..buffer.len())).map_err(|_| PumpError::Malformed)?;

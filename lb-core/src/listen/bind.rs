@@ -68,11 +68,11 @@ impl Sockets {
         self.all.into_iter().flat_map(|(_, sockets)| sockets).map(OwnedFd::from).collect()
     }
 
-    /// Rebuilds the set from descriptors that another process bound with [`bind_new`] for the same
-    /// plan.
+    /// Rebuilds the set of listening sockets from descriptors that another process bound by calling
+    /// [`bind_new`] with the same configuration (`plan`).
     ///
     /// # Errors
-    /// Fails if the number of descriptors does not match the plan.
+    /// Fails if the number of descriptors does not match the configuration.
     pub fn received(known: &[String], plan: &Plan, fds: Vec<OwnedFd>) -> io::Result<Self> {
         let mut fds = fds.into_iter();
         let mut sockets = Self::default();
@@ -263,7 +263,8 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
     listen(spec, socket)
 }
 
-/// Configures a socket bound by another process and listens on it again, in case it was paused.
+/// Applies the `bind` options to a socket inherited from another process. Also calls `listen` again,
+/// because that process may have paused the listener.
 fn adopt_inet(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
     prepare(spec, &socket)?;
     listen(spec, socket)

@@ -24,8 +24,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Returns a proxy's identity. The tag is its own `log-tag`, else the global one, else
-    /// `haproxy`.
+    /// Returns the tag and host name that identify a proxy's log messages. The tag is the proxy's
+    /// `log-tag`, else the global one, else `haproxy`.
     pub fn of(proxy: Option<&Proxy>, global: &Global) -> Self {
         let own = proxy.and_then(|proxy| proxy.log_tag.clone());
         Self {
@@ -81,13 +81,13 @@ struct Output {
     address: Address,
 }
 
-/// Target addresses whose failure has been reported. An address is removed when any of its outputs
-/// recovers.
+/// Addresses of log targets whose failure has already been reported, so that loggers sharing a target do
+/// not repeat the alert. An address is removed when any logger sends to it successfully again.
 static REPORTED: Mutex<Vec<Address>> = Mutex::new(Vec::new());
 
 impl Output {
-    /// Counts a dropped message. Reports an unreachable target once across all proxies; a merely
-    /// slow target is not reported.
+    /// Counts a dropped log message. If the log target is unreachable, also reports an alert, only once
+    /// even if several proxies use that target. A target that is merely slow causes no alert.
     #[cold]
     fn record_drop(&self, number: usize, error: &io::Error) {
         process::live().dropped_logs.fetch_add(1, Ordering::Relaxed);
@@ -119,7 +119,7 @@ impl Output {
 /// Log sampling: selects certain positions out of every `size` messages.
 #[derive(Debug)]
 struct Sampling {
-    /// Ranges of the positions that are logged out of every `size` messages, 1-based and inclusive.
+    /// Log sampling: which messages of each group of `size` are logged, as 1-based inclusive ranges.
     ranges: Box<[(u32, u32)]>,
     size: u32,
     next: AtomicU32,
@@ -137,8 +137,8 @@ thread_local! {
 }
 
 impl Logger {
-    /// Opens the targets (see [`resolve`]). Records errors in `context`, and returns `None` if no
-    /// target was opened.
+    /// Creates a logger by opening the log `targets`, as returned by [`resolve`]. Records errors in
+    /// `context`, and returns `None` if no target was opened.
     pub fn compile(targets: &[LogTarget], identity: Identity, context: &mut Context<'_>) -> Option<Self> {
         let mut outputs = Vec::with_capacity(targets.len());
         for log in targets {

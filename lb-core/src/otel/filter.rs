@@ -87,8 +87,8 @@ impl Filter {
         }
     }
 
-    /// Compiles the scopes of a group for an `otel-group` rule. Returns `None` if the group does
-    /// not exist.
+    /// Compiles the `otel-scope` sections of the group `name`, for use by an `otel-group` rule. Returns
+    /// `None` if the group does not exist.
     pub(crate) fn group<'a>(
         &self,
         line: &'a Otel,

@@ -85,8 +85,9 @@ impl Span {
         }
     }
 
-    /// Counts `size` bytes against the span's size limit. If they do not fit, increments `dropped[kind]`
-    /// and returns `false`.
+    /// Counts `size` bytes against the span's size limit. If they do not fit, counts the item as dropped
+    /// and returns `false`. `kind` is the index of the item type's counter in `dropped`, such as 0 for
+    /// attributes.
     fn reserve(&mut self, size: usize, kind: usize) -> bool {
         let left = self.remaining_bytes.checked_sub(size);
         match left {

@@ -129,8 +129,8 @@ impl Section {
         Self { name, local, peers, tables, endpoint, fingerprint, table_changed, incoming_tx, incoming }
     }
 
-    /// Returns whether both sections have the same settings and tables. Always false with TLS,
-    /// because the certificate files may have changed.
+    /// Returns whether this `peers` section and `other` have the same settings and stick tables. Always
+    /// false with TLS, because the certificate files may have changed.
     pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
         let encrypted = |section: &Self| {
             section.endpoint.is_some() || section.peers.iter().any(|peer| peer.way.encryption().is_some())

@@ -57,8 +57,9 @@ pub fn refresh(plan: &mut Arc<Plan>) -> bool {
     refresh_unless(plan, || false)
 }
 
-/// Updates `plan` to the active plan like [`refresh`], unless `is_pinned` returns true. A caller that stays
-/// on the old plan is cancelled when that plan's `hard-stop-after` expires.
+/// Like [`refresh`], replaces `plan` with the active compiled configuration, unless `is_pinned` returns
+/// true. Returns whether `plan` changed. A session that keeps its old configuration is cancelled when
+/// `hard-stop-after` expires for that configuration.
 #[inline]
 pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> bool) -> bool {
     PLAN.with_borrow_mut(|running| {
@@ -72,8 +73,9 @@ pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> b
     })
 }
 
-/// Runs `work` to completion, or cancels it and returns `None` when `hard-stop-after` expires for the plan
-/// numbered `generation`, or when the VIP lease term `tenure` ends.
+/// Runs `work` to completion, or cancels it and returns `None`. It is cancelled when `hard-stop-after`
+/// expires for the configuration numbered `generation`, or when this node's lease on the VIP (`tenure`)
+/// ends.
 // Not an `async fn`, which would store `work` twice in the future.
 pub fn on_plan<T>(
     generation: u64,

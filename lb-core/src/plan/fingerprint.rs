@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Returns the `Debug` representation of configuration values with their source locations removed.
+/// Returns the `Debug` representation of configuration values without their file names and line numbers, so
+/// that merely moving a line does not count as a change.
 pub(crate) fn canonical_text(lines: &impl Debug) -> String {
     let text = format!("{lines:?}");
     let mut parts = text.split("Place { ");

@@ -78,8 +78,8 @@ fn call(
     }
 }
 
-/// Server in the privileged monitor process that performs file operations for the worker. Its thread starts
-/// with the first configuration that needs any.
+/// Server in the privileged monitor (master) process that performs file operations for the unprivileged
+/// worker. Its thread starts only once a configuration needs such an operation.
 #[derive(Debug)]
 pub struct Broker {
     socket: Option<UnixStream>,

@@ -52,8 +52,8 @@ impl Message {
         self
     }
 
-    /// Parses a complete response in `errorfile` format. Empty input yields a [`Self::silent`]
-    /// message. The error describes why the input is invalid.
+    /// Parses a complete HTTP response in `errorfile` format. Empty input yields a [`Self::silent`]
+    /// message, for which nothing is sent to the client. The error describes why the input is invalid.
     pub fn parse(status: u16, bytes: &[u8]) -> Result<Self, String> {
         if bytes.is_empty() {
             return Ok(Self { silent: true, ..Self::new(status) });

@@ -8,8 +8,8 @@ use crate::exchange::Exchange;
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
     max_size: usize,
-    /// Lower bound on the number of bytes by which the head may still grow. It is recomputed from the
-    /// head's actual size when a rewrite needs more than this.
+    /// Lower bound on the number of bytes that rewrite rules may still add to the HTTP message head. It is
+    /// recomputed from the head's actual size when a rewrite needs more than this.
     spare: usize,
 }
 
@@ -20,9 +20,9 @@ impl Default for Room {
 }
 
 impl Room {
-    /// Computes the rewrite budget for a head of `head` bytes that shares a buffer of `size` bytes with
-    /// `waiting` bytes of body. The body is counted only as far as it leaves `reserve` bytes
-    /// (`tune.maxrewrite`) free for rewrites.
+    /// Computes how much rewrite rules may grow a message head of `head` bytes. The head shares a buffer of
+    /// `size` bytes with `waiting` bytes of body. Buffered body data reduces the free space, but never to
+    /// less than `reserve` bytes (`tune.maxrewrite`).
     pub(crate) fn new(size: usize, reserve: usize, head: usize, waiting: usize) -> Self {
         let max_size = size - waiting.min(size.saturating_sub(reserve.saturating_add(head)));
         Self { max_size, spare: max_size.saturating_sub(head) }
@@ -30,8 +30,8 @@ impl Room {
 }
 
 impl Exchange {
-    /// Reserves `more` bytes in the request or response head, depending on `kind`. Returns false if
-    /// they do not fit.
+    /// Reserves `more` bytes for a header rewrite in the request or response head, depending on `kind`.
+    /// Returns false if the head would exceed its maximum size.
     pub(crate) fn reserve_rewrite_space(&mut self, kind: Kind, more: usize) -> bool {
         let of_response = kind.is_response();
         let room = if of_response { &mut self.response_room } else { &mut self.request_room };

@@ -167,8 +167,9 @@ struct Rule {
     condition: Option<Condition>,
     action: Box<dyn Action>,
     name: &'static str,
-    /// Whether the action leaves unchanged the sample values that `Selector` uses to skip rules that cannot
-    /// match. If not, the candidate rules must be looked up again after the action runs.
+    /// Whether the rule's action cannot change the samples on which rule conditions are indexed. `Selector`
+    /// uses that index to skip rules that cannot match, so its lookup must be repeated after any action
+    /// that may change them.
     preserves_samples: bool,
     /// File and line of the rule, kept only if the configuration uses `last_rule_file` or `last_rule_line`,
     /// because copying it for each request updates a reference count shared by all threads.
@@ -247,8 +248,8 @@ impl Ruleset {
                 Outcome::Open => return None,
             }
             let verdict = rule.action.run(exchange);
-            // Captures and tracking keys wait for the complete sample; other actions use the data
-            // available.
+            // `capture` and `track-sc` rules wait for more data if their sample is incomplete. Other
+            // actions use whatever data has arrived.
             if take_needs_more_data(exchange) && (rule.name == "capture" || rule.name.starts_with("track-sc"))
             {
                 return None;

@@ -31,8 +31,8 @@ impl Conditions {
         Ok(Self(conditions))
     }
 
-    /// Returns whether all conditions are true for the value `new`. `old` reads the variable's current
-    /// value, and is only called if there is at least one condition.
+    /// Returns whether all `set-var` conditions, such as `ifnotset`, allow the value `new` to be stored.
+    /// `old` reads the variable's current value, and is only called if there is at least one condition.
     pub(crate) fn hold<'a>(&self, old: impl FnOnce() -> Option<Sample<'a>>, new: &Sample<'_>) -> bool {
         if self.0.is_empty() {
             return true;

@@ -129,8 +129,8 @@ impl Expr {
         self.convert(sample, exchange)
     }
 
-    /// Calls `test` on each occurrence until it returns true. Returns `None` if there is no
-    /// occurrence.
+    /// Calls `test` on each value of the expression, such as each occurrence of a repeated header, until
+    /// `test` returns true. Returns whether it did, or `None` if the expression has no value.
     #[inline]
     pub fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
         if self.converters.is_empty() {

@@ -24,8 +24,9 @@ impl Attempts {
         Self { left, is_pinned: wanted.is_some(), ..Self::default() }
     }
 
-    /// Returns the server that the next attempt must use: initially `wanted`, then the failed
-    /// server until a redispatch.
+    /// Returns the server that the next connection attempt must use, or `None` to let load balancing
+    /// choose. The first attempt uses `wanted`, if given. A retry uses the server that just failed, unless
+    /// it is a redispatch.
     pub fn direct(&self, wanted: Option<&Arc<Server>>) -> Option<Arc<Server>> {
         match (&self.failed, self.redispatch) {
             (None, _) => wanted.cloned(),

@@ -155,8 +155,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             return Ok((upstream(waiter.exchange(), &server, (io, true), in_use, slot), 0));
         }
         if server.connects_itself() {
-            // A reverse HTTP server opens the connections itself, so the attempt fails if none of them is
-            // available for reuse.
+            // With reverse HTTP, the server connects to lb and lb cannot connect to it. No idle connection
+            // from the server is available, so the attempt fails.
             server.counters.mine().econ.inc();
             backend.stats.counters.mine().econ.inc();
             return Err(NoConnection::Failed);

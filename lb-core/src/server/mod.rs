@@ -117,8 +117,8 @@ pub struct Server {
     /// Whether the server is in the backend's current load balancing table. For a backup server, this means
     /// that it is currently receiving traffic.
     pub rotating: AtomicBool,
-    /// The backend's selection counter when this server was last selected. `leastconn` uses it to
-    /// break ties.
+    /// Sequence number of the load balancing decision that last selected this server. `leastconn` breaks
+    /// ties in favour of the least recently selected server.
     pub picked: AtomicU64,
     /// Health check state, if health checks are configured.
     pub check: Option<Box<Probe>>,
@@ -298,8 +298,8 @@ impl Server {
         self.introduces.is_some() || self.way.source.is_client_specific()
     }
 
-    /// Returns whether connections carry or depend on per-request data, so that each serves only
-    /// one request.
+    /// Returns whether a connection to this server can serve only one request, because its PROXY header or
+    /// source address depends on that request.
     pub fn is_single_use(&self) -> bool {
         let introduced = |style: proxy_protocol::Style| style.unique_id || !self.tlvs.is_empty();
         self.introduces.is_some_and(introduced) || self.way.source.is_request_specific()
@@ -342,8 +342,9 @@ fn is_wildcard(address: &model::Address) -> bool {
     }
 }
 
-/// Returns the offset added to the client's port: 0 without a port (`10.0.0.1`), or as written
-/// (`10.0.0.1:+10`, `:-10`).
+/// For a server without a fixed port, returns the offset to add to the port that the client connected to: 0
+/// for `10.0.0.1`, or the signed offset in `10.0.0.1:+10` or `10.0.0.1:-10`. Returns `None` for other
+/// addresses.
 fn port_offset(address: &model::Address) -> Option<u16> {
     match address {
         model::Address::Inet { offset: Some(offset), .. } => Some(*offset as u16),

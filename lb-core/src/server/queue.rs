@@ -59,7 +59,8 @@ impl Drop for Slot {
 pub enum Turn {
     /// The request has obtained a slot.
     Slot(Slot, u32),
-    /// The server went down while the request was queued, so the request must select another server.
+    /// The server went down while the request was queued, so the request must select another server. The
+    /// value is the number of queue positions that the request advanced.
     Again(u32),
 }
 
@@ -105,8 +106,8 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Returns the number of requests dequeued since `rank` was queued, plus one for itself; 0 if
-    /// it is not queued.
+    /// Returns the queue position to log for the request identified by `rank`: the number of requests
+    /// dequeued while it waited, plus one. Returns 0 if the request is not in the queue.
     pub(crate) fn position(&self, rank: Rank) -> u32 {
         self.waiters.get(&rank).map_or(0, |waiter| self.advanced.wrapping_sub(waiter.start).wrapping_add(1))
     }
@@ -116,8 +117,8 @@ impl Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     next_ticket: u64,
-    /// Latest arrival time in milliseconds, kept monotonic because the threads' clocks differ
-    /// slightly.
+    /// Arrival time of the most recently queued request, in milliseconds. It is never moved backwards,
+    /// although the clocks of different threads may disagree slightly.
     now: i64,
     backend: Queue,
     /// Per-server queues by uid, created on first use.
@@ -169,8 +170,8 @@ impl Queues {
         }
     }
 
-    /// Dequeues the first request. Also returns the number of requests dequeued while it waited,
-    /// including itself.
+    /// Dequeues the first request. Also returns its queue position, counted as the number of requests
+    /// dequeued while it waited, including itself.
     pub(crate) fn pop(&mut self, place: &QueueId) -> Option<(QueueEntry, u32)> {
         let line = self.queue(place)?;
         let (_, waiter) = line.waiters.pop_first()?;
@@ -215,8 +216,8 @@ impl Waiting {
 
     /// Waits until the request is dequeued. Cancel safe.
     pub async fn turn(&mut self) -> Turn {
-        // Receiving cannot fail: the queue holds the channel's sender until it sends, and `self` keeps the
-        // queue alive.
+        // The channel cannot close before a value arrives: the queue holds the sender until it sends, and
+        // `self` keeps the queue alive.
         (&mut self.receiver).await.unwrap_or(Turn::Again(0))
     }
 }

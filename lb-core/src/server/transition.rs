@@ -239,8 +239,10 @@ impl Server {
         requests
     }
 
-    /// Serves or redistributes queued requests after a state change, and returns their number. A
-    /// draining server keeps its queue, which holds persistent clients.
+    /// Updates the queues after the server's state has changed. If the server is up, it takes queued
+    /// requests; otherwise its own queue is redistributed, if redispatching is enabled. Returns the number
+    /// of requests dequeued. A draining server keeps its queue, because those requests are bound to it by
+    /// persistence.
     fn update_queues(self: &Arc<Self>) -> u32 {
         self.changed.store(clock::millis(), Relaxed);
         self.farm.changed();

@@ -168,8 +168,8 @@ fn json_row(row: &Row<'_>, style: Style) -> String {
 /// The JSON `processNum` member, which is always 1.
 const PROCESS_NUM: &str = "\"processNum\":1,";
 
-/// Formats one field as a JSON object. `head` and `behind` are extra members placed before and
-/// after `field`.
+/// Formats one statistics value as a JSON object. `head` and `behind` are extra JSON members, inserted
+/// before and after the object's `"field"` member.
 pub(super) fn json(
     (head, behind): (&str, &str),
     (at, name): (usize, &str),

@@ -1,12 +1,13 @@
-//! Cluster-wide rate limits that hold without any request waiting for another node.
+//! Enforces cluster-wide rate limits without making any request wait for another node.
 //!
-//! A node's counts take a few milliseconds to reach the other nodes, and meanwhile each of those may count
-//! as many events as this node. Rules therefore read a pessimistic estimate: the known sum of all nodes'
-//! counts, plus this node's unacknowledged count multiplied by the number of other nodes.
+//! A node's stick-table counts take a few milliseconds to reach the other nodes. In that time, each other
+//! node may count as many events as this one. Rules therefore read a pessimistic estimate: the known sum of
+//! all nodes' counts, plus this node's unacknowledged count multiplied by the number of other nodes.
 //!
-//! A limit on that estimate is never exceeded: each node gets an equal share of the remaining allowance,
-//! and a new share with each round of updates. This requires that a node acknowledges a batch of updates
-//! only after sending everything that it had counted itself by then.
+//! With N nodes, each new local event thus raises the estimate by N. A node can therefore use only 1/N of
+//! the remaining allowance until its updates are acknowledged, so all nodes together never exceed the
+//! limit. This requires that a node acknowledges a batch of updates only after it has sent all of its own
+//! counts up to that time.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
@@ -43,8 +44,9 @@ impl AckTracker {
         self.made.fetch_add(1, Relaxed) + 1
     }
 
-    /// Returns an upper bound on the events that other nodes have counted but this node has not yet
-    /// received. `unheard` is this node's own unacknowledged count.
+    /// Returns an upper bound on the events that other cluster nodes have counted but not yet replicated to
+    /// this node. Each of them is assumed to have as many as `unheard`, the number of this node's events
+    /// that they have not acknowledged.
     pub(super) fn max_unseen(&self, unheard: u64) -> u64 {
         unheard.saturating_mul(self.others.load(Relaxed).into())
     }
@@ -91,9 +93,10 @@ pub(super) fn reset(words: &mut [u32], value: usize) {
     }
 }
 
-/// Records that a stick-table entry's counts are sent in update batch `number`. Does nothing while an
-/// earlier batch for the entry is unacknowledged: under constant load, the batch that the entry waits for
-/// would otherwise keep advancing, and its counts would never be acknowledged.
+/// Records that a stick-table entry's counts are sent to the other nodes in update batch `number`.
+///
+/// Does nothing while an earlier batch for the entry is unacknowledged. Otherwise, under constant load, the
+/// entry would always be waiting for the newest batch, and its counts would never be acknowledged.
 pub(super) fn mark_sent(words: &mut [u32], number: u64, acks: &AckTracker) {
     if batch(words) > acks.acked.load(Relaxed) {
         return;

@@ -180,8 +180,8 @@ impl NodeBlocks {
         if node == 0 { 0 } else { self.own as usize + self.other as usize * (node - 1) }
     }
 
-    /// Returns the number of cluster nodes, including this one, whose counts are stored in the entry
-    /// `words`.
+    /// Returns the number of cluster nodes, including this one, whose counts are stored in a stick-table
+    /// entry. `words` is the entry's raw storage.
     fn nodes(self, words: &[u32]) -> usize {
         1 + words.len().saturating_sub(self.own as usize).checked_div(self.other as usize).unwrap_or(0)
     }
@@ -206,8 +206,8 @@ pub struct Layout {
     columns: [Option<Column>; DATA_TYPE_COUNT],
     /// Size of an entry in 32-bit words, excluding the counts that it stores for other cluster nodes.
     pub words: usize,
-    /// Sizes of the areas in which an entry stores each node's values, if the table is replicated across
-    /// the cluster.
+    /// Layout of the per-node areas of a stick-table entry. In a table that is replicated across the
+    /// cluster, each entry stores every node's counts separately.
     pub(super) blocks: NodeBlocks,
     /// Offset of the bitmap that records which values were overwritten rather than incremented, for
     /// replication to other cluster nodes.
@@ -343,8 +343,8 @@ impl Cell {
         self.offset
     }
 
-    /// Returns the current time in milliseconds for a rate, and 0 for values that do not depend on
-    /// time.
+    /// Returns the current time in milliseconds if this value is a rate counter. Returns 0 without reading
+    /// the clock for other values, which do not depend on time.
     #[inline]
     pub(super) fn now(self) -> u32 {
         if self.format == StorageFormat::Rate { Timestamp::now().millis() } else { 0 }

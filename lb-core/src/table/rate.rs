@@ -49,8 +49,8 @@ pub(super) fn read(rate: &[u32; WORDS], period: u32, now: u32) -> u32 {
     rotate(&mut rate, period, now);
     let [began, count, before] = rate;
     if count == 0 && before <= 1 {
-        // If the only event was in the previous period, report it undecayed throughout the current one, so
-        // that a low rate does not flap between 0 and 1.
+        // With at most one event in the previous period and none in the current one, return the previous
+        // count without scaling it down over time. Otherwise a low rate would flap between 0 and 1.
         return before;
     }
     let left = period.saturating_sub(age(began, now));

@@ -30,7 +30,8 @@ pub(crate) struct CapturedHello {
 #[derive(Debug, Default)]
 struct CaptureState {
     hello: Option<CapturedHello>,
-    /// `tune.ssl.capture-buffer-size`: maximum number of bytes captured from each ClientHello list.
+    /// `tune.ssl.capture-buffer-size`: maximum number of bytes captured from each list in a ClientHello,
+    /// such as its cipher suites or extensions.
     max_len: usize,
     /// Secrets with their key log labels.
     secrets: Mutex<Vec<(String, String)>>,
@@ -103,7 +104,8 @@ fn cut(bytes: &[u8], max_len: usize) -> Vec<u8> {
     bytes.iter().take(max_len).copied().collect()
 }
 
-/// Returns the captured ClientHello, adding the cipher suites that AWS-LC provides only later.
+/// Returns the captured ClientHello. If its cipher suite list is empty, fills it in from `session`, because
+/// AWS-LC makes that list available only after the ClientHello has been captured.
 fn complete(kept: &CaptureState, session: &SslRef) -> Option<CapturedHello> {
     let mut hello = kept.hello.clone()?;
     if hello.ciphers.is_empty() {

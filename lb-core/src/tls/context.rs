@@ -76,8 +76,8 @@ impl Trust {
                     .chain(&*self.verify_only_cas)
                     .map(|one| crate::sys::der_with_trust(one));
                 let contents = authorities.chain(self.revoked.iter().map(|list| list.to_der()));
-                // If a CA or CRL cannot be encoded as DER, hash random bytes instead, so that the resulting
-                // digest never equals another one.
+                // If a CA or CRL cannot be encoded as DER, hash random bytes instead, so that these
+                // certificate verification settings are never mistaken for identical to any others.
                 contents.for_each(|der| {
                     digest.update(der.unwrap_or_else(|_| fastrand::u128(..).to_ne_bytes().into()))
                 });

@@ -162,8 +162,8 @@ impl CertificateDraft {
         self.chain.iter().find(has_signed).or(self.issuer.as_ref())
     }
 
-    /// Validates the draft and converts it to a usable certificate called `name`. Also returns a
-    /// warning if the OCSP response is ignored.
+    /// Validates the certificate, key and other parts collected so far, and combines them into a usable
+    /// certificate called `name`. Also returns a warning if the OCSP response is ignored.
     ///
     /// # Errors
     /// Returns HAProxy's error message if a part is missing or inconsistent.
@@ -301,7 +301,8 @@ pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result
     Ok(draft)
 }
 
-/// Loads a certificate with explicitly named companion files (manual 3.12.1).
+/// Loads a certificate together with the related files, such as its key or OCSP response, that the
+/// configuration names explicitly (manual 3.12.1).
 ///
 /// # Errors
 /// Returns HAProxy's error message if a file is missing or invalid.

@@ -39,10 +39,10 @@ pub enum Step {
     Reset,
 }
 
-/// The steps that handle one request.
+/// The steps with which the mock server handles one request.
 ///
-/// They start at the first byte of the request, or as soon as the connection is accepted if the
-/// first step does not wait.
+/// If the first step waits for input, the steps start at the first byte of the request. Otherwise they
+/// start as soon as the connection is accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exchange {
     /// Steps that the mock server runs in order. If the connection is still open afterwards, the script's
@@ -56,8 +56,8 @@ impl Exchange {
     }
 }
 
-/// A server's exchanges, assigned to requests in order across all connections. The last one is
-/// repeated for all further requests.
+/// The mock server's script: one exchange (list of steps) per request, assigned in order across all
+/// connections. The last exchange is repeated for all further requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Script {
     /// Exchanges in order. If empty, the server accepts connections and never responds.
@@ -218,17 +218,17 @@ impl Shared {
         }
     }
 
-    /// Returns the scripted exchange that handles the request at offset `at` of the received data: the
-    /// script's next one, or its last one once all have been used.
+    /// Returns the steps with which the mock server handles the request at offset `at` of the received
+    /// data. They are the script's next exchange, or its last one once all have been used.
     fn next_exchange(&self, connection: &Connection, at: usize) -> Option<&Exchange> {
         let begun =
             || connection.recorder.wait_for(|h| h.bytes.len() > at || h.end != End::Open, STEP_TIMEOUT);
         let exchanges = &self.script.exchanges;
         let pick = |index: usize| exchanges.get(index).or(exchanges.last());
         let upcoming = self.next.load(Ordering::SeqCst);
-        // If the next scripted exchange does not begin by waiting for data, start it without waiting for a
-        // request. This does not apply to repeats of the script's last exchange, which always wait for a
-        // request.
+        // If the script's next exchange (list of steps) does not begin with a wait for input, run it
+        // without waiting for a request. Once the script is exhausted, its last exchange is repeated, but
+        // only when a request arrives.
         let unasked = exchanges.get(upcoming).is_some_and(|e| !e.waits());
         if !unasked && (!begun() || connection.recorder.snapshot().bytes.len() <= at) {
             return None;

@@ -130,8 +130,8 @@ fn reload_without_free_descriptors_changes_nothing() {
     let worker = running.worker().unwrap();
     let more: String = (0..4).map(|_| format!(" bind {}\n", loopback::free_port().unwrap())).collect();
     let changed = format!("{head}{}", super::config_returning(&sandbox, "two")) + &more;
-    // Exhaust descriptors first in the monitor, which binds the sockets, then in the worker, which
-    // receives them.
+    // Make the reload fail for lack of file descriptors: first in the monitor (master) process, which binds
+    // the new sockets, then in the worker, which receives them.
     for pid in [running.pid(), worker] {
         let before = state(&sandbox);
         let (soft, hard) = open_files(pid).unwrap();

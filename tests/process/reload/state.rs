@@ -5,8 +5,8 @@ use crate::process::program::{Sandbox, TIMEOUT, needs_lb};
 use lb_harness::{OkServer, eventually, loopback};
 use std::io::Read;
 
-/// Makes checks send data so that the server can count them. A connect-only check is reset before
-/// it is accepted.
+/// Configuration lines that make health checks send data, so that the mock server can count them. A check
+/// that only connects resets its connection before the server can accept it.
 const VISIBLE_CHECKS: &str = " option tcp-check\n tcp-check send x\n";
 
 fn global(sandbox: &Sandbox) -> String {
@@ -108,8 +108,8 @@ fn reloads_neither_duplicate_checks_nor_keep_removed_ones() {
         reload_with(&sandbox, &text(""));
         reload_with(&sandbox, &with);
     }
-    // Add a new server as the reference for the check rate: unlike the older servers, it cannot have gained
-    // duplicate check tasks from the repeated reloads.
+    // The test verifies that the reloads above did not start duplicate health check tasks. Add a new
+    // server, which cannot have such duplicates, as the reference for the expected check rate.
     let clock = OkServer::start().unwrap();
     reload_with(&sandbox, &text(&format!(" server c {} check inter 30ms\n", clock.address())));
     let checks = count_checks(&stays, &clock);

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
-/// Maximum gap between two responses of one host for which it counts as holding the VIP throughout. A host
-/// cannot lose and regain the VIP in less time.
+/// If a host responds to two probes for the VIP within this time, it is assumed to have held the VIP in
+/// between. A host cannot lose and regain the VIP that quickly.
 const OVERLAP_WINDOW: Duration = Duration::from_millis(250);
 
 /// A reply or announcement in which a host claims the VIP.
@@ -73,8 +73,8 @@ impl Claims {
         self.0.iter().filter(move |claim| claim.kind == kind)
     }
 
-    /// Returns how long two hosts claimed the VIP at once by protocol `kind`, detected as one
-    /// host's claim between two closely spaced claims of another.
+    /// Returns how long two hosts both responded to probes of protocol `kind` for the VIP. An overlap is
+    /// detected when one host responds between two closely spaced responses of another.
     fn overlap_by(&self, kind: Protocol) -> Duration {
         let claims: Vec<_> = self.by(kind).collect();
         let mut dual = Duration::ZERO;

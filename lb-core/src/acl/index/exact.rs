@@ -10,7 +10,8 @@ use std::sync::Arc;
 /// Persistent hash map, whose clones share structure.
 type Changes<T> = imbl::GenericHashMap<Arc<[u8]>, Bucket<T>, RandomState, imbl::shared_ptr::DefaultSharedPtr>;
 
-/// Minimum number of changed keys that are collected separately before they are merged into the main map.
+/// Minimum number of changed keys that accumulate in the index's overlay map (`changes`) before the overlay
+/// is merged into the main map.
 const MIN_MERGE_THRESHOLD: usize = 1024;
 
 #[derive(Clone, Debug)]

@@ -151,8 +151,8 @@ fn text<'a>(sample: &'a Sample<'_>) -> Option<Cow<'a, [u8]>> {
     sample.borrow().cast(Type::Str).map(Sample::into_bytes)
 }
 
-/// Returns a pattern's text as bytes. Shares the allocation, unless the text encodes non-UTF-8 bytes that
-/// must be decoded.
+/// Returns an ACL pattern as bytes. Non-UTF-8 bytes are stored in an escaped form in `text`, so a pattern
+/// that has any is decoded into a new allocation. Otherwise the result shares the allocation of `text`.
 pub(super) fn bytes(text: &Arc<str>) -> Arc<[u8]> {
     match raw::bytes(text) {
         Cow::Borrowed(_) => Arc::clone(text).into(),

@@ -70,9 +70,9 @@ fn script(mut steps: Vec<Step>, http: bool, is_tcp_check: bool, disable_on_404: 
     Script { steps, http, is_tcp_check, is_dynamic, disable_on_404 }
 }
 
-/// Sets the step from which each `expect` is re-evaluated when more data arrives. Within a run of
-/// consecutive `expect` steps, this is the first inverted (`!`) one before it, because new data may make
-/// that one fail; otherwise it is the step itself.
+/// Sets, for each `expect` step, the step at which evaluation restarts when more data arrives. Normally
+/// that is the step itself. If inverted (`!`) steps precede it in the same run of consecutive `expect`
+/// steps, evaluation restarts at the first of those, because the new data may make them fail.
 fn set_restart_points(steps: &mut [Step]) {
     let (mut head, mut chain) = (None, false);
     for (index, step) in steps.iter_mut().enumerate() {
@@ -141,8 +141,9 @@ fn compile_steps(lines: &[CheckStep], checks: &model::Checks, context: &mut Cont
             continue;
         }
         let kind = line.kind();
-        // A `comment` applies only to the directives that directly follow it, and only until their kind
-        // changes, for example from `send` to `expect`.
+        // A `tcp-check comment` or `http-check comment` applies only to the run of directives of the same
+        // kind that directly follows it. Forget the comment when the kind changes, for example from `send`
+        // to `expect`.
         if let Some((_, of)) = &mut comment
             && *of.get_or_insert(kind) != kind
         {

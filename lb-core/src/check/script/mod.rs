@@ -123,8 +123,8 @@ struct Expect {
 enum Text {
     Fixed(&'static str),
     Format(Format),
-    /// The response's first line, after skipping the given number of bytes and any whitespace that
-    /// follows them.
+    /// Describes the check result with the first line of the server's response, after skipping the given
+    /// number of bytes and any whitespace that follows them.
     Line(usize),
     /// The whole response, after skipping the given number of bytes.
     Rest(usize),

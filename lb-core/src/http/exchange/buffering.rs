@@ -169,8 +169,8 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
             Ok(Progress::End(..)) | Err(_) => return false,
         }
     }
-    // If the last chunk is incomplete, the size of the merged chunk includes the bytes still to come, and
-    // the client's CRLF after those bytes ends the merged chunk.
+    // If the last buffered chunk is incomplete, the merged chunk's size must include its missing bytes. No
+    // CRLF is appended then, because the client will send one after those bytes.
     let left = body.left_of_chunk();
     let size = usize::try_from(left.unwrap_or(0)).ok().and_then(|left| left.checked_add(data.len()));
     let Some(size) = size.filter(|_| !data.is_empty()) else { return false };

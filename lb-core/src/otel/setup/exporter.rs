@@ -40,7 +40,8 @@ pub(crate) enum Encoding {
 /// Settings of an `otlp_file` or `ostream` exporter, which writes one line of JSON per batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct File {
-    /// Output path. In a pattern, `%` placeholders expand to parts of the date or the file number.
+    /// Path of the output file. If `is_pattern` is set, its `%` placeholders expand to parts of the date or
+    /// to the file's number in the rotation.
     pub(crate) path: PathBuf,
     /// Whether `path` is a pattern with placeholders.
     pub(crate) is_pattern: bool,

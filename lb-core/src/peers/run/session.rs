@@ -202,9 +202,9 @@ impl<'h> Session<'h> {
         {
             self.hub.resync.set(Resync::From(self.peer));
         } else if self.resync_requested || !self.hub.is_local(self.peer) {
-            // No resync is wanted from this peer, so skip the request. The exception is the local peer (the
-            // old process during a reload): it is always sent one request, because it has entries that no
-            // other peer received.
+            // Do not request a resync (a full copy of the tables) that is not needed from this peer. The
+            // local peer, which is the old process during a reload, is always sent one request, because it
+            // has entries that no other peer received.
             return;
         }
         self.resync_requested = true;

@@ -99,8 +99,8 @@ fn value(mut text: &[u8], tag: u64) -> Result<Option<&[u8]>, Unfinished> {
 /// Minimum length of a FIX message, in bytes.
 const MIN_MESSAGE_LEN: usize = 26;
 
-/// Validates a message from its first field to its checksum, ignoring trailing data. Returns `None`
-/// if it is incomplete.
+/// Returns whether a FIX (Financial Information eXchange) message is valid from its first field to its
+/// checksum, ignoring trailing data. Returns `None` if the message is incomplete.
 fn is_valid(text: &[u8]) -> Option<bool> {
     if text.len() < MIN_MESSAGE_LEN {
         return None;

@@ -71,8 +71,8 @@ const UNKNOWN_ALGORITHM: i64 = -1;
 const INVALID_TOKEN: i64 = -3;
 const UNKNOWN_KEY: i64 = -5;
 
-/// Compiles a converter that decodes or queries one part of a token. The number of parts is not
-/// checked, because encrypted tokens have five.
+/// Compiles a converter that decodes or queries the dot-separated part of a JWT at `index`. The token is
+/// not required to have exactly three parts, because encrypted tokens have five.
 fn part(args: &Args<'_>, index: usize) -> Built {
     with(Query::new(args, 0)?, move |query, input, _| {
         let token = input.into_bytes();

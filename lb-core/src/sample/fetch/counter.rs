@@ -196,7 +196,8 @@ pub(in crate::sample) fn table(
     }
 }
 
-/// Compiles `sc_NAME([element,]counter[,table])`. `at` is the position of the counter argument.
+/// Compiles a sample fetch of the form `sc_NAME([element,]counter[,table])`, such as `sc_get_gpc`. `at` is
+/// the position of the `counter` argument: 1 if an array index (`element`) precedes it, otherwise 0.
 fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, op: EntryOp) -> Built {
     let index = if at == 0 { 0 } else { element(args)? };
     tracked(args, context, (number(args, at)?, index, at + 1), op)
@@ -243,7 +244,8 @@ fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, op: EntryO
     })
 }
 
-/// Compiles a fetch for a statistic of a whole table: the named one, or else the section's own.
+/// Compiles a sample fetch that returns a statistic of a whole stick table. The table is the one named in
+/// the first argument, or by default that of the current proxy.
 fn of_table(args: &Args<'_>, context: &mut Context<'_>, number: fn(&Table) -> i64) -> Built {
     let own = context.proxy.and_then(|proxy| context.tables.get(&proxy.name));
     let table =

@@ -25,8 +25,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.payload_lv", Type::Bin, ResponseBytes, |args, _| length_prefixed(args, true)),
 ];
 
-/// Returns the request or response inspection buffer, or `None` if the exchange holds a parsed HTTP
-/// message instead.
+/// Returns the raw request or response bytes buffered for TCP content inspection, with the inspection
+/// state. Returns `None` if the traffic has been parsed as HTTP instead.
 pub(super) fn peeked(exchange: &Exchange, response: bool) -> Option<(&Peeked, &Buffer)> {
     let peeked = exchange.peeked.as_deref()?;
     Some((peeked, if response { &peeked.response } else { &peeked.request }))
@@ -93,8 +93,8 @@ fn length_prefixed(args: &Args<'_>, response: bool) -> Built {
     })
 }
 
-/// Returns a byte range if it has arrived. Otherwise requests more data, unless the range could
-/// never fit in the buffer.
+/// Returns `length` buffered bytes at `offset` if they have arrived. Otherwise signals that the rule should
+/// wait for more data, unless the range could never fit in the buffer.
 fn take<'a>(peeked: &Peeked, buffer: &'a Buffer, offset: usize, length: usize) -> Option<Sample<'a>> {
     let end = offset.checked_add(length)?;
     match buffer.filled().get(offset..end) {

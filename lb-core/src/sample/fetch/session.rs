@@ -113,8 +113,8 @@ fn secret(session: Session, name: &'static str) -> Built {
     })
 }
 
-/// Compiles a fetch for a list of 16-bit values in the ClientHello. An argument of 1 removes GREASE
-/// values.
+/// Compiles a sample fetch for a list of 16-bit values in the ClientHello, such as the cipher suites. If
+/// the fetch's argument is 1, GREASE values (RFC 8701) are removed from the list.
 fn list(args: &Args<'_>, of: fn(&CapturedHello) -> &Vec<u8>) -> Built {
     with(args.int(0)? == Some(1), move |strict, exchange| {
         Some(Sample::Bin(without_grease(of(hello(exchange)?), *strict).into()))

@@ -59,8 +59,8 @@ pub fn from_request(
     found
 }
 
-/// Returns the server identifier from a cookie value, or an empty slice if the cookie has expired.
-/// Stores its dates in `found`.
+/// Returns the server identifier from a persistence cookie's value, or an empty slice if the cookie has
+/// expired. Stores the cookie's first-seen and last-seen dates in `found`.
 fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'a [u8] {
     if cookie.mode == Some(CookieMode::Prefix) {
         return value.split(|byte| *byte == PREFIX_DELIMITER).next().unwrap_or_default();
@@ -68,8 +68,8 @@ fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'
     let mut parts = value.splitn(3, |byte| *byte == DATE_DELIMITER);
     let own = parts.next().unwrap_or_default();
     found.last = parts.next().map_or(0, |_| {
-        // Read the last-seen date from the rest of the cookie value, because the date has a fixed width and
-        // need not end at the next delimiter.
+        // The last-seen date has a fixed width and need not end at the next delimiter, so parse it from the
+        // whole remainder of the value instead of the split part.
         value.get(own.len() + 1..).map_or(0, date::read)
     });
     found.first = parts.next().map_or(0, date::read);

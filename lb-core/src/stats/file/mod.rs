@@ -224,8 +224,8 @@ pub(crate) fn dump(plan: &Plan) -> String {
                 Subject::Server(server).print(guid, FileSection::Back, &mut out);
             }
         }
-        // A backend added at runtime is not in the configuration file, so read its GUID from the `backend`
-        // section that it stores itself.
+        // A backend added at runtime is not in the configuration file. It keeps its own copy of its
+        // `backend` section, so read the GUID from there.
         let added = backend.section.as_deref().and_then(guid::of_proxy);
         if let Some(guid) = added.or_else(|| backs.get(backend.name.as_str()).copied()) {
             Subject::Proxy(&backend.stats).print(guid, FileSection::Back, &mut out);

@@ -83,8 +83,8 @@ impl Pieces for Html {
 /// A link that switches to another view of the page.
 struct Link {
     text: &'static str,
-    /// Alternative label, shown while the link's display option is on. Following the link then turns the
-    /// option off.
+    /// Label shown instead of `text` while the display option that this link toggles is already on, such as
+    /// "Disable refresh".
     back: &'static str,
     is_set: fn(&View) -> bool,
     form: &'static str,

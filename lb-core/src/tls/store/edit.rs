@@ -1,11 +1,11 @@
-//! Runtime API changes to the TLS store (management guide 9.3, "set ssl cert" and related
-//! commands).
+//! Runtime API changes to the loaded certificates, CA files and CRLs (management guide 9.3, "set ssl cert"
+//! and related commands).
 //!
-//! An edit is first validated and then applied by the same code, so its response is known before
-//! anything changes.
+//! The same code runs twice for each command, first to validate it and then to apply it. The command's
+//! response is therefore known before anything changes.
 //!
-//! A change rebuilds the certificate tables of all `bind` and `server` lines that use the file, and
-//! then swaps them in. If any line rejects the change, none is modified.
+//! A change rebuilds the certificate tables of all `bind` and `server` lines that use the file, and then
+//! swaps them in. If any line rejects the change, none is modified.
 
 use super::super::ocsp;
 use super::super::pair::{self, CertificateDraft, CertifiedKey, CompanionFile};
@@ -43,8 +43,8 @@ pub enum Kind {
 pub enum Edit {
     /// Creates an empty certificate, CA file or CRL file in the store (`new ssl ...`).
     New(Kind, String),
-    /// Stages new content until it is committed. If the flag is set, appends to the existing
-    /// content.
+    /// Stages new content for the named certificate, CA file or CRL file until `commit ssl ...` applies it.
+    /// If the `bool` is true, the new content is appended instead of replacing the existing content.
     Set(Kind, String, Secret, bool),
     /// Applies the content that `set ssl ...` staged for the named file (`commit ssl ...`).
     Commit(Kind, String),

@@ -1,4 +1,5 @@
-//! Session ticket key files in the store (management guide 9.3 "set ssl tls-key", "show tls-keys").
+//! Loads TLS session ticket key files and implements their runtime API commands (management guide 9.3 "set
+//! ssl tls-key", "show tls-keys").
 
 use super::super::tickets::TicketKeys;
 use super::edit::{EditResult, decode};
@@ -22,8 +23,8 @@ impl Store {
         Ok(keys)
     }
 
-    /// Returns all key files with their ids. As in HAProxy, numbering starts at the last file
-    /// loaded.
+    /// Returns all TLS ticket key files with the IDs that the runtime API uses for them. As in HAProxy, the
+    /// file loaded last has ID 0.
     fn numbered(&self) -> Vec<(usize, Arc<TicketKeys>)> {
         lock(&self.tickets).iter().rev().cloned().enumerate().collect()
     }

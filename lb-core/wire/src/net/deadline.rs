@@ -26,8 +26,8 @@ pub struct Deadline {
     /// Handle to the owning session. If an operator kills that session, the deadline fires regardless of
     /// the time.
     mark: KillWatch,
-    /// Expiry time that has passed and for which the task has already yielded once, to let the event loop
-    /// poll the sockets. The next poll reports the timeout.
+    /// The expiry time, if it has passed and the task has since yielded once so that the event loop could
+    /// poll the sockets. The next call to `poll` then reports the timeout.
     passed: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
 }

@@ -10,18 +10,20 @@ use std::task::{Context, Poll, ready};
 use tokio::io::Interest;
 use tokio::io::unix::{AsyncFd, AsyncFdReadyGuard};
 
-/// A TCP connection with deferred event loop registration. One that finishes without blocking is
-/// never registered, which saves two system calls.
+/// A TCP connection that is registered with the event loop only once an operation would block. A connection
+/// that never blocks thus saves two system calls.
 ///
-/// A short connection's request has often arrived by the time it is accepted, and its response fits
-/// the socket buffer. A health check of a local server connects, sends and closes without waiting.
+/// Two cases benefit. On a short client connection, the request has often arrived by the time of the
+/// accept, and the response fits the socket buffer. A health check of a local server connects, sends and
+/// closes without waiting.
 #[derive(Debug)]
 pub struct Lazy {
     /// Registration with the event loop, created on first need.
     watch: Option<AsyncFd<Arc<TcpStream>>>,
     socket: Arc<TcpStream>,
-    /// Whether a read has already been attempted without the event loop. Only one is allowed, because such
-    /// reads bypass tokio's cooperative budget and could starve other tasks.
+    /// Whether a read has already been attempted before the socket was registered with the event loop. Only
+    /// one such read is allowed, because it bypasses tokio's cooperative budget and could starve other
+    /// tasks.
     has_read: bool,
 }
 
@@ -214,8 +216,9 @@ fn try_direct<T>(
     short: &impl Fn(&T) -> bool,
 ) -> Option<io::Result<T>> {
     let mut done = None;
-    // When the closure returns `WouldBlock`, `try_io` clears tokio's readiness flag. It also does so after
-    // a short transfer, which saves a system call that would block.
+    // `try_io` clears tokio's readiness flag when the closure returns `WouldBlock`. The closure also
+    // returns that error after a partial read or write, to avoid a further system call that would only
+    // block.
     let _ = watch.try_io(interest, |socket| match act(socket) {
         Err(error) if should_retry(&error) => Err(error),
         result => {
@@ -227,8 +230,8 @@ fn try_direct<T>(
     done
 }
 
-/// Updates the readiness from an I/O result, and returns `None` if the operation must be retried. A
-/// short transfer also clears the readiness, since another attempt would block.
+/// Updates tokio's readiness flag for the socket from an I/O result. Returns `None` if the operation must
+/// be retried. A partial read or write also clears the flag, since another attempt would block.
 #[inline]
 fn update_readiness<T>(
     mut guard: AsyncFdReadyGuard<'_, Arc<TcpStream>>,

@@ -44,8 +44,9 @@ struct Early {
 
 /// A TLS session over a connection.
 ///
-/// A pending write has already encrypted its record, so it must be retried with the same bytes,
-/// optionally followed by more. All writers of an [`Io`] do that, so no flush is needed.
+/// When a write returns `Pending`, its TLS record has already been encrypted. The caller must therefore
+/// retry with the same bytes, optionally followed by more. All code that writes to an [`Io`] does so, and
+/// the retry sends the record, so no separate flush is needed.
 #[derive(Debug)]
 pub struct Tls {
     stream: SslStream<Io>,
@@ -202,8 +203,8 @@ impl Tls {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
-    /// Encrypts and writes a prefix of `parts`, in as few records as a contiguous buffer would
-    /// need.
+    /// Encrypts and writes the leading bytes of `parts`, and returns their number. Small parts share a TLS
+    /// record, so no more records are sent than for one contiguous buffer.
     pub fn poll_write_vectored(
         &mut self,
         cx: &mut Context<'_>,

@@ -69,10 +69,10 @@ impl Decoder {
         Self { table: Table::new(max), max_table_size: max }
     }
 
-    /// Decodes a complete block, calling `on_field` with each field's name and value in the arena of
-    /// `headers`. Returns `false` if the fields exceed `max_size` bytes. Excess fields are still
-    /// decoded, to keep the dynamic table in sync, and then discarded. Excessive expansion is an
-    /// error.
+    /// Decodes a complete HPACK header block. Stores each field's name and value in the buffer of
+    /// `headers`, and calls `on_field` with their positions. Returns `false` if the fields exceed
+    /// `max_size` bytes. Excess fields are still decoded, to keep the dynamic table in sync, and then
+    /// discarded. Fails if the discarded data exceeds `MAX_EXPANSION` times `max_size`.
     pub(super) fn decode(
         &mut self,
         block: &[u8],

@@ -209,7 +209,8 @@ impl Connection {
                 return Ok(());
             }
         };
-        // Padding is never read by the stream, so return its length to the connection's receive window now.
+        // Padding counts towards flow control but is never delivered to the stream's reader, so credit its
+        // length back to the connection's receive window now.
         self.consumed(length - data.len());
         if let Err(code) = taken {
             self.consumed(data.len());
@@ -320,8 +321,8 @@ impl Connection {
         let read = self.decoder.decode(block, &mut request.headers, self.limits.head, see);
         let fits = read.map_err(|_| Code::Compression)?;
         if self.goaway_stream_id.is_some_and(|last| id > last) {
-            // Ignore a stream above the last stream ID of the GOAWAY that was sent, and any further frames
-            // for it.
+            // This endpoint has sent a GOAWAY, and this stream's ID is above the last one that it
+            // announced. Ignore the stream and any further frames for it.
             self.note_reset(id);
             return Ok(None);
         }
@@ -359,8 +360,8 @@ impl Connection {
         let slot = self.streams.insert(state);
         self.ids.push((id, slot));
         if !ends && self.recv_window < i64::from(DEFAULT_WINDOW) && self.streams.len() > 1 {
-            // An earlier upload that has stalled may occupy the whole initial connection window, which
-            // would block the new stream's body.
+            // Enlarge the connection's flow-control window: a stalled upload on an earlier stream may have
+            // used up the initial window, which would block the new stream's body.
             self.enlarge_window();
         }
         Ok(Some((slot, connection)))
