@@ -138,8 +138,8 @@ fn client_disconnect_closes_the_server_connection() -> TestResult {
     Ok(())
 }
 
-/// Sends one request to a frontend configured with `lines` and no backend. Returns the response and
-/// the log line.
+/// Sends one request to a frontend that has the configuration `lines` and no backend. Returns the response
+/// and the log line.
 fn response_and_log(lines: &str, request: &str) -> Result<(String, String), Box<dyn Error>> {
     let front = loopback::free_port()?;
     let config = format!("{DEFAULTS}frontend f\n bind {front}\n {lines}\n");

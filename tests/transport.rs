@@ -187,8 +187,9 @@ fn usesrc_with_dropped_privileges_is_rejected_at_load() -> TestResult {
     Ok(())
 }
 
-/// Enables `tfo` on both ends and checks the kernel counters in a private network namespace. With
-/// the same configuration, HAProxy 2.6 sends the request after the handshake.
+/// Enables TCP Fast Open (`tfo`) on both ends, and uses the kernel counters of a private network namespace
+/// to check that the request travels in the SYN. HAProxy 2.6 differs: it sends the request after the
+/// handshake.
 #[test]
 fn tcp_fast_open_sends_the_request_in_the_syn() -> TestResult {
     if !skip::unless_root() {
@@ -224,7 +225,8 @@ fn tcp_fast_open_sends_the_request_in_the_syn() -> TestResult {
     Ok(())
 }
 
-/// One lb sends TLVs to another with `set-proxy-v2-tlv-fmt`, which HAProxy 2.6 does not support.
+/// One proxy sends custom PROXY protocol TLVs to a second one with `set-proxy-v2-tlv-fmt`. The test runs
+/// only on lb, because HAProxy 2.6 lacks that keyword.
 #[test]
 fn custom_tlvs_are_sent_in_the_proxy_header() -> TestResult {
     let (at, seen) = RecordingServer::start()?;

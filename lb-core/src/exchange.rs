@@ -41,8 +41,8 @@ pub struct Session {
     /// Destination address, possibly overridden by a PROXY header or rules. `None` for a Unix
     /// socket.
     pub dst: Option<SocketAddr>,
-    /// Source and destination of the connection itself (`fc_src`, `fc_dst`). Only connection rules
-    /// change them.
+    /// Source and destination of the connection itself (`fc_src`, `fc_dst`). Only `tcp-request connection`
+    /// rules change them.
     pub ends: (Option<SocketAddr>, Option<SocketAddr>),
     /// Listener that accepted the connection.
     pub listener: Arc<Listener>,
@@ -179,8 +179,8 @@ impl StageTimes {
         &self.0
     }
 
-    /// Updates the latency histograms and, if a server connection was established, the moving averages and
-    /// maxima of the stage times.
+    /// Adds this request's timers to the proxy's latency histograms. If a server connection was
+    /// established, also updates each timer's moving average and maximum.
     pub(crate) fn count(&self, counters: &ProxyCounters) {
         counters.latency.get_or_init(Box::default).add(self);
         if !self.0[1].is_reached {
@@ -520,8 +520,8 @@ impl Exchange {
         self.backend = Some(backend);
     }
 
-    /// Returns the status for logs and statistics. An error keeps its status even if its
-    /// `errorfile` has another.
+    /// Returns the HTTP status for logs and statistics. For an error that lb generated, this is the error's
+    /// status, even if the `errorfile` sent to the client has a different one.
     #[inline]
     pub fn status(&self) -> u16 {
         let stand_in = self.stand_in.load(Relaxed);
@@ -536,8 +536,8 @@ impl Exchange {
         self.peeked.is_some()
     }
 
-    /// Records that the response sent for the HTTP error status `error` came from an error page whose own
-    /// status is `page`.
+    /// Records that lb answered an error with HTTP status `error` by sending an error page (`errorfile`)
+    /// whose status line has the code `page`.
     pub(crate) fn record_error_page(&self, page: u16, error: u16) {
         let both = if page == error { 0 } else { u32::from(error) << 16 | u32::from(page) };
         self.stand_in.store(both, Relaxed);

@@ -93,9 +93,9 @@ pub struct Frontend {
     pub switching: Vec<Switch>,
     /// Index that skips `use_backend` rules that cannot match. Only built for long rule lists.
     pub switch_selector: Option<Box<Selector>>,
-    /// All backends by name, for dynamic `use_backend` rules. Set once the whole plan is compiled.
+    /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.
     pub backends: OnceLock<Arc<Backends>>,
-    /// The `default_backend`, or a `listen` section's own backend. Set once the whole plan is
+    /// The `default_backend`, or a `listen` section's own backend. Set once the whole configuration is
     /// compiled.
     pub default_backend: OnceLock<Arc<Backend>>,
     /// Log targets and formats.

@@ -63,7 +63,8 @@ impl Starter {
     }
 }
 
-/// Redirects the standard streams to `/dev/null`, so that no other file gets descriptors 0 to 2.
+/// Redirects the standard streams to `/dev/null`. Merely closing them would let files opened later take
+/// descriptors 0 to 2.
 fn close_standard_streams() {
     let Ok(null) = File::options().read(true).write(true).open("/dev/null") else { return };
     let _ = dup2_stdin(&null); // fails only if interrupted by a signal, which leaves the stream open

@@ -126,13 +126,13 @@ struct Startup {
     master: Option<MasterSocket>,
     membership: Option<Membership>,
     helpers: PrivilegedHelpers,
-    /// Both ends of the channel through which the cluster node has configuration files written: the node's
-    /// handle, and the privileged helper that writes them.
+    /// Both ends of the channel over which the cluster node requests writes of configuration files: first
+    /// the node's end, then the privileged end that performs the writes.
     config_writer: Option<(files::writer::ConfigWriter, ConfigWriter)>,
 }
 
-/// Performs the fallible startup steps, using HAProxy's messages. Details are printed as they
-/// occur; the returned error is the final `main()` alert.
+/// Performs the startup steps that can fail, with the same error messages as HAProxy. Detailed errors are
+/// printed as they occur. The returned error is the closing alert, which HAProxy prefixes with `main()`.
 fn prepare(
     options: &Options,
     loaded: Loaded,
@@ -160,8 +160,8 @@ fn prepare(
         // Disable transparent huge pages: most cluster nodes are idle standbys, and use 18 MB less without
         // them. Failure is harmless.
         let _ = prctl::set_thp_disable(true);
-        // Huge pages allocated earlier remain and hold about 6 MB of zeros. Failing to release them
-        // only costs memory.
+        // Huge pages allocated before they were disabled stay resident and hold about 6 MB of zeros, so
+        // release the zero-filled pages. A failure only costs memory.
         let _ = sys::release_zero_pages();
     }
     let helpers = membership.as_ref().map(PrivilegedHelpers::new).transpose()?.unwrap_or_default();
@@ -308,8 +308,8 @@ impl Startup {
                     .map_err(|error| cannot("start a thread", &error))?;
                 reloader.broker = Some(broker);
                 let Self { mut pidfile, master, sockets, plan, helpers, config_writer, .. } = self;
-                // The monitor keeps only the privileged end of the channel for writing configuration files,
-                // so close the cluster node's end.
+                // The cluster node has configuration files written by a privileged process, over a channel.
+                // The monitor is that process, so it keeps the privileged end and closes the node's end.
                 let config_writer = config_writer.map(|(_, config_writer)| config_writer);
                 let addresses = listen::addresses(&plan);
                 drop((sockets, plan)); // otherwise the monitor would keep listeners open after the worker closes them

@@ -1,4 +1,5 @@
-//! The process that carries traffic: runs the engine and handles signals until it has drained.
+//! The worker process, which carries traffic: runs the proxy and handles signals until its connections have
+//! drained.
 
 use super::channel::{Channel, ChannelMessage, Session};
 use super::config_writer::{ConfigHost, ConfigWriter};
@@ -37,12 +38,12 @@ pub(super) const VIP_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for closing the remaining connections after a hard stop.
 const HARD_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves until the engine stops and returns the exit code. After a terminating signal, the process
+/// Serves traffic until the proxy stops, and returns the exit code. After a terminating signal, the process
 /// dies by that signal instead.
 ///
-/// - `cluster` is this process's cluster node, which stops together with it.
-/// - `monitor` is the channel to the monitor; the worker exits when it closes.
-/// - `clerk` is the config writer, if this process is the privileged one.
+/// - `cluster` is this process's cluster node, which stops together with the process.
+/// - `monitor` is the channel to the supervising process; the worker exits when the channel closes.
+/// - `clerk` writes configuration files for the cluster, and is given only if this process is privileged.
 /// - `ready` is called once signal handlers are installed.
 ///
 /// # Errors

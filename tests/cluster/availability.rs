@@ -97,7 +97,8 @@ fn stalled_disks_do_not_take_the_vip_down() {
     site.start_all();
     let holder = site.holder();
     site.stop_node(1 - holder, Signal::SIGKILL);
-    // The delayed thaw is for a test that is killed, whose directory could otherwise not be removed.
+    // Shell command that freezes a file system and schedules a thaw 40 seconds later. Without that thaw, a
+    // test that is killed would leave its directory frozen and impossible to remove.
     const FREEZE: &str = "mountpoint -q $0 && fsfreeze -f $0 && \
                           { env -u TMPDIR setsid sh -c 'sleep 40; mountpoint -q $0 && fsfreeze -u $0' $0 >/dev/null 2>&1 & }";
     // Freeze the disk of the VIP holder, then of the witness (node 2), then of both. The 15-second stall

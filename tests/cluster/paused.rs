@@ -21,8 +21,8 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     let watch = Watch::start(site.front);
     watch.wait_for_responses(&Site::name(first));
     site.signal(first, Signal::SIGSTOP);
-    // The suspended node's kernel still accepts some connections, so wait for an actual response
-    // from another node.
+    // The old VIP holder is suspended, but its kernel still accepts some connections. A successful connect
+    // therefore proves no failover, so wait for an HTTP response from another node.
     let second = site.holder_among(|index| index != first);
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);

@@ -122,8 +122,9 @@ impl History {
         holders
     }
 
-    /// Lists the nodes that responded, in order of completion. Unlike [`Self::holders`], includes requests
-    /// that were already in flight when a new holder first responded.
+    /// Lists the successive VIP holders strictly in the order in which their responses completed. Unlike
+    /// [`Self::holders`], this also counts an earlier holder's late response to a request that was already
+    /// in flight when the new holder first responded.
     pub(crate) fn holders_by_completion(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = self.0.iter().filter_map(|probe| probe.by.as_deref()).collect();
         holders.dedup();

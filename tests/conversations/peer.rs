@@ -1,5 +1,5 @@
-//! The origin server: selects each response by the request's marker header and records the
-//! requests.
+//! The test's origin server. It records the requests that it receives, and selects the scripted response to
+//! each by the request's `X-Mark` header.
 
 use crate::conversations::{
     message::{MARK, Response},

@@ -51,7 +51,8 @@ fn paused_downloads_do_not_block_a_shared_server_connection() {
         "listen l\n bind <0>\n http-reuse always\n server s {} proto h2",
         origin.address
     ));
-    // The preface, empty settings, and a GET of /large from a client that never opens its window.
+    // The HTTP/2 preface, an empty SETTINGS frame and a GET of `/large`. The client never sends
+    // WINDOW_UPDATE, so flow control stalls the response.
     let request = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x0d\x01\x05\0\0\0\x01\x82\x86\x04\x06/large\x01\x01a";
     let mut paused = Vec::new();
     while paused.len() < 16 {

@@ -121,7 +121,8 @@ fn first_record_offset(asked: &[u8]) -> u8 {
     (12 + asked.len()) as u8
 }
 
-/// Serves every test response to `program`. Returns the resulting server address for each defect.
+/// Runs the proxy binary `program` against a DNS server that sends each of the malformed test responses.
+/// Returns, for each kind of malformation, the address that the proxy assigned to the server.
 fn resolved_addresses(program: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
     let server = NameServer::start()?;
     let count = responses("n").len();

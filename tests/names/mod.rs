@@ -41,8 +41,8 @@ fn address(name: usize, moves: u8) -> IpAddr {
     Ipv4Addr::new(127, 10 + moves, high, low).into()
 }
 
-/// Returns one DNS server's reply for a name. The three servers behave differently for each name,
-/// and at least one responds correctly.
+/// Returns the reply of test DNS server number `server` for name number `name`, whose correct address is
+/// `truth`. For each name the three servers behave differently, and at least one responds correctly.
 fn reply_for(server: usize, name: usize, truth: IpAddr) -> DnsReply {
     let forged = vec![FORGED_ADDRESS];
     let truth = DnsReply::Addresses(vec![truth]);

@@ -61,8 +61,9 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Prints a table of CPU results. Each round holds one value per proxy, in the order of `names`: lb
-/// first, then the baseline for the ratios.
+/// Prints a table of CPU benchmark results. Each element of `rounds` holds one measurement per proxy, in
+/// the order of `names`. The first proxy is lb; the second is the baseline against which ratios are
+/// computed.
 pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Verdict {
     println!(
         "  {:8} {:>10} {:>7} {:>11} {:>6} {:>9} {:>9} {:>6} {:>6}   ratio per round",
@@ -72,8 +73,8 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
     for (index, name) in names.iter().enumerate() {
         let own = || rounds.iter().filter_map(move |round| round.get(index));
         let of = |value: fn(&Round) -> f64| median(own().map(value).collect());
-        // Compare with the baseline's run in the same round, so that changes in machine speed
-        // cancel out.
+        // Compare each proxy with the baseline proxy's run in the same benchmark round, so that changes in
+        // machine speed cancel out.
         let rival = || rounds.iter().filter_map(|round| round.get(1));
         let ratios: Vec<f64> = own().zip(rival()).map(|(own, rival)| own.cpu / rival.cpu).collect();
         let ratio = (!ratios.is_empty()).then(|| median(ratios.clone()));

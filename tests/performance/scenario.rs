@@ -229,8 +229,8 @@ pub(crate) const ALL: [Scenario; 22] = [
     Scenario {
         name: "h2-idle",
         description: "5,000 idle HTTP/2 connections after one request each",
-        // Warm up with one stream: memory from many concurrent requests would be released during
-        // the measurement and skew it.
+        // Warm up with a single stream. With many concurrent streams, the proxy would free their memory
+        // during the idle-memory measurement and skew the result.
         client: Client::Streams { connections: 1, each: 1 },
         goal: Goal::IdleBytes(3072.0),
         ..H2

@@ -25,8 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// comment.
 const TESTS_WITH_WARNINGS: &str = include_str!("warned.txt");
 
-/// Returns the proxy flags that HAProxy's own script uses. Warnings are fatal unless HAProxy 3.2
-/// also warns.
+/// Returns the command-line flags with which HAProxy's own regression test script starts the proxy. They
+/// make configuration warnings fatal, except for tests on which HAProxy 3.2 also warns.
 fn proxy_arguments(name: &str) -> &'static str {
     if TESTS_WITH_WARNINGS.lines().any(|line| line == name) { "-dM -dI" } else { "-dM -dI -dW" }
 }
@@ -85,8 +85,8 @@ fn run(options: &Options) -> io::Result<bool> {
             None => applicable.push(name),
         }
     }
-    // Tests that are not in `passing.txt` mostly wait for a proxy that rejected its configuration, so run
-    // more of them in parallel.
+    // Tests that are not listed in `passing.txt` are expected to fail. Most of them sit idle, waiting for a
+    // proxy that rejected its configuration, so run four times as many of them in parallel.
     let (listed, others): (Vec<_>, Vec<_>) = applicable.into_iter().partition(|name| ratchet.contains(name));
     let jobs = options.jobs.unwrap_or(2);
     for (names, jobs) in [(listed, jobs), (others, jobs * 4)] {

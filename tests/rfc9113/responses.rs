@@ -13,8 +13,9 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One test case: the RFC section, a description, the frames sent after the server's SETTINGS, and
-/// HAProxy's reaction towards the client and server.
+/// One HTTP/2 response test: the RFC 9113 section, a description, the frames that the server sends after
+/// its SETTINGS, and the expected outcome. The outcome is the status that HAProxy returns to the client and
+/// any error that it sends to the server.
 pub(crate) struct ResponseCase {
     pub(crate) section: &'static str,
     pub(crate) description: &'static str,
@@ -131,7 +132,8 @@ fn read_until(stream: &mut TcpStream, bytes: &mut Vec<u8>, kind: u8) -> io::Resu
     }
 }
 
-/// Sends an HTTP/1 request and returns its status, followed by `cut` if the response is truncated.
+/// Sends an HTTP/1 request and returns the response status, with the word "cut" appended if the response is
+/// truncated.
 fn get_status(front: SocketAddr) -> io::Result<String> {
     let mut client = TcpStream::connect(front)?;
     client.set_read_timeout(Some(TIMEOUT))?;

@@ -88,8 +88,9 @@ fn survivor_serves_alone_and_refuses_changes() {
     site.restart(second);
     assert_eq!(site.holder(), second);
 
-    // A node that has never been in a cluster also serves while its peer is down, and keeps its connections
-    // when the cluster forms.
+    // Restart a node with an empty data directory while its peer is down. Although the node has never been
+    // in a cluster, it must take the VIP, and must keep its client connections when the peer returns and
+    // the cluster forms.
     site.signal(second, Signal::SIGKILL);
     site.reap(second);
     site.world.sh(&format!("rm -r {}/*.data", site.world.dir.path().display()));

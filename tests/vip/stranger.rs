@@ -29,7 +29,8 @@ fn handshake_flood_does_not_affect_the_lease() {
     let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
     let Some(site) = Site::start("x", lb) else { return };
     let holder = site.holder();
-    // Half of the connections come from an unknown address and half from a cluster member's host.
+    // Half of the bogus connections that flood the cluster port come from an unknown address, and half from
+    // a cluster member's host.
     let net = site.world.net();
     site.world.sh(&format!("ip -n {net} addr add 10.78.0.99/24 dev br1"));
     let member = site.world.host((holder + 1) % 3);

@@ -56,8 +56,8 @@ fn rolling_upgrade_from_0_1_fails_no_request() {
     let others: Vec<_> = (0..3).filter(|index| *index != first).collect();
     for index in others.iter().copied().chain([first]) {
         if index == first {
-            // While one node still runs version 0.1, `cluster config push` must report that this node does
-            // not support it, and change nothing.
+            // While one node still runs lb 0.1, `cluster config push` on an upgraded node must report that
+            // the old node does not support pushes, and change nothing.
             let file =
                 fs::read_to_string(site.world.path(&format!("{}.cfg", Site::name(others[0])))).unwrap();
             let socket = site.world.path(&format!("{}.sock", Site::name(others[0])));

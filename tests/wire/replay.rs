@@ -1,5 +1,5 @@
-//! Replays cases against a proxy, with one process per configuration and one proxy section per
-//! case.
+//! Replays recorded HTTP test cases against lb or HAProxy. Cases with the same configuration share one
+//! process, in which each has its own proxy section.
 
 use crate::wire::{
     case::{Case, ClientAction, PAUSE, Side},
@@ -232,8 +232,8 @@ fn script(case: &Case) -> Script {
     Script { exchanges: case.server.iter().map(exchange).collect() }
 }
 
-/// Polls a value until it has been unchanged for `time`, or for at most five times as long, and
-/// returns it.
+/// Polls `now` until its value has been unchanged for `time`, and returns that value. Gives up and returns
+/// the latest value after `5 * time`.
 fn quiet<T: PartialEq>(time: Duration, now: impl Fn() -> T) -> T {
     let (start, mut since, mut value) = (Instant::now(), Instant::now(), now());
     while since.elapsed() < time && start.elapsed() < 5 * time {

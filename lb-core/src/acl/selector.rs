@@ -24,7 +24,8 @@ const MIN_GROUP_SIZE: usize = 8;
 /// Index over a list of conditions, grouped by sample expression and match method.
 pub struct Selector {
     groups: Box<[Arc<Group>]>,
-    /// Positions in the rule list of the conditions that no shared index covers, in ascending order.
+    /// Ascending positions in the rule list of the conditions that cannot be prefiltered by a shared
+    /// pattern lookup, and so must always be evaluated.
     ungrouped: Box<[u32]>,
 }
 
@@ -123,8 +124,8 @@ impl Selector {
     }
 }
 
-/// Returns the position of the first condition, at or after `from` in a list of `length`, that may be true.
-/// Without a `selector` to filter the list, every condition may be true.
+/// Returns the position of the first rule, at or after `from`, whose condition may be true. `length` is the
+/// number of rules. Without a `selector` to prefilter the rules, every condition may be true.
 #[inline]
 pub fn next(
     selector: Option<&Selector>,
@@ -145,8 +146,9 @@ impl Group {
         group.index.store(group.build_index());
         let group = Arc::new(group);
         for list in group.tests.iter().flat_map(|(_, test)| test.lists()) {
-            // Subscribe to every list, inline ones included, because the runtime API can modify any of them
-            // and the index must then be updated.
+            // Subscribe to changes of every ACL pattern list, including those written inline in the
+            // configuration. The runtime API can modify any of them, and the combined pattern index must
+            // then be updated.
             list.attach(&group, false);
         }
         group
@@ -162,8 +164,9 @@ impl Group {
                     {
                         return None;
                     }
-                    // The entry ID holds the condition's position in its high 32 bits, and a counter that
-                    // makes it unique in the low 32 bits.
+                    // Give each pattern in the index a unique ID from which its condition can be recovered:
+                    // the condition's position in the rule list in the high 32 bits, and a counter in the
+                    // low 32 bits.
                     index.put(&entry.key, u64::from(*position) << 32 | u64::from(count), ()).ok()?;
                     count += 1;
                 }

@@ -71,8 +71,8 @@ impl Exact {
     }
 }
 
-/// Sorted set of prefixes, none of which is a prefix of another. The only candidate for a text is
-/// therefore the last prefix that does not sort after it.
+/// Sorted set of prefix patterns, none of which is a prefix of another. Only one pattern can therefore
+/// match a given text: the last one that sorts at or before it, which a binary search finds.
 #[derive(Debug)]
 pub struct Prefixes {
     sorted: Box<[Box<[u8]>]>,

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Domains to validate, by certificate name. The flag is set once the domain's record is deployed.
+/// For each certificate name, the domains to validate with a `dns-01` challenge. Each domain has a flag
+/// that is set once its DNS record has been deployed.
 #[derive(Debug, Default)]
 pub(super) struct PendingRecords {
     names: Mutex<HashMap<String, Vec<(String, bool)>>>,

@@ -86,8 +86,8 @@ impl Tasks {
 }
 
 impl Tasks {
-    /// Cancels running orders that are no longer configured. All other orders continue across the
-    /// reload.
+    /// On a reload, cancels the running ACME orders that the new configuration no longer requests. All
+    /// other orders continue.
     fn cancel_orders(&self, sections: &[Arc<Section>]) {
         for state in &self.states {
             let section = sections.iter().find(|section| Arc::ptr_eq(&section.progress, state));
@@ -142,8 +142,8 @@ async fn run_renewals(
         let may_order =
             is_leader() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
         let mut wait = match due <= unix_seconds() {
-            // An order for this certificate is already running. It wakes this task when it ends, so the
-            // longest wait is safe.
+            // An ACME order for this certificate is already running and wakes this task when it ends. There
+            // is no need to poll, so sleep for the maximum interval.
             true if lock(&section.progress.running).contains_key(&certificate.name) => MAX_CHECK_INTERVAL,
             true if may_order => {
                 let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&apply)));
@@ -336,8 +336,8 @@ impl ChallengeSolver for SectionSolver<'_> {
     }
 
     async fn wait_ready(&self) {
-        // Release the lock so that other certificate orders can proceed, because deploying the challenge's
-        // DNS record may have to wait for an operator.
+        // Release the lock that serialises certificate orders, so that other orders can proceed. Deploying
+        // this challenge's DNS record may have to wait for an operator.
         drop(self.server_lock.take());
         self.section.progress.pending_records.wait_all(self.name).await;
         let next = self.section.progress.server_lock.lock().await;

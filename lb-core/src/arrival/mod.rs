@@ -35,8 +35,8 @@ pub struct Arrival {
     pub frontend: Arc<Frontend>,
     /// Guard that keeps the connection in the connection counters.
     pub counted: Counted,
-    /// The period of holding the VIP lease in which the connection was accepted; the connection may only be
-    /// served until that period ends. `None` if the destination is not a VIP.
+    /// The uninterrupted period for which this node held the VIP's lease when the connection was accepted.
+    /// The connection may only be served until that period ends. `None` if the destination is not a VIP.
     pub tenure: Option<LeaseTerm>,
 }
 

@@ -1,12 +1,12 @@
 //! Health checks and agent checks, and their effect on server state.
 //!
-//! The rise/fall counter ([`Health`]), the check intervals ([`Pace`]), the reactions to traffic
-//! errors ([`observe`]) and response parsing perform no I/O. The driver runs the checks on the
-//! control thread, which carries no traffic.
+//! The rise/fall counter ([`Health`]), the check intervals ([`Pace`]), the reactions to traffic errors
+//! ([`observe`]) and response parsing perform no I/O. The `driver` module runs the checks on the control
+//! thread, a background thread that carries no client traffic.
 //!
-//! Each result passes through the engine's `ProbePolicy`, with which a cluster decides which node
-//! runs a check and whether its result counts. `Server::turn` then changes the server's state,
-//! reports the change and redistributes queued requests.
+//! Each result passes through the `ProbePolicy` trait, which lets a cluster decide which node runs a check
+//! and whether its result counts. `Server::turn` then changes the server's state, reports the change and
+//! redistributes queued requests.
 
 mod agent;
 mod announce;

@@ -59,9 +59,9 @@ pub enum Reaction {
 }
 
 impl Reaction {
-    /// Prepares this `on-error` action, which the caller carries out by simulating a failed check: adjusts
-    /// the rise/fall counter so that one more failure has the intended effect. Returns `false` if the
-    /// action needs no simulated failure.
+    /// Adjusts the rise/fall counter so that one more failed check has the effect of this `on-error`
+    /// action. The caller then simulates that failed check. Returns `false` if the action needs no
+    /// simulated failure.
     pub fn prepare(self, health: &mut Health) -> bool {
         match self {
             Self::CheckSoon => return false,

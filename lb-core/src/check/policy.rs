@@ -16,8 +16,8 @@ pub struct CheckContext<'a> {
     pub watch: &'a CheckSpec,
 }
 
-/// Decides whether this node checks a server, and handles the results. Called on the control
-/// thread.
+/// Decides whether this node runs a server's health checks, and handles the results. Called on the control
+/// thread, which runs background tasks and carries no client traffic.
 pub trait ProbePolicy: Send + Sync {
     /// Returns whether check results are shared with other cluster nodes. If so, health results derived
     /// from traffic (the `observe` option) are also passed to [`Self::found`], and lb keeps
@@ -36,8 +36,8 @@ pub trait ProbePolicy: Send + Sync {
         asked.server.checked(asked.probe, report);
     }
 
-    /// Re-evaluates a server's state from the available results, without running a check. Called on request
-    /// through [`Probe::ask`], for example after a connection to the server has failed.
+    /// Re-evaluates a server's state from the check results already available, without running a new check.
+    /// [`Probe::ask`] triggers this, for example after a connection to the server has failed.
     fn look(&self, _asked: CheckContext<'_>) {}
 
     /// Returns whether other nodes can reach a server that is down on this node.

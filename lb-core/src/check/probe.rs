@@ -54,7 +54,8 @@ pub enum Wake {
     Soon = 1,
     /// Run the next check immediately.
     Now = 2,
-    /// Make the health check policy, which may share results between cluster nodes, re-evaluate the server.
+    /// Re-evaluate the server's state from the existing check results, which may include those of other
+    /// cluster nodes, without running a check.
     Look = 4,
 }
 
@@ -241,8 +242,8 @@ impl Server {
         }
     }
 
-    /// Returns the state implied by a result already recorded with [`Self::note`], or `None` for no
-    /// change.
+    /// Returns the server state that the check result `report` implies, or `None` for no change. The result
+    /// must already have been recorded with [`Self::note`].
     pub fn conclusion(&self, probe: &Probe, report: &Report) -> Option<Operational> {
         let other_probe_allows =
             || [&self.check, &self.agent].into_iter().flatten().all(|probe| probe.allows_up());
@@ -281,8 +282,8 @@ impl Server {
         if already_logged { Cause::Unsaid } else { Cause::Check(report) }
     }
 
-    /// Records an event from live traffic (`observe`). On a standalone node, this costs only two memory
-    /// loads for a server without `observe`.
+    /// Records a success or error from live traffic, for passive health checking (`observe`). Outside a
+    /// cluster, the call costs only two memory loads if the server has no `observe` option.
     #[inline]
     pub fn observe(self: &Arc<Self>, event: Event) {
         if let Some(probe) = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed)) {

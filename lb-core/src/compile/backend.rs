@@ -205,8 +205,8 @@ fn servers(
             let (known, kept) = (known.get(&*name), keeps(&name));
             if let Some(known) = known
                 && same_checks
-                // A reload never reuses an existing TLS server, because its certificate files may have
-                // changed.
+                // A reload never carries over the existing server object of a server that uses TLS, because
+                // its certificate files may have changed.
                 && tls.is_none()
                 && registry::is_unchanged(known, &config, id)
                 && (kept.is_some() || at_start.as_ref() == Some(&known.start))
@@ -292,7 +292,8 @@ fn address(
     context: &mut Context<'_>,
 ) -> Option<ServerAddress> {
     let titled = |name: &str| format!("'server {}/{name}'", proxy.name);
-    // `init-addr last` applies only if the state file has an address for every server of this line.
+    // One line can define several servers (`server-template`). `init-addr last` applies only if the server
+    // state file has an address for all of them.
     let last = line.names().iter().map(|name| context.states.get(name)?.ip).min();
     let start = resolve::initial_address(line, last.flatten(), context);
     let refuse = |context: &mut Context<'_>, message: String| {

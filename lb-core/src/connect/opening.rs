@@ -16,8 +16,8 @@ pub(crate) enum Header {
     None,
     /// PROXY header that describes a client's connection, already serialised by [`proxy_header`].
     Written(Vec<u8>),
-    /// PROXY header for a connection that lb opens for itself rather than for a client. Version 1 carries
-    /// the connection's own addresses, as in HAProxy's health checks.
+    /// PROXY header for a connection that lb opens for itself rather than for a client. With PROXY protocol
+    /// version 1, it carries the connection's own addresses, as in HAProxy's health checks.
     Own(Style),
 }
 
@@ -83,8 +83,9 @@ impl<'a> ConnectParams<'a> {
         }
     }
 
-    /// Connects, sends the whole PROXY header and completes the TLS handshake. Returns the
-    /// connection and the number of bytes of `first` already sent.
+    /// Connects, sends the whole PROXY header and completes the TLS handshake. `first` is the initial
+    /// payload, which may be sent during these steps. Returns the connection and the number of bytes of
+    /// `first` that were sent.
     ///
     /// # Errors
     /// Fails if the connection or the TLS handshake fails or exceeds the deadline.
@@ -162,8 +163,9 @@ fn local_header(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
     header
 }
 
-/// Connects to `server` for an exchange, with the PROXY header and TLS if configured. Returns the
-/// connection and the number of bytes of `first` already sent.
+/// Connects to `server` for a client's request, with the PROXY header and TLS if configured. `first` is the
+/// initial payload, which may be sent while connecting. Returns the connection and the number of bytes of
+/// `first` that were sent.
 ///
 /// # Errors
 /// Fails like [`dial`].

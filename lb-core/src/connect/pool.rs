@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// Filter on the idle connections that a request may reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wanted {
-    /// Only connections that have carried a second request, which proves that the server supports
+    /// Only connections that have already been reused successfully, which proves that the server supports
     /// reuse.
     Proven,
     /// Any idle connection.
@@ -123,8 +123,8 @@ impl IdlePools {
     }
 }
 
-/// Statistics on how many connections to one server one thread uses, which determine how many idle ones it
-/// keeps.
+/// One thread's connection usage for one server. It determines how many idle connections to that server the
+/// thread keeps.
 struct Demand {
     server: Arc<Server>,
     /// Number of times that the server's address had changed when this thread last checked. Used to detect
@@ -147,8 +147,9 @@ thread_local! {
 /// Maximum number of idle connections per server and thread.
 const MAX_IDLE: usize = 4096;
 
-/// Number of idle connections with a reuse key that are kept regardless of demand, because the number of
-/// connections in use does not predict which keys will be requested.
+/// Minimum pool capacity for idle connections that only requests with a matching key (such as
+/// `pool-conn-name`) may reuse. A minimum is needed because the number of connections in use does not
+/// predict which keys will be requested.
 const MIN_NAMED_IDLE: usize = 5;
 
 /// Default for `pool-purge-delay`, the time an idle connection is kept.
@@ -258,9 +259,9 @@ fn find(server: &Arc<Server>, mut take: impl FnMut(&mut ThreadPool) -> Option<Id
     taken.and_then(|idle| idle.io.moved_here())
 }
 
-/// Returns a reusable connection to the pool. Closes it instead if the pool already covers the
-/// demand, a limit is reached, or the server's address has changed. `proven` means that it has
-/// carried a second request.
+/// Returns a reusable connection to the idle pool. Closes it instead if the pool already has enough
+/// connections for the recent load, a limit is reached, or the server's address has changed. `proven` means
+/// that the connection has already been reused successfully.
 #[inline]
 pub fn give(server: &Arc<Server>, in_use: InUse, io: Io, proven: bool, now: Instant) {
     release_named(server, in_use, io, proven, now, None);
@@ -294,8 +295,9 @@ pub(crate) fn release_named(
             pool.drop_closed(server);
         }
         if name.is_some() && same && keeps && !has_room(&pool) {
-            // The pool is full, so evict another connection that has a reuse key: the key just used is the
-            // most likely to be requested again.
+            // The pool is full, so make room by evicting another keyed connection (see `pool-conn-name`).
+            // The key of the connection being returned was just used, so it is the most likely to be
+            // requested again.
             pool.drop_named(server);
         }
         if same && has_room(&pool) {
@@ -419,8 +421,8 @@ mod tests {
         assert!(take_named(&server, Wanted::Proven, b"a").is_none());
         assert!(take_named(&server, Wanted::Proven, b"b").is_some());
         assert_eq!(server.idle.load(Ordering::Relaxed), 1);
-        // When the pool has room for only one connection, it keeps the one released last and evicts the one
-        // with the other reuse key.
+        // With `pool-max-conn 1`, return a connection with reuse key "a" and then one with key "b". The
+        // pool must evict "a" and keep "b".
         let (connection, there) = connected();
         open.push(there);
         let scarce = self::server(" server s 127.0.0.1:81 pool-max-conn 1");

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// Duration of one watch in seconds. The next one resumes at the last resource version.
 const WATCH_SECONDS: u64 = 30;
-/// Time without data after which the API server is considered dead. A working server ends each watch
-/// sooner.
+/// Time without data after which the Kubernetes API server is considered dead. It exceeds `WATCH_SECONDS`,
+/// after which a working server ends each watch request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 10);
 /// Initial and maximum interval between the starts of watches that end early.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));

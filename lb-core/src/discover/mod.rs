@@ -246,8 +246,8 @@ mod tests {
         assert_eq!(take(&one, &[a.clone(), b.clone()], &[]), []);
         let moved = found("a", 3);
         assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [ServerChange::Update(moved.clone())]);
-        // Server `b` leaves the source. Its deletion fails, as if it still had connections, and stays
-        // pending.
+        // Discovery no longer reports server `b`. The test makes its deletion fail, as if it still had
+        // connections, so the deletion must stay pending.
         let gone = [ServerChange::Drain("b".into()), ServerChange::Delete("b".into())];
         assert_eq!(take(&one, std::slice::from_ref(&moved), &["b"]), gone);
         assert_eq!(one.pending_deletions(), [ServerChange::Delete("b".into())]);

@@ -161,8 +161,8 @@ pub fn write_address(address: IpAddr, out: &mut Vec<u8>) {
     };
 }
 
-/// Writes `text` as an obfuscated identifier. Returns `false` if it is empty or has invalid
-/// characters.
+/// Writes `text` as an RFC 7239 obfuscated identifier (`_text`). Returns `false` and writes nothing if
+/// `text` is empty or has invalid characters.
 pub fn write_hidden(text: &[u8], out: &mut Vec<u8>) -> bool {
     let fits = !text.is_empty() && text.iter().all(|byte| is_hidden(*byte));
     if fits {

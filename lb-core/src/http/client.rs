@@ -1,5 +1,5 @@
-//! Task of an HTTP client connection. It stays small while idle and boxes the exchange while a
-//! request runs.
+//! The async task that serves one HTTP client connection. To keep idle connections small, the state of a
+//! request is boxed and exists only while that request runs.
 
 use super::exchange::{After, Wake, serve};
 use super::h2::PREFACE;
@@ -36,9 +36,9 @@ pub(crate) struct Client {
     pub(super) plan: Arc<Plan>,
     /// Server connections that only this client may use.
     pub(super) private: Option<PrivatePool>,
-    /// Result of decoding the request head if this client is an HTTP/2 stream: `Some(Some(_))` holds the
-    /// connection options of a valid head, and `Some(None)` means that the response must be a 400. The head
-    /// itself is already in the exchange's buffers.
+    /// For an HTTP/2 stream, the result of decoding its request head, which is already in the exchange's
+    /// buffers. `Some(Some(_))` means a valid head and holds its connection options, such as `close`.
+    /// `Some(None)` means an invalid head, which gets a 400 response. `None` for HTTP/1.
     pub(super) opened: Option<Option<h1::Connection>>,
     /// Data received before the first exchange. Boxed because few connections have any.
     pub(super) received: Option<Box<Received>>,
@@ -317,8 +317,8 @@ fn boxed<'a>(
     Box::pin(serve(client, work, wake))
 }
 
-/// Returns the timeout for the first byte of a request. `first` selects the first request on the
-/// connection.
+/// Returns the timeout for the first byte of a request. `first` is true for the connection's first request,
+/// to which `timeout http-keep-alive` does not apply.
 #[inline]
 fn first_byte_timeout(frontend: &Frontend, first: bool) -> Option<Duration> {
     let timeouts = &frontend.timeouts;
@@ -370,8 +370,9 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
         }
         let is_closing = listener.is_closing();
         let stops = ((is_closing || phase() >= Phase::Draining) && !keeps_idle) || phase() == Phase::Stopped;
-        // During a soft stop, keep waiting for a connection's first request until `hard-stop-after`,
-        // because clients retry only on reused connections.
+        // During a soft stop, close idle keep-alive connections, but keep waiting for a new connection's
+        // first request until `hard-stop-after`. Clients retry a request after a close only on a reused
+        // connection.
         if (!first && stops) || (is_closing && current::has_ended(generation)) {
             return Poll::Ready(Wake::Stopping);
         }

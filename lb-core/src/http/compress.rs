@@ -123,8 +123,8 @@ impl Compressor {
         self
     }
 
-    /// Takes the uncompressed copy of the body that was kept for the cache. Returns `None` if the body is
-    /// incomplete.
+    /// Takes the uncompressed copy of the response body, which was collected so that the cache can store
+    /// it. Returns `None` if the body is incomplete.
     pub(super) fn take_copy(&mut self) -> Option<Vec<u8>> {
         self.copy.take().filter(|_| self.is_finished).map(|(copy, _)| copy)
     }

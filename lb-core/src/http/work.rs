@@ -1,4 +1,5 @@
-//! Per-thread pools of the working memory of running exchanges. An idle connection holds none.
+//! Per-thread pools of the buffers and other working memory that an HTTP request needs while it runs. An
+//! idle connection holds none of this memory.
 
 use super::message::{Request, Response};
 use crate::net::Buffer;
@@ -72,8 +73,8 @@ impl<T> FreeList<T> {
 }
 
 thread_local! {
-    // Pool of `Work` values with buffers. They stay boxed, because moving them in and out by value would
-    // copy them twice.
+    // Pool of `Work` values (the working memory of one HTTP exchange) that have buffers attached. They stay
+    // boxed, because moving them in and out by value would copy them twice.
     static FREE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
     /// Pool of `Work` values without buffers.
     static BARE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
@@ -111,8 +112,8 @@ pub fn take_bare() -> Box<Work> {
     })
 }
 
-/// Returns a `Work` obtained from [`take_bare`] to the thread's pool. Its buffers, if any, are pooled
-/// separately.
+/// Returns a `Work` (the working memory of one HTTP exchange) obtained from [`take_bare`] to the thread's
+/// pool. Its buffers, if any, go to a separate pool.
 #[inline]
 pub fn give_bare(mut work: Box<Work>) {
     IN_USE.set(IN_USE.get().saturating_sub(1));

@@ -31,8 +31,9 @@ impl Socket {
     fn change(&self, change: impl FnOnce(&mut Vec<IpAddr>)) {
         let mut ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut ignored);
-        // Update the filter that drops SYNs to blocked VIPs. Detaching fails harmlessly if there is none.
-        // If attaching fails, new connections are still accepted until the VIP is removed from this node.
+        // Update the socket filter that drops SYNs to VIPs that this node is giving up. Errors are ignored:
+        // detaching fails harmlessly if no filter is attached, and if attaching fails, new connections are
+        // merely accepted until the VIP is removed from this node.
         let _ = match &ignored[..] {
             [] => self.socket.detach_filter(),
             ips => filter::drop_syns(&self.socket, ips),

@@ -132,8 +132,8 @@ impl Acceptor {
             resumed(|| obstacle().is_some()).await;
             return Ok(Some(self));
         };
-        // Deregister the socket from the event loop while it is paused. Otherwise the event loop would keep
-        // reporting it as shut down.
+        // Pausing shuts the listening socket down. Deregister it from the event loop first, which would
+        // otherwise report the shutdown as an event over and over.
         let socket = Socket::from(listener.into_inner());
         lease.stop_listening(&socket);
         loop {
@@ -240,9 +240,9 @@ impl LeaseBinding {
 
 async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let mut acceptor = acceptor.register(&listener);
-    // A socket bound to a wildcard address also accepts connections to VIPs. Register it with the leases of
-    // those VIPs, so that a VIP handover can block new connections to them. If registration fails, such
-    // connections are accepted until the VIP is removed from this node.
+    // A socket bound to a wildcard address also accepts connections to VIPs. Register the socket with each
+    // such VIP's lease, so that new connections to a VIP can be blocked while it is handed over to another
+    // node. If registration fails, they are accepted until the VIP is removed from this node.
     let _shared = listener.covered.as_ref().and_then(|covered| covered.share(acceptor.fd()).ok());
     let mut lease =
         LeaseBinding { permit: listener.permit.clone(), listening: None, awaiting_lease: None, tenure: None };
@@ -437,8 +437,8 @@ fn is_running(listener: &Listener) -> bool {
     phase() == Phase::Running && !listener.is_retired()
 }
 
-/// Returns true if the connection is this node's own listener self-test, which is not counted as a
-/// session.
+/// Returns true if this node opened the connection itself, to test that its listener works. Such a
+/// connection is not counted as a session.
 #[inline]
 fn is_probe(listener: &Listener, source: Option<SocketAddr>, reached: Option<SocketAddr>) -> bool {
     match (&listener.probe, source) {

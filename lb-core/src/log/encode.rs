@@ -101,8 +101,9 @@ fn json(value: &Value<'_>, utf8: bool, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a JSON string. Non-printable and non-ASCII bytes are escaped as the code point of the
-/// same value, so any input yields valid JSON.
+/// Writes `text` as a JSON string. Non-printable and non-ASCII bytes are escaped as the code point of the
+/// same value, so any input yields valid JSON. If `utf8` is set, valid UTF-8 characters from U+00A0 upwards
+/// are written unescaped.
 fn string(text: &[u8], utf8: bool, out: &mut Vec<u8>) {
     out.push(b'"');
     if utf8 {

@@ -50,8 +50,8 @@ impl RingBuffer {
         self.start_offset + self.bytes.len() as u64
     }
 
-    /// Appends a chunk of whole messages starting at the given offset, and returns the offset after
-    /// it.
+    /// Appends whole messages from the ring to `lines`, starting at `offset`, until about `READ_CHUNK_SIZE`
+    /// bytes are copied. Returns the offset at which to continue.
     fn copy(&self, offset: u64, lines: &mut Vec<u8>) -> u64 {
         let skipped = usize::try_from(offset.saturating_sub(self.start_offset)).unwrap_or(usize::MAX);
         let from = skipped.min(self.bytes.len());

@@ -1,9 +1,9 @@
 //! `filter opentelemetry`: tracing of requests and sessions.
 //!
-//! A [`Filter`] is compiled from the directive's files: the scopes for each event, the exporter and
-//! the sampler. A traced exchange holds [`Traces`], in which events and rules run scopes that
-//! start, annotate and end spans. Ended spans go to their filter's queue, from which [`deliver`]
-//! exports them on the control thread.
+//! A [`Filter`] is compiled from the files that the directive names. It holds the exporter, the sampler and
+//! the scopes: lists of instructions that start, annotate and end spans when an event or rule triggers
+//! them. Each traced request or session keeps its spans in [`Traces`]. Ended spans go to their filter's
+//! queue, from which [`deliver`] exports them on the control thread, which carries no client traffic.
 
 pub(crate) mod deliver;
 mod encode;

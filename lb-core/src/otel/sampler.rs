@@ -7,8 +7,8 @@ pub(crate) enum Sampler {
     On,
     /// `always_off`: samples no span.
     Off,
-    /// `trace_id_ratio_based`: samples traces whose id's random bits are at or above this
-    /// threshold.
+    /// `trace_id_ratio_based`: samples a trace if the random part of its trace ID, read as an integer, is
+    /// at least this threshold.
     Ratio(u64),
     /// `parent_based`: follows the parent's decision, and uses the inner sampler for root spans.
     Parent(Box<Sampler>),

@@ -75,8 +75,8 @@ impl Stick {
         of_sample(&self.table.spec, sample?)
     }
 
-    /// Queues the key, so that the exchange's server is stored under it once the server has
-    /// responded.
+    /// Remembers `key` for a later write to the stick table. Once the request's server has responded, that
+    /// server is stored under the key.
     fn queue_store(&self, key: Key, exchange: &mut Exchange) {
         if exchange.sticky.len() < MAX_STORES {
             exchange.sticky.push((Arc::clone(&self.table), key));
@@ -89,8 +89,9 @@ fn is_queued(table: &Arc<Table>, exchange: &Exchange) -> bool {
 }
 
 impl Backend {
-    /// Returns the server that the request must use: `direct` if set, otherwise one found in a
-    /// stick table. Also queues the request's keys for storing.
+    /// Returns the server that persistence selects for the request: `direct`, a server that was already
+    /// chosen, or else one found in a stick table. Also remembers the request's keys, under which its
+    /// server is stored later.
     #[inline]
     pub(crate) fn sticky_server(
         &self,

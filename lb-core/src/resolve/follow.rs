@@ -47,8 +47,8 @@ impl ResolvedServer {
         self.server.set_address(ServerAddress::Unresolved(port));
     }
 
-    /// Sets the server's IP address and returns whether it changed. `source` names the source for the
-    /// log.
+    /// Sets the server's IP address and returns whether it changed. `source` names the origin of the
+    /// address in the log message.
     fn assign_ip(&mut self, ip: IpAddr, source: &str) -> bool {
         let port = self.server.address().port();
         self.assign_address(SocketAddr::new(ip, port), source)
@@ -69,9 +69,9 @@ impl ResolvedServer {
     }
 }
 
-/// Assigns a name's addresses to its servers and returns how many changed. A server keeps its
-/// address while the name still has it; the others are assigned round robin. `source` names the source
-/// for the log.
+/// Assigns the addresses of one host name to the servers that use that name, and returns how many servers
+/// changed address. A server keeps its address while DNS still returns it; the remaining servers get
+/// addresses in round-robin order. `source` names the origin of the addresses in log messages.
 pub(super) fn assign_addresses(
     followers: &mut [ResolvedServer],
     kept: &mut RecordCache,
@@ -81,8 +81,8 @@ pub(super) fn assign_addresses(
     for index in 0..followers.len() {
         let Some(one) = followers.get(index) else { break };
         let now = one.server.address().ip();
-        // Keep an address set through the runtime API for as long as DNS still returns the address that it
-        // had assigned to this server.
+        // An address set through the runtime API overrides the server's DNS-assigned address. Keep the
+        // override for as long as DNS still returns the DNS-assigned address.
         if now.is_some() && one.held.is_some_and(|assigned| kept.addresses().any(|ip| ip == assigned)) {
             continue;
         }
@@ -235,8 +235,8 @@ mod tests {
         assign_addresses(followers, kept, "d")
     }
 
-    /// As in HAProxy 3.2, an address set through the runtime API is kept until DNS stops returning the
-    /// address that it had assigned to the server.
+    /// As in HAProxy 3.2, an address set through the runtime API overrides the server's DNS-assigned
+    /// address until DNS stops returning that DNS-assigned address.
     #[test]
     fn manual_address_is_kept_until_dns_changes() {
         let text = "backend b\n server s a.test:80 resolvers dns init-addr none\nresolvers dns\n nameserver d 127.0.0.1:53\n";

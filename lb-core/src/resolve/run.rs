@@ -157,8 +157,8 @@ impl Task {
         }
     }
 
-    /// Resolves the servers of `backends`. Known servers keep their state, and removed servers are
-    /// no longer updated.
+    /// Updates the set of servers that this `resolvers` section resolves to match `backends`. Servers that
+    /// it already resolves keep their state, and servers that are gone are no longer updated.
     fn serve(&mut self, backends: &[Arc<Backend>], now: Instant) {
         self.backends = backends.to_vec();
         let mut wanted: HashMap<usize, (&Arc<Backend>, Arc<Server>)> = HashMap::new();

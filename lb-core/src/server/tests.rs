@@ -123,8 +123,8 @@ fn aborted_request_passes_its_slot_on() {
     // dequeued while it waited, plus one.
     assert_eq!(third.position(), 2);
     drop(third);
-    // Only `second` is still queued: `first` was assigned the freed slot. Dropping `first` without polling
-    // it must pass the slot to `second`.
+    // Of three waiting requests, `first` was assigned the freed connection slot and `third` was aborted, so
+    // only `second` is still queued. Dropping `first` without polling it must pass the slot to `second`.
     assert_eq!(bench.queued(), (1, vec![0]));
     drop(first);
     assert!(granted(&mut second).is_some());
@@ -205,8 +205,8 @@ fn without_servers_there_is_no_queue() {
 }
 
 proptest! {
-    /// For any sequence of arrivals, completions and aborts, the limit holds, no request waits
-    /// while a slot is free, and each queue is served in order.
+    /// For any sequence of request arrivals, completions and aborts: no server exceeds its `maxconn`, no
+    /// request waits while a connection slot is free, and each queue is served in order.
     #[test]
     fn queues_are_fair(
         steps in prop::collection::vec((0u8..4, any::<prop::sample::Index>()), 1..200),

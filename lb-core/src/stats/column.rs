@@ -159,7 +159,8 @@ macro_rules! rate {
         let now = clock::millis();
         Value::u32($counters.sum(|c| c.$field.read(now)))
     }};
-    // Each thread tracks its own maximum, so their sum is only an upper bound on the process-wide maximum.
+    // Each thread tracks its own peak rate, and the peaks may have occurred at different times. Their sum
+    // is therefore only an upper bound on the process-wide peak.
     (max $counters:expr, $field:ident) => {
         Value::u32($counters.sum(|c| c.$field.max()))
     };

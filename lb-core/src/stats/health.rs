@@ -31,8 +31,8 @@ pub(super) fn code(probe: Option<&Probe>) -> Value {
     })
 }
 
-/// Returns the duration of the last check. A result without a measured duration yields `u64::MAX`, because
-/// HAProxy prints its -1 as unsigned.
+/// Returns the duration of the last check. If the result has no measured duration, returns `u64::MAX` to
+/// match HAProxy, which stores -1 and prints it as an unsigned number.
 pub(super) fn duration(last: &Last) -> Value {
     match last.report.duration {
         Some(duration) => Value::U64(duration),

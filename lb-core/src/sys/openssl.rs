@@ -163,8 +163,8 @@ pub(crate) fn cipher_name(session: &SslRef, number: &[u8]) -> Option<String> {
 /// Returns the negotiated key exchange group in OpenSSL's numbering, or 0 if there is none.
 pub(crate) fn negotiated_group(session: &SslRef) -> i64 {
     const SSL_CTRL_GET_NEGOTIATED_GROUP: libc::c_int = 134;
-    // SAFETY: the session is borrowed, and this control only reads an integer and ignores its other
-    // arguments.
+    // SAFETY: the session is borrowed, and this `SSL_ctrl` command only reads an integer and ignores its
+    // other arguments.
     unsafe { openssl_sys::SSL_ctrl(session.as_ptr(), SSL_CTRL_GET_NEGOTIATED_GROUP, 0, std::ptr::null_mut()) }
 }
 
@@ -180,10 +180,12 @@ pub(crate) fn resume(
     unsafe extern "C" {
         fn SSL_SESSION_dup(session: *const openssl_sys::SSL_SESSION) -> *mut openssl_sys::SSL_SESSION;
     }
-    // Resume a copy: closing without `close_notify` invalidates the session, and not every server
-    // issues a new ticket each time.
-    // SAFETY: the caller stores `earlier` together with `context`, which created it. The copy is
-    // freed once, and the library takes its own reference to it.
+    // Resume a copy of the stored TLS session. OpenSSL invalidates a session whose connection closes
+    // without `close_notify`, and the original must stay usable because not every server issues a new
+    // ticket each time.
+    //
+    // SAFETY: the caller stores `earlier` together with `context`, which created it. The copy is freed
+    // once, and the library takes its own reference to it.
     unsafe {
         let copy = SSL_SESSION_dup(earlier.as_ptr());
         if copy.is_null() {

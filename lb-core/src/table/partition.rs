@@ -16,8 +16,8 @@ const TRACKED_RETRY_MICROS: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Partition {
     entries: HashTable<Arc<Entry>>,
-    /// Expiry queue with one item per entry, keyed by its expiry when queued. The actual expiry may
-    /// be later.
+    /// Expiry queue with one item per stick-table entry, ordered by the expiry time that the entry had when
+    /// it was queued. An entry that has been refreshed since then expires later than its item indicates.
     queue: BinaryHeap<QueueItem>,
 }
 

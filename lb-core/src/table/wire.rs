@@ -6,8 +6,8 @@ use haproxy_cfg_parser::model::KeyType;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Writes a varint: one byte below 240, otherwise 4 bits in the first byte and 7 in each following
-/// one.
+/// Writes `value` as a variable-length integer of HAProxy's peers protocol. A value below 240 takes one
+/// byte. For larger values, the first byte carries 4 bits and each following byte 7.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     if value < 0xf0 {
         out.push(value as u8);
@@ -202,8 +202,9 @@ impl Table {
                         put_varint(out, before.into());
                     }
                     StorageFormat::Name => {
-                        // The peers protocol can refer to a server name sent earlier by its dictionary ID.
-                        // lb uses ID 1 for every name, so it sends the name in full each time.
+                        // The peers protocol lets a sender assign an ID to a server name and later send
+                        // only that ID. lb does not use this: it assigns ID 1 to every name and sends the
+                        // name in full each time.
                         let name = self.names.get(cell.own(words, now));
                         let mut encoded = Vec::new();
                         if let Some(name) = name {

@@ -36,8 +36,8 @@ const NO_CA_FILE: &str = "verify is enabled by default but no CA file specified.
 /// The most recent TLS session and its SNI, kept for resumption.
 type LastSession = Arc<Mutex<Option<(Option<String>, SslSession)>>>;
 
-/// Expressions and other sources from which the SNI sent to a server is derived when it is not a literal
-/// value on the `server` line.
+/// Sources of the SNI sent to a server: the `sni` expression, the request's host or the health check's
+/// host.
 #[derive(Default)]
 pub(crate) struct SniSources {
     /// The `sni` expression.
@@ -226,8 +226,9 @@ impl Connector {
         self.is_for_traffic() && self.name.as_ref().is_some_and(|name| !is_constant(name.text()))
     }
 
-    /// Returns whether an exchange may be sent as early data (`allow-0rtt`). The client must have
-    /// used early data itself, or the backend's `retry-on` must cover its rejection.
+    /// Returns whether the request may be sent to the server as TLS early data (`allow-0rtt`). This is safe
+    /// only if the client itself used early data, or if the backend retries rejected early data (`retry-on
+    /// 0rtt-rejected`).
     pub(crate) fn allows_early_data(&self, exchange: &Exchange) -> bool {
         let client = || exchange.session.tls.as_ref().is_some_and(|facts| facts.early);
         let backend = || exchange.backend.as_ref().is_some_and(|backend| backend.retry_on.zero_rtt_rejected);

@@ -31,7 +31,8 @@ pub(crate) struct Endpoint {
     /// TLS context in which every handshake starts, before SNI selects a certificate. Like the session
     /// ticket keys, it lasts as long as the `bind` line.
     context: SslContext,
-    /// The certificates. Runtime API changes do not affect sessions that have already selected one.
+    /// The `bind` line's certificates. Replacing them through the runtime API does not affect TLS sessions
+    /// that have already selected a certificate.
     table: Arc<ArcSwap<CertificateTable>>,
     pub(crate) line: BindLine,
     /// Session ticket keys.
@@ -85,8 +86,8 @@ impl fmt::Debug for Endpoint {
 pub(crate) enum EndpointError {
     /// An invalid keyword or referenced file.
     Keyword(String),
-    /// An error in the `bind` line as a whole. Holds the message text that precedes, and the text that
-    /// follows, the description of the line.
+    /// An error in the `bind` line as a whole. The message consists of the first string, a description of
+    /// the `bind` line, and the second string.
     BindLine(String, &'static str),
     /// `generate-certificates` lacks a usable signing CA. The message already includes the location in the
     /// configuration.
@@ -223,8 +224,9 @@ impl Endpoint {
         table.map_err(|wrong| self.describe_error(wrong))
     }
 
-    /// Rebuilds the `bind` line's certificate table after one certificate was replaced. Returns `None` if
-    /// the whole table must be rebuilt instead.
+    /// Returns a copy of the `bind` line's certificate table, updated for the one replaced certificate
+    /// `pair`. Returns `None` if such an incremental update is not possible and the table must be built
+    /// from scratch.
     ///
     /// # Errors
     /// Returns HAProxy's error message if the certificate is incompatible with the `bind` line.

@@ -41,8 +41,8 @@ impl Failure {
         }
     }
 
-    /// Returns whether the peer merely closed or timed out, which `option dontlognull` does not
-    /// log.
+    /// Returns whether the handshake failed only because the peer closed the connection or timed out.
+    /// `option dontlognull` suppresses the log line for such failures.
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self, Self::Timeout | Self::Closed)
     }

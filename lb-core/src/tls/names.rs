@@ -36,8 +36,8 @@ impl<T: Copy + Eq + Hash> SniIndex<T> {
         }
     }
 
-    /// Returns the certificates for a server name: exact matches first, then wildcard matches, for clients
-    /// that support none of the exact ones.
+    /// Returns the certificates for a server name: exact matches first, then wildcard matches. The wildcard
+    /// matches are a fallback for clients that support none of the exactly matching certificates.
     pub(crate) fn find(&self, name: &str) -> Vec<T> {
         let name = name.to_ascii_lowercase();
         let whole = self.exact.get(&name).map_or(&[][..], Vec::as_slice);

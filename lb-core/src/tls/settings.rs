@@ -193,8 +193,9 @@ pub(crate) struct Defaults {
     pub(crate) capture: usize,
     /// `tune.ssl.ssl-ctx-cache-size`: number of generated certificates to cache.
     pub(crate) generated_cache_size: usize,
-    /// The `bind` and `server` defaults in force at each line that precedes an `ssl-default-*` directive,
-    /// keyed by the line's location. Such a directive affects only later lines.
+    /// Earlier values of the `bind` and `server` TLS defaults, keyed by the location of the configuration
+    /// line that uses them. An `ssl-default-*` directive affects only later lines, so the lines before it
+    /// need the defaults that were in force at that point.
     earlier: HashMap<Place, Arc<(Settings, Settings)>>,
 }
 

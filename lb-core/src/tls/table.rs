@@ -58,7 +58,8 @@ pub(crate) struct CertificateTable {
     pub(crate) verifies: bool,
     /// Whether any entry accepts early data.
     pub(crate) accepts_early_data: bool,
-    /// Digest of the conditions under which a handshake succeeds. Renewing a certificate does not change it.
+    /// Digest of the settings that determine whether a client's handshake succeeds, such as client
+    /// verification, TLS versions and ciphers. Renewing a certificate does not change it.
     pub(crate) admission: u64,
 }
 
@@ -86,8 +87,9 @@ impl CertificateTable {
     ) -> Result<Self, EndpointError> {
         let certificates = shown(line, files)?;
         let is_strict = line.settings.strict.unwrap_or_default();
-        // A `bind` line may lack certificates only with `strict-sni` and without `generate-certificates`,
-        // which reuses an existing certificate's key.
+        // A `bind` line without certificates is valid only with `strict-sni`. Even then,
+        // `generate-certificates` needs one, because generated certificates reuse an existing certificate's
+        // key.
         if certificates.is_empty() && (!is_strict || line.signer.is_some()) {
             return Err(EndpointError::BindLine("no SSL certificate specified for".into(), " (use 'crt')."));
         }
@@ -134,8 +136,8 @@ impl CertificateTable {
                 choices.insert(set.into(), choice);
             }
         }
-        // The default certificates serve unmatched names unless `strict-sni` is set, and are the
-        // template for generated ones.
+        // The default certificates are served when no certificate matches the SNI, unless `strict-sni` is
+        // set. They are also the template for `generate-certificates`.
         let first = choice(&unnamed);
         let generator = line.signer.as_ref().zip(first.clone());
         let generator = generator.map(|(signer, first)| CertificateGenerator::new(signer, cache, first));

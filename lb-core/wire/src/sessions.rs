@@ -129,8 +129,9 @@ enum KillState {
 
 /// Means of waking a session's task.
 enum Wake {
-    /// Wakes a client connection's task. Holds the key of the `PhaseWatch` with which that task has already
-    /// registered a waker, to be notified when its thread pauses or stops.
+    /// The session belongs to a client connection's task. The value is the key of that task's `PhaseWatch`,
+    /// its existing registration for wake-ups when the thread pauses or stops, which is reused to wake it
+    /// when the session is killed.
     Connection(usize),
     Session(Waker),
 }

@@ -37,9 +37,11 @@ impl Transcript {
 }
 
 impl Stage {
-    /// Runs `scripts` and returns their transcripts. If `is_lb` is set, also repeats the earlier requests
-    /// after the reload. Only lb keeps connections, caches and tables across a reload, so those responses
-    /// are not compared with HAProxy's, only checked for another user's data.
+    /// Runs `scripts` against the proxy, with a reload part-way through, and returns their transcripts.
+    ///
+    /// If `is_lb` is set, the requests made before the reload are also repeated after it. HAProxy does not
+    /// keep connections, caches and tables across a reload, so the responses to these repeats are not
+    /// compared with HAProxy's. They are only checked for leaks of one user's data to another.
     pub(super) fn play(
         &mut self,
         designs: &[SiteConfig],

@@ -1,5 +1,5 @@
-//! Relates runtime changes to the configured values that they override. If a reload changes such a
-//! value, the configuration takes precedence.
+//! Links each change made through the runtime API to the value in the configuration file that it overrides.
+//! If a reload changes that value in the file, the file takes precedence over the runtime change.
 
 use super::{Change, find, find_list};
 use crate::compile::{Plan, fingerprint};
@@ -7,8 +7,8 @@ use crate::server::Server;
 use std::sync::Arc;
 
 impl Change {
-    /// Returns a fingerprint of the configured value that this change overrides, or 0 if there is
-    /// none.
+    /// Returns a fingerprint of the value in the configuration file that this runtime API change overrides,
+    /// or 0 if there is none. Comparing fingerprints shows whether a reload has changed that value.
     pub fn base(&self, plan: &Plan) -> u64 {
         let of = |read: fn(&Server) -> u64| {
             let found = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());

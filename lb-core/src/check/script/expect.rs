@@ -113,8 +113,8 @@ impl Script {
             | ExpectPattern::Header { .. }
             | ExpectPattern::Protocol(_) => false,
         };
-        // If nothing matches yet, more data may arrive and `min-recv` is not set, defer the decision,
-        // because later data may still match.
+        // Without a match, defer the decision (`None`) while more data may arrive, because that data may
+        // still match. If `min-recv` is set, decide immediately instead.
         Ok(if !found && !last && expect.min_recv.is_none() { None } else { Some(found) })
     }
 
@@ -318,8 +318,8 @@ impl Text {
     }
 }
 
-/// Returns whether any header matches. With `full` the value is matched whole, otherwise as a
-/// comma-separated list.
+/// Returns whether any response header matches. If `full` is set, each header value is matched as a whole;
+/// otherwise each element of its comma-separated list is matched.
 fn header_matches(
     full: bool,
     name: &Match,

@@ -60,7 +60,8 @@ struct Run<'a> {
     method: Method,
 }
 
-/// Runs one check. `heed` receives the result before the connection closes and may replace it.
+/// Runs one health check. The callback `heed` receives the result before the connection is closed, and
+/// returns the result to report.
 pub(crate) async fn run(
     script: &Script,
     subject: CheckTarget<'_>,
@@ -316,8 +317,8 @@ impl Run<'_> {
         }
     }
 
-    /// Reads data and evaluates an `expect` step. Returns the response code if it passes, or `None`
-    /// if more data was read and matching must restart.
+    /// Reads from the server and evaluates an `expect` step of a health check. Returns the response code if
+    /// the step passes, or `None` if more data had to be read and the step must be evaluated again.
     async fn expect(&mut self, step: &Step, expect: &Expect) -> Result<Option<i32>, Report> {
         if std::mem::take(&mut self.must_read)
             && !self.read(step, expect).await?

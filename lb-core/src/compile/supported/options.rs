@@ -10,8 +10,8 @@ pub(super) const BIND: &[&str] = &[
     "expose-fd",
     "gid",
     "group",
-    // `guid-prefix` assigns GUIDs to listeners for saving their counters. Listeners only have counters with
-    // `option socket-stats`.
+    // `guid-prefix` gives listeners the GUIDs under which their counters are saved in the stats file.
+    // Listeners only have counters to save if `option socket-stats` is set.
     "guid-prefix",
     "id",
     "interface",

@@ -53,7 +53,8 @@ fn truncate(value: &[u8], length: usize) -> Vec<u8> {
     value.get(..length).unwrap_or(value).to_vec()
 }
 
-/// Returns the truncated `name=value` pair if it starts with `name` (manual 4.2 "capture cookie").
+/// If the cookie's `name=value` pair starts with `name`, returns the pair truncated to `length` bytes
+/// (manual 4.2 "capture cookie").
 fn match_cookie(pair: &[u8], name: &[u8], length: usize) -> Option<Vec<u8>> {
     let pair = pair.trim_ascii();
     pair.starts_with(name).then(|| truncate(pair, length))

@@ -98,8 +98,8 @@ struct Run<'a> {
     persistence: Option<Persistence>,
     /// Guard that counts the exchange in its backend's current sessions.
     in_backend: Option<InBackend>,
-    /// Session table entry that lets operators list and kill the exchange. Set once the head is
-    /// complete.
+    /// Entry in the thread's session table, through which the runtime API can list and kill this request.
+    /// Set once the request head has been received completely.
     entry: Option<Entry>,
     meter: Meter,
 }

@@ -127,8 +127,9 @@ impl Run<'_> {
         After::Close
     }
 
-    /// Drops a response that a rule has replaced. The server connection is reused if the response
-    /// is completely buffered. The bytes received count as sent, as in HAProxy.
+    /// Discards a server response that a rule has replaced. The server connection is reused if the whole
+    /// response has already been received. As in HAProxy, the discarded bytes are counted as sent to the
+    /// client.
     fn discard_response(
         &mut self,
         backend: &Backend,
@@ -184,8 +185,8 @@ impl Run<'_> {
             framing = Framing::UntilClose;
         }
         let sent = self.write_response_head();
-        // The client expects no body, because rules changed the request method or the response
-        // status.
+        // True if the server sent a body but the client expects none, which happens when rules changed the
+        // request method or the response status.
         let is_unexpected_body = sent == Framing::None && framing != Framing::None;
         let head = std::mem::take(&mut self.work.out);
         if self.exchange.frontend.options.logasap {
@@ -235,8 +236,8 @@ impl Run<'_> {
         After::KeepAlive
     }
 
-    /// Relays both bodies until both are complete, since a server may respond before reading the
-    /// whole request.
+    /// Relays the request body and the response body concurrently until both are complete, since a server
+    /// may respond before reading the whole request.
     async fn pump_both(
         &mut self,
         backend: &Backend,

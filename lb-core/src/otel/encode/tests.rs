@@ -84,8 +84,8 @@ fn json_encoding_matches_otlp() {
     assert_eq!(json, expected);
 }
 
-/// The expected bytes were decoded with Python's `opentelemetry-proto` and match the JSON test's
-/// content.
+/// Compares the protobuf encoding with fixed bytes. Those bytes were verified by decoding them with
+/// Python's `opentelemetry-proto`, which gave the same content as the JSON encoding test expects.
 #[test]
 fn protobuf_encoding_matches_verified_bytes() {
     let (outlet, span) = batch();

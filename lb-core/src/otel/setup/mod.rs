@@ -237,8 +237,8 @@ impl<'a, 'f> Fields<'a, 'f> {
         kind
     }
 
-    /// Accepts the settings `names`, which tune a library that lb does not use, and records a notice that
-    /// they have no effect.
+    /// Accepts the YAML keys in `names` but records a notice that they have no effect. They tune an
+    /// OpenTelemetry library that lb does not use.
     fn ignore(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line, _)) = self.entries.iter().find(|(key, ..)| key == name) {

@@ -14,8 +14,8 @@ pub(super) const ROWS: &[ActionSpec] = &[action("auth", REQUEST, |build| {
     };
     let challenge = raw::bytes(&format!("Basic realm=\"{realm}\"")).into_owned();
     act((challenge, build.kind), |(challenge, kind), exchange| {
-        // With `option http-use-proxy-header`, a proxy-style request gets a proxy challenge (RFC
-        // 9110 11.7.1).
+        // With `option http-use-proxy-header`, a request addressed to a forward proxy (its target is
+        // neither a path nor `*`) gets a 407 with `Proxy-Authenticate` instead of a 401 (RFC 9110 11.7.1).
         let proxied = exchange.frontend.options.http_use_proxy_header
             && !matches!(exchange.request.target().first(), Some(b'/' | b'*'));
         let (status, name) = if proxied { (407, "proxy-authenticate") } else { (401, "www-authenticate") };

@@ -109,8 +109,9 @@ fn counter_converter(args: &Args<'_>, context: &mut Context<'_>, is_array: bool,
     })
 }
 
-/// Compiles `table_expire` or `table_idle`, which yield the time in milliseconds that `read` takes from the
-/// matching entry. Without an entry, they yield their optional second argument.
+/// Compiles the `table_expire` or `table_idle` converter. `read` extracts the result, a time in
+/// milliseconds, from the matching stick-table entry. If no entry matches, the converter yields its
+/// optional second argument.
 fn time(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Table, &Entry) -> Option<u64>) -> Built {
     let table = named(args, 0, context)?;
     with((table, args.int(1)?, read), |(table, default, read), input, _| {

@@ -64,8 +64,8 @@ fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((value.get(..space)?, value.get(space..)?.trim_ascii()))
 }
 
-/// Returns the request's authentication scheme and credentials. With
-/// `option http-use-proxy-header`, a proxy-style request uses `Proxy-Authorization`.
+/// Returns the request's authentication scheme and credentials. With `option http-use-proxy-header`, they
+/// are read from `Proxy-Authorization` if the request is addressed to a forward proxy.
 fn scheme(exchange: &Exchange) -> Option<(&[u8], &[u8])> {
     let proxied = exchange.frontend.options.http_use_proxy_header
         && !matches!(exchange.request.target().first(), Some(b'/' | b'*'));

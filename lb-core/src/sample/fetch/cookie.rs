@@ -121,9 +121,9 @@ fn cookies(
     lines.flat_map(move |line| pairs(line, attributes).filter(|(name, _)| !name.starts_with(b"$")).take(most))
 }
 
-/// Iterates over the `name=value` pairs of a cookie header, skipping items without `=`. Separators
-/// inside quotes are ignored. With `attributes`, everything after a pair is skipped up to the next
-/// comma.
+/// Iterates over the `name=value` pairs of a cookie header, skipping items without `=`. Separators inside
+/// quotes are ignored. If `attributes` is set, as for `Set-Cookie`, the attributes that follow each pair
+/// are skipped up to the next comma.
 fn pairs(line: &[u8], attributes: bool) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut rest = line;
     let mut within = false;

@@ -212,7 +212,8 @@ impl Store {
         self.files().pair(name).cloned()
     }
 
-    /// Keeps the previous configuration's ACME certificate instead of the one loaded from its file.
+    /// On a reload, copies the ACME certificate `name` from the `previous` store, replacing the one that
+    /// was loaded from its file.
     pub(crate) fn inherit(&self, previous: &Self, name: &str) {
         if let Some(known) = previous.certificate(name) {
             self.files().certificates.insert(name.into(), StoredCertificate::Valid(known));

@@ -84,10 +84,11 @@ impl Slot {
     }
 }
 
-/// The header block of a message, in order of arrival, names in lower case (as HAProxy forwards them).
+/// The header block of a message, in order of arrival, with names in lower case (as HAProxy forwards them).
 ///
-/// All bytes live in one arena, which also holds the start line of the message that owns the block.
-/// Replaced and removed text stays in the arena until [`Headers::clear`], so its size is bounded.
+/// All bytes live in one buffer, the arena, which also holds the start line of the message that owns the
+/// block. Replaced and removed text stays in the arena until [`Headers::clear`], so edits only ever grow
+/// it. `MAX_ARENA` limits that growth.
 #[derive(Debug, Default)]
 pub struct Headers {
     arena: Arena,
@@ -183,8 +184,8 @@ impl Headers {
         scan::first(self.arena.from(span.start as usize), span.len(), matches)
     }
 
-    /// Returns the offset of the first byte in the last header's value that the SIMD predicate
-    /// `matches` matches.
+    /// Searches the value of the last header and returns the offset of the first byte that satisfies the
+    /// SIMD predicate `matches`.
     #[inline]
     pub(crate) fn first_in_last(&self, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
         self.slots.last().and_then(|slot| self.first_in(slot.value, matches))
@@ -200,10 +201,11 @@ impl Headers {
         id
     }
 
-    /// Fast path that parses header lines until there are `max_headers` headers. Stops early after a header
-    /// that the parser must process (`HeaderId::SPECIAL`), and returns its ID and the length of its name
-    /// and value. Returns `None` at the limit, at the end of the head, or if the next line needs the slow
-    /// path.
+    /// Fast path for parsing header lines. Adds headers until the block holds `max_headers`.
+    ///
+    /// Stops early after a header that needs further handling by the caller (`HeaderId::SPECIAL`), and
+    /// returns that header's ID and the combined length of its name and value. Returns `None` at the limit,
+    /// at the end of the head, or if the next line needs the slow path.
     #[inline]
     pub(crate) fn parse_lines(
         &mut self,
@@ -434,8 +436,8 @@ impl Headers {
         self.append_key(key, value);
     }
 
-    /// Calls `edit` on each value of the header `key`. It returns the replacement, or `None` to
-    /// keep the value.
+    /// Calls `edit` on each value of the header `key`. `edit` returns the new value, or `None` to keep the
+    /// old one.
     #[inline]
     pub fn edit_values(&mut self, key: &HeaderKey, mut edit: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
         for index in 0..self.slots.len() {
@@ -456,8 +458,8 @@ impl Headers {
         self.write_lines_except(|_| false, out, |_, _, _, _| {});
     }
 
-    /// Writes all headers as HTTP/1 lines, delegating those whose ID matches `matches` to `write`.
-    /// Adjacent unmodified lines are copied in one piece.
+    /// Writes all headers to `out` as HTTP/1 lines. A header whose ID satisfies `matches` is written by the
+    /// callback `write` instead. Adjacent unmodified lines are copied in one piece.
     #[inline]
     pub(crate) fn write_lines_except(
         &self,

@@ -266,10 +266,12 @@ impl Request {
         }
     }
 
-    /// Returns the size of this head for logs (`%U`) and statistics. HAProxy counts its internal
-    /// representation: the start line's parts plus 20, names and values without separators, and 1
-    /// for the end of the headers. The body adds its payload, 1 for the end of chunked encoding,
-    /// and trailers counted like headers.
+    /// Returns the size of this request head for logs (`%U`) and statistics.
+    ///
+    /// Like HAProxy, this counts the size of HAProxy's internal representation instead of the bytes on the
+    /// wire: the method, target and version plus 20 bytes, header names and values without separators, and
+    /// 1 byte for the end of the headers. A body is counted separately: its payload, 1 byte for the end of
+    /// chunked encoding, and trailers in the same way as headers.
     #[inline]
     pub fn counted_size(&self) -> u64 {
         let line = self.method_text.len() + self.target.len() + self.protocol().len();

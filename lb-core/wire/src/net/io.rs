@@ -1,8 +1,8 @@
-//! A stream type for all transports.
+//! One stream type for connections over any transport, such as TCP or TLS.
 //!
-//! Cleartext connections are tokio's own sockets. Pingora's L4 stream would add a boxed stream, connection
-//! metadata ("digests") and a buffer that the codecs do not need (about 0.3 µs per request), as well as a
-//! system call per close.
+//! Cleartext connections use tokio's sockets directly instead of the L4 stream type of the Pingora proxy
+//! library. That type would add boxing, connection metadata and a buffer that lb's codecs do not need
+//! (about 0.3 µs per request), as well as a system call per close.
 
 use super::{Buffer, Deadline, Lazy, Tls};
 use nix::sys::socket::{MsgFlags, recv, send};
@@ -140,8 +140,8 @@ impl Io {
         )
     }
 
-    /// Reads the first bytes of a message, whose readiness has usually been reported already. Do
-    /// not use for bodies: it bypasses tokio's cooperative budget, so a busy task could starve
+    /// Reads the first bytes of a message; the socket has usually been reported readable already. Do not
+    /// use this for bodies: it bypasses tokio's cooperative scheduling budget, so a busy task could starve
     /// others.
     #[inline]
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
@@ -321,7 +321,7 @@ impl Io {
     /// Re-registers the connection with the calling thread's event loop, in place.
     ///
     /// # Errors
-    /// Fails for a lazy connection or if registration fails. The connection is then unchanged.
+    /// Fails for the `Lazy` variant or if registration fails. The connection is then unchanged.
     pub fn move_here(&mut self) -> io::Result<()> {
         match self {
             Self::Tls(tls) => return tls.move_here(),

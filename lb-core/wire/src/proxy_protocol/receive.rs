@@ -11,7 +11,7 @@ thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Reads exactly the header from the connection, which may be at most `size` bytes long.
+/// Reads a PROXY or NetScaler header of at most `size` bytes, without consuming any data that follows it.
 ///
 /// # Errors
 /// Returns the reason if no valid header arrives before the deadline.

@@ -29,7 +29,8 @@ pub fn phase() -> Phase {
     PHASE.get()
 }
 
-/// Registration of a task to be woken when the phase changes. Dropping it deregisters the task.
+/// Registration of a task to be woken when its thread's lifecycle phase (running, paused, draining or
+/// stopped) changes. Dropping it deregisters the task.
 #[derive(Debug)]
 pub struct PhaseWatch(usize);
 
@@ -41,8 +42,8 @@ impl PhaseWatch {
     }
 }
 
-/// Returns the number of tasks on this thread that are registered for phase changes: connections
-/// and acceptors.
+/// Returns the number of connection and acceptor tasks on this thread that are waiting to be notified of a
+/// change of lifecycle phase, such as the start of a soft stop.
 pub fn phase_watchers() -> usize {
     WAKERS.with_borrow(Slab::len)
 }

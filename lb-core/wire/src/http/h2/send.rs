@@ -100,8 +100,9 @@ impl Connection {
         }
     }
 
-    /// Sends a stream WINDOW_UPDATE for the data read. If the reader has emptied the buffer after at least
-    /// half a window, flow control is the bottleneck, so the stream's window is also doubled.
+    /// Sends a stream WINDOW_UPDATE for the data consumed since the last one. If that is at least half a
+    /// window and the receive buffer is now empty, flow control is the bottleneck, so the stream's window
+    /// is also doubled.
     fn send_window_update(&mut self, slot: usize) {
         let growth =
             self.streams.iter().map(|(_, state)| state.window_size.saturating_sub(self.limits.window));

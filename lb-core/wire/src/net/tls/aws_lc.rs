@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
-/// Maximum early data that AWS-LC servers accept, in bytes. If a server announces a lower limit, AWS-LC
-/// enforces that itself.
+/// Maximum amount of TLS early data to send, in bytes, equal to what AWS-LC servers accept. If a server
+/// announces a lower limit, AWS-LC enforces that limit itself.
 const MAX_EARLY_DATA: u32 = 14336;
 
 /// Returns whether the session may receive early data. This is true for every server-side session, because
@@ -46,8 +46,9 @@ pub(super) fn poll_handshake(
     }
 }
 
-/// Sends an immediate ACK for the end of the handshake. AWS-LC defers session tickets until the
-/// first write, so a client using Nagle's algorithm would delay its request by 40 ms.
+/// Sends an immediate TCP ACK for the client's last handshake message. AWS-LC defers session tickets until
+/// the first write, so no data would carry the ACK. A client using Nagle's algorithm would then hold back
+/// its request until the delayed ACK arrives, 40 ms later.
 fn acknowledge(io: &Io) {
     // Non-TCP sockets reject the option and do not need it.
     let _ = set_tcp_option(&io.fd(), libc::TCP_QUICKACK, 1);
