@@ -149,9 +149,9 @@ static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
         .is_ok_and(|journal| journal == format!("{}:{}", stderr.st_dev, stderr.st_ino))
 });
 
-/// Writes a message to stderr, with a priority prefix if that is the journal. This lets
-/// `journalctl -p warning` find it among request logs, and stops the journal from dropping it along
-/// with them.
+/// Writes a message to stderr, with a priority prefix if stderr is the systemd journal. The prefix lets
+/// `journalctl -p warning` find the message among request logs, and stops the journal from dropping it when
+/// it drops request logs.
 fn write_as(severity: Severity, message: &str) {
     if !*TO_JOURNAL {
         return write(message);

@@ -1,5 +1,5 @@
-//! Generates the compatibility list in the documentation from the parser's keyword tables and the
-//! engine's support level for each entry.
+//! Generates the compatibility list in the documentation from the parser's keyword tables and lb's level of
+//! support for each keyword.
 //!
 //! After changing either, run `LB_UPDATE_DOCS=1 ./tests/run --test compatibility`.
 

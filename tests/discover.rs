@@ -418,7 +418,8 @@ fn kubernetes_discovery_tracks_ready_endpoints() {
     );
     assert!(asked[1].contains("&watch=1&allowWatchBookmarks=true&resourceVersion=10&"), "{asked:#?}");
 
-    // An expired resource version (410) triggers a new list request and is not logged as an error.
+    // When a Kubernetes watch reports an expired resource version (410), lb must request the full list
+    // again and must not log an error.
     api.list(30, &[("web-c", one)]);
     api.push_event(14, "ERROR", json!({"kind": "Status", "code": 410, "reason": "Expired"}));
     fixture.expect(&["web-c"]);

@@ -113,8 +113,8 @@ struct ByteRate {
 }
 
 impl ByteRate {
-    /// Updates the rate from the byte counter `total`. `passed` is the time since the last update,
-    /// or zero on the first call.
+    /// Recomputes this thread's byte rate from the byte counter `total`, and adjusts the process-wide rate
+    /// `sum` by the change. `passed` is the time since the last update, or zero on the first call.
     fn add(&mut self, sum: &AtomicU64, total: u64, passed: Duration) {
         // The total can decrease when a reload removes a frontend.
         let delta = total.saturating_sub(self.total);

@@ -1,8 +1,8 @@
-//! Extension points for the program that embeds the engine: runtime API commands, metrics and
-//! sections of the statistics page.
+//! Extension points for the program that embeds `lb-core`: extra runtime API commands, metrics and sections
+//! of the statistics page.
 //!
-//! This module only defines the data. The runtime API, the Prometheus exporter and the statistics
-//! page render it.
+//! This module only defines the data. The runtime API, the Prometheus exporter and the statistics page
+//! render it.
 
 use crate::admin::{self, Level};
 #[doc(hidden)]

@@ -1,7 +1,8 @@
-//! Spawning of background tasks behind one future type.
+//! Spawns background tasks as boxed futures, so that they all have the same type.
 //!
-//! tokio compiles its task machinery four times for each type of future that is spawned. Tasks that carry no traffic
-//! are boxed to share one copy, which shortens the build. Tasks of connections and requests call tokio directly.
+//! tokio's task machinery is compiled four times for each type of future that is spawned. Boxing the tasks
+//! that carry no traffic lets them share that code, which shortens the build. Connection and request tasks
+//! are spawned with tokio directly.
 
 use std::future::Future;
 use std::pin::Pin;

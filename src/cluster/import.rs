@@ -60,8 +60,8 @@ fn section(text: &str) -> Result<String, String> {
         let preferred = match (known, is_master(group[0]), preempts(group[0])) {
             _ if groups.len() == 1 => None,
             (_, true, _) => Some("lb1"),
-            // This file's node (`lb1`) is a VRRP backup with preemption enabled. With two nodes, the other
-            // one (`lb2`) must then be the master, so prefer it.
+            // The imported file belongs to `lb1`, a VRRP backup with preemption enabled. With only two
+            // nodes, `lb2` must then be the VRRP master, so make `lb2` the preferred node.
             (2, false, true) => Some("lb2"),
             _ => None,
         };

@@ -216,8 +216,8 @@ impl Membership {
         self.groups.len().max(1)
     }
 
-    /// Opens the kernel interface that manages a group's VIPs, or returns `None` if none of them is
-    /// on an interface. Requires privileges but changes nothing yet.
+    /// Opens the handle through which lb manages a group's VIPs in the kernel. Returns `None` if lb adds
+    /// none of the group's VIPs to a network interface. Requires privileges but changes nothing yet.
     ///
     /// # Errors
     /// Returns a message that names the missing resource or permission and the remedy.
@@ -308,8 +308,8 @@ impl Membership {
         let Self { settings, place, groups, .. } = self;
         let cluster = settings.cluster.clone();
         let prepared = Prepared::new(settings);
-        // Assign VIP groups to different nodes only if there are several. A single group is always held by
-        // the Raft leader, as all VIPs are without the `spread` option.
+        // Spread the VIP groups over the nodes only if there are several groups. With a single group, the
+        // Raft leader holds all VIPs, as it does without the `spread` option.
         let spread =
             |prepared: Prepared| if groups.len() > 1 { prepared.spread(&groups) } else { Ok(prepared) };
         prepared.and_then(spread).map_err(|error| {

@@ -7,7 +7,8 @@ use std::fmt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Default for `fd-hard-limit`, which keeps tables bounded on systems with no descriptor limit.
+/// Default for `fd-hard-limit`. It caps the automatic `maxconn` on systems whose file descriptor limit is
+/// very high or unlimited.
 const DEFAULT_HARD_LIMIT: u64 = 1_048_576;
 
 /// Lower bound of the automatically computed `maxconn`.
@@ -141,9 +142,9 @@ fn set_descriptors(soft: rlim_t, hard: rlim_t) -> nix::Result<()> {
 /// startup.
 const ARENA_RESERVE_VAR: &str = "MIMALLOC_ARENA_RESERVE";
 
-/// Re-executes the program with mimalloc's arena reservation disabled, because the default gigabyte
-/// of address space would use up the `-m` limit. Returns only if the variable is already set or
-/// `exec` fails.
+/// Re-executes the program with mimalloc's arena reservation disabled, because the gigabyte of address
+/// space reserved by default would use up the `-m` memory limit. Returns only if `MIMALLOC_ARENA_RESERVE`
+/// is already set or `exec` fails.
 pub(crate) fn start_without_reserve() {
     if std::env::var_os(ARENA_RESERVE_VAR).is_some() {
         return;

@@ -4,8 +4,8 @@ use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc, mi_zalloc};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 
-/// mimalloc wrapper that uses the aligned entry points only when the default alignment is
-/// insufficient. They take a slower path for larger allocations and use more memory.
+/// mimalloc wrapper that calls mimalloc's aligned allocation functions only when the default alignment is
+/// insufficient. The aligned functions are slower for larger allocations and use more memory.
 pub(crate) struct Allocator;
 
 /// Alignment that mimalloc guarantees. Smaller allocations are only aligned to their own size.

@@ -15,8 +15,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{env, fs};
 
-/// Timeout for all check results of one binary. Generous, because the machine may be compiling at
-/// the same time.
+/// Time allowed for lb or HAProxy to report the health check results of all cases in one run. Generous,
+/// because the machine may be compiling at the same time.
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// Extra time to wait in order to catch unexpected log lines.
 const QUIET_PERIOD: Duration = Duration::from_millis(500);
@@ -141,8 +141,9 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Observed>, Box<dyn Error>>
         peers.push(peer);
     }
     let proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // Give the scripted servers the proxy's PID, so that their pause steps wait until it is idle. This
-    // works only for lb: HAProxy busy-polls for the rest of a SOCKS4 reply.
+    // Give the scripted servers lb's PID, so that a pause in their script can wait until lb is idle.
+    // HAProxy's PID is not passed, because HAProxy busy-polls, and so is never idle, while it waits for the
+    // rest of a SOCKS4 reply.
     let _ = pid.set((program == Path::new(crate::lb())).then(|| proxy.pid()));
     let lines = || case::group_by_backend(&syslog.lines(), cases.len());
     let recording = env::var_os("LB_RECORD").is_some();

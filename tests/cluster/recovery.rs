@@ -18,8 +18,8 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
     assert!(response.starts_with("lb1 is now the only member"), "{response}");
     assert_eq!(site.holder(), 0);
 
-    // The recovered cluster and its state survive a restart, even with a configuration that lists two new
-    // nodes in place of the lost ones.
+    // Node 0 has just been made the only member with `cluster recover`. Its cluster state must survive a
+    // restart, even with a configuration that lists two new nodes in place of the two lost ones.
     for _ in 0..2 {
         site.allocate_node();
     }
@@ -37,8 +37,8 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
         site.wait_for_log(former, "to rejoin, stop it, empty its data-dir");
         site.wait_for_output(former, "show cluster", "\nremoved: ");
     }
-    // The former members do not form a second cluster, even if they restart while the recovered node is
-    // down.
+    // Nodes 1 and 2 were dropped from the cluster when node 0 was recovered alone. They must not form a
+    // second cluster, even if they restart while node 0 is down.
     for index in 0..3 {
         let log = site.stop_node(index, Signal::SIGKILL);
         assert_eq!(log.contains("this node holds"), index == 0, "{log}");

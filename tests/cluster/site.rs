@@ -84,7 +84,8 @@ impl Site {
         site
     }
 
-    /// Starts the three nodes and waits until they agree on the holder, so that any two of them form a quorum.
+    /// Starts the three nodes and waits until all of them report the same VIP holder. From then on, any two
+    /// of them can form a quorum.
     pub(crate) fn start_all(&mut self) {
         (0..3).for_each(|index| self.start_node(index));
         let holder = |index| {
@@ -143,7 +144,8 @@ impl Site {
         format!("lb{}", index + 1)
     }
 
-    /// Returns a node's spare address, which replaces `%WORK%` in the configuration lines that a test adds.
+    /// Returns a free address reserved for a node, on which a test can bind an extra listener. It replaces
+    /// `%WORK%` in the configuration lines that the test adds.
     pub(crate) fn work(&self, index: usize) -> SocketAddr {
         self.work[index]
     }

@@ -1,5 +1,5 @@
-//! Generates random conversations: rules that modify message framing, and unusual but valid
-//! messages.
+//! Generates random HTTP test conversations. Each combines proxy rules that affect message framing with
+//! unusual but valid requests and responses.
 
 use crate::conversations::message::{Body, Conversation, Exchange, Frame, Header, Request, Response};
 use lb_harness::Rng;

@@ -39,8 +39,8 @@ fn count_limit_applies_across_all_nodes() {
             });
         }
     });
-    // Each node checks the limit before incrementing, so each of the other two nodes may let one
-    // extra request through.
+    // The cluster-wide limit is 30 requests. Each of the three nodes checks the limit before it counts a
+    // request, so up to two extra requests may pass concurrently.
     assert!((30..=32).contains(&passed.into_inner()), "{}", trio.command(0, "show table b"));
 
     let counted = |trio: &Trio, index: usize| {
@@ -60,8 +60,8 @@ fn count_limit_applies_across_all_nodes() {
             trio.command(index, "show table b")
         );
     }
-    // The other nodes keep a killed node's share of the count, and send it back to that node after it
-    // restarts.
+    // Kill and restart node 1. The other nodes remember how many requests node 1 counted in the stick table
+    // and send that count back to it, so the cluster-wide total must not change.
     trio.kill(1);
     trio.start_node(1);
     trio.settle();

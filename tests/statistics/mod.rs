@@ -70,8 +70,8 @@ fn stale<'a>(list: &Exclusions, theirs: impl Iterator<Item = &'a str>) -> Vec<St
     gone.map(|(name, _)| format!("haproxy has no {name}")).collect()
 }
 
-/// Returns whether two session peaks are close enough. Clients are sequential, so the peaks only
-/// differ by sessions that are still closing when the next one starts.
+/// Returns whether lb's and HAProxy's peak session counts are close enough. The test's clients connect one
+/// after another, so the peaks differ only by sessions that are still closing when the next one starts.
 fn peaks_agree(found: f64, expected: f64) -> bool {
     (found == 0.0) == (expected == 0.0) && (found - expected).abs() <= 2.0
 }

@@ -92,8 +92,8 @@ fn losing_the_vip_closes_its_connections_on_wildcard_binds() {
     assert_eq!(connections(&site, holder), "3");
     let wire = |state: &str| site.world.sh(&format!("ip -n {} link set p{holder} {state}", site.world.net()));
     wire("down");
-    // With its network link down, the holder loses the VIPs and must close the two client connections to
-    // them without receiving any packet from the client. Only the third connection, to the host's own
+    // With its network link down, the VIP holder loses the VIPs. It must close the two connections to the
+    // VIPs, although no packet from the client can arrive. Only the third connection, to the host's own
     // address, remains.
     eventually("connections outlive the address", || connections(&site, holder) == "1");
     wire("up");
@@ -173,8 +173,8 @@ fn connections_outlive_a_step_down() {
     let mut kept = sessions(&site, 10);
     let second = site.step_down(first);
     let begun = Instant::now();
-    // Keep using the old connections until after the new VIP holder has learnt which node owns each of
-    // them.
+    // The connections were opened before the step-down. Keep using them for long enough that the new VIP
+    // holder has learnt which node serves each of them.
     while begun.elapsed() < 4 * OBSERVATION_TIME {
         for stream in &mut kept {
             assert!(responds(stream), "{}", site.all_logs());

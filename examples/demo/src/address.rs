@@ -36,8 +36,8 @@ enum Host {
     /// The load balancer's address: the VIP, or the `.1` address of the loopback network if there is a
     /// single load balancer.
     Balancer,
-    /// The address of the loopback network that ends in this byte. Services that do not belong to one lb
-    /// node use `.1`.
+    /// An address in the demo's loopback /24 network, given by its last byte. Services that do not belong
+    /// to a particular lb node use `.1`.
     Node(u8),
 }
 use Host::{Balancer, Node};

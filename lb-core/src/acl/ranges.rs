@@ -63,8 +63,8 @@ pub(super) fn parse_versions(patterns: &[&str]) -> Result<Ranges<i64>, String> {
 
 fn parse_range(operator: &str, pattern: &str) -> Result<(i64, i64), String> {
     let number = |text: &str| text.parse::<i64>().map_err(|_| format!("'{pattern}' is not a number"));
-    // Existing configurations contain a stray `--` after the flags have ended. HAProxy parses it as a range
-    // with both bounds missing, so accept it too.
+    // Some existing configurations have a stray `--` (the end-of-flags marker) among an ACL's patterns.
+    // HAProxy parses it as a range with both bounds missing, so accept it too.
     if pattern == "--" && operator == "eq" {
         return Ok((i64::MIN, 0));
     }

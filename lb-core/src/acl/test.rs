@@ -15,8 +15,9 @@ use std::sync::Arc;
 pub struct Acl {
     expr: Expr,
     patterns: Patterns,
-    /// Key under which this ACL can share one lookup with ACLs that have the same sample and match method.
-    /// `None` if the ACL cannot be indexed or has many patterns of its own.
+    /// Identifies this ACL's sample expression and match method. In a long rule list, ACLs with equal keys
+    /// are evaluated together in one lookup. `None` if the ACL cannot be indexed or has many patterns of
+    /// its own.
     lookup_key: Option<LookupKey>,
     /// Whether evaluating the expression has side effects.
     has_side_effects: bool,

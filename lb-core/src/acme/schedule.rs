@@ -33,8 +33,9 @@ pub(super) struct Suggestion {
 /// The order history of one certificate, which survives reloads.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    /// The ACME directory URL that was configured when a certificate with no recorded order was first seen.
-    /// Configuring another URL later triggers a new order.
+    /// For a certificate whose issuing ACME directory was not recorded: the directory URL that was
+    /// configured when lb first checked the certificate. Configuring another URL later triggers a new
+    /// order.
     first_directory: Option<String>,
     /// Set by `acme renew` until an order succeeds.
     is_forced: bool,

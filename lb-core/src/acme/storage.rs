@@ -12,7 +12,8 @@ use std::sync::Mutex;
 /// The account keys that this process has generated, by path. They stay in use if they cannot be written.
 static GENERATED: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
-/// Returns the account key: the file's, or one that is generated once per process and then stored.
+/// Returns the ACME account for the key in the section's account key file. If there is no such file,
+/// generates a key, at most once per process, and tries to write it to that file.
 pub(super) async fn account(section: &Section) -> Result<Account, String> {
     let path = &section.account_path;
     let parse =

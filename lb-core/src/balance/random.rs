@@ -20,8 +20,8 @@ pub(super) fn draws(args: &[String]) -> Result<u32, String> {
     }
 }
 
-/// Draws servers other than `avoid` and returns the one with the lowest load relative to its
-/// weight, or `None` if that server is full.
+/// Draws `draws` servers at random, excluding `avoid`, and returns the one with the lowest load relative to
+/// its weight. Returns `None` if that server has reached its connection limit.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],

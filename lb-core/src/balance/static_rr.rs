@@ -27,9 +27,11 @@ pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], balance: &Bala
     table.slots = map(&weights);
 }
 
-/// Builds a map with one slot per unit of weight. Each slot goes to the server with the most
-/// credits, the first one on ties. A server starts with one credit and gains another whenever its
-/// proportional share of the slots so far grows by one.
+/// Builds a list of server indices with one slot per unit of weight, interleaving the servers evenly.
+///
+/// Each server starts with one credit and gains another whenever its proportional share of the slots filled
+/// so far grows by one. Each slot goes to the server with the most credits, or the first of them on a tie,
+/// and costs that server one credit.
 fn map(weights: &[(u32, u32)]) -> Vec<u32> {
     let total: u64 = weights.iter().map(|(_, weight)| u64::from(*weight)).sum();
     let share = |at: usize, nth: u64| {

@@ -148,9 +148,11 @@ impl Driver<'_> {
                 continue;
             }
             let busy = InProgressGuard::new(probe);
-            // The callback below sets `early` if this check is an extra one that does not replace the next
-            // scheduled check. The check's future is boxed so that idle tasks stay small and successive
-            // checks reuse the same memory.
+            // The callback below sets `early` if this check ran on demand and does not replace the next
+            // scheduled check.
+            //
+            // The check's future is boxed so that idle tasks stay small and successive checks reuse the
+            // same memory.
             let mut early = false;
             let report = Box::pin(self.check(&config, watch, |mut report| {
                 // An on-demand check counts as an extra (`early`) check only if it has the same outcome as
@@ -282,9 +284,9 @@ impl Driver<'_> {
         let new = |status, info: String| Report { duration, ..Report::new(status, info) };
         match (words.health, words.unknown, warning) {
             (Some((word, up)), unknown, warning) => {
-                // Choose the text for the check's description. An unknown word or a warning from parsing
-                // the agent's reply replaces the reply's comment, unless the reply reports the server down
-                // and has a comment.
+                // The check's description normally includes the comment from the agent's reply. If the
+                // reply has an unknown word or caused a parse warning, show that instead. The exception is
+                // a reply that reports the server down: its comment, if any, takes priority.
                 let odd = unknown.or(warning).filter(|_| up || words.comment.is_empty());
                 let text = odd.unwrap_or(words.comment);
                 let text = if text.is_empty() { String::new() } else { format!(" ({text})") };

@@ -61,9 +61,9 @@ pub(super) fn watches(
     watches
 }
 
-/// Returns the PROXY protocol settings for a server's health checks. Checks to the server's own
-/// address inherit them from its traffic. Checks to another address, and checks of dynamic servers,
-/// need `check-send-proxy`.
+/// Returns the PROXY protocol settings for a server's health checks. A check of the server's own address
+/// (`own`) uses the same settings as normal traffic. A check of another address, or of a dynamic server,
+/// sends a PROXY header only with `check-send-proxy`.
 fn check_proxy_header(server: &Server, own: bool) -> Option<Style> {
     let words = server.config.others.iter().rev().map(|(name, _)| *name);
     let explicit = words.into_iter().find(|name| matches!(*name, "check-send-proxy" | "no-check-send-proxy"));

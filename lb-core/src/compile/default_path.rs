@@ -20,8 +20,9 @@ impl<'a> Rebased<'a> {
     }
 }
 
-/// Returns the configuration location at which the `default-path` setting is looked up for files that
-/// sections other than proxies name.
+/// Returns the configuration line whose `default-path` setting applies to all files named outside proxy
+/// sections. This is the first `load` line of a `crt-store` or, failing that, the first `default-path`
+/// line.
 pub(super) fn shared_place(config: &Config) -> Place {
     let load = config.crt_stores.iter().flat_map(|store| &store.loads).next();
     load.map(|load| &load.place)

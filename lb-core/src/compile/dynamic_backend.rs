@@ -58,8 +58,8 @@ pub(crate) fn add_backend(
     if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {
         return Err(reason(error));
     }
-    // Reject ACL patterns and maps: runtime API commands refer to them by numeric ID, and IDs are only
-    // assigned when the whole configuration is compiled.
+    // A backend added at runtime cannot use ACL patterns or maps. Runtime API commands refer to those by
+    // numeric ID, and IDs are only assigned when the whole configuration is compiled.
     if !context.references.finish().is_empty() {
         return Err(format!(
             "Defaults section '{defaults}' uses ACL patterns or maps, which dynamic backends do not support."

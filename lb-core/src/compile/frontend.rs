@@ -40,8 +40,8 @@ pub(super) fn frontend(
             );
             return None;
         }
-        // Compile the format for a stage that allows both frontend and backend fetches; the parser has
-        // already rejected those that this section type does not allow.
+        // Compile `unique-id-format` for a processing stage at which both frontend and backend fetches are
+        // allowed. The parser has already rejected any fetch that is invalid in this type of section.
         let place = Place::HttpRequestBackend;
         let header = proxy.unique_id_header.as_ref().map(|name| HeaderKey::new(&raw::bytes(name)));
         Some((Format::styled(format, context, place, Style::Id)?, header))
@@ -167,8 +167,8 @@ pub(super) fn logger(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<
     Logger::compile(&targets, identity, context).map(Arc::new)
 }
 
-/// Compiles the proxy's log targets and format. The format comes from `log-format`, then from a log
-/// option, then from the mode's default.
+/// Compiles the proxy's log targets and format. The format is `log-format` if set, otherwise that of an
+/// option such as `option httplog`, otherwise the default for the proxy's mode.
 fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
     let logger = logger(proxy, context);
     let http = proxy.mode == Mode::Http;
@@ -211,8 +211,8 @@ fn uses_alias(format: &model::LogFormat, aliases: &[&str]) -> bool {
     })
 }
 
-/// Returns true if the log format contains sample expressions. Unlike aliases, they may read any data of
-/// the session.
+/// Returns true if the log format contains sample expressions (`%[...]`). Unlike aliases such as `%ci`, an
+/// expression may read any data of the session.
 fn has_expressions(format: &model::LogFormat) -> bool {
     format.parts.iter().any(|part| matches!(part, FormatPart::Expr { .. }))
 }

@@ -64,9 +64,9 @@ struct Driver {
     is_listed: bool,
 }
 
-/// Turns an accepted connection into a server connection and drives it. `received` holds the bytes
-/// already read, `timeout` is the timeout for the peer's HTTP/2 preface, and `tenure` is the VIP
-/// lease term.
+/// Turns an accepted connection into a reverse HTTP connection to a server, and performs its I/O.
+/// `received` holds the bytes already read, and `timeout` limits the wait for the peer's HTTP/2 preface.
+/// For a connection to a VIP, `tenure` is this node's lease on that VIP.
 pub(crate) async fn serve(
     io: Io,
     received: &[u8],

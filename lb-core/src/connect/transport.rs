@@ -68,8 +68,8 @@ impl TransportOptions {
         Route { via, fast_open: false, ..self.plain(to) }
     }
 
-    /// Describes a connection to `to` that lb opens for itself, without a client. `name` is the
-    /// SNI.
+    /// Returns the parameters for a connection to `to` that lb opens for its own use rather than for a
+    /// client. `name` is the SNI.
     pub(crate) fn internal_connection(&self, to: ServerAddress, name: Option<&String>) -> ConnectParams<'_> {
         let tls = self.encryption();
         ConnectParams {

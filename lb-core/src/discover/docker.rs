@@ -57,8 +57,8 @@ impl Containers {
             let socket = &*self.line.socket;
             let request = Request { socket: Some(socket), ..Request::get(&self.url) };
             let with_context = |why: String| format!("docker at {socket}: {why}");
-            // Clear the stored result while polling, so that after a failed poll the next successful one is
-            // returned even if the containers are unchanged.
+            // Clear the last container list before polling. If this poll fails, the next successful one
+            // then counts as a change and is returned, even if the containers are the same.
             let previous = self.last.take();
             let answer = request.send(MAX_RESPONSE).await.map_err(with_context)?;
             if answer.status != 200 {

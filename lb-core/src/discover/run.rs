@@ -16,7 +16,8 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-/// Callback that applies changes to the running plan, if it still has the `discover` directive.
+/// Callback that applies discovered server changes to the running configuration. Does nothing if a reload
+/// has removed the `discover` directive.
 pub(crate) type ApplyChanges = Rc<dyn Fn(&Arc<Discovery>, Vec<ServerChange>)>;
 
 /// Initial and maximum delay before retrying a failed source.

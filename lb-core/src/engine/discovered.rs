@@ -11,7 +11,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Maximum number of idle servers whose removal gets its own log line in one service discovery update.
+/// Maximum number of servers that are logged one by one when a service discovery update removes them. Any
+/// further idle servers are deleted together, with a single log line.
 const MAX_LOGGED_DEPARTURES: usize = 100;
 
 /// Lists the `discover` lines of a plan.

@@ -223,8 +223,8 @@ impl H2Client {
         Poll::Ready(true)
     }
 
-    /// Arms the applicable timeout. Returns `Ready` once the client has been idle or has not read
-    /// for that long.
+    /// Arms the timeout that applies to this HTTP/2 connection. Returns `Ready` when it expires, because
+    /// the client has been idle, or has not read pending output, for too long.
     fn poll_timeout(&mut self, cx: &mut Context<'_>, is_written: bool) -> Poll<()> {
         let timeouts = Listener::look(&mut self.session.listener, |frontend| frontend.timeouts);
         let Timeouts { client, http_keep_alive, http_request, .. } = timeouts.unwrap_or_default();
@@ -290,8 +290,8 @@ impl H2Client {
             let mut exchange = Exchange::new(self.session.clone(), frontend, times);
             (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Stage::Request);
             exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
-            // Setting `peeked`, here to an empty buffer, marks the exchange as having no valid HTTP
-            // request.
+            // The `peeked` field holds raw bytes for TCP content rules. Setting it, even to an empty
+            // buffer, marks the exchange as having no valid HTTP request.
             exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
             log::emit(&exchange, Instant::now(), &mut Vec::new());
         }

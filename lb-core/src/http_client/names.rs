@@ -16,8 +16,8 @@ pub(crate) struct NameSources {
     /// The section named by `httpclient.resolvers.id`.
     pub(crate) resolvers: Option<Arc<Resolvers>>,
     search_domains: Vec<String>,
-    /// Whether to fall back to the C library's resolver for names that the other sources cannot
-    /// resolve.
+    /// Whether to fall back to the C library's resolver for names that neither the hosts file nor the
+    /// `resolvers` section can resolve.
     pub(crate) falls_back_to_libc: bool,
     /// Preferred address family of DNS lookups (`httpclient.resolvers.prefer`).
     pub(crate) prefer: Lookup,

@@ -66,8 +66,8 @@ pub(crate) struct ListenerProber {
     /// The name of the listener's frontend.
     pub(crate) frontend: String,
     pub(crate) probe: Arc<Probe>,
-    /// The VIP leases on which a failed self-test is recorded. There is only one if the listener is bound
-    /// to a specific VIP rather than a wildcard address.
+    /// The listen leases (permissions to accept connections) of the VIPs that this listener serves. A
+    /// failed self-test is recorded on each. Only a wildcard listener can have more than one.
     pub(crate) permits: Vec<ListenLease>,
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) errands: Mailboxes,
@@ -139,8 +139,8 @@ impl ListenerProber {
         );
     }
 
-    /// Returns the first backend of the frontend whose servers are reachable from other nodes but
-    /// not from this one.
+    /// Returns the name of the first backend of this listener's frontend that has no usable server on this
+    /// node, although another node can reach one of its servers.
     fn unreachable_backend(&self) -> Option<String> {
         let is_cut_off = |backend: &&Arc<Backend>| {
             let servers = backend.servers.load();

@@ -11,8 +11,8 @@ use tokio::task::JoinHandle;
 
 /// Minimum interval between connection attempts.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum bytes per write, unless a single line is longer. A chunk interrupted by a disconnect is
-/// sent again.
+/// Maximum number of bytes of log lines sent to a ring's server in one write, unless a single line is
+/// longer. If a disconnect interrupts the write, the whole chunk is sent again.
 const MAX_CHUNK_SIZE: usize = 16_384;
 /// Size of the buffer used to discard data received from the server.
 const DISCARD_BUFFER_SIZE: usize = 1024;

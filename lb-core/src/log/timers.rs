@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 /// Timer values as logged, in milliseconds; -1 means that the event was not reached.
 ///
-/// Events are truncated to whole milliseconds since the first byte before subtracting, so the
-/// timers add up exactly.
+/// Each event's time is first rounded down to whole milliseconds since the request's first byte. The timers
+/// are differences of these rounded times, so they add up exactly.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timers {
     pub(crate) idle: i64,

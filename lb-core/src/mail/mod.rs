@@ -48,7 +48,7 @@ pub(crate) struct Mail {
 }
 
 impl Mailbox {
-    /// Builds a proxy's mailbox if it has email alerts. Configuration errors are recorded in
+    /// Compiles a proxy's `email-alert` settings, if it has any. Configuration errors are recorded in
     /// `context`.
     pub(crate) fn compile(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Self> {
         let alert = &proxy.email_alert;

@@ -1,5 +1,5 @@
-//! Interns the names of spans, attributes and events, so that spans sent between threads carry no
-//! configuration strings.
+//! Interns the names of spans, attributes and events, so that a span sent to another thread carries small
+//! indices instead of strings from the configuration.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,4 +1,5 @@
-//! Connects tracing to an exchange: selects the filters and fires the events that run their scopes.
+//! OpenTelemetry tracing of a request or TCP session: selects the filters that trace it, and runs their
+//! `otel-scope` sections as it reaches each processing event.
 
 use super::span::now;
 use super::trace::{EventPoint, Trace};

@@ -136,8 +136,8 @@ impl State {
         Some(self.spans.len() - 1)
     }
 
-    /// Starts the span if necessary and applies its baggage, links, attributes, events, status and
-    /// injections.
+    /// Executes one `span` line of an `otel-scope`: starts the span if necessary, adds its baggage, links,
+    /// attributes, events and status, and injects its context where configured.
     fn apply_span_spec(
         &mut self,
         filter: &Filter,

@@ -4,10 +4,10 @@ use crate::proxy::{Backend, Backends, Frontend};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// A plan's proxies by name. Expressions hold a reference to it during compilation, and it is
-/// filled once all proxies are compiled.
+/// Looks up the proxies of a compiled configuration by name. Sample expressions get a reference to the
+/// directory while it is still empty; it is filled once all proxies are compiled.
 ///
-/// It stores weak references because the proxies own it.
+/// It stores weak references to avoid a cycle, because the proxies own the directory.
 #[derive(Debug, Default)]
 pub struct Directory {
     frontends: OnceLock<HashMap<String, Weak<Frontend>>>,

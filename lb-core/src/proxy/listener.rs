@@ -189,8 +189,8 @@ impl Listener {
         }
     }
 
-    /// Calls a closure with the frontend that serves an open connection, without touching the
-    /// reference count shared by all threads.
+    /// Calls `look` with the frontend that serves an open connection of `listener`. Borrows the frontend
+    /// instead of cloning its `Arc`, whose reference count is shared by all threads.
     pub fn look<T>(listener: &mut Arc<Self>, look: impl FnOnce(&Frontend) -> T) -> Option<T> {
         loop {
             if let Some(frontend) = &*listener.frontend.load() {

@@ -8,10 +8,10 @@ const OPERATOR_BITS: u8 = admin::FORCED_MAINT | admin::CONFIG_MAINT | admin::FOR
 const INHERITED: u8 = admin::INHERITED_MAINT | admin::INHERITED_DRAIN;
 
 impl Server {
-    /// Inherits state from the server of the same name that a reload replaces. Runtime API changes
-    /// are kept where the corresponding setting is unchanged. Health is kept if `healthy` is set,
-    /// meaning that the check and its target are unchanged. Must be called before the server
-    /// carries traffic.
+    /// Copies state from `previous`, the server of the same name that a reload replaces. A runtime API
+    /// change is kept if the reload did not change the corresponding setting. The health check state is
+    /// kept if `healthy` is set, which means that the check and its target are unchanged. Must be called
+    /// before the server carries traffic.
     pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
         if self.config.disabled == previous.config.disabled {
             let bits =

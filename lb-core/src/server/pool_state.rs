@@ -1,4 +1,5 @@
-//! State shared by the servers of one backend: its load, a change counter and the request queues.
+//! State shared by the servers of one backend: the backend's load, the request queues, and a counter of
+//! server weight and state changes.
 
 use super::Server;
 use super::queue::{Priority, QueueEntry, QueueId, Queues, Rank, Slot, Turn, Waiting};

@@ -1,5 +1,5 @@
-//! Allocates process-wide server indices. They are reused to keep them small, because threads index
-//! arrays with them.
+//! Allocates process-wide server indices. Threads use them as array indices, so freed ones are reused to
+//! keep those arrays small.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -96,8 +96,8 @@ fn ssl_cache_lookups(source: &Source<'_>) -> Value {
     if is_asked { Value::None } else { Value::U32(0) }
 }
 
-/// Counts the connected stick table peers. lb reports the same number as active peers, because it starts
-/// the peers handshake as soon as it connects.
+/// Counts the connected stick table peers. `show info` reports this number as both `ConnectedPeers` and
+/// `ActivePeers`, because lb starts the peers handshake as soon as it connects.
 fn connected_peers(source: &Source<'_>) -> Value {
     let peers = source.plan.peers.iter().flat_map(|section| &section.peers);
     Value::u32(peers.filter(|peer| peer.state().open > 0).count() as u64)

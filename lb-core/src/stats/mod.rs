@@ -1,7 +1,7 @@
-//! Statistics: the column table for proxies and servers, the field table for the process, and their
-//! output formats.
+//! Statistics and their output formats.
 //!
-//! `COLUMNS` and `FIELDS` define the statistics, and the output formats are derived from them.
+//! `COLUMNS` defines the statistics of proxies and servers (`show stat`), and `FIELDS` those of the process
+//! (`show info`). The output formats are derived from these two tables.
 
 pub(crate) mod column;
 pub(crate) mod file;

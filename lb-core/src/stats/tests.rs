@@ -392,8 +392,8 @@ fn json_has_haproxys_shape() {
     assert!(text.contains("{\"field\":{\"pos\":3,\"name\":\"Nbthread\"},\"processNum\":1,\"tags\":{\"origin\":\"Config\",\"nature\":\"Gauge\",\"scope\":\"Service\"},\"value\":{\"type\":\"u32\",\"value\":1}}"));
 }
 
-/// Known differences from HAProxy's `show info`: lb does not count patterns yet, and prints `description`
-/// even when it is unset.
+/// `show info` must print the same fields as HAProxy, in the same order. Two differences are allowed: lb
+/// lacks the `Patterns*` fields, and prints `description` even when it is unset.
 #[test]
 fn info_has_haproxys_lines_in_its_order() {
     let text = print_info(&plan(), &process(), Style::default());

@@ -7,9 +7,10 @@ use openssl::ssl::{SslContextBuilder, SslRef};
 
 /// Provides the keys that encrypt and decrypt session tickets.
 pub(crate) trait TicketKeyProvider {
-    /// Initialises `cipher` for a ticket and passes the HMAC key to `mac`. If `seals` is set,
-    /// writes the key `name` and the IV `start`; otherwise they come from the ticket. Returns 0 if
-    /// the key is unknown, 1 on success, or 2 if the ticket is valid but must be renewed.
+    /// Initialises `cipher` to encrypt (`seals` is set) or decrypt a session ticket, and passes the HMAC
+    /// key to `mac`. When encrypting, writes the key name to `name` and the IV to `start`; when decrypting,
+    /// both hold the values from the ticket. Returns 0 if the key is unknown, 1 on success, or 2 if the
+    /// ticket is valid but must be renewed.
     fn prepare(
         session: &SslRef,
         name: &mut [u8; 16],

@@ -48,8 +48,9 @@ impl Tables {
         self.all().iter().filter(|table| table.spec.cluster)
     }
 
-    /// Returns the sequence number of the newest cluster table, or 0 if there is none. A change
-    /// means that a table was recreated and lacks the other nodes' counts.
+    /// Returns the sequence number of the most recently created stick table that is shared with the
+    /// cluster, or 0 if there is none. If this number changes, a table was recreated and does not have the
+    /// other nodes' counts yet.
     pub fn newest_shared(&self) -> u64 {
         self.shared().map(|table| table.number).max().unwrap_or(0)
     }
@@ -59,8 +60,9 @@ impl Tables {
         self.cluster_notify.subscribe()
     }
 
-    /// Encodes the table changes since the previous call as messages for all other nodes. If anything has
-    /// changed, the messages form a new batch, the unit that those nodes acknowledge.
+    /// Encodes the stick table changes since the previous call as messages for all other nodes. The
+    /// messages of one call form a numbered batch, which those nodes acknowledge as a whole. No batch is
+    /// created if nothing has changed.
     pub fn news(&self) -> Vec<Vec<u8>> {
         let (mut messages, mut batch) = (Vec::new(), None);
         for table in self.shared() {
@@ -396,8 +398,9 @@ mod tests {
         );
     }
 
-    /// Table updates in transit between two simulated nodes, with the number of the sender's last batch and
-    /// of the last batch that it received from the recipient.
+    /// A batch of stick table updates in transit between two simulated nodes. `told` is the sequence number
+    /// of the sender's last batch, and `heard` that of the last batch that the sender has received from the
+    /// recipient.
     struct InFlight {
         news: Vec<Vec<u8>>,
         told: u64,
@@ -551,8 +554,8 @@ mod tests {
         let message = nodes.0[0].teach(&mut FullSync::default()).unwrap();
         assert_eq!(nodes.0[0].hear(1, true, &message), Some(()));
         for length in 0..message.len() {
-            // A truncated message must not cause a panic. One cut at an entry boundary is still valid, so
-            // ignore the result.
+            // A truncated message must not cause a panic. Ignore the result, because a message that is cut
+            // between two entries is still valid.
             let _ = nodes.0[0].hear(1, true, &message[..length]);
         }
         assert_eq!(nodes.0[0].hear(1, true, &message[..message.len() - 1]), None);

@@ -4,8 +4,9 @@ use super::{Cell, Data, Entry, Event, Table, Timestamp, acks, cluster};
 use std::sync::Arc;
 
 impl Table {
-    /// Reads a value or array element, or returns `None` if the table does not store it. For a
-    /// cluster table, returns an upper bound on the total of all nodes.
+    /// Reads a value or array element of a stick table entry, or returns `None` if the table does not store
+    /// `data`. For a counter that is summed over the cluster, returns an upper bound on the total, which
+    /// allows for updates that nodes have not exchanged yet.
     #[inline]
     pub fn read(&self, entry: &Entry, data: Data, index: u32) -> Option<u64> {
         let cell = self.layout.cell(data, index)?;
@@ -21,8 +22,9 @@ impl Table {
     fn max_unseen(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
         let unacked = words.get(self.layout.unacked..).unwrap_or_default();
         let unacked = acks::unacked(unacked, cell.number(), &self.heard);
-        // Cap the number of local events that other nodes have not acknowledged at this node's current
-        // value. Otherwise events that have already left a rate's sliding window would still count.
+        // `unacked` counts this node's events that the other nodes have not acknowledged. Cap it at this
+        // node's own current count, because it may include events that have already left a rate's sliding
+        // window.
         self.heard.max_unseen(unacked.min(cell.own(words, now)))
     }
 

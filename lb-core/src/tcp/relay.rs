@@ -117,8 +117,8 @@ pub(super) struct Relay {
     pub(super) server_failed: bool,
     /// Deadline of response inspection, while the server's data is held back.
     pub(super) inspect_deadline: Option<Instant>,
-    /// Records whether a server state change killed the server connection, which ends both
-    /// directions.
+    /// Shared status that is set when a change of the server's state kills the server connection. The relay
+    /// then ends in both directions.
     pub(super) severed: Option<Arc<KillStatus>>,
     pub(super) meter: Meter,
 }
@@ -137,8 +137,8 @@ impl Relay {
         }
     }
 
-    /// Relays until both sides have closed. During response inspection, returns as soon as the
-    /// server has sent more data.
+    /// Relays data until both client and server have closed. While `tcp-response content` rules are waiting
+    /// for data, returns as soon as the server has sent more.
     pub(super) async fn run(
         &mut self,
         client: &mut Io,
@@ -298,8 +298,8 @@ impl Relay {
         }
     }
 
-    /// Ends the directions whose timers have expired. Uses HAProxy's order, because the log only
-    /// shows the first timeout.
+    /// Ends each direction of the relay whose read or write timer has expired. Timers are checked in
+    /// HAProxy's order, because the log shows only the first timeout found.
     fn expire(&mut self, now: Instant) {
         let directions = [
             (&mut self.up, Cause::ClientTimeout, Cause::ServerTimeout),

@@ -154,8 +154,9 @@ impl CertificateGenerator {
         Self { signer: Arc::clone(signer), cache: Arc::clone(cache), number, template }
     }
 
-    /// Returns a new generator with the same CA and cache. Its template, the default certificate whose key
-    /// and settings generated certificates share, is the result of applying `with` to the current one.
+    /// Returns a generator with the same CA and cache, whose template is the result of calling `with` on
+    /// the current template. The template is the default certificate, from which generated certificates
+    /// take their key and settings.
     pub(crate) fn with_template(
         &self,
         with: impl Fn(&Arc<CertificateChoice>) -> Arc<CertificateChoice>,

@@ -9,8 +9,8 @@ pub(crate) const TO_CLIENTS: &[&str] = &["h2", "http/1.1"];
 pub(crate) const TO_SERVERS: &[&str] = &["h2", "http/1.1"];
 
 impl Protocols {
-    /// Parses a comma-separated list. With `speaks_http`, keeps only the protocols that HTTP checks
-    /// support.
+    /// Parses a comma-separated list of ALPN protocol names. If `speaks_http` is set, keeps only the HTTP
+    /// versions that lb supports towards servers.
     ///
     /// # Errors
     /// Fails if a name is empty or longer than 255 bytes.
@@ -28,8 +28,8 @@ impl Protocols {
         Ok(read)
     }
 
-    /// Keeps only the protocols in `spoken`, because lb could not serve a peer that selected
-    /// another.
+    /// Removes the ALPN protocols that are not in `spoken`. If a peer selected one of them, lb could not
+    /// communicate with it.
     pub(crate) fn retain_supported(&mut self, spoken: &[&str]) {
         let is_spoken = |name: &&[u8]| spoken.iter().any(|one| one.as_bytes() == *name);
         let kept = self.names().filter(is_spoken).flat_map(|name| [&[name.len() as u8], name].concat());

@@ -78,7 +78,8 @@ impl Session {
         Some(self.command(&command, &payload, context))
     }
 
-    /// Returns the prompt in interactive mode once the line is finished, otherwise an empty string.
+    /// Returns the prompt to print in interactive mode once all commands of the input line have run.
+    /// Returns an empty string otherwise.
     pub(super) fn prompt(&self, context: &CommandContext<'_>) -> String {
         match (self.prompt && self.waiting.is_empty(), self.worker) {
             (false, _) => String::new(),

@@ -1,8 +1,9 @@
-//! Random configurations: features in combination behave as on HAProxy and leak nothing between users.
+//! Tests with random configurations that combined features behave as on HAProxy and leak no data between
+//! users.
 //!
-//! A batch of random sites runs in one process. Two users and an anonymous visitor send random
-//! requests, the process reloads with other rules, and the users continue. Every response is
-//! compared with HAProxy's and checked for another user's data.
+//! One proxy process serves a batch of randomly configured websites. Two users and an anonymous visitor
+//! send random requests, the process reloads with different rules, and the users continue. Every response
+//! is compared with HAProxy's and checked for another user's data.
 
 mod application;
 mod config;

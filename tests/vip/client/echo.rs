@@ -1,5 +1,5 @@
-//! UDP echo on the VIPs. Each host responds whenever its kernel delivers the packet, regardless of
-//! lb's state.
+//! UDP echo servers on the VIPs, which reveal which hosts receive VIP traffic. A host responds whenever its
+//! kernel delivers the packet, regardless of lb's state.
 
 use crate::vip::world::{VIP, VIP6, World};
 use socket2::{Domain, Socket, Type};

@@ -1,7 +1,8 @@
-//! Index of regular expressions, in which the first match in list order wins.
+//! Index that finds the first regular expression in a list that matches a text.
 //!
-//! A regex only runs on a text that contains one of its required literals. Past a fixed number,
-//! regexes are compiled on demand and the most recently used are cached.
+//! Each regex is indexed by a literal substring that all its matches contain, if it has one, and then runs
+//! only on texts that contain this substring. The first `MAX_PRECOMPILED` regexes are compiled in advance;
+//! the rest are compiled on demand, and the most recently used are cached.
 
 use super::literals::{estimate_states, required_literals};
 use super::simple_regex;
@@ -93,8 +94,8 @@ impl<T: Clone> RegexIndex<T> {
         let pieces = pieces.unwrap_or_default();
         self.remove_entry(&pieces, id);
         let rule = RegexEntry { text: Arc::clone(text), precompiled, value };
-        // Of the literal substrings that every match must contain, index the regex by the one that the
-        // fewest other regexes use, since it is the most selective.
+        // `pieces` are the literal substrings that every match of this regex must contain. Index the regex
+        // under the one that the fewest other regexes use, because it is the most selective.
         match pieces.iter().min_by_key(|literal| (self.by_literal.count(literal), Reverse(literal.len()))) {
             Some(literal) => self.by_literal.put(literal, id, rule),
             None => drop(self.unindexed.insert(id, rule)),

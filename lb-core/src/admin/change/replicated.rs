@@ -1,5 +1,5 @@
-//! Applying changes in a cluster. All nodes apply them in the same order, possibly more than once,
-//! each on top of its own configuration.
+//! Applies runtime API changes that are replicated through the Raft log. All nodes apply them in the same
+//! order, possibly more than once, and each node applies them on top of its own configuration.
 
 use super::{Change, PatternEdit, find, find_list};
 use crate::acl::Versions;
@@ -63,9 +63,9 @@ impl Change {
         match self {
             Self::DeleteServer { backend, server } => {
                 let Ok(found) = find(plan, backend, server) else { return Ok(()) };
-                // A server must be in maintenance mode to be deleted. The proposing node has already
-                // checked that, so force maintenance mode here in case the server's state differs on this
-                // node.
+                // A server can only be deleted while in maintenance mode. The node that received `del
+                // server` has checked that, but the server's state may differ on this node, so force
+                // maintenance mode.
                 found.set_admin(admin::FORCED_MAINT, 0);
                 compile::delete_server(plan, &*super::backend(plan, backend)?, server)
             }
@@ -166,8 +166,8 @@ impl PatternEdit {
     fn apply_idempotent(&self, versions: &mut Versions, kind: &str) -> Applied {
         match self {
             Self::Add { version, entries } => {
-                // The target version of the list may have been prepared only on another node, so prepare it
-                // here too.
+                // The `prepare map` or `prepare acl` command that allocated this version of the list may
+                // have run only on another node, so allocate the version here too.
                 version.iter().for_each(|version| versions.prepare(*version));
                 for (key, value) in versions.lacking(*version, entries) {
                     versions.add(*version, key, value.as_deref(), kind)?;

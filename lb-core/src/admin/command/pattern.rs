@@ -125,7 +125,8 @@ fn list<'a>(call: &'a Call<'_>, kind: ListKind, name: Option<&String>) -> Result
     find_list(call.plan, name).ok().filter(|reference| kind.has(reference)).ok_or_else(|| kind.unknown())
 }
 
-/// Wraps an edit in a change that names the list in a way that every cluster node can resolve.
+/// Builds the `Change` that applies `edit` to a map or ACL. The change identifies the list by a name that
+/// every cluster node can resolve.
 fn edit(reference: &Reference, edit: PatternEdit) -> Change {
     Change::Patterns { list: reference.name(), edit }
 }

@@ -1,5 +1,5 @@
-//! The `shutdown session` and `shutdown sessions server` commands. They terminate sessions on this
-//! node only and are not state changes.
+//! The `shutdown session` and `shutdown sessions server` commands. They terminate sessions on this node
+//! only and are never replicated to other cluster nodes.
 
 use super::server::server_arg;
 use super::show::sess::id;

@@ -102,8 +102,8 @@ fn replicated_copies_match_direct_edits() {
     }
     assert_eq!(shown(&other), shown(&one));
     assert_ne!(shown(&other), before);
-    // A replicated copy that was derived from a different version of the file is ignored, and the node
-    // keeps its own file.
+    // `base` is the hash of the sender's on-disk certificate file. A node whose own file has a different
+    // hash must ignore the replicated copy.
     let older = FileCopy { base: 1, ..copies[0].clone() };
     assert_eq!(other.store.take(&older, false), Ok(false));
 }

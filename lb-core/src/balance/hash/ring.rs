@@ -11,8 +11,9 @@ use xxhash_rust::xxh32::xxh32;
 
 /// Ring points per unit of weight.
 const POINTS_PER_WEIGHT: u32 = 16;
-/// Number of ring points of a server at the maximum weight. The seeds of consecutive server ids are this
-/// far apart, so that their points never share a seed.
+/// Number of ring points of a server at the maximum weight. Points are hashes of consecutive integers,
+/// starting from a per-server seed. The seeds of consecutive server IDs are this far apart, so that no two
+/// servers hash the same integer.
 const MAX_POINTS_PER_SERVER: u32 = 256 * POINTS_PER_WEIGHT;
 
 /// Returns the sorted ring points of all members. A server's points depend only on its key and
@@ -31,9 +32,10 @@ pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> 
     ring
 }
 
-/// Returns the seed of a server's ring points. With `hash-key` it derives from the address, so that
-/// proxies that list servers in a different order agree; otherwise, or without an address, from the
-/// id.
+/// Returns the seed from which a server's points on the hash ring are computed. With `hash-key addr` or
+/// `addr-port`, the seed derives from the server's address, so that load balancers that list the servers in
+/// different orders build the same ring. Otherwise, or if the server has no IP address, it derives from the
+/// server ID.
 fn base(server: &Server) -> u32 {
     let by_id = server.id.wrapping_mul(MAX_POINTS_PER_SERVER);
     match (server.config.hash_key, server.address()) {
@@ -100,9 +102,9 @@ impl<'a> LoadBound<'a> {
         Self { table, total_weight, slots: ((served + 1) * u64::from(factor)).div_ceil(100) }
     }
 
-    /// Returns whether `server` has fewer active requests than its limit under `hash-balance-factor`. The
-    /// backend's total limit is divided among the servers in proportion to their weights, and the rounding
-    /// remainder is distributed by cumulative weight.
+    /// Returns whether `server` has fewer active requests than its limit under `hash-balance-factor`. That
+    /// limit is the server's share, in proportion to its weight, of the backend's total limit. Shares are
+    /// rounded so that they add up to the total.
     fn allows(&self, index: u32, server: &Server) -> bool {
         let members = || self.table.members.iter();
         let before: u64 =

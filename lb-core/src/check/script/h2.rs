@@ -124,7 +124,8 @@ impl H2Check {
     }
 }
 
-/// Replaces the version in the request line, which HTTP/2 does not send, by one that the parser accepts.
+/// Rewrites the HTTP version in a health check's request line to one that the HTTP/1 parser accepts. The
+/// value does not matter, because HTTP/2 does not send it.
 fn as_http11(request: &[u8]) -> Vec<u8> {
     let (line, rest) = request.split_at(memchr::memchr(b'\r', request).unwrap_or(request.len()));
     let version = memchr::memrchr(b' ', line).unwrap_or(line.len());

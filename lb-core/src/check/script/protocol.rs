@@ -1,5 +1,5 @@
-//! Response parsers for protocols that a pattern cannot match: MySQL, LDAP and SPOP. They are pure
-//! and terminate on any input.
+//! Parsers for the health check responses that a string or regex cannot validate: MySQL, LDAP and SPOP. The
+//! parsers have no side effects and terminate on any input.
 
 use super::expect::{ExpectInput, Verdict};
 use crate::check::{Report, Status};

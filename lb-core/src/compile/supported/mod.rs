@@ -1,9 +1,9 @@
-//! The keywords that the engine implements. The parser accepts the whole HAProxy language; any
-//! keyword not listed here is rejected.
+//! The configuration keywords that lb implements. The parser accepts the whole HAProxy language; any
+//! keyword not listed here is rejected afterwards.
 //!
 //! The parser records each keyword, action, fetch and converter that a configuration uses, with its
-//! location (`model::Use`), and `supports` classifies it. The same function generates `-dK` and
-//! `docs/compatibility.md`, so there is no separate list to maintain.
+//! location (`model::Use`), and `supports` classifies it. The `-dK` output and `docs/compatibility.md` are
+//! also generated from `supports`, so there is no separate list to maintain.
 
 mod difference;
 mod gap;

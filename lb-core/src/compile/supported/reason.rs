@@ -32,8 +32,8 @@ pub(super) const RING_SERVER: Reason = Reason {
     text: "ring servers and peers support only the options for TCP, TLS and UNIX socket connections",
 };
 
-/// Explains why some keywords are unsupported: their scope, the keyword patterns, the heading in the `lb
-/// -c` report and the explanation.
+/// The reason why a group of keywords is unsupported, as (scope, keyword patterns, heading in the `lb -c`
+/// report, explanation).
 type ReasonEntry = (Scope, &'static [&'static str], &'static str, &'static str);
 
 /// Rejection reasons; the first matching entry wins. A pattern matches a whole keyword, a prefix

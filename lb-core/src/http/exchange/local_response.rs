@@ -192,8 +192,8 @@ impl Run<'_> {
             self.client.link.finish(b"");
             return After::Close;
         }
-        // Drain the request body, because a reset could keep a client that is still sending from
-        // reading the response.
+        // Drain the request body. Closing with unread data would cause a TCP reset, which could prevent a
+        // client that is still sending from reading the response.
         let read = !self.must_drain_body || (!self.connection.expect_continue && self.skip_body().await);
         if self.close || !read {
             self.linger().await;
@@ -275,8 +275,8 @@ fn write_refusal(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(&message.body);
 }
 
-/// Returns the number of bytes that HAProxy adds to its count of bytes sent for the `Connection: close`
-/// header in its 400 and 408 pages.
+/// Returns the size to add to `bytes_out` for the `Connection: close` header of a 400 or 408 error page, or
+/// 0 for any other status. As in HAProxy, only the header's name and value are counted.
 fn close_header_size(message: &Message) -> u64 {
     if matches!(message.status, 400 | 408) { "connectionclose".len() as u64 } else { 0 }
 }

@@ -97,8 +97,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs `http-response` rules on a service's response. Returns `Some` if they ended the
-    /// exchange instead.
+    /// Runs `http-response` rules on the response of a built-in service, such as the statistics page.
+    /// Returns `Some` if a rule ended the exchange, in which case that response must not be sent.
     async fn run_service_response_rules(&mut self) -> Option<After> {
         let frontend = Arc::clone(self.frontend());
         let backend = self.exchange.backend.clone();

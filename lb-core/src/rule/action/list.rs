@@ -16,8 +16,8 @@ pub(super) const ROWS: &[ActionSpec] = &[
     action("del-acl", HTTP, |build| change(build, delete)),
 ];
 
-/// A pattern list resolved on first use, because the expressions that load it may be compiled after
-/// the rule.
+/// The map or ACL file that a rule modifies. It is looked up on first use, because the expression that
+/// loads the file may be compiled after the rule.
 struct LazyList {
     name: String,
     all: Arc<References>,

@@ -106,8 +106,8 @@ pub fn rows() -> impl Iterator<Item = &'static ActionSpec> {
     FAMILIES.iter().copied().flatten()
 }
 
-/// Name prefixes of the actions that modify neither the message nor the addresses of the exchange
-/// or session.
+/// Name prefixes of the actions that modify neither the HTTP message nor the connection's addresses, so
+/// that samples fetched before such an action stay valid.
 const SAMPLE_PRESERVING_PREFIXES: &[&str] =
     &["capture", "sc-", "set-log-level", "set-var", "track-sc", "unset-var"];
 

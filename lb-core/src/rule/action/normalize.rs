@@ -122,8 +122,8 @@ fn strip_dotdot(path: &[u8], full: bool) -> Vec<u8> {
     })
 }
 
-/// Rebuilds a path from the segments that `take` keeps. Its third argument is true for the last
-/// segment.
+/// Splits `path` at slashes and joins the segments that `take` keeps. `take` is called for each segment
+/// with the list kept so far, the segment, and whether it is the last.
 fn rebuild<'a>(path: &'a [u8], take: impl Fn(&mut Vec<&'a [u8]>, &'a [u8], bool)) -> Vec<u8> {
     let mut kept = Vec::new();
     let mut segments = path.split(|byte| *byte == b'/').peekable();

@@ -106,8 +106,8 @@ impl Field {
     }
 }
 
-/// Returns the bytes of the first field with this number, provided that it has the wire type
-/// `wire`, if given.
+/// Returns the bytes of the first field of `message` whose field number is `number`. If `wire` is given,
+/// returns `None` unless that field has this wire type.
 fn value(message: &[u8], number: u64, wire: Option<u64>) -> Option<&[u8]> {
     let mut rest = message;
     loop {

@@ -16,8 +16,9 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 pub struct FileCopy {
     /// The file's name in the configuration and the runtime API.
     pub name: String,
-    /// Hash of the on-disk file on the sending node, or 0 if there is none. A receiving node whose on-disk
-    /// file has a different hash treats its own file as newer.
+    /// Hash of the file as stored on the sending node's disk, or 0 if there is no such file. If the
+    /// receiving node's on-disk file has a different hash, that node assumes that its own file is newer
+    /// than this copy.
     pub base: u64,
     /// The file's current content.
     pub content: Content,
@@ -86,8 +87,8 @@ impl Store {
         lock(&self.file_hashes).insert(key(TICKETS, name), xxh3_64(text.as_bytes()));
     }
 
-    /// Drops the on-disk hash of an ACME certificate. Replication compares the validity periods of such
-    /// certificates instead to find the newer one.
+    /// Discards the recorded hash of an ACME certificate's file. To decide which node has the newer ACME
+    /// certificate, replication compares validity periods instead of file hashes.
     pub(super) fn forget_file_hash(&self, name: &str) {
         lock(&self.file_hashes).remove(&key(CERTIFICATE, name));
     }
@@ -164,9 +165,11 @@ impl Store {
         Some(FileCopy { name: keys.file.clone(), base, content: Content::Tickets(texts) })
     }
 
-    /// Applies a copy of a TLS file from another node. `is_new` is set for a change that was just made, and
-    /// unset when an earlier change is sent again. Returns `false` if such a resent copy is ignored because
-    /// this node's on-disk file differs from the sender's and so counts as newer.
+    /// Applies a copy of a TLS file received from another node. `is_new` is true if the change was just
+    /// made, and false if an earlier change is being resent.
+    ///
+    /// A resent copy is ignored if this node's on-disk file differs from the sender's, because the local
+    /// file then counts as newer. Returns `false` in that case.
     ///
     /// # Errors
     /// Fails if the copy is incompatible with this node's configuration.

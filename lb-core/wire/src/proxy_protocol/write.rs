@@ -46,8 +46,9 @@ impl Style {
 /// The SSL TLV of a connection without TLS: no client flags and, as in HAProxy, no verification error.
 const NO_TLS: [u8; 5] = [0; 5];
 
-/// Writes a header for `addresses`, or a LOCAL or UNKNOWN header without them. `value` supplies the
-/// standard TLVs by type, and `further` holds custom TLVs.
+/// Writes a PROXY protocol header for `addresses`. If `addresses` is `None`, writes a LOCAL (version 2) or
+/// UNKNOWN (version 1) header. `value` returns the content of a standard TLV given its type, and `further`
+/// holds custom TLVs.
 pub fn write<'a>(
     style: Style,
     addresses: Option<(SocketAddr, SocketAddr)>,

@@ -44,8 +44,8 @@ const LINES: &[(&str, Read)] = &[
     ("preempted", |pulse| pulse.preempted),
 ];
 
-/// Prints totals and per-thread values (-1, the default), totals only (0), or the values of one
-/// thread.
+/// Implements `show activity`. The argument selects the output: -1 (the default) for totals and per-thread
+/// values, 0 for totals only, or a thread number for that thread's values.
 fn activity(call: &Call<'_>) -> Result<Outcome, String> {
     let shown: i64 = match call.arg(0) {
         "" => -1,

@@ -106,8 +106,8 @@ fn line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes `Upgrade` without the HTTP/2 tokens that rules may have added; see
-/// `HeadScan::on_upgrade`.
+/// Writes the `Upgrade` header without any HTTP/2 tokens that rules may have added. Requests sent after an
+/// upgrade to HTTP/2 would bypass all rules; see `HeadScan::on_upgrade`.
 #[cold]
 fn write_upgrade(value: &[u8], out: &mut Vec<u8>) {
     let others: Vec<&[u8]> = list_elements(value).filter(|token| !is_http2(token)).collect();
@@ -177,8 +177,8 @@ mod tests {
             ),
             (200, Framing::Chunked, &[], Method::Get, "", Framing::UntilClose),
             (200, Framing::UntilClose, &[("content-length", "3")], Method::Get, "", Framing::UntilClose),
-            // A bodiless 204 or 304 response whose status a rule changed to 200 must announce a length of
-            // 0.
+            // A rule changed the status of a 204 or 304 response to 200. The response still has no body, so
+            // it must be sent with `content-length: 0`.
             (
                 200,
                 Framing::None,

@@ -276,8 +276,8 @@ impl HeadScan {
         let mut close = if is_http10 { !self.keep_alive || self.close } else { self.close };
         let mut doubtful = false;
         let framing = match self.coding {
-            // Bytes after CONNECT belong to the tunnel. If the head announces a body anyway, no
-            // further request may follow.
+            // Bytes after a CONNECT head belong to the tunnel, so the request has no body. If its headers
+            // announce one anyway, do not reuse the connection for another request.
             Coding::None | Coding::Chunked if request.method == Method::Connect => {
                 close |= self.coding == Coding::Chunked || self.length.is_some_and(|length| length > 0);
                 request.headers.remove_of(HeaderId::ContentLength);

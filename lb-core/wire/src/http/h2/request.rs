@@ -175,8 +175,8 @@ impl RequestBuilder {
         RequestOutcome::Valid(connection)
     }
 
-    /// Returns whether the target and `Host` need no normalisation: both come from a simple
-    /// `:authority` without a default port.
+    /// Returns whether the request target and the `Host` header need no normalisation. That is the case if
+    /// both come from a simple `:authority` that does not spell out a default port.
     fn is_normalised(&self, headers: &Headers) -> bool {
         let Pseudo { authority: Some(authority), path: Some(path), .. } = self.pseudo else { return false };
         let is_unusual = |bytes: u8x16| {

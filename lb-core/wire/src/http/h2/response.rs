@@ -61,8 +61,8 @@ impl ResponseBuilder {
         true
     }
 
-    /// Completes the response, whose headers are already stored. `ends` is the END_STREAM flag and
-    /// `is_head` marks a response to HEAD. Returns `None` if it is malformed.
+    /// Completes the response head after all its header fields have been decoded. `ends` is the END_STREAM
+    /// flag and `is_head` marks a response to HEAD. Returns `None` if the response is malformed.
     pub(super) fn finish(
         self,
         response: &mut Response,

@@ -282,8 +282,9 @@ fn floods_close_the_connection() {
     let opened: usize = (0..2000).map(|_| client.send(&frame(CONTINUATION, 0, 1, &[]))).sum();
     assert_eq!(opened, 0);
     assert_eq!(client.last_error(), Some((GOAWAY, 0, 11)));
-    // Rapid reset attack: a cancelled stream counts against the concurrency limit until its handle is
-    // dropped, and each one is a glitch, so the connection ends with ENHANCE_YOUR_CALM.
+    // Rapid reset attack: the client opens streams and cancels each at once. A cancelled stream counts
+    // against the concurrency limit until the application drops it. The attack also counts as glitches
+    // (minor protocol violations), so the connection ends with ENHANCE_YOUR_CALM.
     let mut client = Client::new();
     let opened: usize = (0..50)
         .map(|at| {

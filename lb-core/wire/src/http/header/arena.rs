@@ -50,8 +50,9 @@ impl Arena {
         &mut self.bytes[self.end..]
     }
 
-    /// Returns `LENGTH` bytes of storage from `start`, which may overlap stored bytes. Commit new
-    /// bytes with [`Self::advance`].
+    /// Returns a writable window of `LENGTH` bytes at offset `start`, growing the storage if necessary. The
+    /// window may overlap bytes that are already stored. Call [`Self::advance`] to keep newly written
+    /// bytes.
     #[inline]
     pub(super) fn window_at<const LENGTH: usize>(&mut self, start: usize) -> Option<&mut [u8; LENGTH]> {
         if self.bytes.len() < start + LENGTH {

@@ -12,8 +12,8 @@ use wide::u8x16;
 const MAX_SCAN_LEN: usize = 1024;
 /// Number of bytes copied at once, one per bit of a `u64` mask.
 const BLOCK: usize = 64;
-/// Size of the output buffer. The slack allows copying a whole last block and reading past the last
-/// name.
+/// Size of the buffer that header lines are copied to. The two extra blocks let the SIMD code copy the last
+/// 64-byte block whole and read past the end of the last header name.
 pub(super) const OUTPUT_LEN: usize = MAX_SCAN_LEN + 2 * BLOCK;
 
 /// Cursor that copies header lines to an output buffer as it parses them. Each byte keeps its input offset,

@@ -64,7 +64,8 @@ const NAMES: [(&str, HeaderId); 48] = [
     ("x-request-id", HeaderId::Other),
 ];
 
-/// Zero-padded names and their IDs, by slot. Unused slots hold 0xff, which no header name contains.
+/// Hash table of common header names, as two arrays indexed by slot: the zero-padded names and their IDs.
+/// Unused slots hold 0xff, which no header name contains.
 static TABLE: ([[u8; 16]; SLOTS], [HeaderId; SLOTS]) = {
     let (mut names, mut ids) = ([[0xff; 16]; SLOTS], [HeaderId::Other; SLOTS]);
     let mut at = 0;
@@ -119,8 +120,8 @@ impl HeaderId {
         }
         let length = colons.trailing_zeros() as usize % 16;
         let within = u8x16::new(PREFIX_MASKS[length]);
-        // Lower-case the name by setting bit 0x20. Digits and dashes already have that bit, and no byte but
-        // a capital becomes a lower-case letter.
+        // Lower-case the name by setting bit 0x20 in every byte. Digits and dashes already have that bit,
+        // and only letters can become lower-case letters this way.
         let name = (bytes | u8x16::splat(0x20)) & within;
         let slot = hash_slot(u128::from_le_bytes(name.to_array())) % SLOTS;
         if !name.cmp_eq(u8x16::new(TABLE.0[slot])).all() {
