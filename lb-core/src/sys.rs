@@ -79,7 +79,8 @@ pub(crate) fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {
     if fd < 0 {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    // SAFETY: fd is not -1, and the borrow is only used for one fcntl that fails on a descriptor that isn't open.
+    // SAFETY: `fd` is not -1, and the `fcntl` below fails if it is not open. `show fd` also passes descriptors that
+    // another thread may close; it only queries them, so at worst it prints a wrong line.
     let borrowed = unsafe { BorrowedFd::borrow_raw(fd) };
     nix::fcntl::fcntl(borrowed, nix::fcntl::FcntlArg::F_GETFD)?;
     Ok(borrowed)

@@ -142,7 +142,12 @@ fn examples_of_keywords_parse() {
     for row in cluster::KEYWORDS {
         let nodes = "node lb1 10.0.0.1:7000\n node lb2 10.0.0.2:7000\n node lb3 10.0.0.3:7000\n node w 10.0.0.4:7000\n";
         let address = "virtual-ip 10.0.0.99 interface eth0";
-        let found = errors(&format!("cluster c\n data-dir d\n {nodes} {address}\n {}\n", row.example));
+        let (nodes, needs) = match row.name {
+            "notify-verify" => (nodes, " notify /bin/true\n"),
+            "tie-breaker" => ("node lb1 10.0.0.1:7000\n node lb2 10.0.0.2:7000\n", " pair on\n"),
+            _ => (nodes, ""),
+        };
+        let found = errors(&format!("cluster c\n data-dir d\n {nodes} {address}\n{needs} {}\n", row.example));
         assert!(found.is_empty(), "{}: {found:?}", row.example);
     }
     for row in userlist::KEYWORDS {

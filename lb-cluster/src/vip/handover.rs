@@ -158,6 +158,8 @@ pub(crate) struct Handover {
     awaits_takeover: bool,
     /// Earliest time of the next automatic handover.
     not_before: Moment,
+    /// Earliest time at which a failed preparation is repeated.
+    retry_at: Moment,
     backoff: Duration,
 }
 
@@ -226,13 +228,14 @@ impl Handover {
                     Some(Preparation::Confirmed { relays }) => Phase::Ready(Ready { request, relays }),
                     Some(Preparation::Failed) if retires => Phase::Ready(Ready { request, relays: false }),
                     Some(Preparation::Failed) => {
-                        self.not_before = self.not_before.max(inputs.now + PREPARE_RETRY_DELAY);
+                        self.retry_at = inputs.now + PREPARE_RETRY_DELAY;
                         actions.extend(request.successor.map(|node| Action::Abandon(request.cause, node)));
                         Phase::Idle
                     }
                 }
             }
             _ if inputs.holds && inputs.awaits_predecessor => Phase::Idle,
+            _ if inputs.now < self.retry_at && !retires => Phase::Idle,
             _ if inputs.now < self.not_before && !retires && request.cause != Cause::Operator => Phase::Idle,
             _ => match request.successor {
                 Some(successor) => {

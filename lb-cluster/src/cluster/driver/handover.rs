@@ -17,6 +17,8 @@ use tokio::sync::{oneshot, watch};
 /// Timeout for the intended successor and a quorum to write a log entry, which proves that the successor
 /// can be elected.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after a `cluster step-down` command during which failed preparations are repeated.
+const STEP_DOWN_RETRY_TIME: Duration = Duration::from_secs(10);
 /// Timeout for the successor to confirm that it will relay the packets of this node's established
 /// connections.
 const RELAY_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
@@ -93,6 +95,10 @@ impl Driver {
     }
 
     fn abandon(&mut self, cause: Cause, successor: &str) {
+        // A disk may be slow only briefly, so an operator's request is tried again.
+        if self.step_down.is_some_and(|(_, requested)| since(requested) < STEP_DOWN_RETRY_TIME) {
+            return;
+        }
         if self.step_down.take().is_some()
             || cause != Cause::Preferred && is_warning_due(&mut self.reported.abandoned)
         {

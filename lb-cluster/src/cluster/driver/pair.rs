@@ -24,8 +24,8 @@ const RENEWAL_INTERVAL_MS: u32 = 50;
 
 pub(super) struct PairMode {
     pub(super) machine: Pair,
-    /// Time of the last contact with the peer.
-    contact: Moment,
+    /// Time of the last contact with the peer, if there has been one.
+    contact: Option<Moment>,
     /// Whether this node may be serving the VIPs without a Raft lease.
     pub(super) holds_alone: bool,
 }
@@ -33,9 +33,7 @@ pub(super) struct PairMode {
 impl PairMode {
     pub(super) fn new(origin: Instant, config: &DriverConfig) -> Self {
         let machine = Pair::new(origin, config.is_senior, config.heartbeat, config.election);
-        // Set the last contact in the future, so that a starting node allows time for an election before it
-        // treats its peer as silent.
-        Self { machine, contact: config.election * 2, holds_alone: false }
+        Self { machine, contact: None, holds_alone: false }
     }
 }
 
@@ -116,8 +114,9 @@ impl Driver {
         let (pair, prober) = (self.pair.as_mut()?, self.config.backend.prober()?);
         let acked = status.quorum_acked.filter(|_| inputs.leads.is_some());
         let contact = acked.max(self.node.leader_heard()).max(self.node.eligibility().last_query());
-        pair.contact =
-            pair.contact.max(contact.map_or(Moment::ZERO, |at| at.saturating_duration_since(self.origin)));
+        pair.contact = pair.contact.max(contact.map(|at| at.saturating_duration_since(self.origin)));
+        // A node that has just started allows time for an election before it treats its peer as silent.
+        let contact = pair.contact.unwrap_or(self.config.election * 2);
         while let Some(event) = prober.receive() {
             pair.machine.observe(event, inputs.now);
         }
@@ -129,7 +128,7 @@ impl Driver {
             voters => voters <= 2 && !status.removed,
         };
         let rank = if is_pair { self.standing.rank } else { Rank::Unable };
-        let inputs = pair::Inputs { now: inputs.now, contact: pair.contact, rank, holds, raft_decides };
+        let inputs = pair::Inputs { now: inputs.now, contact, rank, holds, raft_decides };
         if let Some(probe) = pair.machine.step(&inputs) {
             prober.send(probe);
         }
