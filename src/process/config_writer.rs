@@ -103,7 +103,7 @@ mod tests {
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use std::fs;
 
-    /// Stub host that can reload any file except one that contains "unloadable".
+    /// Stand-in for the running proxy. Its reload fails if the configuration file contains "unloadable".
     struct StubHost(std::path::PathBuf);
 
     impl ConfigHost for StubHost {

@@ -9,7 +9,8 @@ use lb_harness::{eventually, http_request};
 fn vip_moves_only_to_a_node_that_can_serve_it() {
     let site = Site::start();
     let first = site.holder();
-    // The node's probes of its own frontend must not count as connections.
+    // Leave time for the node to probe its own frontend a few times. Those probes must not count as
+    // connections.
     std::thread::sleep(std::time::Duration::from_millis(400));
     let metrics = http_request(site.own(first), "GET /metrics", &[], "").unwrap().text();
     let counted = metrics.lines().find_map(|line| {

@@ -57,8 +57,8 @@ frontend counts
         Ok(Self { proxy: launch.start()?, front, counts, clients: 0 })
     }
 
-    /// Sends `bytes` with a zero flow control window. Returns how the connection ends and how its
-    /// requests are logged.
+    /// Advertises a receive window of zero, so that the proxy cannot send response bodies, and then sends
+    /// `bytes`. Returns how the connection ends and how its requests are logged.
     pub(crate) fn verdict_with_zero_window(&mut self, bytes: &[u8]) -> io::Result<String> {
         let shut = frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]);
         let mut client = Client::new(connect(Ipv4Addr::LOCALHOST, self.front)?);

@@ -59,8 +59,8 @@ pub(crate) struct Cx<'w> {
     /// Diagnostics deferred until all lines are parsed, as (proxy index, reporting phase,
     /// diagnostic).
     pub(crate) deferred: Vec<(usize, ReportPhase, Diagnostic)>,
-    /// Context that error messages give for expressions on the current line; see
-    /// [`references::expression_context`].
+    /// Name of the construct that contains the current line's sample expressions, as error messages print
+    /// it; see [`references::expression_context`].
     pub(crate) expression_context: &'static str,
     /// Name of the proxy being parsed; empty in `defaults` and other sections.
     pub(crate) proxy: String,

@@ -2,7 +2,7 @@
 
 use crate::context::{Args, Cx};
 
-/// Prefix of a keyword.
+/// The optional word `no` or `default` in front of a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Modifier {
     /// No prefix.

@@ -55,8 +55,8 @@ pub const MAX_TEXT: usize = (4 << 20) - (64 << 10);
 /// Maximum number of push requests queued on this node.
 const PUSH_QUEUE_CAPACITY: usize = 4;
 
-/// Shared handle to this node's configuration push state. The default value does not take part in
-/// pushes.
+/// Shared handle to this node's state for `lb cluster push`, which distributes a configuration file. A
+/// handle created with `Default` has pushes disabled.
 #[derive(Clone, Default)]
 pub struct Files(Arc<Inner>);
 

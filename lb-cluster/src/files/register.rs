@@ -102,7 +102,7 @@ pub struct Register {
 }
 
 impl Register {
-    /// Returns the highest revision of the register stored in `state`.
+    /// Reads the latest record of the pushed configuration's version from the replicated `state`.
     pub fn read(state: &State) -> Self {
         let turns = (0..REVISION_SLOTS).filter_map(|slot| {
             let (text, _) = state.files().of(slot_node_id(slot))?.sections.first_key_value()?;

@@ -11,8 +11,9 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// A node that is unreachable for longer than this during a configuration trial may have crashed because of
 /// the new configuration.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// During a configuration trial, the number of available servers may stay low for 1/6 of the trial's watch
-/// period, because some servers count as up only after their first checks.
+/// A pushed configuration is watched for a period and rolled back if too few servers are up. A shortage is
+/// tolerated for that period divided by this number, because some servers count as up only after their
+/// first checks.
 const LOW_AVAILABILITY_DIVISOR: u32 = 6;
 
 /// Outcome of a configuration trial.

@@ -94,22 +94,21 @@ pub(super) async fn write(machine: usize, mut work: WriteQueue) {
 }
 
 async fn flush(machine: usize) {
-    let time = |sim: &mut super::Sim| {
-        let pace = sim.world.machines[machine].disk.latency;
-        match pace {
-            FlushLatency::Normal => Some(sim.world.ms(0.05, 0.6)),
-            FlushLatency::Slow(time) => Some(time),
-            FlushLatency::Stuck => None,
-        }
-    };
+    const POLL_INTERVAL: Time = 20 * MS;
+    let mut waited = 0;
+    // A slow flush completes early if the disk is repaired in the meantime.
     loop {
-        let time = with(time);
-        let wait = std::time::Duration::from_nanos(time.unwrap_or(20 * MS));
-        if let Some(sleep) = super::sleep(wait) {
+        let left = with(|sim| match sim.world.machines[machine].disk.latency {
+            FlushLatency::Normal => sim.world.ms(0.05, 0.6),
+            FlushLatency::Slow(time) => time.saturating_sub(waited),
+            FlushLatency::Stuck => Time::MAX,
+        });
+        if let Some(sleep) = super::sleep(std::time::Duration::from_nanos(left.min(POLL_INTERVAL))) {
             sleep.await;
         }
-        if time.is_some() {
+        if left <= POLL_INTERVAL {
             return;
         }
+        waited += POLL_INTERVAL;
     }
 }

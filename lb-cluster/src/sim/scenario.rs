@@ -65,7 +65,7 @@ pub(super) fn simulate(options: RunOptions) -> RunResult {
         run_until(settled + 12_000 * MS);
         check_preferred_node();
     }
-    if !options.check_linearizability && !options.check_rate_limit && options.disabled_rule.is_none() {
+    if options.check_availability {
         availability::check_during_faults();
     }
     for life in 0..with(|sim| sim.executor.processes()) {

@@ -26,7 +26,7 @@ fn run_seeds(seeds: Range<u64>, disabled_rule: Option<u8>) -> (Coverage, Option<
                     if seed >= end.load(Ordering::Relaxed) {
                         return;
                     }
-                    let result = simulate(RunOptions { seed, disabled_rule, ..RunOptions::default() });
+                    let result = simulate(options(seed, disabled_rule));
                     let Ok(mut found) = found.lock() else { return };
                     found.0.add(&result.coverage);
                     if let Some(violation) = result.violation {
@@ -43,7 +43,19 @@ fn run_seeds(seeds: Range<u64>, disabled_rule: Option<u8>) -> (Coverage, Option<
 }
 
 fn traced(seed: u64, disabled_rule: Option<u8>) -> RunResult {
-    simulate(RunOptions { seed, traced: true, disabled_rule, ..RunOptions::default() })
+    simulate(RunOptions { traced: true, ..options(seed, disabled_rule) })
+}
+
+/// Returns the options for a seed. The availability check triples the time of a run, so without
+/// `LB_SIM_COUNT` only every third seed includes it.
+fn options(seed: u64, disabled_rule: Option<u8>) -> RunOptions {
+    let is_included = seed.is_multiple_of(3) || env_number("LB_SIM_COUNT").is_some();
+    RunOptions {
+        seed,
+        disabled_rule,
+        check_availability: is_included && disabled_rule.is_none(),
+        ..RunOptions::default()
+    }
 }
 
 /// Checks the invariants on `LB_SIM_COUNT` seeds (default 200), starting at `LB_SIM_SEED`.

@@ -34,6 +34,8 @@ pub(super) struct RunOptions {
     pub(super) check_linearizability: bool,
     /// Whether to run the rate limit workload.
     pub(super) check_rate_limit: bool,
+    /// Whether to end the run with lasting faults, during which the VIP must be served.
+    pub(super) check_availability: bool,
 }
 
 /// The simulated machines and network, and the observations used to check invariants.

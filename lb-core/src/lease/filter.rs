@@ -14,7 +14,7 @@ const JUMP_IF_EQUAL: u16 = 0x15;
 const JUMP_IF_SET: u16 = 0x45;
 const RETURN: u16 = 0x06;
 
-/// Offset of the flags byte in the TCP header, and the SYN bit.
+/// Offset of the flags byte in the TCP header.
 const FLAGS: u32 = 13;
 const SYN: u32 = 2;
 /// Offset at which a filter finds the IP header (`SKF_NET_OFF`).

@@ -174,8 +174,8 @@ pub(crate) fn cipher_name(_: &SslRef, number: &[u8]) -> Option<String> {
 
 /// Returns the negotiated key exchange group in OpenSSL's numbering, or 0 if there is none.
 pub(crate) fn negotiated_group(session: &SslRef) -> i64 {
-    /// Lowest TLS group ID for which OpenSSL has no numeric identifier (NID). OpenSSL reports such a group
-    /// as its TLS group ID with bit `0x100_0000` set, so this function does the same.
+    /// Lowest TLS group ID that has no OpenSSL numeric identifier (NID). For such a group, OpenSSL returns
+    /// the group ID combined with the flag `0x100_0000`, and the `match` below imitates that.
     const NEW: u16 = 0x1000;
     // SAFETY: the session is borrowed for both calls, which only read an integer from it.
     unsafe {

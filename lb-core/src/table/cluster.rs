@@ -24,7 +24,7 @@ const MESSAGE_SIZE: usize = 32 << 10;
 /// First byte of a message that sends a restarted node the cumulative counters that it had before the
 /// restart. Other messages start with a non-zero length, so older versions reject this one as malformed.
 const RESTORE: u8 = 0;
-/// Maximum number of other nodes whose counts are stored.
+/// Maximum number of other cluster nodes for which a stick table entry stores counter values.
 pub const MAX_OTHER_NODES: usize = 15;
 
 /// Sequence number for the next table created.

@@ -28,7 +28,7 @@ const DRAIN_EXTENSION: Duration = Duration::from_secs(1);
 /// Interval at which a former VIP holder polls whether the new holder's `notify` command has succeeded.
 const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The handover state machine and the I/O in progress for it.
+/// This node's side of a planned VIP move to another node: the state machine and its pending I/O.
 #[derive(Default)]
 pub(super) struct Outgoing {
     pub(super) machine: Handover,

@@ -1,8 +1,8 @@
-//! Keeps another node informed of the connections that are still draining on this node after it released
-//! the VIPs.
+//! Sends another node the list of connections that still drain on this node after it has released the VIPs.
 //!
-//! Every node that could hold the VIPs gets the list in advance and can relay the packets of those
-//! connections to this node, so they survive if the holder changes, restarts or dies.
+//! One such task runs for every node that could hold the VIPs. Whichever of them holds the VIPs can then
+//! relay the listed connections' packets to this node, so the connections survive if the holder changes,
+//! restarts or dies.
 
 use crate::raft::{ConnectionUpdate, HandoverMessage, Line};
 use crate::runtime::sleep;

@@ -43,7 +43,7 @@ pub(super) enum Missing {
     Zero,
     /// Export NaN. Used where an empty column means that there is no such limit, check or server.
     Nan,
-    /// Omit the sample. Used where an empty column means that the server has no checks.
+    /// Omit the sample. Used where an empty `show stat` column means that the server has no checks.
     Skip,
     /// Export 0 if the server has active checks, otherwise omit the sample.
     Checked,

@@ -172,7 +172,7 @@ impl Headers {
         self.arena.truncate(stored);
     }
 
-    /// Returns the bytes of a span in this block's arena.
+    /// Returns the bytes at the range `span` of the buffer that stores these headers' names and values.
     #[inline]
     pub fn bytes(&self, span: Span) -> &[u8] {
         self.arena.get(span.range())

@@ -1,4 +1,4 @@
-//! State of an HTTP/2 connection and its streams, with a client or a server.
+//! State of an HTTP/2 connection and its streams. The peer may be a client or a server.
 
 use super::decode::Decoder;
 use super::frame::{

@@ -83,8 +83,8 @@ impl<'a> Lines<'a> {
         if first <= b' ' || name >= length {
             return None;
         }
-        // Write the line's LF explicitly: it may be the first byte of the next 64-byte block, which might
-        // never be copied.
+        // The input is copied to `out` in 64-byte blocks, and copying stops when the head ends. The line's
+        // LF may be the first byte of a block that is never copied, so write it explicitly.
         *out.get_mut(end + 1)? = b'\n';
         self.at = end + 2;
         Some(Line { start, name, value: length - name - 2, id })
