@@ -26,5 +26,6 @@ mod starve;
 mod stranger;
 mod sys;
 mod takeover;
+mod uplink;
 mod versions;
 mod world;

@@ -300,6 +300,18 @@ impl Server {
         }
     }
 
+    /// Records that the client left during a connection attempt that began at `begun`. In a cluster, a slow
+    /// attempt makes this node check the server itself: if all clients give up before `timeout connect`, no
+    /// failed connection would reveal that only this node has lost the server.
+    #[cold]
+    pub(crate) fn observe_abandoned_connect(&self, begun: std::time::Instant) {
+        const SLOW_CONNECT: Duration = Duration::from_millis(100);
+        let probe = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed));
+        if let Some(probe) = probe.filter(|_| begun.elapsed() >= SLOW_CONNECT) {
+            self.record_traffic_event(probe, Event::NotConnected);
+        }
+    }
+
     /// Records the time of a good response or failed connection in this node's live traffic, as evidence
     /// for the cluster's decision on the server's health.
     fn record_traffic_event(&self, probe: &Probe, event: Event) {

@@ -175,7 +175,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             // Pin the connect future here and pass a reference, so that the future of
             // `wait_watching_client` does not reserve space for a second copy.
             let opened = pin!(opening.connect(first, &mut never));
-            waiter.wait_watching_client(backend, Phase::Connect, limit, opened).await?
+            let waited = waiter.wait_watching_client(backend, Phase::Connect, limit, opened).await;
+            waited.inspect_err(|_| server.observe_abandoned_connect(now))?
         };
         let failure = match opened.unwrap_or(Err(OpenError::Connection(ConnectError::Timeout))) {
             Ok((io, sent)) => {

@@ -1,0 +1,31 @@
+//! A holder whose packets to the servers are silently dropped.
+
+use crate::vip::site::{Failover, TIMEOUT};
+use crate::vip::takeover::site_with_local_servers;
+use lb_harness::{eventually, try_get};
+use std::time::Duration;
+
+#[test]
+fn holder_hands_over_even_if_clients_leave_before_the_connect_timeout() {
+    let front = "listen web\n bind 10.77.0.100:82\n option abortonclose\n timeout connect 1m\n \
+                 server s 127.0.0.1:83 check inter 300ms\n";
+    let failover = Failover::Lb { long_timeouts: true, arguments: &[], more: "", front };
+    let Some(site) = site_with_local_servers("up", failover) else { return };
+    let mut holder = site.holder();
+    let health = |host| site.command(host, "show cluster health");
+    assert!(eventually(TIMEOUT, || health(holder).contains("\nweb/s up up lb")), "{}", health(holder));
+    // The node that checks the server would notice the failure without any traffic.
+    if health(holder).contains(&format!("\nweb/s up up lb{} ", holder + 1)) {
+        holder = site.step_down(holder);
+    }
+    site.world.sh(&format!(
+        "ip netns exec {} nft 'add table ip cut; add chain ip cut out {{ type filter hook output priority 0; }}; \
+         add rule ip cut out tcp dport 83 drop'",
+        site.world.host(holder)
+    ));
+    site.holder_among(|host| {
+        let request = || try_get(([10, 77, 0, 100], 82).into(), Duration::from_millis(300));
+        site.world.on_client(request).join().unwrap();
+        host != holder
+    });
+}
