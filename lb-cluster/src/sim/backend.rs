@@ -36,7 +36,14 @@ impl InstrumentedBackend {
                 return None;
             }
             let pause_odds = if sim.world.options.disabled_rule.is_some() { 60 } else { 40 };
-            if sim.world.one_in(pause_odds) {
+            // This step may run nested inside a brief delay of a VIP agent. A pause would then also hold up
+            // that agent, which must react at once if its nftables rules are missing.
+            let blocks_agent = sim
+                .world
+                .machines
+                .iter()
+                .any(|machine| machine.kernel.is_unguarded() && machine.agent.is_busy(now));
+            if sim.world.one_in(pause_odds) && !blocks_agent {
                 sim.world.coverage.count("pause between holder steps");
                 let time =
                     if sim.world.random.bool() { sim.world.ms(1.0, 60.0) } else { sim.world.ms(60.0, 700.0) };
