@@ -33,14 +33,22 @@ const CRATES: &[(&str, &[&str])] = &[
             "listen stats::page stats::prometheus",
             "admin extension",
             "compile",
-            "stats activity",
+            "stats activity ocsp_update",
+            "sys",
+        ],
+    ),
+    (
+        "lb-core/proxy",
+        &[
+            "testing change",
+            "compile",
             // Layer of the modules that run as tasks and perform network I/O.
             "http::client http::exchange http::multiplex http::private http::relay tcp arrival \
-             check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run ocsp_update",
+             check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run",
             // These modules implement the configuration's directives, rules and sample fetches. They depend
             // on each other, so they share one layer.
-            "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http tls acme http_client",
-            "lease privileged sys task",
+            "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http acme http_client",
+            "lease privileged task",
         ],
     ),
 ];

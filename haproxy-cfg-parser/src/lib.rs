@@ -18,6 +18,8 @@ pub mod diagnostic;
 mod directive;
 mod environment;
 mod expr;
+#[doc(hidden)]
+pub mod fingerprint;
 mod language;
 pub mod lex;
 pub mod model;

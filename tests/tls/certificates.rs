@@ -132,7 +132,7 @@ const SCT_EXTENSION: u16 = 18;
 #[test]
 fn ocsp_and_sctl_files_are_sent_with_their_certificate() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/src/tls/testdata");
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/tls/src/testdata");
     for end in ["", ".ocsp", ".issuer"] {
         let file = format!("vouched.pem{end}");
         std::fs::copy(recorded.join(&file), folder.path().join(&file))?;
@@ -261,7 +261,7 @@ fn session_resumes_on_a_listener_with_the_same_ticket_keys() -> TestResult {
 #[test]
 fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
     let folder = tempfile::tempdir()?;
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/src/tls/testdata");
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/tls/src/testdata");
     std::fs::copy(recorded.join("asked.pem"), folder.path().join("asked.pem"))?;
     let response = std::fs::read(recorded.join("asked.ocsp"))?;
     let listener = std::net::TcpListener::bind("127.111.99.115:18112")?;

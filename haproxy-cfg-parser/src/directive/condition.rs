@@ -32,7 +32,8 @@ pub fn evaluate_condition(text: &str, world: &dyn World) -> Result<bool, Conditi
 }
 
 /// Evaluates a condition in the given environment.
-pub(crate) fn evaluate(text: &str, world: &dyn World, env: &Environment) -> Result<bool, ConditionError> {
+#[doc(hidden)]
+pub fn evaluate(text: &str, world: &dyn World, env: &Environment) -> Result<bool, ConditionError> {
     let trimmed = text.trim();
     if trimmed.is_empty() {
         return Ok(false);

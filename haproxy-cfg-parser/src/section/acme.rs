@@ -29,7 +29,8 @@ fn word<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<&'a str> {
 }
 
 /// Parses `directory`, `contact`, `account-key` and `curves`.
-pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
+#[doc(hidden)]
+pub fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let Some(text) = word(cx, args).map(str::to_owned) else { return };
     change(cx, |acme| match args.get(0) {
         "directory" => acme.directory = Some(text),

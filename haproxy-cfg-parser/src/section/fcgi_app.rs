@@ -23,7 +23,8 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut FcgiApp)) {
 }
 
 /// Parses `docroot PATH`, `index FILE` and `path-info REGEX`.
-pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
+#[doc(hidden)]
+pub fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (word, text) = (args.get(0), args.get(1));
     let what = match word {
         "docroot" => "<path>",

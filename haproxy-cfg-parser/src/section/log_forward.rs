@@ -44,7 +44,8 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut LogForward)) {
 }
 
 /// Parses `maxconn COUNT` and `backlog COUNT`.
-pub(crate) fn count(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
+#[doc(hidden)]
+pub fn count(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(0);
     if args.get(1).is_empty() {
         cx.error(args, 0, format!("'{word}' expects an integer argument."));

@@ -4,8 +4,6 @@
 //! A command is a pure function of its arguments. It returns text, a [`Change`] to propose to the
 //! [`Authority`], or an action on its own session. Only [`serve`] performs I/O.
 
-mod authority;
-mod change;
 mod command;
 mod line;
 mod session;
@@ -14,8 +12,8 @@ mod suggest;
 #[doc(hidden)]
 pub use crate::compat::admin::*;
 pub use crate::server::ServerState;
-pub(crate) use authority::COMMIT_TIMEOUT;
-pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
+pub(crate) use change::COMMIT_TIMEOUT;
+pub use change::{ActivePlan, Applied, Authority, Local, Requester};
 pub use change::{
     Change, PatternEdit, VERSION_CONFLICT, Value, added_servers, pristine_lists, renumber_patterns,
     settle_patterns,
@@ -31,6 +29,7 @@ use crate::server::Server;
 use crate::sessions::{self, Identity};
 use crate::stats::Process;
 use crate::thread::Mailboxes;
+use lb_proxy::change;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;

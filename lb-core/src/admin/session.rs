@@ -1,7 +1,7 @@
 //! A connection to a `stats socket`.
 
-use super::authority::{Applied, COMMIT_TIMEOUT, Requester};
 use super::change::VERSION_CONFLICT;
+use super::change::{Applied, COMMIT_TIMEOUT, Requester};
 use super::command::{self, Action, Call, Command, Outcome, RestrictedMode, RingSubscription, Severity};
 use super::{Authority, Change, Context, Level, Local, line, suggest};
 use crate::compile::Plan;

@@ -7,7 +7,7 @@ pub(crate) mod early;
 use nix::sys::resource::{Resource, setrlimit};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
@@ -86,4 +86,45 @@ pub(crate) fn zero_limits_in_child(command: &mut Command, resources: &'static [R
     // SAFETY: between `fork` and `exec` the closure only makes system calls, and neither allocates
     // nor locks.
     unsafe { command.pre_exec(give_up) };
+}
+
+/// Returns a socket's `TCP_INFO`. Fields that an older kernel lacks are zero.
+#[doc(hidden)]
+pub fn tcp_info(socket: &impl AsFd) -> io::Result<libc::tcp_info> {
+    let mut info = std::mem::MaybeUninit::<libc::tcp_info>::zeroed();
+    let mut size = std::mem::size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: the pointer and the size are those of `info`, which outlives the call; the descriptor is borrowed.
+    let done = unsafe {
+        libc::getsockopt(
+            socket.as_fd().as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            info.as_mut_ptr().cast::<libc::c_void>(),
+            &raw mut size,
+        )
+    };
+    // SAFETY: `tcp_info` holds only integers, so zeroes are valid, and the kernel wrote at most
+    // `size` bytes.
+    if done == 0 { Ok(unsafe { info.assume_init() }) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Borrows an inherited file descriptor after checking that it is open.
+#[doc(hidden)]
+pub fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {
+    if fd < 0 {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    // SAFETY: `fd` is not -1, and the `fcntl` below fails if it is not open. `show fd` also passes descriptors that
+    // another thread may close; it only queries them, so at worst it prints a wrong line.
+    let borrowed = unsafe { BorrowedFd::borrow_raw(fd) };
+    nix::fcntl::fcntl(borrowed, nix::fcntl::FcntlArg::F_GETFD)?;
+    Ok(borrowed)
+}
+
+/// Takes ownership of a file descriptor just received through `SCM_RIGHTS`.
+#[doc(hidden)]
+pub fn own_received_fd(fd: RawFd) -> OwnedFd {
+    // SAFETY: the kernel created this descriptor for the caller, which received the message, so it
+    // has no other owner.
+    unsafe { OwnedFd::from_raw_fd(fd) }
 }

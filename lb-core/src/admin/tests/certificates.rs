@@ -29,7 +29,7 @@ const LIST: &str = "# certificates\nDIR/a.pem [alpn h2 verify none] a.test\n\
     DIR/b.pem [ssl-min-ver TLSv1.2] *.b.test !no.b.test\nDIR/b.pem *\n";
 
 fn files() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/testdata")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tls/src/testdata")
 }
 
 /// Replaces each `{FILE}` placeholder in a command with that file's contents.

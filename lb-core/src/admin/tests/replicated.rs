@@ -1,6 +1,6 @@
 //! Tests of runtime API sessions on a cluster node.
 
-use super::super::authority::{Authority, Requester};
+use super::super::change::{Authority, Requester};
 use super::compiled;
 use crate::admin::{ActivePlan, Applied, Change, ClientInfo, Context, Level, resume};
 use crate::extension::{self, Extension};

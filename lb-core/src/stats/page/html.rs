@@ -61,7 +61,7 @@ impl Pieces for Html {
                 out.push_str("</main></body></html>\n");
                 return false;
             };
-            if !self.page.shows(&self.view, &row) {
+            if !super::shows(&self.page, &self.view, &row) {
                 continue;
             }
             if self.table.as_ref().is_none_or(|(id, _)| *id != row.proxy_id()) {

@@ -23,31 +23,29 @@ use std::sync::Arc;
 use std::time::Instant;
 use view::{OutputFormat, View};
 
-impl Page {
-    /// Returns true if `row` is within the page's `stats scope` and matches the request's filters.
-    fn shows(&self, view: &View, row: &Row<'_>) -> bool {
-        let only = RowFilter { up: view.up, no_maint: view.no_maint, ..RowFilter::default() };
-        self.has_in_scope(row.proxy()) && view.is_in_scope(row.proxy()) && only.wants(row)
-    }
+/// Returns true if `row` is within the page's `stats scope` and matches the request's filters.
+fn shows(page: &Page, view: &View, row: &Row<'_>) -> bool {
+    let only = RowFilter { up: view.up, no_maint: view.no_maint, ..RowFilter::default() };
+    has_in_scope(page, row.proxy()) && view.is_in_scope(row.proxy()) && only.wants(row)
+}
 
-    fn has_in_scope(&self, proxy: &str) -> bool {
-        self.scope.is_empty() || self.scope.iter().any(|name| name == proxy)
-    }
+fn has_in_scope(page: &Page, proxy: &str) -> bool {
+    page.scope.is_empty() || page.scope.iter().any(|name| name == proxy)
+}
 
-    fn view(&self, request: &Request) -> View {
-        let rest = self.target(request).get(self.uri.len()..).unwrap_or_default();
-        View::parse(&String::from_utf8_lossy(rest))
-    }
+fn view_of(page: &Page, request: &Request) -> View {
+    let rest = page.target(request).get(page.uri.len()..).unwrap_or_default();
+    View::parse(&String::from_utf8_lossy(rest))
+}
 
-    /// Builds the 303 redirect back to the page, with the result of a form submission in the URL.
-    fn redirect_to_page(&self, view: &View, outcome: Outcome) -> Message {
-        let location = format!("{};st={}{}", self.uri, outcome.code(), view.suffix());
-        Message::new(303)
-            .header("cache-control", "no-cache")
-            .header("content-type", "text/plain")
-            .body("")
-            .header("location", location)
-    }
+/// Builds the 303 redirect back to the page, with the result of a form submission in the URL.
+fn redirect_to_page(page: &Page, view: &View, outcome: Outcome) -> Message {
+    let location = format!("{};st={}{}", page.uri, outcome.code(), view.suffix());
+    Message::new(303)
+        .header("cache-control", "no-cache")
+        .header("content-type", "text/plain")
+        .body("")
+        .header("location", location)
 }
 
 /// The state used to render one page.
@@ -79,58 +77,56 @@ impl Service for PageService {
 
     fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer {
         let render = RenderContext { plan: self.admin.stage.plan(), admin: Arc::clone(&self.admin) };
-        self.page.answer(exchange, body, &render)
+        answer(&self.page, exchange, body, &render)
     }
 }
 
-impl Page {
-    fn answer(self: &Arc<Self>, exchange: &Exchange, body: Option<&[u8]>, render: &RenderContext) -> Answer {
-        let request = &exchange.request;
-        let view = self.view(request);
-        let admin = self.is_admin(exchange);
-        if request.method == Method::Post {
-            let outcome = match body {
-                _ if !admin || form::is_cross_site(request) => Outcome::Denied,
-                None => Outcome::TooLong,
-                Some(body) => {
-                    let in_scope = |name: &str| self.has_in_scope(name);
-                    let Submission { outcome, changes, end } = form::read(body, &render.plan, in_scope);
-                    if !end.is_empty() {
-                        // Request that the selected sessions be shut down, and drop the future: the traffic
-                        // threads do the work, and the HTTP response does not wait for them.
-                        drop(render.admin.end_sessions(&end));
-                    }
-                    if !changes.is_empty() {
-                        let failed = self.redirect_to_page(&view, Outcome::Invalid);
-                        let done = self.redirect_to_page(&view, outcome);
-                        let (admin, by) = (Arc::clone(&render.admin), requester(exchange));
-                        return Answer::Later(Box::pin(async move {
-                            if apply_changes(changes, &admin, &by).await { done } else { failed }
-                        }));
-                    }
-                    outcome
+/// Builds the response to a request for `page`, which is either the page or the result of a form.
+fn answer(page: &Arc<Page>, exchange: &Exchange, body: Option<&[u8]>, render: &RenderContext) -> Answer {
+    let request = &exchange.request;
+    let view = view_of(page, request);
+    let admin = page.is_admin(exchange);
+    if request.method == Method::Post {
+        let outcome = match body {
+            _ if !admin || form::is_cross_site(request) => Outcome::Denied,
+            None => Outcome::TooLong,
+            Some(body) => {
+                let in_scope = |name: &str| has_in_scope(page, name);
+                let Submission { outcome, changes, end } = form::read(body, &render.plan, in_scope);
+                if !end.is_empty() {
+                    // Request that the selected sessions be shut down, and drop the future: the traffic
+                    // threads do the work, and the HTTP response does not wait for them.
+                    drop(render.admin.end_sessions(&end));
                 }
-            };
-            return Answer::Message(self.redirect_to_page(&view, outcome));
-        }
-        let content_type = match view.form {
-            OutputFormat::Html => "text/html",
-            OutputFormat::Json => "application/json",
-            OutputFormat::Csv | OutputFormat::Typed => "text/plain",
+                if !changes.is_empty() {
+                    let failed = redirect_to_page(page, &view, Outcome::Invalid);
+                    let done = redirect_to_page(page, &view, outcome);
+                    let (admin, by) = (Arc::clone(&render.admin), requester(exchange));
+                    return Answer::Later(Box::pin(async move {
+                        if apply_changes(changes, &admin, &by).await { done } else { failed }
+                    }));
+                }
+                outcome
+            }
         };
-        let mut head =
-            Message::new(200).header("cache-control", "no-cache").header("content-type", content_type);
-        if let Some(seconds) = self.refresh.filter(|_| !view.norefresh) {
-            head = head.header("refresh", seconds.to_string());
-        }
-        if admin && view.form == OutputFormat::Html {
-            // Prevent clickjacking of the admin buttons.
-            head = head.header("x-frame-options", "SAMEORIGIN");
-        }
-        match view.form {
-            OutputFormat::Html => Answer::Pieces(head, Box::new(html::Html::new(self, view, admin, render))),
-            _ => Answer::Pieces(head, export::export(self, view, render)),
-        }
+        return Answer::Message(redirect_to_page(page, &view, outcome));
+    }
+    let content_type = match view.form {
+        OutputFormat::Html => "text/html",
+        OutputFormat::Json => "application/json",
+        OutputFormat::Csv | OutputFormat::Typed => "text/plain",
+    };
+    let mut head = Message::new(200).header("cache-control", "no-cache").header("content-type", content_type);
+    if let Some(seconds) = page.refresh.filter(|_| !view.norefresh) {
+        head = head.header("refresh", seconds.to_string());
+    }
+    if admin && view.form == OutputFormat::Html {
+        // Prevent clickjacking of the admin buttons.
+        head = head.header("x-frame-options", "SAMEORIGIN");
+    }
+    match view.form {
+        OutputFormat::Html => Answer::Pieces(head, Box::new(html::Html::new(page, view, admin, render))),
+        _ => Answer::Pieces(head, export::export(page, view, render)),
     }
 }
 

@@ -111,7 +111,8 @@ pub(super) fn send(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckStep, String
 }
 
 /// Decodes a hexadecimal string.
-pub(super) fn hex(text: &str) -> Result<Vec<u8>, &'static str> {
+#[doc(hidden)]
+pub fn hex(text: &str) -> Result<Vec<u8>, &'static str> {
     if !text.len().is_multiple_of(2) {
         return Err("an even number of hex digit is expected");
     }

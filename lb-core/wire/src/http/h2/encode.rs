@@ -22,7 +22,8 @@ pub(super) fn integer(first: u8, bits: u32, number: usize, out: &mut Vec<u8>) {
     out.push(rest as u8);
 }
 
-pub(super) fn text(text: &[u8], out: &mut Vec<u8>) {
+#[doc(hidden)]
+pub fn text(text: &[u8], out: &mut Vec<u8>) {
     integer(0, 7, text.len(), out);
     out.extend_from_slice(text);
 }

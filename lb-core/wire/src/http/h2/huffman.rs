@@ -81,7 +81,8 @@ const fn tables() -> Tables {
 pub(super) struct Invalid;
 
 /// Decodes a Huffman-coded string and appends it to `out`.
-pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
+#[doc(hidden)]
+pub fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
     // The shortest code has five bits.
     out.reserve(coded.len() * 8 / 5 + 1);
     let (mut rest, mut bits, mut count) = (coded, 0_u64, 0_u32);

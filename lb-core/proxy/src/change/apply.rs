@@ -1,0 +1,213 @@
+//! Applies runtime API changes to the running compiled configuration (the plan).
+
+use super::Applied;
+use super::clear::{clear, clear_server};
+use super::{Change, CheckTarget, PatternEdit, find, find_list};
+use crate::acl::Versions;
+use crate::check::{CheckSpec, Method, agent_script};
+use crate::compile::{self, Plan};
+use crate::lease::FrontendState;
+use crate::process;
+use crate::proxy::{Backend, Frontend};
+use crate::sample::VarKey;
+use crate::server::{Cause, Operational, Server, ServerAddress, admin, report};
+use haproxy_cfg_parser::Severity;
+use haproxy_cfg_parser::model::Mode;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl Change {
+    /// Applies the change on this node. Applying it twice leaves the same state, although the
+    /// second call may fail, for example because an added server already exists.
+    ///
+    /// # Errors
+    /// Fails if the target does not exist or the change is not allowed.
+    pub fn apply(&self, plan: &Plan) -> Applied {
+        match self {
+            Self::Weight { backend, server, weight } => find(plan, backend, server)?.set_weight(*weight),
+            Self::State { backend, server, state } => {
+                find(plan, backend, server)?.administer(*state);
+            }
+            Self::Health { backend, server, health } => {
+                let server = find(plan, backend, server)?;
+                // A server in maintenance has no health state until it leaves maintenance.
+                if !server.in_maintenance() {
+                    server.set_operational(Operational::of(*health));
+                }
+            }
+            Self::ServerMaxconn { backend, server, maxconn } => {
+                find(plan, backend, server)?.set_maxconn(*maxconn);
+            }
+            Self::FrontendMaxconn { frontend, maxconn } => plan
+                .frontends
+                .iter()
+                .find(|known| known.name == *frontend)
+                .ok_or("No such frontend.")?
+                .connections
+                .set_max(*maxconn),
+            Self::RateLimit { sessions: true, max } => plan.session_rate.set_max(*max),
+            Self::RateLimit { sessions: false, max } => plan.connection_rate.set_max(*max),
+            Self::Variable { name, value } => match VarKey::parse(name) {
+                Some(key) => key.set_process(value.into()),
+                None => return Err("Variable not found.".into()),
+            },
+            Self::GlobalMaxconn { maxconn } => plan.connections.set_max(*maxconn),
+            Self::Address { backend, server, ip, port } => {
+                let backend = super::backend(plan, backend)?;
+                let server = find(plan, &backend.name, server)?;
+                set_server_address(&backend, &server, *ip, *port)?;
+            }
+            Self::AddBackend { backend, defaults, http, guid } => {
+                let mode = http.map(|http| if http { Mode::Http } else { Mode::Tcp });
+                compile::add_backend(plan, backend, defaults, mode, guid.as_deref())?;
+            }
+            Self::DeleteBackend { backend } => compile::delete_backend(plan, backend)?,
+            Self::AddServer { backend, server, words } => {
+                compile::add_server(plan, &*super::backend(plan, backend)?, server, words)?;
+            }
+            Self::DeleteServer { backend, server } => {
+                compile::delete_server(plan, &*super::backend(plan, backend)?, server)?;
+            }
+            Self::Checks { backend, server, agent, enabled } => {
+                let server = find(plan, backend, server)?;
+                if let Some(probe) = if *agent { &server.agent } else { &server.check } {
+                    probe.enabled.store(*enabled, Ordering::Relaxed);
+                }
+            }
+            Self::Frontend { frontend, entrance } => {
+                let frontend = plan.frontends.iter().find(|known| known.name == *frontend);
+                let frontend = frontend.ok_or("No such frontend.")?;
+                set_frontend_state(plan, frontend, *entrance);
+            }
+            Self::Publish { backend, published } => {
+                super::backend(plan, backend)?.published.store(*published, Ordering::Relaxed);
+            }
+            Self::Aim { backend, server, agent, aim } => {
+                let uid = find(plan, backend, server)?.uid;
+                aim.apply(&*super::backend(plan, backend)?, uid, *agent);
+                plan.revised.send_replace(());
+            }
+            Self::Agent { backend, server, up } => {
+                let server = find(plan, backend, server)?;
+                if let Some(probe) =
+                    server.agent.as_deref().filter(|probe| probe.enabled.load(Ordering::Relaxed))
+                {
+                    probe.set_health(|health| health.set(if *up { health.top() } else { 0 }));
+                    let state = if *up { Operational::Running } else { Operational::Stopped };
+                    server.turn(state, Cause::Reason("changed from CLI"));
+                }
+            }
+            Self::Fqdn { backend, server, name } => {
+                let found = find(plan, backend, server)?;
+                let section = found.config.resolve.resolvers.as_ref();
+                let section = section
+                    .and_then(|section| plan.resolvers.iter().find(|known| known.config.name == *section));
+                let renamed = section.is_some_and(|section| section.rename(backend.clone(), &found, name));
+                if !renamed {
+                    return Err(
+                        "set server <b>/<s> fqdn failed because no resolution is configured.".to_owned()
+                    );
+                }
+            }
+            Self::Patterns { list, edit } => {
+                let reference = find_list(plan, list)?;
+                let kind = if reference.is_map() { "map" } else { "acl" };
+                reference.change(|versions| edit.apply(versions, kind))?;
+            }
+            Self::Tls(edit) => drop(plan.store.edit(edit, true)?),
+            Self::ClearServer { backend, server } => clear_server(&*find(plan, backend, server)?),
+            Self::ClearCounters { all } => clear(plan, *all),
+            Self::Encryption { backend, server, encrypted } => {
+                find(plan, backend, server)?.set_encrypted(*encrypted);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Error returned when another session prepared the same map or ACL version concurrently.
+pub const VERSION_CONFLICT: &str =
+    "This version has been prepared by another session meanwhile, repeat the command.";
+
+impl PatternEdit {
+    pub(super) fn apply(&self, versions: &mut Versions, kind: &str) -> Applied {
+        match self {
+            Self::Add { version, entries } => entries
+                .iter()
+                .try_for_each(|(key, value)| versions.add(*version, key, value.as_deref(), kind)),
+            Self::Set { key, value } => versions.set(key, value),
+            Self::Delete { key } => versions.delete(key),
+            Self::Clear { version } => {
+                versions.clear(*version);
+                Ok(())
+            }
+            Self::Prepare { version } if *version <= versions.next() => Err(VERSION_CONFLICT.into()),
+            Self::Prepare { version } => {
+                versions.prepare(*version);
+                Ok(())
+            }
+            Self::Commit { version } => versions.commit(*version),
+            Self::SetNth { key, nth, value } => versions.set_nth(key, *nth, value),
+            Self::DeleteNth { key, nth } => versions.delete_nth(key, *nth),
+        }
+    }
+}
+
+impl CheckTarget {
+    fn apply(&self, backend: &Backend, uid: usize, agent: bool) {
+        let aimed = |watch: &Arc<CheckSpec>| {
+            if watch.server.uid != uid || watch.agent != agent {
+                return Arc::clone(watch);
+            }
+            let mut watch = CheckSpec::clone(watch);
+            if let Some(ip) = self.ip {
+                watch.address = Some(ServerAddress::Inet(SocketAddr::new(ip, 0)));
+            }
+            watch.port = self.port.or(watch.port);
+            if let Some(text) = &self.send {
+                watch.method = Method::Script(Arc::new(agent_script(Some(text))));
+            }
+            Arc::new(watch)
+        };
+        backend.watches.rcu(|known| known.iter().map(aimed).collect::<Vec<_>>());
+    }
+}
+
+/// Resumes, pauses or stops a frontend and logs the transition.
+fn set_frontend_state(plan: &Plan, frontend: &Frontend, entrance: FrontendState) {
+    if frontend.gate.get() == entrance {
+        return;
+    }
+    frontend.gate.set(entrance);
+    plan.frontend_changes.send_replace(());
+    let name = &frontend.name;
+    let text = match entrance {
+        FrontendState::Open => format!("Resumed frontend {name}."),
+        FrontendState::Paused => format!("Paused frontend {name}."),
+        FrontendState::Shut => {
+            let front = frontend.stats.counters.sum(|counters| counters.conn_tot.get());
+            let back = plan.backends.find(name);
+            let back = back.map_or(0, |back| back.stats.counters.sum(|counters| counters.sess_tot.get()));
+            format!("Proxy {name} stopped (cumulated conns: FE: {front}, BE: {back}).")
+        }
+    };
+    process::report(Severity::Warning, &text);
+}
+
+/// Changes a server's address, and ends any maintenance state caused by a failed DNS resolution.
+fn set_server_address(
+    backend: &Backend,
+    server: &Arc<Server>,
+    ip: Option<IpAddr>,
+    port: Option<u16>,
+) -> Applied {
+    let before = server.address();
+    let Some(to) = ip.or(before.ip()) else { return Err("The server has no address yet.".into()) };
+    let address = SocketAddr::new(to, port.unwrap_or(before.port()));
+    server.set_address(ServerAddress::Inet(address));
+    if server.set_admin(0, admin::RESOLUTION_MAINT) {
+        report::resolves_again(backend, server);
+    }
+    Ok(())
+}

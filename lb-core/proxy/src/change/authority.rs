@@ -1,0 +1,123 @@
+//! Commits runtime changes, either on this node alone or through a cluster.
+
+use super::Change;
+use crate::compile::Plan;
+use crate::tls::FileCopy;
+use arc_swap::ArcSwap;
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Time allowed for a command to be committed before it fails with an error.
+#[doc(hidden)]
+pub const COMMIT_TIMEOUT: Duration = Duration::from_millis(1900);
+
+/// The result of applying a change, with an error message on failure.
+pub type Applied = Result<(), String>;
+
+/// Identifies the session that requested a change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requester {
+    /// The socket on which the command arrived, as written in the configuration.
+    pub socket: String,
+    /// The runtime API client that sent the command.
+    pub peer: String,
+}
+
+/// Commits and applies the changes requested through the runtime API, either on this node alone or through
+/// the cluster.
+#[async_trait]
+pub trait Authority: Send + Sync {
+    /// Commits a change and returns once this node has applied it. Gives up if the change is not
+    /// committed by `deadline`.
+    async fn propose(&self, stage: &ActivePlan, change: Change, by: &Requester, deadline: Instant)
+    -> Applied;
+
+    /// Waits until this node has applied every change that any node acknowledged before the call,
+    /// so that subsequent reads are not stale.
+    ///
+    /// # Errors
+    /// Returns the reason why the local state may be stale.
+    async fn catch_up(&self, _deadline: Instant) -> Applied {
+        Ok(())
+    }
+
+    /// Returns true if changes are replicated to other nodes.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
+    /// Submits TLS files for replication to the other cluster nodes, after runtime API commands have
+    /// changed them on this node.
+    fn spread(&self, _copies: Vec<FileCopy>) {}
+
+    /// Returns true if this node runs the tasks that only one node of a cluster may run. The only such task
+    /// is ordering ACME certificates.
+    fn speaks(&self) -> bool {
+        true
+    }
+
+    /// Called once just before the proxy engine starts. Changes may be applied to the active plan (the
+    /// compiled configuration) from then on.
+    fn begin(&self, _stage: &Arc<ActivePlan>) {}
+
+    /// Called after a reload has activated a new plan.
+    fn reloaded(&self) {}
+}
+
+/// `Authority` implementation for a node without a cluster, which applies every runtime API change
+/// immediately.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Local;
+
+#[async_trait]
+impl Authority for Local {
+    async fn propose(
+        &self,
+        stage: &ActivePlan,
+        change: Change,
+        _by: &Requester,
+        _deadline: Instant,
+    ) -> Applied {
+        stage.with(|plan| change.apply(plan))
+    }
+}
+
+/// Holds the active plan (the compiled configuration) and keeps runtime API changes from overlapping with a
+/// reload.
+///
+/// A change either completes before a reload copies the runtime state, or is applied to the new plan.
+#[derive(Debug)]
+pub struct ActivePlan {
+    plan: Arc<ArcSwap<Plan>>,
+    /// Held while the plan is being modified or replaced.
+    write_lock: Mutex<()>,
+}
+
+impl ActivePlan {
+    /// Wraps the shared pointer to the active plan (the compiled configuration).
+    pub fn new(plan: Arc<ArcSwap<Plan>>) -> Self {
+        Self { plan, write_lock: Mutex::new(()) }
+    }
+
+    /// Returns the active plan for reading.
+    pub fn plan(&self) -> Arc<Plan> {
+        self.plan.load_full()
+    }
+
+    /// Runs `change` on the active plan (the compiled configuration), blocking reloads until it returns.
+    pub fn with<T>(&self, change: impl FnOnce(&Plan) -> T) -> T {
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&self.plan.load())
+    }
+
+    /// Activates the compiled configuration `plan` after the callback `succeed` has transferred the runtime
+    /// state to it. Returns the previous configuration.
+    #[doc(hidden)]
+    pub fn replace(&self, plan: &Arc<Plan>, succeed: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
+        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        succeed(&self.plan.load(), plan);
+        self.plan.swap(Arc::clone(plan))
+    }
+}

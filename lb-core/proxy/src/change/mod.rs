@@ -1,0 +1,344 @@
+//! Runtime state changes as serialisable values. They refer to objects by name, so that a cluster
+//! can commit them before applying them.
+
+pub use apply::VERSION_CONFLICT;
+
+mod apply;
+mod authority;
+mod check;
+mod clear;
+mod file;
+mod replicated;
+
+#[doc(hidden)]
+pub use authority::COMMIT_TIMEOUT;
+pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
+pub use replicated::{added_servers, pristine_lists, renumber_patterns, settle_patterns};
+
+use crate::acl::Reference;
+use crate::compile::Plan;
+use crate::lease::FrontendState;
+use crate::proxy::Backend;
+use crate::sample::Sample;
+use crate::server::{Server, ServerState};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A change to the runtime state, requested through the runtime API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Sets a server's weight.
+    Weight {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// The new weight, from 0 to 256.
+        weight: u32,
+    },
+    /// Sets a server's administrative state.
+    State {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// The new administrative state.
+        state: ServerState,
+    },
+    /// Forces a server's operational state, as if health checks had determined it.
+    Health {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// The new state, encoded as in `srv_op_state`.
+        health: u8,
+    },
+    /// Sets a server's `maxconn`.
+    ServerMaxconn {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// The connection limit, or 0 for unlimited.
+        maxconn: u32,
+    },
+    /// Sets a frontend's `maxconn`.
+    FrontendMaxconn {
+        /// The frontend name.
+        frontend: String,
+        /// The connection limit, or 0 for unlimited.
+        maxconn: u32,
+    },
+    /// Sets the global `maxconn`.
+    GlobalMaxconn {
+        /// The process-wide connection limit.
+        maxconn: u32,
+    },
+    /// Sets a server's address and port.
+    Address {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// The new IP address, or `None` to keep the current one.
+        ip: Option<IpAddr>,
+        /// The new port, or `None` to keep the current one.
+        port: Option<u16>,
+    },
+    /// Creates a backend (`add backend`).
+    AddBackend {
+        /// The name of the new backend.
+        backend: String,
+        /// The named `defaults` section that the backend inherits from.
+        defaults: String,
+        /// True for `mode http`, false for `mode tcp`, or `None` to inherit the mode from the
+        /// `defaults` section.
+        http: Option<bool>,
+        /// The backend's `guid`, if given.
+        guid: Option<String>,
+    },
+    /// Deletes a backend (`del backend`).
+    DeleteBackend {
+        /// The backend name.
+        backend: String,
+    },
+    /// Adds a server to a backend (`add server`).
+    AddServer {
+        /// The backend name.
+        backend: String,
+        /// The name of the new server.
+        server: String,
+        /// The address and options, as they would follow the name on a `server` line.
+        words: Vec<String>,
+    },
+    /// Removes a server from a backend (`del server`).
+    DeleteServer {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+    },
+    /// Enables or disables a server's health checks or agent checks.
+    Checks {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// True for the agent check, false for the health check.
+        agent: bool,
+        /// Whether the checks run.
+        enabled: bool,
+    },
+    /// Enables, disables or shuts down a frontend.
+    Frontend {
+        /// The frontend name.
+        frontend: String,
+        /// Whether the frontend accepts new connections after the change.
+        entrance: FrontendState,
+    },
+    /// Publishes or unpublishes a backend.
+    Publish {
+        /// The backend name.
+        backend: String,
+        /// Whether rules may select the backend.
+        published: bool,
+    },
+    /// Sets the address, port or `agent-send` string of a server's checks.
+    Aim {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// True for the agent check, false for the health check.
+        agent: bool,
+        /// The check settings to change.
+        aim: CheckTarget,
+    },
+    /// Forces a server up or down, as if its agent had reported that state.
+    Agent {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// Whether the server is marked as up.
+        up: bool,
+    },
+    /// Sets the hostname from which a server's address is resolved.
+    Fqdn {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// The new hostname.
+        name: String,
+    },
+    /// Edits a map or an ACL pattern list.
+    Patterns {
+        /// The file name of the list, or `#<id>`.
+        list: String,
+        /// The edit to apply.
+        edit: PatternEdit,
+    },
+    /// Sets a process-wide rate limit.
+    RateLimit {
+        /// True for the session rate, false for the connection rate.
+        sessions: bool,
+        /// The limit per second, or 0 for unlimited.
+        max: u32,
+    },
+    /// Sets a process-wide variable.
+    Variable {
+        /// The variable name, including its scope.
+        name: String,
+        /// The new value.
+        value: Value,
+    },
+    /// Edits a certificate or another file in the TLS store.
+    Tls(crate::tls::Edit),
+    /// Resets all counters of one server.
+    ClearServer {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+    },
+    /// Resets the recorded maxima, or all counters (`clear counters`).
+    ClearCounters {
+        /// Whether to reset every counter rather than only the maxima.
+        all: bool,
+    },
+    /// Enables or disables TLS towards a server.
+    Encryption {
+        /// The backend name.
+        backend: String,
+        /// The server name.
+        server: String,
+        /// Whether connections to the server use TLS.
+        encrypted: bool,
+    },
+}
+
+/// The value of a variable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)] // The variants mirror the sample types.
+pub enum Value {
+    Bool(bool),
+    Int(i64),
+    Ip(IpAddr),
+    Str(Vec<u8>),
+    Bin(Vec<u8>),
+}
+
+impl From<Sample<'_>> for Value {
+    fn from(sample: Sample<'_>) -> Self {
+        match sample {
+            Sample::Bool(on) => Self::Bool(on),
+            Sample::Int(number) => Self::Int(number),
+            Sample::Ip(ip) => Self::Ip(ip),
+            Sample::Str(text) | Sample::Method(_, text) => Self::Str(text.into_owned()),
+            Sample::Bin(bytes) => Self::Bin(bytes.into_owned()),
+        }
+    }
+}
+
+impl From<&Value> for Sample<'static> {
+    fn from(value: &Value) -> Self {
+        match value {
+            Value::Bool(on) => Self::Bool(*on),
+            Value::Int(number) => Self::Int(*number),
+            Value::Ip(ip) => Self::Ip(*ip),
+            Value::Str(text) => Self::owned(text.clone()),
+            Value::Bin(bytes) => Self::Bin(bytes.clone().into()),
+        }
+    }
+}
+
+/// New destination and `agent-send` string of a check. `None` keeps the current setting.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)] // The fields mirror the `set server` keywords.
+pub struct CheckTarget {
+    pub ip: Option<IpAddr>,
+    pub port: Option<u16>,
+    pub send: Option<String>,
+}
+
+/// An edit to a map or an ACL pattern list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PatternEdit {
+    /// Adds entries to the list.
+    Add {
+        /// The version to add to, or `None` for the current one.
+        version: Option<u32>,
+        /// The patterns to add, each with a value if the list is a map.
+        entries: Vec<(String, Option<String>)>,
+    },
+    /// Replaces the value of every entry with a given key.
+    Set {
+        /// The key, or `#<entry id>`.
+        key: String,
+        /// The new value.
+        value: String,
+    },
+    /// Removes every entry with a given key.
+    Delete {
+        /// The key, or `#<entry id>`.
+        key: String,
+    },
+    /// Removes all entries from one version of the list.
+    Clear {
+        /// The version to clear, or `None` for the current one.
+        version: Option<u32>,
+    },
+    /// Allocates new versions of a map or ACL pattern list, up to and including `version` (`prepare map`,
+    /// `prepare acl`).
+    Prepare {
+        /// The new version number.
+        version: u32,
+    },
+    /// Makes a prepared version the current one.
+    Commit {
+        /// The version to commit.
+        version: u32,
+    },
+    /// Replaces the value of a single entry, identified by key and position.
+    SetNth {
+        /// The key of the entry.
+        key: String,
+        /// Zero-based index among the entries with this key.
+        nth: u32,
+        /// The new value.
+        value: String,
+    },
+    /// Removes a single entry, identified by key and position.
+    DeleteNth {
+        /// The key of the entry.
+        key: String,
+        /// Zero-based index among the entries with this key.
+        nth: u32,
+    },
+}
+
+/// Finds a map or ACL pattern list by file name or `#<id>`.
+#[doc(hidden)]
+pub fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Reference>, String> {
+    let id = name.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
+    let found = plan.references.iter().find(|reference| match id {
+        Some(id) => reference.id() == id,
+        None => reference.file.as_deref() == Some(name),
+    });
+    found.ok_or_else(|| "No such ACL or map.".to_owned())
+}
+
+/// Finds a backend by name.
+#[doc(hidden)]
+pub fn backend(plan: &Plan, name: &str) -> Result<Arc<Backend>, String> {
+    plan.backends.find(name).ok_or_else(|| "No such backend.".to_owned())
+}
+
+/// Finds a server by backend name and server name.
+#[doc(hidden)]
+pub fn find(plan: &Plan, backend_name: &str, server: &str) -> Result<Arc<Server>, String> {
+    backend(plan, backend_name)?.servers.find(server).ok_or_else(|| "No such server.".to_owned())
+}

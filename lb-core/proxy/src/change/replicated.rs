@@ -1,0 +1,189 @@
+//! Applies runtime API changes that are replicated through the Raft log. All nodes apply them in the same
+//! order, possibly more than once, and each node applies them on top of its own configuration.
+
+use super::Applied;
+use super::{Change, PatternEdit, find, find_list};
+use crate::acl::Versions;
+use crate::compile::{self, Plan};
+use crate::lease::FrontendState;
+use crate::proxy::Backend;
+use crate::server::admin;
+use std::sync::Arc;
+
+impl Change {
+    /// Returns true if the change is replicated to the other nodes through the log. These changes
+    /// stay local:
+    /// - clearing counters, which are per node;
+    /// - certificate edits, because private keys must never enter the log
+    ///   ([`Authority::spread`](crate::change::Authority::spread));
+    /// - toggling TLS to a server, which nodes running older versions cannot disable;
+    /// - shutting down a frontend, which lasts for the lifetime of the process;
+    /// - adding or deleting backends at runtime.
+    pub fn is_shared(&self) -> bool {
+        !matches!(
+            self,
+            Self::ClearCounters { .. }
+                | Self::ClearServer { .. }
+                | Self::AddBackend { .. }
+                | Self::DeleteBackend { .. }
+                | Self::Tls(_)
+                | Self::Encryption { .. }
+                | Self::Frontend { entrance: FrontendState::Shut, .. }
+        )
+    }
+
+    /// Rewrites the change so that it means the same on every node. Pattern entry IDs are
+    /// node-local, so they are replaced by key and position.
+    ///
+    /// # Errors
+    /// Fails if the entry does not exist.
+    pub fn portable(self, plan: &Plan) -> Result<Self, String> {
+        let Self::Patterns { list, edit } = self else { return Ok(self) };
+        let ordinal = |key: &str| find_list(plan, &list).ok()?.versions().ordinal(key);
+        let edit = match edit {
+            PatternEdit::Set { key, value } if key.starts_with("#0x") => {
+                let (key, nth) = ordinal(&key).ok_or("entry not found.")?;
+                PatternEdit::SetNth { key, nth, value }
+            }
+            PatternEdit::Delete { key } if key.starts_with("#0x") => {
+                let (key, nth) = ordinal(&key).ok_or("Key not found.")?;
+                PatternEdit::DeleteNth { key, nth }
+            }
+            edit => edit,
+        };
+        Ok(Self::Patterns { list, edit })
+    }
+
+    /// Applies a replicated change idempotently: a change that is already in effect is not an
+    /// error, and list entries that exist with the same value are not added again.
+    ///
+    /// # Errors
+    /// Fails if the target does not exist or the change is not allowed.
+    pub fn settle(&self, plan: &Plan) -> Applied {
+        match self {
+            Self::DeleteServer { backend, server } => {
+                let Ok(found) = find(plan, backend, server) else { return Ok(()) };
+                // A server can only be deleted while in maintenance mode. The node that received `del
+                // server` has checked that, but the server's state may differ on this node, so force
+                // maintenance mode.
+                found.set_admin(admin::FORCED_MAINT, 0);
+                compile::delete_server(plan, &*super::backend(plan, backend)?, server)
+            }
+            Self::Patterns { list, edit } => settle_patterns(plan, list, [edit]).pop().unwrap_or(Ok(())),
+            change => change.apply(plan),
+        }
+    }
+
+    /// Returns true if the change deletes a server that still has connections and must therefore
+    /// wait. Also puts that server into maintenance.
+    pub fn is_delayed(&self, plan: &Plan) -> bool {
+        let Self::DeleteServer { backend, server } = self else { return false };
+        let Ok(found) = find(plan, backend, server) else { return false };
+        // Stop sending new connections to the server.
+        found.set_admin(admin::FORCED_MAINT, 0);
+        matches!(compile::removable(plan, &found), Err(compile::DeleteBlocker::Transient(_)))
+    }
+
+    /// Returns true if the change targets an existing server that was created by `add server`.
+    pub fn is_of_added(&self, plan: &Plan) -> bool {
+        let found = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
+        found.is_some_and(|server| server.dynamic && !server.discovered)
+    }
+
+    /// Returns the list name and the edit, if this change edits a map or ACL.
+    pub fn as_patterns(&self) -> Option<(&str, &PatternEdit)> {
+        match self {
+            Self::Patterns { list, edit } => Some((list, edit)),
+            _ => None,
+        }
+    }
+
+    /// Returns the backend and server names, if this is a replicated change that targets a server.
+    pub fn server(&self) -> Option<(&str, &str)> {
+        match self {
+            Self::Weight { backend, server, .. }
+            | Self::State { backend, server, .. }
+            | Self::Health { backend, server, .. }
+            | Self::ServerMaxconn { backend, server, .. }
+            | Self::Address { backend, server, .. }
+            | Self::AddServer { backend, server, .. }
+            | Self::DeleteServer { backend, server }
+            | Self::Checks { backend, server, .. }
+            | Self::Aim { backend, server, .. }
+            | Self::Agent { backend, server, .. }
+            | Self::Fqdn { backend, server, .. } => Some((backend, server)),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the backend and server names of all servers created by `add server`.
+pub fn added_servers(plan: &Plan) -> Vec<(String, String)> {
+    let of = |backend: &Arc<Backend>| -> Vec<_> {
+        let servers = backend.servers.load();
+        let added = servers.iter().filter(|server| server.dynamic && !server.discovered);
+        added.map(|server| (backend.name.clone(), server.name.clone())).collect()
+    };
+    plan.backends.load().iter().flat_map(of).collect()
+}
+
+/// Applies several edits to one map or ACL idempotently, rebuilding it only once. Returns the
+/// result of each edit.
+pub fn settle_patterns<'a>(
+    plan: &Plan,
+    list: &str,
+    edits: impl IntoIterator<Item = &'a PatternEdit>,
+) -> Vec<Applied> {
+    let reference = match find_list(plan, list) {
+        Ok(reference) => reference,
+        Err(why) => return edits.into_iter().map(|_| Err(why.clone())).collect(),
+    };
+    let kind = if reference.is_map() { "map" } else { "acl" };
+    let made = reference.change(|versions| {
+        Ok::<_, String>(edits.into_iter().map(|edit| edit.apply_idempotent(versions, kind)).collect())
+    });
+    made.unwrap_or_default()
+}
+
+/// Sets the current and latest version numbers of a map or ACL (see `prepare map`), so that they
+/// match those on the other cluster nodes.
+pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
+    if let Ok(reference) = find_list(plan, list) {
+        let _ = reference.change(|versions| {
+            versions.renumber(current, next);
+            Ok(())
+        });
+    }
+}
+
+/// Returns the names of the maps and ACLs that no command has modified since they were loaded.
+pub fn pristine_lists(plan: &Plan) -> Vec<String> {
+    let pristine = plan.references.iter().filter(|reference| !reference.is_edited());
+    pristine.map(|reference| reference.name()).collect()
+}
+
+impl PatternEdit {
+    fn apply_idempotent(&self, versions: &mut Versions, kind: &str) -> Applied {
+        match self {
+            Self::Add { version, entries } => {
+                // The `prepare map` or `prepare acl` command that allocated this version of the list may
+                // have run only on another node, so allocate the version here too.
+                version.iter().for_each(|version| versions.prepare(*version));
+                for (key, value) in versions.lacking(*version, entries) {
+                    versions.add(*version, key, value.as_deref(), kind)?;
+                }
+                Ok(())
+            }
+            Self::Prepare { version } => {
+                versions.prepare(*version);
+                Ok(())
+            }
+            Self::Commit { version } if *version == versions.current() => Ok(()),
+            Self::Commit { version } => {
+                versions.prepare(*version);
+                versions.commit(*version)
+            }
+            edit => edit.apply(versions, kind),
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Schedules checks: one task per server and check kind, all on the control thread.
+
+use super::agent::{self, Administrative};
+use super::script::run::{self, CheckTarget};
+use super::{CheckContext, CheckSpec, Method, Probe, ProbePolicy, Report, Status, Wake, pace};
+use crate::plan::Plan;
+use crate::proxy::Backend;
+use crate::server::{Operational, Server, ServerState};
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use tokio::task::{AbortHandle, JoinSet};
+
+/// All check tasks, spawned on the calling thread's `LocalSet`. Dropping this aborts them.
+#[doc(hidden)]
+pub struct Drivers {
+    policy: Arc<dyn ProbePolicy>,
+    /// Reference time for aligning check schedules.
+    started: Instant,
+    tasks: JoinSet<()>,
+    /// Tasks keyed by server uid and by whether they run an agent check.
+    running: HashMap<(usize, bool), CheckTask>,
+}
+
+struct CheckTask {
+    server: Arc<Server>,
+    task: AbortHandle,
+    config: Rc<RefCell<TaskConfig>>,
+}
+
+/// Configuration of a check task. A reload may replace it between two checks.
+#[derive(Clone)]
+struct TaskConfig {
+    plan: Arc<Plan>,
+    backend: Arc<Backend>,
+    watch: Arc<CheckSpec>,
+}
+
+impl Drivers {
+    pub fn new(policy: Arc<dyn ProbePolicy>) -> Self {
+        Self { policy, started: Instant::now(), tasks: JoinSet::new(), running: HashMap::new() }
+    }
+
+    /// Switches to a newly loaded configuration: keeps the check tasks of servers that remain, aborts those
+    /// of removed servers and starts tasks for new ones.
+    pub fn serve(&mut self, plan: &Arc<Plan>) {
+        let mut before = std::mem::take(&mut self.running);
+        let mut new = Vec::new();
+        for backend in plan.backends.load().iter() {
+            for watch in backend.watches.load().iter() {
+                let key = (watch.server.uid, watch.agent);
+                let (plan, backend, watch) = (Arc::clone(plan), Arc::clone(backend), Arc::clone(watch));
+                let config = TaskConfig { plan, backend, watch };
+                match before.remove(&key) {
+                    Some(running) => {
+                        running.config.replace(config);
+                        self.running.insert(key, running);
+                    }
+                    None => new.push(config),
+                }
+            }
+        }
+        for ((_, agent), gone) in before {
+            gone.task.abort();
+            self.policy.rests(&gone.server, agent);
+        }
+        while self.tasks.try_join_next().is_some() {}
+        let interval =
+            |config: &TaskConfig| config.watch.probe().map_or(Duration::ZERO, |probe| probe.interval(false));
+        let intervals: Vec<Duration> = new.iter().map(interval).collect();
+        let delays = pace::initial_delays(&intervals, plan.checks.max_spread);
+        for (config, delay) in new.into_iter().zip(delays) {
+            self.spawn(config, delay);
+        }
+    }
+
+    fn spawn(&mut self, config: TaskConfig, delay: Duration) {
+        let (server, agent) = (Arc::clone(&config.watch.server), config.watch.agent);
+        let key = (server.uid, agent);
+        if let Some(probe) = config.watch.probe().filter(|_| !agent) {
+            probe.set_shared(self.policy.is_shared());
+        }
+        let config = Rc::new(RefCell::new(config));
+        let (own, policy, started) = (Rc::clone(&config), Arc::clone(&self.policy), self.started);
+        let held = Arc::clone(&server);
+        let task = self.tasks.spawn_local(async move {
+            if let Some(probe) = if agent { &server.agent } else { &server.check } {
+                Driver { server: &server, probe, orders: own, started }.run(delay, &*policy).await;
+            }
+        });
+        self.running.insert(key, CheckTask { server: held, task, config });
+    }
+}
+
+impl Drop for Drivers {
+    fn drop(&mut self) {
+        for ((_, agent), running) in self.running.drain() {
+            self.policy.rests(&running.server, agent);
+        }
+    }
+}
+
+struct Driver<'a> {
+    server: &'a Arc<Server>,
+    probe: &'a Probe,
+    orders: Rc<RefCell<TaskConfig>>,
+    started: Instant,
+}
+
+/// Guard that marks a check as in progress until it is dropped.
+struct InProgressGuard<'a>(&'a Probe);
+
+impl<'a> InProgressGuard<'a> {
+    fn new(probe: &'a Probe) -> Self {
+        probe.running.store(true, Relaxed);
+        Self(probe)
+    }
+}
+
+impl Drop for InProgressGuard<'_> {
+    fn drop(&mut self) {
+        self.0.running.store(false, Relaxed);
+    }
+}
+
+impl Driver<'_> {
+    /// Runs checks until the task is aborted.
+    async fn run(&self, delay: Duration, policy: &dyn ProbePolicy) {
+        let (server, probe) = (self.server, self.probe);
+        let mut due = probe.due().unwrap_or_else(|| Instant::now() + delay);
+        // A check that finishes before this time and repeats the previous outcome counts towards neither
+        // `rise` nor `fall`.
+        let mut counts_from = due;
+        loop {
+            probe.set_due(due);
+            due = self.wait(due, policy).await;
+            counts_from = counts_from.min(due);
+            let config = self.orders.borrow().clone();
+            let watch = &config.watch;
+            let asked = CheckContext { server, probe, watch };
+            if !probe.is_active() {
+                policy.rests(server, probe.agent);
+            }
+            if !probe.is_active() || !policy.wants(asked) {
+                due = next_due_after_skip(due, probe.pace.inter);
+                continue;
+            }
+            let busy = InProgressGuard::new(probe);
+            // The callback below sets `early` if this check ran on demand and does not replace the next
+            // scheduled check.
+            //
+            // The check's future is boxed so that idle tasks stay small and successive checks reuse the
+            // same memory.
+            let mut early = false;
+            let report = Box::pin(self.check(&config, watch, |mut report| {
+                // An on-demand check counts as an extra (`early`) check only if it has the same outcome as
+                // the previous check and finishes before the next scheduled one is due. Otherwise it
+                // replaces the scheduled check.
+                early = Instant::now() < counts_from && probe.last().outcome == report.status.outcome();
+                report.early = early;
+                // Apply an agent's reply before closing the connection, because the agent may treat the
+                // close as confirmation that the reply took effect.
+                if watch.agent && probe.is_active() {
+                    self.apply_agent_reply(&config.backend, report)
+                } else {
+                    report
+                }
+            }))
+            .await;
+            drop(busy);
+            // Discard the result if the server entered maintenance during the check.
+            if probe.is_active() {
+                policy.found(asked, &report);
+            }
+            if server.state() == Operational::Starting {
+                // During slow start the server's connection limit rises over time, so dispatch queued
+                // requests now instead of waiting for a request to finish.
+                server.farm.dispatch(server);
+            }
+            if early {
+                continue;
+            }
+            let interval = probe.interval(server.state() == Operational::Stopped);
+            let next = pace::spread(interval, config.plan.checks.spread, fastrand::f64());
+            due = self.started + pace::align_to_slot(self.started.elapsed() + next, interval);
+            counts_from = due;
+        }
+    }
+
+    /// Waits until `due`, or until live traffic or the cluster's check policy requests an earlier check.
+    /// Returns the due time, which errors observed in traffic may have moved earlier.
+    async fn wait(&self, mut due: Instant, policy: &dyn ProbePolicy) -> Instant {
+        let probe = self.probe;
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep_until(due.into()) => return due,
+                () = probe.wakeup.notified() => {}
+            }
+            if let Some(report) = probe.take_observed().filter(|_| probe.is_active()) {
+                let watch = Arc::clone(&self.orders.borrow().watch);
+                policy.found(CheckContext { server: self.server, probe, watch: &watch }, &report);
+            }
+            if probe.take_wake_request(Wake::Look) && probe.is_active() {
+                let watch = Arc::clone(&self.orders.borrow().watch);
+                policy.look(CheckContext { server: self.server, probe, watch: &watch });
+            }
+            if probe.take_wake_request(Wake::Soon) {
+                let soon = self.server.config.check.fastinter.unwrap_or(probe.pace.inter);
+                due = due.min(Instant::now() + soon);
+            }
+            if probe.take_wake_request(Wake::Now) {
+                return due;
+            }
+        }
+    }
+
+    async fn check(
+        &self,
+        config: &TaskConfig,
+        watch: &CheckSpec,
+        on_report: impl FnOnce(Report) -> Report,
+    ) -> Report {
+        let TaskConfig { plan, backend, .. } = config;
+        let script = match &watch.method {
+            Method::Script(script) => script,
+            Method::External(program) => {
+                return on_report(program.run(self.server, backend, self.probe.pace.inter).await);
+            }
+        };
+        let exchange = script.is_dynamic().then(|| {
+            let mut exchange = plan.checks.exchange();
+            exchange.backend = Some(Arc::clone(backend));
+            exchange.server = Some(Arc::clone(self.server));
+            exchange
+        });
+        let subject = CheckTarget {
+            server: self.server,
+            address: watch.address.as_ref(),
+            port: watch.port,
+            proxy_header: watch.introduces,
+            health: !watch.agent,
+            timeouts: &backend.timeouts,
+            inter: self.probe.pace.inter,
+            bufsize: plan.bufsize,
+            max_headers: plan.max_headers,
+            exchange,
+        };
+        run::run(script, subject, on_report).await
+    }
+
+    /// Applies an agent's reply to the server and returns the report to log.
+    fn apply_agent_reply(&self, backend: &Backend, report: Report) -> Report {
+        let (server, probe) = (self.server, self.probe);
+        let line = match report.status {
+            Status::Checked => String::from_utf8_lossy(&report.info).into_owned(),
+            // If the agent's reply line is incomplete, keep the previous status and update only the
+            // description.
+            Status::Unknown => return Report { status: probe.last().report.status, ..report },
+            _ => return report,
+        };
+        let words = agent::parse(&line);
+        if let Some((_, up)) = words.health {
+            probe.set_health(|health| health.set(if up { health.top() } else { 0 }));
+        }
+        administer(server, words.admin);
+        let mut warning = None;
+        if let Some(word) = words.weight {
+            match agent::weight(word, server.config.weight, backend.balance.is_dynamic()) {
+                Ok(weight) => server.set_weight(weight),
+                Err(text) => warning = Some(text),
+            }
+        }
+        if let Some(word) = words.maxconn {
+            match word.parse() {
+                Ok(maxconn) => server.set_maxconn(maxconn),
+                Err(_) => {
+                    warning.get_or_insert("maxconn string empty or preceded by garbage");
+                }
+            }
+        }
+        let duration = report.duration;
+        let new = |status, info: String| Report { duration, ..Report::new(status, info) };
+        match (words.health, words.unknown, warning) {
+            (Some((word, up)), unknown, warning) => {
+                // The check's description normally includes the comment from the agent's reply. If the
+                // reply has an unknown word or caused a parse warning, show that instead. The exception is
+                // a reply that reports the server down: its comment, if any, takes priority.
+                let odd = unknown.or(warning).filter(|_| up || words.comment.is_empty());
+                let text = odd.unwrap_or(words.comment);
+                let text = if text.is_empty() { String::new() } else { format!(" ({text})") };
+                new(if up { Status::L7Ok } else { Status::L7Status }, format!("via agent : {word}{text}"))
+            }
+            (None, Some(word), _) => new(Status::Checked, format!("agent reports an error : {word}")),
+            (None, None, Some(text)) => new(Status::Checked, format!("agent warns : {text}")),
+            (None, None, None) => new(Status::Checked, String::new()),
+        }
+    }
+}
+
+/// Returns when a check that was skipped is next due. Advancing by a whole interval keeps the checks of
+/// different servers staggered.
+fn next_due_after_skip(due: Instant, inter: Duration) -> Instant {
+    let now = Instant::now();
+    if due > now { due } else { (due + inter).max(now) }
+}
+
+fn administer(server: &Arc<Server>, word: Option<Administrative>) {
+    let state = match word {
+        Some(Administrative::Ready) => ServerState::Ready,
+        Some(Administrative::Drain) => ServerState::Drain,
+        Some(Administrative::Maint) => ServerState::Maint,
+        None => return,
+    };
+    server.administer(state);
+}

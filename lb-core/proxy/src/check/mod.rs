@@ -1,0 +1,150 @@
+//! Health checks and agent checks, and their effect on server state.
+//!
+//! The rise/fall counter ([`Health`]), the check intervals ([`Pace`]), the reactions to traffic errors
+//! ([`observe`]) and response parsing perform no I/O. The `driver` module runs the checks on the control
+//! thread, a background thread that carries no client traffic.
+//!
+//! Each result passes through the `ProbePolicy` trait, which lets a cluster decide which node runs a check
+//! and whether its result counts. `Server::turn` then changes the server's state, reports the change and
+//! redistributes queued requests.
+
+mod agent;
+mod announce;
+#[doc(hidden)]
+pub mod driver;
+mod external;
+mod health;
+pub mod observe;
+mod pace;
+mod policy;
+mod probe;
+mod script;
+mod status;
+#[doc(hidden)]
+pub mod status_text;
+#[cfg(test)]
+mod tests;
+
+#[doc(hidden)]
+pub use crate::compat::check::*;
+pub use announce::{Announcer, Moved};
+pub use external::External;
+pub use health::Health;
+pub use observe::Event;
+pub use pace::Pace;
+pub use policy::{CheckContext, ProbePolicy, Unconditional};
+#[doc(hidden)]
+pub use probe::DEFAULT_RISE;
+pub use probe::{Last, Observed, Probe, Wake};
+pub use script::Script;
+pub(crate) use script::{agent as agent_script, checks as check_script};
+pub use status::{Outcome, Report, Status};
+#[doc(hidden)]
+pub use status_text::status_text;
+
+use crate::exchange::{Exchange, Session, Times};
+use crate::plan::fingerprint;
+use crate::proxy::{Frontend, Listener};
+use crate::proxy_protocol::Style;
+use crate::sample::Vars;
+use crate::server::{Server, ServerAddress};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
+
+/// Configuration of one server's health check or agent check.
+#[derive(Clone, Debug)]
+pub struct CheckSpec {
+    /// The checked server.
+    pub server: Arc<Server>,
+    /// Whether this is an agent check rather than a health check.
+    pub agent: bool,
+    /// The script or external program that performs the check.
+    pub method: Method,
+    /// Address to check instead of the server's address.
+    pub address: Option<ServerAddress>,
+    /// Port to check instead of the server's port.
+    pub port: Option<u16>,
+    /// PROXY protocol header sent at the start of a check, unless the script overrides it.
+    pub introduces: Option<Style>,
+    /// Fingerprint of the check settings shared by all servers of the backend.
+    pub(crate) backend_fingerprint: u64,
+    /// Cached result of [`Self::definition`].
+    pub(crate) cached_definition: OnceLock<u64>,
+}
+
+impl CheckSpec {
+    /// Returns the runtime state of this check.
+    pub fn probe(&self) -> Option<&Probe> {
+        if self.agent { self.server.agent.as_deref() } else { self.server.check.as_deref() }
+    }
+
+    /// Returns a fingerprint of this check's configuration, excluding its target. It is identical
+    /// on all nodes.
+    pub fn definition(&self) -> u64 {
+        let line = &self.server.config;
+        *self
+            .cached_definition
+            .get_or_init(|| fingerprint(&(self.backend_fingerprint, &line.check, &line.others, line.ssl)))
+    }
+
+    /// Returns a string that identifies the check's current target address and port.
+    pub fn place(&self) -> String {
+        let at = |address: &ServerAddress| match address {
+            ServerAddress::Unix(path) | ServerAddress::Abstract(path) => path.to_string(),
+            other => other.to_string(),
+        };
+        let elsewhere = self.address.as_ref().map(at).unwrap_or_default();
+        format!("{} {elsewhere} {}", at(&self.server.address()), self.port.unwrap_or_default())
+    }
+}
+
+/// How a server is checked.
+#[derive(Clone, Debug)]
+pub enum Method {
+    /// Runs a `tcp-check` or `http-check` script.
+    Script(Arc<Script>),
+    /// Runs an `external-check` program.
+    External(Arc<External>),
+}
+
+/// Process-wide check settings.
+#[derive(Debug)]
+pub struct Settings {
+    /// `spread-checks`, in percent.
+    pub spread: u32,
+    /// `max-spread-checks`.
+    pub max_spread: Option<Duration>,
+    /// Placeholder frontend and listener for expressions evaluated during a check, which has no
+    /// client.
+    pub side: (Arc<Frontend>, Arc<Listener>),
+}
+
+impl Settings {
+    /// Creates a dummy exchange for evaluating expressions without a client.
+    pub(crate) fn exchange(&self) -> Box<Exchange> {
+        let (frontend, listener) = &self.side;
+        let (now, wall) = (Instant::now(), SystemTime::now());
+        let session = Session {
+            number: 0,
+            protocol: None,
+            tls: None,
+            fault: None,
+            src: None,
+            dst: None,
+            listener: Arc::clone(listener),
+            accepted_at: wall,
+            accepted: now,
+            vars: Vars::default(),
+            requests: 1,
+            tracked: None,
+            shared: None,
+            attached: None,
+            expects: Default::default(),
+            proxied: None,
+            last_rule: None,
+            socket: std::sync::Weak::new(),
+            ends: (None, None),
+        };
+        Box::new(Exchange::new(Box::new(session), Arc::clone(frontend), Times::begin(now, wall)))
+    }
+}

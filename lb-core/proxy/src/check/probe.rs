@@ -1,0 +1,374 @@
+//! Runtime state of a server's checks. Like the server, it survives reloads.
+
+use super::health::Health;
+use super::observe::{Event, Reaction};
+use super::pace::Pace;
+use super::status::{Outcome, Report, Status};
+use crate::clock;
+use crate::server::{Cause, Operational, Server};
+use haproxy_cfg_parser::model::CheckOptions;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Default values of `rise` and `fall`.
+#[doc(hidden)]
+pub const DEFAULT_RISE: u32 = 2;
+const DEFAULT_FALL: u32 = 3;
+/// Default `error-limit`: the number of consecutive errors that triggers `on-error`.
+const DEFAULT_ERROR_LIMIT: u32 = 10;
+
+/// Runtime state of one server's health check or agent check.
+#[derive(Debug)]
+pub struct Probe {
+    /// Whether this is an agent check.
+    pub agent: bool,
+    /// The intervals between checks.
+    pub pace: Pace,
+    /// Whether the check is enabled (`enable health`, `disable agent`).
+    pub enabled: AtomicBool,
+    /// Set while the server is in maintenance.
+    pub paused: AtomicBool,
+    /// Set while a check is in progress.
+    pub running: AtomicBool,
+    /// Number of failed checks that lowered the health counter.
+    pub failures: AtomicU64,
+    /// Whether check results, including `observe` results, are shared with other nodes.
+    shared: AtomicBool,
+    /// Pending requests to the check task, as [`Wake`] bits.
+    wake_requests: AtomicU8,
+    /// Failure detected in live traffic (`observe`) that the check task has not processed yet.
+    observed: Mutex<Option<Report>>,
+    /// Wakes the check task.
+    pub(crate) wakeup: Notify,
+    /// Due time of the next check, once scheduled.
+    due: Mutex<Option<Instant>>,
+    last: Mutex<Last>,
+}
+
+/// A request to a check task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Wake {
+    /// Run the next check within `fastinter`.
+    Soon = 1,
+    /// Run the next check immediately.
+    Now = 2,
+    /// Re-evaluate the server's state from the existing check results, which may include those of other
+    /// cluster nodes, without running a check.
+    Look = 4,
+}
+
+/// State after the most recent check.
+#[derive(Clone, Debug)]
+pub struct Last {
+    /// The rise/fall counter.
+    pub health: Health,
+    /// The result of the check.
+    pub report: Report,
+    /// Classification of the result as passed, failed or neither.
+    pub outcome: Outcome,
+}
+
+impl Probe {
+    /// Creates the health check state, or returns `None` if health checks are not configured.
+    pub fn of_health(options: &CheckOptions) -> Option<Self> {
+        let health = Health::new(options.rise.unwrap_or(DEFAULT_RISE), options.fall.unwrap_or(DEFAULT_FALL));
+        options.enabled.then(|| Self::new(false, Pace::of_health(options), health))
+    }
+
+    /// Creates the agent check state, or returns `None` if agent checks are not configured.
+    pub fn of_agent(options: &CheckOptions) -> Option<Self> {
+        options.agent.enabled.then(|| Self::new(true, Pace::of_agent(options), Health::new(1, 1)))
+    }
+
+    fn new(agent: bool, pace: Pace, health: Health) -> Self {
+        Self {
+            agent,
+            pace,
+            enabled: AtomicBool::new(true),
+            paused: AtomicBool::new(false),
+            running: AtomicBool::new(false),
+            failures: AtomicU64::new(0),
+            shared: AtomicBool::new(false),
+            wake_requests: AtomicU8::new(0),
+            observed: Mutex::default(),
+            wakeup: Notify::new(),
+            due: Mutex::default(),
+            last: Mutex::new(Last { health, report: Report::default(), outcome: Outcome::Unknown }),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Last> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the state after the most recent check.
+    pub fn last(&self) -> Last {
+        self.lock().clone()
+    }
+
+    /// Returns whether the check is enabled and not paused.
+    pub fn is_active(&self) -> bool {
+        self.enabled.load(Relaxed) && !self.paused.load(Relaxed)
+    }
+
+    /// Returns whether the check is disabled or considers the server up.
+    pub fn allows_up(&self) -> bool {
+        !self.enabled.load(Relaxed) || self.lock().health.is_up()
+    }
+
+    /// Updates the health counter, for an agent reply, a runtime API command or the end of
+    /// maintenance.
+    pub fn set_health(&self, set: impl FnOnce(&mut Health)) {
+        set(&mut self.lock().health);
+    }
+
+    /// Returns the time to the next check, given whether the server is `down`.
+    pub fn interval(&self, down: bool) -> Duration {
+        self.pace.interval(&self.lock().health, down)
+    }
+
+    /// Sends the request `wake`, such as "check now", to the task that runs this check.
+    pub fn ask(&self, wake: Wake) {
+        self.wake_requests.fetch_or(wake as u8, Relaxed);
+        self.wakeup.notify_one();
+    }
+
+    /// Clears a pending `wake` request and returns whether it was set.
+    pub(crate) fn take_wake_request(&self, wake: Wake) -> bool {
+        self.wake_requests.fetch_and(!(wake as u8), Relaxed) & wake as u8 != 0
+    }
+
+    /// Sets whether results are shared with other nodes.
+    pub(crate) fn set_shared(&self, shared: bool) {
+        self.shared.store(shared, Relaxed);
+    }
+
+    /// Takes the failure detected in live traffic (`observe`), if one is waiting to be processed.
+    pub(crate) fn take_observed(&self) -> Option<Report> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Adopts the check result of another cluster node and sets the rise/fall counter to fully up or fully
+    /// down.
+    fn adopt_result(&self, up: bool, report: &Report) {
+        let mut last = self.lock();
+        let value = if up { last.health.top() } else { 0 };
+        last.health.set(value);
+        if report.status.is_result() {
+            last.report = report.clone();
+            last.outcome = report.status.outcome();
+        }
+    }
+
+    /// Returns when the next check is due.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        *self.due.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_due(&self, due: Instant) {
+        *self.due.lock().unwrap_or_else(PoisonError::into_inner) = Some(due);
+    }
+
+    /// Copies the check state from the same server in the configuration before a reload. Results and
+    /// schedule are copied only if `healthy` is set, which means that the check's settings are unchanged.
+    pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
+        self.enabled.store(previous.enabled.load(Relaxed), Relaxed);
+        self.failures.store(previous.failures.load(Relaxed), Relaxed);
+        if healthy {
+            self.paused.store(previous.paused.load(Relaxed), Relaxed);
+            *self.lock() = previous.last();
+            if let Some(due) = previous.due() {
+                self.set_due(due);
+            }
+        }
+    }
+
+    /// Records a result. Returns the updated counter and whether the result should be logged.
+    fn record(&self, report: &Report) -> (Health, bool) {
+        let mut last = self.lock();
+        let before = last.report.status;
+        last.report = report.clone();
+        last.outcome = report.status.outcome();
+        let counted = match last.outcome {
+            // An unreachable agent does not affect the server's health.
+            Outcome::Failed if self.agent && !report.status.has_code() => false,
+            _ if report.early => false,
+            Outcome::Failed => {
+                let counted = last.health.fail();
+                self.failures.fetch_add(u64::from(counted), Relaxed);
+                counted
+            }
+            Outcome::Passed | Outcome::Conditional => last.health.pass(),
+            Outcome::Unknown | Outcome::Neutral => false,
+        };
+        (last.health, counted || report.status != before)
+    }
+}
+
+/// Errors and successes observed in a server's live traffic.
+#[derive(Debug, Default)]
+pub struct Observed {
+    errors: AtomicU32,
+    /// Number of times `on-error` was triggered (`hanafail`).
+    pub reactions: AtomicU64,
+    /// Time of the server's last good response, in milliseconds since process start. Maintained only when
+    /// cluster nodes share their health check results.
+    answered: AtomicU64,
+    /// Time of the last failed or broken connection, in milliseconds since process start.
+    unreached: AtomicU64,
+}
+
+impl Server {
+    /// Records and logs a check result, then updates the server's state.
+    pub fn checked(self: &Arc<Self>, probe: &Probe, report: &Report) {
+        self.note(probe, report);
+        self.conclude(probe, report);
+    }
+
+    /// Records and logs a check result without changing the server's state.
+    pub fn note(&self, probe: &Probe, report: &Report) {
+        if report.status.outcome() == Outcome::Neutral {
+            probe.lock().report = report.clone();
+            return;
+        }
+        let (health, should_log) = probe.record(report);
+        if report.status.outcome() >= Outcome::Passed {
+            self.observed.errors.store(0, Relaxed);
+        }
+        if should_log && let Some(farm) = self.farm.announcer() {
+            farm.log_check(self, probe.agent, report, &health);
+        }
+    }
+
+    /// Returns the server state that the check result `report` implies, or `None` for no change. The result
+    /// must already have been recorded with [`Self::note`].
+    pub fn conclusion(&self, probe: &Probe, report: &Report) -> Option<Operational> {
+        let other_probe_allows =
+            || [&self.check, &self.agent].into_iter().flatten().all(|probe| probe.allows_up());
+        match report.status.outcome() {
+            Outcome::Failed if probe.agent && report.status != Status::L7Status => None,
+            Outcome::Failed if probe.lock().health.value() == 0 => Some(Operational::Stopped),
+            // An agent cannot override a stopping state set by the health check.
+            Outcome::Passed if probe.agent && self.state() == Operational::Stopping => None,
+            Outcome::Passed if other_probe_allows() => Some(Operational::Running),
+            Outcome::Conditional if !probe.agent && other_probe_allows() => Some(Operational::Stopping),
+            _ => None,
+        }
+    }
+
+    /// Applies the server state that the cluster agreed on, along with the check result of one of its
+    /// nodes. Returns whether the state changed.
+    pub fn adopt(self: &Arc<Self>, probe: &Probe, to: Operational, report: &Report) -> bool {
+        let up = to != Operational::Stopped;
+        if probe.lock().health.is_up() != up {
+            probe.adopt_result(up, report);
+        }
+        let agent_allows = self.agent.as_ref().is_none_or(|agent| agent.allows_up());
+        (!up || agent_allows) && self.turn(to, self.cause(report))
+    }
+
+    fn conclude(self: &Arc<Self>, probe: &Probe, report: &Report) {
+        if let Some(state) = self.conclusion(probe, report) {
+            self.turn(state, self.cause(report));
+        }
+    }
+
+    /// Returns the cause to log with a state change.
+    fn cause<'a>(&self, report: &'a Report) -> Cause<'a> {
+        // Do not repeat the reason if the check result has already been logged.
+        let already_logged = self.farm.announcer().is_some_and(|announcer| announcer.tells_checks());
+        if already_logged { Cause::Unsaid } else { Cause::Check(report) }
+    }
+
+    /// Records a success or error from live traffic, for passive health checking (`observe`). Outside a
+    /// cluster, the call costs only two memory loads if the server has no `observe` option.
+    #[inline]
+    pub fn observe(self: &Arc<Self>, event: Event) {
+        if let Some(probe) = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed)) {
+            self.record_traffic_event(probe, event);
+        }
+        if let Some(layer) = self.config.check.observe {
+            match event.is_error(layer) {
+                Some(true) => self.observe_error(event),
+                Some(false) if self.observed.errors.load(Relaxed) != 0 => {
+                    self.observed.errors.store(0, Relaxed)
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Records that the client left during a connection attempt that began at `begun`. In a cluster, a slow
+    /// attempt makes this node check the server itself: if all clients give up before `timeout connect`, no
+    /// failed connection would reveal that only this node has lost the server.
+    #[cold]
+    pub(crate) fn observe_abandoned_connect(&self, begun: std::time::Instant) {
+        const SLOW_CONNECT: Duration = Duration::from_millis(100);
+        let probe = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed));
+        if let Some(probe) = probe.filter(|_| begun.elapsed() >= SLOW_CONNECT) {
+            self.record_traffic_event(probe, Event::NotConnected);
+        }
+    }
+
+    /// Records the time of a good response or failed connection in this node's live traffic, as evidence
+    /// for the cluster's decision on the server's health.
+    fn record_traffic_event(&self, probe: &Probe, event: Event) {
+        let at = match event {
+            Event::GoodResponse => &self.observed.answered,
+            Event::NotConnected | Event::BrokenPipe => &self.observed.unreached,
+            _ => return,
+        };
+        let now = clock::millis();
+        // All threads share this cache line, so write it at most once per millisecond.
+        if at.load(Relaxed) != now && at.swap(now, Relaxed) != now && event != Event::GoodResponse {
+            probe.ask(Wake::Look);
+        }
+    }
+
+    /// Returns the time since the server's last good response, unless a connection has failed since.
+    /// Maintained only when cluster nodes share their health check results.
+    pub fn answered(&self) -> Option<Duration> {
+        let (answered, unreached) =
+            (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
+        let age = clock::millis().saturating_sub(answered);
+        (answered > unreached).then(|| Duration::from_millis(age))
+    }
+
+    /// Returns the time since the last failed connection to the server, unless a good response followed.
+    /// Like [`Self::answered`], maintained only when cluster nodes share their health check results.
+    pub fn unreached(&self) -> Option<Duration> {
+        let (answered, unreached) =
+            (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
+        let age = clock::millis().saturating_sub(unreached);
+        (unreached != 0 && unreached >= answered).then(|| Duration::from_millis(age))
+    }
+
+    #[cold]
+    fn observe_error(self: &Arc<Self>, event: Event) {
+        let Some(probe) = &self.check else { return };
+        let errors = self.observed.errors.fetch_add(1, Relaxed) + 1;
+        if errors < self.config.check.error_limit.unwrap_or(DEFAULT_ERROR_LIMIT) {
+            return;
+        }
+        let reaction = Reaction::from(self.config.check.on_error.unwrap_or_default());
+        let fails = reaction.prepare(&mut probe.lock().health);
+        if fails {
+            let text = format!("Detected {errors} consecutive errors, last one was: {}", event.text());
+            let report = Report::new(Status::Observed, text);
+            if probe.shared.load(Relaxed) {
+                *probe.observed.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
+                probe.wakeup.notify_one();
+            } else {
+                self.checked(probe, &report);
+            }
+        }
+        self.observed.errors.store(0, Relaxed);
+        self.observed.reactions.fetch_add(1, Relaxed);
+        if self.config.check.fastinter.is_some() {
+            probe.ask(Wake::Soon);
+        }
+    }
+}

@@ -1,0 +1,474 @@
+//! Adds and deletes servers at runtime (management guide 9.3 "add server", "del server").
+
+use super::ids::IdAllocator;
+use super::tls::connector;
+use super::transport::{pool_name, tlvs, transport_options};
+use super::{Context, Plan, check, guid, supported};
+use crate::check::CheckSpec;
+use crate::connect::TransportOptions;
+use crate::discover::{DiscoveredServer, Discovery, ServerChange};
+use crate::process;
+use crate::proxy::Backend;
+use crate::server::{Server, ServerAddress};
+use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
+use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse};
+use std::collections::{HashMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Server keywords that HAProxy rejects on dynamic servers.
+const STATIC_ONLY_KEYWORDS: &[&str] = &[
+    "enabled",
+    "init-addr",
+    "log-proto",
+    "max-reuse",
+    "namespace",
+    "no-check",
+    "non-stick",
+    "redir",
+    "resolve-net",
+    "resolve-opts",
+    "resolve-prefer",
+    "resolvers",
+    "socks4",
+    "stick",
+    "tcp-ut",
+];
+
+const DUPLICATE_NAME: &str = "Already exists a server with the same name in backend.";
+
+/// A compiled server that has not yet been inserted into its backend.
+struct PendingServer {
+    server: Arc<Server>,
+    watches: Vec<CheckSpec>,
+    /// The server named by `track`, if any.
+    find_tracked: Option<Arc<Server>>,
+}
+
+/// The names and ids in use in a backend, collected once for a batch of new servers.
+struct NamesInUse {
+    names: HashSet<String>,
+    ids: IdAllocator,
+}
+
+impl NamesInUse {
+    fn of(backend: &Backend) -> Self {
+        let servers = backend.servers.load();
+        Self {
+            names: servers.iter().map(|server| server.name.clone()).collect(),
+            ids: IdAllocator::new(servers.iter().map(|server| server.id), 1),
+        }
+    }
+}
+
+/// Checks whether `add server` would succeed, without adding the server.
+///
+/// # Errors
+/// Returns HAProxy's error message.
+pub(crate) fn check_server(
+    plan: &Plan,
+    backend: &Backend,
+    name: &str,
+    words: &[String],
+) -> Result<(), String> {
+    build_server(plan, backend, (name, words), false, &mut NamesInUse::of(backend)).map(drop)
+}
+
+/// Builds a server at run time from its name and `server` line arguments. It starts in maintenance with its
+/// checks disabled, unless it was found by service discovery (`discovered`).
+fn build_server(
+    plan: &Plan,
+    backend: &Backend,
+    (name, words): (&str, &[String]),
+    discovered: bool,
+    taken: &mut NamesInUse,
+) -> Result<PendingServer, String> {
+    if !backend.balance.is_dynamic() {
+        return Err("Backend must use a dynamic load balancing to support dynamic servers.".into());
+    }
+    if !taken.names.insert(name.to_owned()) {
+        return Err(DUPLICATE_NAME.into());
+    }
+    let mut line = parse_server_line(backend, name, words)?;
+    let in_file = || plan.config.proxies.iter().find(|one| one.kind.is_backend() && one.name == backend.name);
+    let section = backend.section.as_deref().or_else(in_file).ok_or("No such backend.")?;
+    if line.source.is_none() {
+        line.source = section.source.clone();
+    }
+    if !discovered {
+        // On a dynamic server, only `check-ssl` enables TLS for checks; `ssl` does not (manual 5.2
+        // "check").
+        line.others.insert(0, ("no-check-ssl", Vec::new()));
+    }
+    let mut context = Context::new(&plan.config, Some(section));
+    context.store = Arc::clone(&plan.store);
+    let pool_name = pool_name(&line, &mut context);
+    let way = TransportOptions {
+        tls: connector(&line, section, &mut context)?,
+        pool_name,
+        ..transport_options(&line, &context)?
+    };
+    let tlvs = tlvs(&line, &mut context).unwrap_or_default();
+    let address = address(&line)?;
+    let id = id(backend, &line, taken)?;
+    guid::of_server(&line).map_or(Ok(()), |guid| guid::is_free(plan, guid))?;
+    if discovered && line.check.track.is_some() {
+        return Err("'track' cannot be used with discovered servers.".into());
+    }
+    let tracked = line.check.track.as_deref().map(|word| find_tracked(plan, backend, word)).transpose()?;
+    let threads = plan.threads;
+    let mut server = Server::new(line, &backend.name, id, address, Arc::clone(&backend.farm), threads);
+    (server.way, server.tlvs) = (way, tlvs);
+    server.dynamic = true;
+    server.discovered = discovered;
+    if !discovered {
+        server.init_dynamic();
+    }
+    let server = Arc::new(server);
+    let watches = check::watches(section, &[Arc::clone(&server)], &mut context);
+    if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {
+        return Err(error.message.clone());
+    }
+    Ok(PendingServer { server, watches, find_tracked: tracked })
+}
+
+/// Adds a server, given the arguments that follow its name.
+///
+/// # Errors
+/// Returns HAProxy's error message.
+pub(crate) fn add_server(plan: &Plan, backend: &Backend, name: &str, words: &[String]) -> Result<(), String> {
+    insert_servers(
+        plan,
+        backend,
+        vec![build_server(plan, backend, (name, words), false, &mut NamesInUse::of(backend))?],
+    )
+}
+
+/// Adds discovered servers, which receive traffic at once. Returns one result per server.
+#[doc(hidden)]
+pub fn add_discovered(
+    plan: &Plan,
+    backend: &Backend,
+    line: &Discovery,
+    all: &[&DiscoveredServer],
+) -> Vec<Result<(), String>> {
+    if all.is_empty() {
+        return Vec::new();
+    }
+    let (mut taken, mut pending_servers, mut added) = (NamesInUse::of(backend), Vec::new(), Vec::new());
+    let prepare = |found: &&DiscoveredServer| {
+        let pending =
+            build_server(plan, backend, (&found.name, &words(line, found.address)), true, &mut taken)?;
+        added.push((Arc::clone(&pending.server), found.weight));
+        pending_servers.push(pending);
+        Ok(())
+    };
+    let results = all.iter().map(prepare).collect();
+    if let Err(why) = insert_servers(plan, backend, pending_servers) {
+        return vec![Err(why); all.len()];
+    }
+    for (server, weight) in added {
+        if let Some(weight) = weight {
+            server.set_weight(weight);
+        }
+        // Requests in the backend's queue can use the new server.
+        backend.farm.dispatch(&server);
+    }
+    results
+}
+
+/// Returns the `server` line arguments for a server discovered at `address`.
+fn words(line: &Discovery, address: SocketAddr) -> Vec<String> {
+    std::iter::once(address.to_string()).chain(line.line.words.iter().cloned()).collect()
+}
+
+/// Checks that the server options on each `discover` line are valid for dynamic servers.
+pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
+    let mut wrong = Vec::new();
+    for backend in plan.backends.load().iter() {
+        for line in &backend.discoveries {
+            let words = words(line, SocketAddr::from(([127, 0, 0, 1], 1)));
+            if let Err(why) =
+                build_server(plan, backend, ("discovered", &words), true, &mut NamesInUse::of(backend))
+                && why != DUPLICATE_NAME
+            {
+                let message = format!("'discover' in backend '{}' : {why}", backend.name);
+                let place = Some(line.line.place.clone());
+                wrong.push(Diagnostic { severity: Severity::Alert, place, span: None, message, help: None });
+            }
+        }
+    }
+    wrong
+}
+
+/// Carries servers found by service discovery over to a reloaded configuration. A server whose settings are
+/// unchanged is reused; otherwise it is rebuilt and inherits state like a configured server.
+pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
+    for new in plan.backends.load().iter().filter(|new| !new.discoveries.is_empty()) {
+        let Some(before) = previous.backends.find(&new.name) else { continue };
+        let servers = super::registry::servers(Some(&before));
+        let mut watches: HashMap<usize, Vec<CheckSpec>> = HashMap::new();
+        for watch in before.watches.load().iter() {
+            watches.entry(watch.server.uid).or_default().push(CheckSpec::clone(watch));
+        }
+        for line in &new.discoveries {
+            let same = before.checks == new.checks
+                && before.mode == new.mode
+                && before.discoveries.iter().any(|known| Arc::ptr_eq(known, line));
+            line.commit_connector();
+            let present = line.present();
+            let (mut kept, mut rebuilt) = (Vec::new(), Vec::new());
+            let taken = NamesInUse::of(new);
+            for found in &present {
+                match servers.get(&found.name).filter(|server| server.discovered) {
+                    Some(known) if same && known.way.tls.is_none() && !taken.names.contains(&found.name) => {
+                        let watches = watches.remove(&known.uid).unwrap_or_default();
+                        kept.push(PendingServer { server: Arc::clone(known), watches, find_tracked: None });
+                    }
+                    Some(_) => rebuilt.push(found),
+                    None => {}
+                }
+            }
+            // The insertion cannot fail, because no server in `kept` has a name that the backend already
+            // uses. Servers with a conflicting name are in `rebuilt` instead, and the loop below logs a
+            // warning for them.
+            let _ = insert_servers(plan, new, kept);
+            for (found, result) in rebuilt.iter().zip(add_discovered(plan, new, line, &rebuilt)) {
+                if let Err(why) = result {
+                    let text = format!(
+                        "backend '{}': discover: server '{}' was dropped on reload: {why}",
+                        new.name, found.name
+                    );
+                    process::report(Severity::Warning, &text);
+                    line.record(ServerChange::Drain(found.name.clone()), false);
+                }
+            }
+        }
+    }
+}
+
+/// Inserts servers into their backend, all or none.
+fn insert_servers(plan: &Plan, backend: &Backend, pending_servers: Vec<PendingServer>) -> Result<(), String> {
+    if pending_servers.is_empty() {
+        return Ok(());
+    }
+    for PendingServer { server, find_tracked: tracked, .. } in &pending_servers {
+        if let Some(tracked) = tracked {
+            server.set_tracked(Some(Arc::clone(tracked)));
+            tracked.add_tracker(server);
+            server.copy_tracked_state(tracked);
+        }
+    }
+    backend.servers.edit(|servers| {
+        let names: HashSet<&str> = pending_servers.iter().map(|new| new.server.name.as_str()).collect();
+        if servers.iter().any(|known| names.contains(known.name.as_str())) {
+            return Err(DUPLICATE_NAME.to_owned());
+        }
+        servers.extend(pending_servers.iter().map(|new| Arc::clone(&new.server)));
+        Ok(())
+    })?;
+    check::enable_session_shutdown(backend);
+    backend.watches.rcu(|known| {
+        let mut all = Vec::clone(known);
+        all.extend(pending_servers.iter().flat_map(|new| &new.watches).cloned().map(Arc::new));
+        all
+    });
+    backend.farm.changed();
+    plan.revised.send_replace(());
+    Ok(())
+}
+
+/// The reason why a server or backend cannot be deleted at the moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum DeleteBlocker {
+    /// Deletion stays blocked until the operator intervenes.
+    Permanent(&'static str),
+    /// Deletion will become possible without intervention, for example when connections finish.
+    Transient(&'static str),
+}
+
+impl DeleteBlocker {
+    /// Returns HAProxy's error message for this condition.
+    pub(crate) fn message(self) -> &'static str {
+        match self {
+            Self::Permanent(why) | Self::Transient(why) => why,
+        }
+    }
+}
+
+/// Checks whether a server can be deleted.
+///
+/// # Errors
+/// Returns the condition that prevents deletion.
+#[doc(hidden)]
+pub fn removable(plan: &Plan, server: &Server) -> Result<(), DeleteBlocker> {
+    if plan.pinned.contains(&server.uid) {
+        return Err(DeleteBlocker::Permanent(
+            "This server cannot be removed at runtime due to other configuration elements pointing to it.",
+        ));
+    }
+    if !server.in_maintenance() {
+        return Err(DeleteBlocker::Permanent("Only servers in maintenance mode can be deleted."));
+    }
+    if server.served.load(Relaxed) > 0 || server.queued.load(Relaxed) > 0 {
+        return Err(DeleteBlocker::Transient(
+            "Server still has connections attached to it, cannot remove it.",
+        ));
+    }
+    Ok(())
+}
+
+/// Deletes a server (`del server`). The server must be in maintenance, have no connections, and not be
+/// referenced elsewhere in the configuration.
+///
+/// # Errors
+/// Returns HAProxy's error message.
+pub(crate) fn delete_server(plan: &Plan, backend: &Backend, name: &str) -> Result<(), String> {
+    let gone = backend.servers.edit(|servers| {
+        let at = servers.iter().position(|known| known.name == name).ok_or("No such server.")?;
+        let server = servers.get(at).ok_or("No such server.")?;
+        removable(plan, server).map_err(DeleteBlocker::message)?;
+        Ok(servers.remove(at))
+    })?;
+    retire(plan, backend, &[gone]);
+    Ok(())
+}
+
+/// Deletes discovered servers with one edit of the backend's list.
+#[doc(hidden)]
+pub fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
+    if servers.is_empty() {
+        return;
+    }
+    let uids: HashSet<usize> = servers.iter().map(|server| server.uid).collect();
+    // The result can be ignored because the closure always returns `Ok`.
+    let _ = backend.servers.edit(|list| {
+        list.retain(|server| !uids.contains(&server.uid));
+        Ok(())
+    });
+    retire(plan, backend, servers);
+}
+
+/// Releases the checks and other references of servers that have left the backend's list.
+fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
+    for gone in servers {
+        gone.retired.store(true, Relaxed);
+        gone.way.tls.iter().for_each(|connector| plan.store.unregister_connector(connector));
+        if let Some(tracked) = gone.tracked() {
+            tracked.remove_tracker(gone);
+        }
+    }
+    backend.watches.rcu(|known| {
+        known.iter().filter(|watch| !watch.server.retired.load(Relaxed)).cloned().collect::<Vec<_>>()
+    });
+    backend.farm.changed();
+    plan.revised.send_replace(());
+}
+
+/// Parses the arguments of `add server` as a `server` line.
+fn parse_server_line(backend: &Backend, name: &str, words: &[String]) -> Result<ServerLine, String> {
+    if words.is_empty() {
+        return Err("'server' expects <name> and <addr>[:<port>] as arguments.".into());
+    }
+    // Remove the `track` option before parsing. The `server` line is parsed on its own in a temporary
+    // configuration, where the tracked server does not exist.
+    let (track, words) = without_track(words);
+    let words: Vec<String> =
+        std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();
+    let mode = backend.mode.name();
+    let muxed = |pair: &[String]| matches!(pair, [name, value] if name == "'proto'" && value != "'none'");
+    if mode == "tcp" && words.windows(2).any(muxed) {
+        return Err("MUX protocol is not usable for server.".into());
+    }
+    let text = format!("backend b\n mode {mode}\n server {}\n", words.join(" "));
+    let (config, found) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
+    if let Some(used) = config.uses.first(|word| STATIC_ONLY_KEYWORDS.contains(&word.name)) {
+        return Err(format!("'{}' option is not accepted for dynamic server", used.word.name));
+    }
+    let unmet = supported::check(&config);
+    let wrong = found.iter().chain(&unmet).find(|finding| finding.severity == Severity::Alert);
+    match (wrong, line(config)) {
+        (Some(finding), _) => Err(reason(finding)),
+        (None, Some(line)) if track.is_some() && (line.check.enabled || line.check.agent.enabled) => {
+            Err("unable to enable checks and tracking at the same time!.".into())
+        }
+        (None, Some(mut line)) => {
+            line.check.track = track;
+            Ok(line)
+        }
+        (None, None) => Err("'server' expects <name> and <addr>[:<port>] as arguments.".into()),
+    }
+}
+
+/// Quotes an argument for the configuration parser.
+pub(super) fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Extracts `track <server>`, returning its target and the remaining arguments.
+fn without_track(words: &[String]) -> (Option<String>, Vec<String>) {
+    let at = words.iter().position(|word| word == "track").filter(|at| at + 1 < words.len());
+    let Some(at) = at else { return (None, words.to_vec()) };
+    let mut others = words.to_vec();
+    let track = others.drain(at..at + 2).next_back();
+    (track, others)
+}
+
+fn line(config: Config) -> Option<ServerLine> {
+    config.proxies.into_iter().next()?.servers.into_iter().next().map(std::sync::Arc::unwrap_or_clone)
+}
+
+/// Returns a diagnostic's message without its file location prefix.
+pub(super) fn reason(finding: &Diagnostic) -> String {
+    let text = finding.message.split_once("] : ").map_or(&*finding.message, |(_, text)| text);
+    let text = match text.strip_prefix("'server ") {
+        Some(rest) => rest.split_once("' : ").map_or(text, |(_, rest)| rest),
+        None => text,
+    };
+    text.to_owned()
+}
+
+/// Returns the server's literal address. Hostnames are rejected: resolving here would block, and
+/// nothing would resolve them later.
+fn address(line: &ServerLine) -> Result<ServerAddress, String> {
+    match &line.address {
+        Address::Inet { host: Host::Name(name), .. } => {
+            Err(format!("'server' : expects an IP address or a UNIX socket here, not the hostname '{name}'."))
+        }
+        address => crate::plan::literal_address(address),
+    }
+}
+
+fn id(backend: &Backend, line: &ServerLine, taken: &mut NamesInUse) -> Result<u32, String> {
+    let servers = backend.servers.load();
+    match line.id {
+        None => Ok(taken.ids.allocate()),
+        Some(id) => match servers.iter().find(|server| server.id == id) {
+            None => Ok(id),
+            Some(known) => {
+                let place = &known.config.place;
+                Err(format!("'id' : custom id {id} already used at {place} ('server {}').", known.name))
+            }
+        },
+    }
+}
+
+/// Resolves the server named by `track`.
+fn find_tracked(plan: &Plan, backend: &Backend, word: &str) -> Result<Arc<Server>, String> {
+    let (proxy, name) = word.split_once('/').unwrap_or((&backend.name, word));
+    let found = plan.backends.find(proxy);
+    let found = found.ok_or_else(|| format!("unable to find required proxy '{proxy}' for tracking."))?;
+    let tracked = found.servers.find(name);
+    let tracked = tracked.ok_or_else(|| format!("unable to find required server '{name}' for tracking."))?;
+    if tracked.dynamic {
+        return Err(format!("unable to use {proxy}/{name} for tracking as it is a dynamic server."));
+    }
+    if tracked.check.is_none() && tracked.agent.is_none() && tracked.tracked().is_none() {
+        return Err(format!(
+            "unable to use {proxy}/{name} for tracking as it does not have any check nor agent enabled."
+        ));
+    }
+    Ok(tracked)
+}

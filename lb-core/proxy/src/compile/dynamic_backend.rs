@@ -1,0 +1,123 @@
+//! Creates backends from named `defaults` sections at runtime, and deletes backends (management
+//! guide 9.3 "add backend", "del backend").
+
+use super::dynamic::{DeleteBlocker, reason};
+use super::{Context, Options, Plan, backend, frontend, guid, registry};
+use crate::proxy::Backend;
+use haproxy_cfg_parser::model::Mode;
+use haproxy_cfg_parser::{Severity, SystemWorld};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Adds an unpublished backend without servers that inherits from the section `defaults`.
+///
+/// # Errors
+/// Fails if the name or GUID is in use, or the `defaults` section is missing or unsuitable.
+pub(crate) fn add_backend(
+    plan: &Plan,
+    name: &str,
+    defaults: &str,
+    mode: Option<Mode>,
+    guid: Option<&str>,
+) -> Result<(), String> {
+    let used = |kind: &str| {
+        format!("Error during backend creation : name is already used by other proxy '{kind} {name}'.")
+    };
+    let in_file = plan.config.proxies.iter().find(|proxy| proxy.name == name);
+    if let Some(kind) = in_file.map(|proxy| proxy.kind.name()) {
+        return Err(used(kind));
+    }
+    if plan.backends.find(name).is_some() {
+        return Err(used("backend"));
+    }
+    let known = plan.config.defaults.iter().rfind(|known| known.name == defaults);
+    let mut proxy =
+        known.ok_or_else(|| format!("No such defaults section '{defaults}'."))?.backend(name, mode)?;
+    if matches!(proxy.mode, Mode::Other(_)) {
+        return Err("Only TCP and HTTP backends can be added.".into());
+    }
+    if let Some(guid) = guid {
+        guid::is_free(plan, guid)?;
+        guid::set(&mut proxy, guid);
+    }
+    let world = SystemWorld::default();
+    let options = Options {
+        threads: plan.threads,
+        maxconn: u64::from(plan.maxconn),
+        world: &world,
+        previous: None,
+        held: &[],
+    };
+    let mut context = Context::new(&plan.config, Some(&proxy));
+    context.directory = Arc::clone(&plan.directory);
+    context.store = Arc::clone(&plan.store);
+    context.resolvers.clone_from(&plan.resolvers);
+    context.rings.clone_from(&plan.rings);
+    let made = backend::backend(&proxy, 0, &options, &mut context);
+    let logger = frontend::logger(&proxy, &mut context);
+    if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {
+        return Err(reason(error));
+    }
+    // A backend added at runtime cannot use ACL patterns or maps. Runtime API commands refer to those by
+    // numeric ID, and IDs are only assigned when the whole configuration is compiled.
+    if !context.references.finish().is_empty() {
+        return Err(format!(
+            "Defaults section '{defaults}' uses ACL patterns or maps, which dynamic backends do not support."
+        ));
+    }
+    let mut made = made.ok_or("Failed to create the backend.")?;
+    made.logger = logger;
+    made.published.store(false, Relaxed);
+    made.section = Some(Arc::new(proxy.clone()));
+    registry::configure_backend(&made);
+    plan.backends.edit(|all| {
+        if all.iter().any(|known| known.name == name) {
+            return Err(used("backend"));
+        }
+        let taken = plan.frontends.iter().map(|one| one.id).chain(all.iter().map(|one| one.id));
+        made.id = taken.max().unwrap_or(0) + 1;
+        all.push(Arc::new(made));
+        Ok(())
+    })?;
+    plan.revised.send_replace(());
+    Ok(())
+}
+
+/// Checks whether a backend can be deleted.
+///
+/// # Errors
+/// Returns the condition that prevents deletion.
+#[doc(hidden)]
+pub fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlocker> {
+    if plan.referenced_backends.contains(&backend.name) {
+        return Err(DeleteBlocker::Permanent(
+            "This backend cannot be removed at runtime due to other configuration elements pointing to it.",
+        ));
+    }
+    if backend.is_published() {
+        return Err(DeleteBlocker::Permanent("Backend must be unpublished prior to its deletion."));
+    }
+    if !backend.servers.load().is_empty() {
+        return Err(DeleteBlocker::Permanent("Only a backend without server can be deleted."));
+    }
+    if backend.stats.current.load(Relaxed) > 0 {
+        return Err(DeleteBlocker::Transient("Backend still has streams attached to it, cannot remove it."));
+    }
+    Ok(())
+}
+
+/// Deletes a backend, which must be unpublished, unreferenced and without servers.
+///
+/// # Errors
+/// Returns the reason why the backend cannot be deleted.
+pub(crate) fn delete_backend(plan: &Plan, name: &str) -> Result<(), String> {
+    plan.backends.edit(|all| {
+        let at = all.iter().position(|known| known.name == name).ok_or("No such backend.")?;
+        let backend = all.get(at).ok_or("No such backend.")?;
+        backend_removable(plan, backend).map_err(DeleteBlocker::message)?;
+        all.remove(at);
+        Ok(())
+    })?;
+    plan.revised.send_replace(());
+    Ok(())
+}

@@ -1,0 +1,557 @@
+//! Compiles the parsed configuration into a runnable plan: resolves names, compiles rules and
+//! collects all errors.
+
+mod acme;
+mod backend;
+mod bind;
+mod check;
+mod default_path;
+mod dynamic;
+mod dynamic_backend;
+mod frontend;
+mod fullconn;
+mod grants;
+mod http_client;
+mod http_version;
+mod ids;
+mod otel;
+mod page;
+mod peers;
+mod registry;
+mod sections;
+mod state_file;
+mod supported;
+mod tls;
+mod transport;
+mod variable;
+mod vip;
+
+#[doc(hidden)]
+pub use crate::compat::compile::*;
+#[doc(hidden)]
+pub use check::settings as check_settings;
+#[doc(hidden)]
+pub use dynamic::{DeleteBlocker, add_discovered, delete_servers, removable};
+pub(crate) use dynamic::{add_server, check_server, delete_server};
+#[doc(hidden)]
+pub use dynamic_backend::backend_removable;
+pub(crate) use dynamic_backend::{add_backend, delete_backend};
+pub use registry::succeed;
+pub use sections::sections;
+pub use supported::{Gap, Kind, Support, gaps, supports};
+#[doc(hidden)]
+pub use transport::constant_sni;
+#[doc(hidden)]
+pub use variable::evaluate;
+pub use vip::Vip;
+
+pub use crate::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variables, fingerprint};
+
+use ids::IdAllocator;
+
+use crate::acl::{Condition, References};
+use crate::cache::Cache;
+use crate::http::{Cases, h2};
+use crate::lease::ListenLeases;
+use crate::log::{Outlet, Ring};
+use crate::peers::Section;
+use crate::plan::{TrackingPairs, guid, server_address};
+use crate::proxy::{Backend, Backends, Frontend, Listener, SwitchTarget};
+use crate::resolve::Resolvers;
+use crate::sample::Place;
+use crate::server::Server;
+use crate::table::Tables;
+use crate::tls::Store;
+pub use grants::grants;
+use haproxy_cfg_parser::model::{self, Class, Config};
+use haproxy_cfg_parser::{Diagnostic, Severity, World};
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, Weak};
+
+/// Inputs to the configuration compiler other than the configuration itself, supplied by the calling
+/// process.
+#[derive(Clone, Copy)]
+pub struct Options<'a> {
+    /// Number of traffic threads.
+    pub threads: usize,
+    /// The global `maxconn`, either configured or computed.
+    pub maxconn: u64,
+    /// The file system from which files referenced by rules are read.
+    pub world: &'a dyn World,
+    /// During a reload, the compiled configuration that is currently running. Its servers and counters are
+    /// carried over if their names are unchanged; it is not modified itself.
+    pub previous: Option<&'a Plan>,
+    /// The VIPs, on which this node listens only while it has a lease in [`Plan::permits`].
+    pub held: &'a [Vip],
+}
+
+/// Default value of `tune.bufsize`.
+const BUFSIZE: usize = 16384;
+/// Default value of `tune.maxrewrite`.
+const MAXREWRITE: usize = 1024;
+/// Default value of `tune.http.maxhdr`.
+const MAX_HEADERS: usize = 101;
+
+/// Compiles a configuration into a plan and a list of warnings.
+///
+/// # Errors
+/// Returns all diagnostics, including warnings, if any of them is an error.
+pub fn compile(
+    config: &Arc<Config>,
+    options: &Options<'_>,
+) -> Result<(Plan, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let original = options;
+    let world = default_path::Rebased::new(options.world, config, &default_path::shared_place(config));
+    let options = &Options { world: &world, ..*options };
+    let mut compiler = Compiler {
+        findings: supported::check(config),
+        binds: bind::stats_sockets(&config.global, options.previous),
+        resolvers: registry::resolvers(config, options.previous),
+        caches: Cache::all(config, options.previous.map_or(&[], |plan| &plan.caches)),
+        tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
+        rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
+        permits: registry::permits(options.previous, config),
+        // Proxy IDs start at 2 if there is a `stats socket`, because HAProxy gives ID 1 to its internal
+        // proxy for that socket.
+        ids: IdAllocator::new(
+            config.proxies.iter().filter_map(|proxy| proxy.id),
+            if config.global.stats_sockets.is_empty() { 1 } else { 2 },
+        ),
+        ..Compiler::default()
+    };
+    compiler.findings.extend(vip::check(config, options));
+    compiler.findings.extend(bind::check_misplaced_keywords(config));
+    compiler.findings.extend(bind::check_address_families(config));
+    compiler.findings.extend(guid::check(config));
+    compiler.findings.extend(default_path::check(config, original.world));
+    compiler.store = tls::store(config, options, &mut compiler.findings);
+    let acmes = compiler.acmes(config, options);
+    let outlets = compiler.outlets(config, options);
+    let peers = compiler.peers(config, options);
+    compiler.cases = compiler.cases(config, options);
+    let reach = fullconn::incoming_maxconn(config, options);
+    for proxy in &config.proxies {
+        let id = compiler.ids.assign(proxy.id);
+        if !proxy.disabled {
+            let reach = reach.get(proxy.name.as_str()).copied().unwrap_or_default();
+            compiler.proxy(config, proxy, (id, reach), original);
+        }
+    }
+    if compiler.unresolved {
+        let message = "Failed to initialize server(s) addr.".to_owned();
+        compiler.findings.push(Diagnostic {
+            severity: Severity::Alert,
+            place: None,
+            span: None,
+            message,
+            help: None,
+        });
+    }
+    compiler.findings.extend(tls::store_diagnostics(&compiler.store));
+    compiler.store.plan_updates();
+    let http_client = compiler.http_client(config, options);
+    let tracking = compiler.link(config);
+    let (variables, found) = Variables::compile(config);
+    compiler.findings.extend(found);
+    if compiler.findings.iter().any(|diagnostic| diagnostic.severity == Severity::Alert) {
+        // A line in `global` or `defaults` is compiled once per proxy that inherits it. Report each
+        // diagnostic only once.
+        let mut seen = HashSet::new();
+        compiler.findings.retain(|diagnostic| {
+            diagnostic.place.is_none() || seen.insert((diagnostic.place.clone(), diagnostic.message.clone()))
+        });
+        return Err(compiler.findings);
+    }
+    compiler.referred.extend(referred_by_acls(config));
+    let (pinned, referenced_backends) = (compiler.pinned(&tracking), compiler.referenced_backends());
+    let Compiler {
+        findings: mut diagnostics,
+        binds,
+        frontends,
+        backends,
+        directory,
+        resolvers,
+        rings,
+        caches,
+        tables,
+        references,
+        store,
+        permits,
+        saved,
+        ..
+    } = compiler;
+    let permit = permits.all().next().cloned().unwrap_or_default();
+    let maxconn = u32::try_from(options.maxconn).unwrap_or(u32::MAX);
+    let tune = &config.global.tune;
+    let limits = &config.global.limits;
+    let (bufsize, maxrewrite) = buffers(tune);
+    let uses_fetch = |fetch: &str| {
+        config.uses.first(|word| word.class == Class::Fetch && word.name.starts_with(fetch)).is_some()
+    };
+    let plan = Plan {
+        threads: options.threads.max(1),
+        bufsize,
+        maxrewrite,
+        shows_bodies: uses_fetch("req.body"),
+        shows_answers: uses_fetch("res.body"),
+        pipes: pipes(&config.global, options),
+        max_headers: tune.http_maxhdr.unwrap_or(MAX_HEADERS),
+        http2: http2(&config.global, "fe"),
+        connections: registry::connections(options.previous, maxconn),
+        connection_rate: registry::rate_limit(options, limits.connections, |plan| &plan.connection_rate),
+        session_rate: registry::rate_limit(options, limits.sessions, |plan| &plan.session_rate),
+        tls_max: limits.tls_connections.and_then(|max| u32::try_from(max).ok()).unwrap_or(0),
+        tls_rate: registry::rate_limit(options, limits.tls, |plan| &plan.tls_rate),
+        tls_keys: [0, 1].map(|side| registry::rate_limit(options, None, |plan| &plan.tls_keys[side])),
+        maxconn,
+        binds,
+        frontends,
+        backends: Arc::new(Backends::new(backends)),
+        references: references.finish(),
+        store,
+        acmes,
+        http_client,
+        resolvers,
+        rings,
+        caches,
+        tables,
+        peers,
+        outlets,
+        checks: check::settings(config, options),
+        tracking,
+        config: Arc::clone(config),
+        saved: Mutex::new(saved),
+        pinned,
+        referenced_backends,
+        directory,
+        revised: tokio::sync::watch::Sender::new(()),
+        frontend_changes: tokio::sync::watch::Sender::new(()),
+        permit,
+        permits,
+        variables,
+        generation: options.previous.map_or(0, |plan| plan.generation + 1),
+        hard_stop_after: config.global.hard_stop_after,
+    };
+    plan.directory.fill(&plan.frontends, &plan.backends);
+    for frontend in &plan.frontends {
+        let _ = frontend.backends.set(Arc::clone(&plan.backends));
+        for listener in frontend.listeners.iter().filter_map(Weak::upgrade) {
+            listener.frontend.store(Some(Arc::clone(frontend)));
+        }
+    }
+    let wrong = dynamic::check_discoveries(&plan);
+    if !wrong.is_empty() {
+        diagnostics.extend(wrong);
+        return Err(diagnostics);
+    }
+    if options.previous.is_none() {
+        registry::initialise(&plan);
+    }
+    Ok((plan, diagnostics))
+}
+
+/// Returns the buffer size and the space reserved for header rewrites. The reserve is capped at
+/// half the buffer so that headers still fit.
+fn buffers(tune: &model::Tune) -> (usize, usize) {
+    let bufsize = tune.bufsize.unwrap_or(BUFSIZE).max(1024);
+    (bufsize, tune.maxrewrite.unwrap_or(MAXREWRITE).min(bufsize / 2))
+}
+
+/// Returns the HTTP/2 limits for the client side (`fe`) or the server side (`be`).
+pub(super) fn http2(global: &model::Global, side: &str) -> h2::Limits {
+    let setting = |name: &str| {
+        let of =
+            |name: String| global.http2.iter().rfind(|(known, _)| *known == name).map(|(_, value)| *value);
+        let value = of(format!("tune.h2.{side}.{name}")).or_else(|| of(format!("tune.h2.{name}")));
+        value.and_then(|value| u32::try_from(value).ok())
+    };
+    let (bufsize, maxrewrite) = buffers(&global.tune);
+    h2::Limits {
+        streams: setting("max-concurrent-streams").unwrap_or(100),
+        total: setting("max-total-streams").unwrap_or(0),
+        window: setting("initial-window-size").unwrap_or(65_536).max(1),
+        table: setting("header-table-size").unwrap_or(4096),
+        head: bufsize - maxrewrite,
+        headers: global.tune.http_maxhdr.unwrap_or(MAX_HEADERS),
+        glitches: setting("glitches-threshold").unwrap_or(0),
+    }
+}
+
+/// Returns the servers referenced by `acl` lines, whether or not a rule uses the ACL.
+fn referred_by_acls(config: &Config) -> Vec<(String, String)> {
+    let named = |proxy: &model::Proxy| {
+        let calls = proxy.acls.iter().map(|acl| acl.test.expr.fetch.clone());
+        let servers =
+            calls.filter(|call| call.name.starts_with("srv_")).filter_map(|call| match call.args.first() {
+                Some(model::Arg::Str(text)) => Some(text.clone()),
+                _ => None,
+            });
+        let pair = |text: String| match text.split_once('/') {
+            Some((backend, server)) => (backend.to_owned(), server.to_owned()),
+            None => (proxy.name.clone(), text),
+        };
+        servers.map(pair).collect::<Vec<_>>()
+    };
+    config.proxies.iter().flat_map(named).collect()
+}
+
+/// Returns the maximum number of pipes for splicing.
+fn pipes(global: &model::Global, options: &Options<'_>) -> u32 {
+    if global.nosplice {
+        return 0;
+    }
+    let pipes = global.limits.pipes.unwrap_or((options.maxconn / 4).max(1));
+    u32::try_from(pipes).unwrap_or(u32::MAX)
+}
+
+/// Compiles an optional condition. On `Err`, the diagnostic has already been recorded in `context`.
+pub(crate) fn condition(
+    condition: Option<&model::Condition>,
+    context: &mut Context<'_>,
+    place: Place,
+) -> Result<Option<Condition>, ()> {
+    match condition {
+        None => Ok(None),
+        Some(condition) => Condition::compile(condition, context, place).map(Some).ok_or(()),
+    }
+}
+
+#[derive(Default)]
+struct Compiler {
+    findings: Vec<Diagnostic>,
+    binds: Vec<BindSpec>,
+    frontends: Vec<Arc<Frontend>>,
+    backends: Vec<Arc<Backend>>,
+    directory: Arc<Directory>,
+    resolvers: Vec<Arc<Resolvers>>,
+    rings: Vec<Arc<Ring>>,
+    caches: Vec<Arc<Cache>>,
+    tables: Arc<Tables>,
+    cases: Option<Arc<Cases>>,
+    references: Arc<References>,
+    /// The loaded certificates and other TLS files.
+    store: Arc<Store>,
+    /// Cache of loaded server state files, by path.
+    states: HashMap<PathBuf, state_file::StateFile>,
+    /// Servers whose initial state comes from a server state file.
+    saved: Vec<(Saved, Arc<Server>)>,
+    /// Whether any server hostname failed to resolve.
+    unresolved: bool,
+    /// Backend and server names referenced by expressions.
+    referred: Vec<(String, String)>,
+    /// The leases that permit this node to listen on the VIPs, one per VIP group.
+    permits: ListenLeases,
+    ids: IdAllocator,
+}
+
+impl Compiler {
+    /// Compiles the `acme` sections.
+    fn acmes(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<crate::acme::Section>> {
+        let mut context = Context::new(config, None);
+        context.read = Some(options.world);
+        context.store = Arc::clone(&self.store);
+        let sections = acme::sections(config, &self.store, options, &mut context);
+        self.findings.append(&mut context.diagnostics);
+        sections
+    }
+
+    /// Compiles the settings of lb's internal HTTP client.
+    fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
+        let mut context = Context::new(config, None);
+        context.read = Some(options.world);
+        context.store = Arc::clone(&self.store);
+        let settings = http_client::settings(&self.resolvers, self.store.updates.uses_https(), &mut context);
+        self.findings.append(&mut context.diagnostics);
+        Arc::new(settings)
+    }
+
+    /// Compiles the `server` lines of `ring` sections.
+    fn outlets(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<Outlet>> {
+        let mut context = Context::new(config, None);
+        context.read = Some(options.world);
+        context.store = Arc::clone(&self.store);
+        let previous = options.previous.map_or(&[][..], |plan| &plan.outlets);
+        let outlets =
+            Outlet::all(&config.rings, &self.rings, previous, &transport::static_transport, &mut context);
+        self.findings.append(&mut context.diagnostics);
+        outlets
+    }
+
+    /// Collects the header spellings from `h1-case-adjust` and `h1-case-adjust-file`.
+    fn cases(&mut self, config: &Config, options: &Options<'_>) -> Option<Arc<Cases>> {
+        let mut names: Vec<String> = config.global.header_cases.clone();
+        if let Some((file, place)) = &config.global.header_case_file {
+            let mut context = Context::new(config, None);
+            match options.world.read(file.as_ref()) {
+                Ok(bytes) => {
+                    let text = String::from_utf8_lossy(&bytes).into_owned();
+                    let lines =
+                        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+                    names.extend(lines.filter_map(|line| line.split_whitespace().nth(1)).map(str::to_owned));
+                }
+                Err(_) => context.error(place, format!("h1-case-adjust-file: failed to load '{file}'.")),
+            }
+            self.findings.append(&mut context.diagnostics);
+        }
+        let cases = Cases::new(names.iter().map(String::as_bytes));
+        (!cases.is_empty()).then(|| Arc::new(cases))
+    }
+
+    /// Compiles the `peers` sections.
+    fn peers(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<Section>> {
+        let mut context = Context::new(config, None);
+        context.read = Some(options.world);
+        context.store = Arc::clone(&self.store);
+        if let Err(text) = self.tables.link_write_to() {
+            context.alert(text);
+        }
+        if config.cluster.is_none() {
+            for table in self.tables.all().iter().filter(|table| table.spec.cluster) {
+                let text =
+                    "'stick-table' : there is no 'cluster' section, so this table counts on this node only.";
+                context.warning(&table.spec.place, text);
+            }
+        }
+        let sections = peers::sections(config, &self.tables, options, &mut context);
+        self.findings.append(&mut context.diagnostics);
+        let lines = sections.iter().filter_map(|(section, line)| Some((section, line.as_ref()?)));
+        self.binds
+            .extend(lines.flat_map(|(section, line)| bind::peers_listeners(section, line, options.previous)));
+        sections.into_iter().map(|(section, _)| section).collect()
+    }
+
+    /// Compiles one proxy. `reach` is the maximum number of connections that frontends can send to
+    /// it.
+    fn proxy(
+        &mut self,
+        config: &Config,
+        proxy: &model::Proxy,
+        (id, reach): (u32, u64),
+        options: &Options<'_>,
+    ) {
+        // As in HAProxy, `default-path` does not apply to state files.
+        let state_files = options.world;
+        let world = default_path::Rebased::new(options.world, config, &proxy.place);
+        let options = &Options { world: &world, ..*options };
+        let mut context = Context::new(config, Some(proxy));
+        context.read = Some(options.world);
+        context.store = Arc::clone(&self.store);
+        context.reach = reach;
+        context.directory = Arc::clone(&self.directory);
+        context.resolvers.clone_from(&self.resolvers);
+        context.rings.clone_from(&self.rings);
+        context.tables = Arc::clone(&self.tables);
+        context.cases.clone_from(&self.cases);
+        context.caches.clone_from(&self.caches);
+        context.references = Arc::clone(&self.references);
+        let (states, wrong) = state_file::load(config, proxy, &mut self.states, state_files);
+        context.states = states.cloned().unwrap_or_default();
+        if let Some((severity, message)) = wrong {
+            context.diagnostics.push(Diagnostic { severity, place: None, span: None, message, help: None });
+        }
+        context.filters = otel::filters(proxy, &mut context);
+        let mut logger = None;
+        let apart = |(name, _): &(&str, _)| *name == "option independent-streams";
+        if proxy.mode == model::Mode::Http && proxy.options.others.iter().any(apart) {
+            let name = &proxy.name;
+            let text = format!(
+                "proxy '{name}' : 'option independent-streams' is not supported by lb in 'mode http' yet; \
+                 remove it."
+            );
+            context.error(&proxy.place, text);
+        }
+        if let model::Mode::Other(mode) = proxy.mode {
+            context.error(
+                &proxy.place,
+                format!(
+                    "lb does not support 'mode {mode}' (proxy '{}') yet; use 'mode http' or 'mode tcp'.",
+                    proxy.name
+                ),
+            );
+        }
+        if proxy.kind.is_frontend() {
+            let binds = bind::binds(proxy, options, &self.permits, &mut context);
+            let listeners: Vec<Weak<Listener>> =
+                binds.iter().map(|spec| Arc::downgrade(&spec.listener)).collect();
+            let frontend = frontend::frontend(proxy, id, listeners, options, &mut context);
+            logger.clone_from(&frontend.log.logger);
+            self.frontends.push(Arc::new(frontend));
+            self.binds.extend(binds);
+        }
+        if proxy.kind.is_backend() {
+            let logger = logger.or_else(|| frontend::logger(proxy, &mut context));
+            if let Some(mut backend) = backend::backend(proxy, id, options, &mut context) {
+                backend.logger = logger;
+                self.backends.push(Arc::new(backend));
+            }
+        }
+        self.unresolved |= context.unresolved;
+        self.findings.append(&mut context.diagnostics);
+        self.referred.append(&mut context.referred);
+        self.saved.append(&mut context.saved);
+    }
+
+    /// Returns the UIDs of servers that the configuration references, which therefore cannot be
+    /// deleted.
+    fn pinned(&self, follows: &TrackingPairs) -> HashSet<usize> {
+        let mut pinned: HashSet<usize> = follows.iter().map(|(_, leader)| leader.uid).collect();
+        for backend in &self.backends {
+            pinned.extend(
+                backend.use_server.iter().filter_map(|rule| rule.target.as_ref().ok()).map(|one| one.uid),
+            );
+            let named = self.referred.iter().filter(|(name, _)| *name == backend.name);
+            pinned.extend(named.filter_map(|(_, server)| backend.servers.find(server)).map(|one| one.uid));
+        }
+        pinned
+    }
+
+    /// Returns the names of backends that the configuration references.
+    fn referenced_backends(&self) -> HashSet<String> {
+        let fixed = |frontend: &Arc<Frontend>| {
+            let rules = frontend.switching.iter().filter_map(|switch| match &switch.target {
+                SwitchTarget::Fixed(_, name) => Some(name.clone()),
+                SwitchTarget::Computed(_) => None,
+            });
+            let default = frontend.default_backend.get().map(|backend| backend.name.clone());
+            rules.chain(default).collect::<Vec<_>>()
+        };
+        let referred = self.referred.iter().map(|(backend, _)| backend.clone());
+        self.frontends.iter().flat_map(fixed).chain(referred).collect()
+    }
+
+    /// Links frontends to their backends. Returns the `track` relations between servers.
+    fn link(&mut self, config: &Config) -> TrackingPairs {
+        self.backends.iter().for_each(|backend| check::enable_session_shutdown(backend));
+        let (follows, errors) = check::resolve_tracking(config, &self.backends);
+        for (place, text) in errors {
+            self.findings.push(Diagnostic {
+                severity: Severity::Alert,
+                message: format!("config : parsing [{place}] : {text}"),
+                place: Some(place),
+                span: None,
+                help: None,
+            });
+        }
+        let by_name: HashMap<&str, &Arc<Backend>> =
+            self.backends.iter().map(|backend| (backend.name.as_str(), backend)).collect();
+        for frontend in &self.frontends {
+            let proxy =
+                config.proxies.iter().find(|proxy| proxy.kind.is_frontend() && proxy.name == frontend.name);
+            let named = proxy.and_then(|proxy| proxy.default_backend.as_ref()).map(|(name, _)| name.as_str());
+            // Without `default_backend`, a `listen` section is its own backend.
+            let default = named.unwrap_or(&frontend.name);
+            if let Some(backend) = by_name.get(default) {
+                let _ = frontend.default_backend.set(Arc::clone(backend));
+            }
+            for switch in &frontend.switching {
+                if let SwitchTarget::Fixed(target, name) = &switch.target
+                    && let Some(backend) = by_name.get(name.as_str())
+                {
+                    let _ = target.set(Arc::clone(backend));
+                }
+            }
+        }
+        follows
+    }
+}

@@ -1,0 +1,151 @@
+//! Loads the server states saved by a previous process (manual 5.2 "init-addr", 4.2
+//! "load-server-state-from-file"). The management guide describes the format under "show servers
+//! state".
+
+use crate::plan::{Saved, States};
+use haproxy_cfg_parser::model::{Config, Proxy};
+use haproxy_cfg_parser::{Severity, World};
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+
+/// The contents of a server state file, keyed by backend name.
+pub(super) type StateFile = HashMap<String, States>;
+
+/// An error in a server state file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ParseError {
+    Version,
+    Line(usize),
+}
+
+/// Parses a server state file, stopping at the first invalid line.
+fn read(text: &str) -> (StateFile, Option<ParseError>) {
+    let mut states = StateFile::new();
+    let mut lines = text.lines().enumerate();
+    if text.is_empty() {
+        return (states, None);
+    }
+    if lines.next().is_none_or(|(_, first)| first.trim() != "1") {
+        return (states, Some(ParseError::Version));
+    }
+    for (number, line) in lines {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        match parse_line(line) {
+            Some((backend, server, saved)) => states.entry(backend).or_default().insert(server, saved),
+            None => return (states, Some(ParseError::Line(number + 1))),
+        };
+    }
+    (states, None)
+}
+
+fn parse_line(line: &str) -> Option<(String, String, Saved)> {
+    let words: Vec<&str> = line.split_ascii_whitespace().collect();
+    let [_, backend, _, server, ip, operational, admin, weight, initial, ..] = words[..] else { return None };
+    let text = |index: usize| words.get(index).copied().filter(|word| *word != "-");
+    let saved = Saved {
+        ip: ip.parse().ok(),
+        port: text(18)?.parse().ok()?,
+        operational: operational.parse().ok().filter(|state| *state <= 3)?,
+        admin: admin.parse().ok()?,
+        weights: (weight.parse().ok().filter(|weight| *weight <= 256)?, initial.parse().ok()?),
+        hostname: text(17).map(str::to_owned),
+    };
+    Some((backend.to_owned(), server.to_owned(), saved))
+}
+
+/// Returns the saved states of a proxy's servers and any diagnostic about the file. `files` caches
+/// each file so that it is read once.
+pub(super) fn load<'a>(
+    config: &Config,
+    proxy: &Proxy,
+    files: &'a mut HashMap<PathBuf, StateFile>,
+    world: &dyn World,
+) -> (Option<&'a States>, Option<(Severity, String)>) {
+    let base = config.global.server_state_base.as_deref().unwrap_or_default();
+    let own = proxy.others.iter().find(|(name, ..)| *name == "server-state-file-name");
+    let (name, scope) = match proxy.load_server_state.as_deref() {
+        Some("global") => (config.global.server_state_file.as_deref(), "global server state file"),
+        Some("local") => {
+            let own = own.and_then(|(_, words, _)| words.first()).map(String::as_str);
+            (Some(own.filter(|name| *name != "use-backend-name").unwrap_or(&proxy.name)), "server state file")
+        }
+        _ => (None, ""),
+    };
+    let Some(name) = name else { return (None, None) };
+    let path = if name.starts_with('/') { PathBuf::from(name) } else { Path::new(base).join(name) };
+    let shown = path.display().to_string();
+    let mut wrong = None;
+    let states = files.entry(path).or_insert_with_key(|path| match world.read(path) {
+        Err(error) => {
+            let reason = std::io::Error::from_raw_os_error(error.raw_os_error().unwrap_or(libc::EIO));
+            let reason = reason.to_string();
+            let reason = reason.split(" (os error").next().unwrap_or_default();
+            // A missing file is normal before the state has been saved for the first time.
+            let missing = error.kind() == std::io::ErrorKind::NotFound;
+            let severity = if missing { Severity::Notice } else { Severity::Warning };
+            wrong = Some((severity, format!("config: Can't open {scope} '{shown}': {reason}")));
+            StateFile::new()
+        }
+        Ok(bytes) => {
+            let (states, fault) = read(&String::from_utf8_lossy(&bytes));
+            wrong = fault.map(|fault| {
+                let text = match fault {
+                    ParseError::Version => format!("config: Can't get version of the {scope} '{shown}'."),
+                    ParseError::Line(line) => format!("config: corrupted {scope} '{shown}' at line {line}."),
+                };
+                (Severity::Warning, text)
+            });
+            states
+        }
+    });
+    (states.get(&proxy.name), wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::server::testing::servers;
+
+    /// Expected states were recorded from HAProxy 3.2.
+    #[test]
+    fn saved_state_applies_unless_configuration_changed() {
+        for (disabled, saved, state) in [
+            (false, "2 0", (2, 0)),
+            (false, "0 0", (0, 0)),
+            (false, "3 0", (3, 0)),
+            (false, "0 1", (0, 1)),
+            (false, "2 8", (2, 8)),
+            // The server was disabled in the configuration when the state was saved, but no longer is, so
+            // the saved maintenance flag (4) is dropped.
+            (false, "2 4", (2, 0)),
+            (false, "0 5", (2, 0)),
+            (false, "2 12", (2, 8)),
+            (true, "2 0", (0, 5)),
+            (true, "2 8", (0, 5)),
+            (true, "0 5", (0, 5)),
+            (true, "2 4", (2, 4)),
+            (true, "2 12", (2, 12)),
+        ] {
+            let server = &servers(&[1], |line| line.disabled = disabled)[0];
+            let line = format!("3 b 1 s 127.0.0.7 {saved} 1 1 1 1 0 2 0 0 0 0 - 90 - 0 0 - - 0");
+            super::parse_line(&line).unwrap().2.restore(server);
+            let found = (server.state() as u8, server.admin.load(std::sync::atomic::Ordering::Relaxed));
+            assert_eq!(found, state, "{disabled} {saved}");
+        }
+    }
+
+    #[test]
+    fn parsing_stops_at_first_invalid_line() {
+        let line =
+            |name: &str| format!("3 b 1 {name} 127.0.0.7 2 8 5 10 1 1 0 2 0 0 0 0 a.test 90 - 0 0 - - 0\n");
+        let (states, fault) = read(&format!("1\n# be_id\n{}{}3 b 1 zz\n{}", line("s"), line("t"), line("u")));
+        assert_eq!((states["b"].len(), fault), (2, Some(ParseError::Line(5))));
+        let saved = &states["b"]["s"];
+        assert_eq!((saved.ip, saved.port, saved.weights), ("127.0.0.7".parse().ok(), 90, (5, 10)));
+        assert_eq!(read("2\n").1, Some(ParseError::Version));
+        assert_eq!(read("").1, None);
+    }
+}

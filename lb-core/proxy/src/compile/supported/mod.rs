@@ -1,0 +1,222 @@
+//! The configuration keywords that lb implements. The parser accepts the whole HAProxy language; any
+//! keyword not listed here is rejected afterwards.
+//!
+//! The parser records each keyword, action, fetch and converter that a configuration uses, with its
+//! location (`model::Use`), and `supports` classifies it. The `-dK` output and `docs/compatibility.md` are
+//! also generated from `supports`, so there is no separate list to maintain.
+
+mod difference;
+mod gap;
+mod keywords;
+mod options;
+mod reason;
+
+pub use gap::{Gap, Kind, gaps};
+
+use haproxy_cfg_parser::model::{Class, Config, Use, Word};
+use haproxy_cfg_parser::tables::section_of;
+use haproxy_cfg_parser::{Diagnostic, Severity};
+use keywords::KeywordList;
+use std::collections::HashSet;
+
+/// The level of support for a configuration keyword.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Support {
+    /// The keyword is implemented, or it is harmless because it only takes effect together with another
+    /// keyword that lb rejects.
+    Full,
+    /// The keyword tunes HAProxy internals or requests behaviour that lb always has. It is ignored
+    /// with a notice.
+    Ignored,
+    /// The keyword would affect traffic but is not implemented. Holds the reason.
+    Refused(&'static str),
+}
+
+/// Returns the level of support for a keyword. `section` is named as in
+/// [`Row::section`](haproxy_cfg_parser::tables::Row::section).
+pub fn supports(class: Class, section: &str, name: &str) -> Support {
+    if let (Class::Keyword | Class::Bind | Class::Server, Some(why)) =
+        (class, crate::tls::unsupported_reason(name))
+    {
+        return Support::Refused(why);
+    }
+    let listed =
+        |lists: &[KeywordList]| lists.iter().any(|(of, names)| *of == section && names.contains(&name));
+    let full = match class {
+        Class::Section => {
+            matches!(
+                name,
+                "acme"
+                    | "cache"
+                    | "cluster"
+                    | "crt-store"
+                    | "http-errors"
+                    | "mailers"
+                    | "peers"
+                    | "resolvers"
+                    | "ring"
+                    | "userlist"
+            )
+        }
+        Class::Keyword => listed(keywords::FULL) || listed(keywords::INERT),
+        Class::Bind => options::BIND.contains(&name),
+        Class::Server if options::SERVER_TLS.contains(&name) => true,
+        Class::Server if section == "peers" && name == "shard" => true,
+        Class::Server if has_internal_servers(section) => options::RING_SERVER.contains(&name),
+        Class::Server => options::SERVER.contains(&name),
+        Class::Action => crate::rule::supports(name) && !is_priority(name),
+        Class::Fetch | Class::Converter => crate::sample::supports(class, name),
+        Class::Matcher => crate::acl::supports(name),
+    };
+    let ignored = match class {
+        Class::Keyword => listed(keywords::IGNORED) || name.starts_with("tune."),
+        Class::Bind => options::IGNORED_BIND.contains(&name),
+        Class::Server if section == "peers" => options::IGNORED_PEER.contains(&name),
+        Class::Server if has_internal_servers(section) => false,
+        Class::Server => options::IGNORED_SERVER.contains(&name),
+        Class::Action => is_priority(name),
+        _ => false,
+    };
+    match (full, ignored) {
+        (true, _) => Support::Full,
+        (false, true) => Support::Ignored,
+        (false, false) if has_internal_servers(section) && class == Class::Server => {
+            Support::Refused(reason::RING_SERVER.text)
+        }
+        (false, false) => Support::Refused(reason::of(class, section, name).text),
+    }
+}
+
+/// Returns the heading under which `lb -c` lists a rejected keyword.
+fn subject(class: Class, section: &str, name: &str) -> &'static str {
+    let is_ring_server = has_internal_servers(section) && class == Class::Server;
+    if is_ring_server { reason::RING_SERVER.subject } else { reason::of(class, section, name).subject }
+}
+
+/// Returns true for sections whose servers carry lb's internal traffic rather than client traffic.
+fn has_internal_servers(section: &str) -> bool {
+    matches!(section, "ring" | "peers")
+}
+
+/// Returns true for `set-nice` actions, which lb ignores because connections have no priorities.
+fn is_priority(action: &str) -> bool {
+    action.ends_with(" set-nice")
+}
+
+/// Returns the level of support for a keyword in the section where it is used.
+fn support(word: &Word) -> Support {
+    supports(word.class, section_of(word.section), word.name)
+}
+
+/// Returns each use of a keyword that is not fully supported.
+fn unsupported_uses(config: &Config) -> impl Iterator<Item = Use> {
+    let mut seen = HashSet::new();
+    // A line in a `defaults` section is recorded once per proxy that inherits it. Report it only
+    // once.
+    let unmet = config.uses.of(|word| support(word) != Support::Full);
+    unmet.filter(move |used| seen.insert((used.place.clone(), used.word.class, used.word.name)))
+}
+
+/// Returns a diagnostic for each use of an ignored or rejected keyword.
+pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
+    unsupported_uses(config).filter_map(|used| diagnostic(&used, support(&used.word))).collect()
+}
+
+fn diagnostic(used: &Use, support: Support) -> Option<Diagnostic> {
+    let Use { word: Word { class, name, section }, place } = used;
+    let kind = match class {
+        Class::Section => "section",
+        Class::Keyword => "keyword",
+        Class::Bind => "'bind' option",
+        Class::Server => "'server' option",
+        Class::Action => "action",
+        Class::Fetch => "sample fetch",
+        Class::Converter => "converter",
+        Class::Matcher => "ACL matcher or flag",
+    };
+    let (severity, text) = match support {
+        Support::Full => return None,
+        Support::Ignored => (
+            Severity::Notice,
+            format!("{kind} '{name}' in section '{section}' has no effect in lb and is ignored."),
+        ),
+        Support::Refused(reason) => (
+            Severity::Alert,
+            format!("{kind} '{name}' in section '{section}' is not supported by lb: {reason}."),
+        ),
+    };
+    Some(Diagnostic {
+        severity,
+        place: Some(place.clone()),
+        span: None,
+        message: format!("config : parsing [{place}] : {text}"),
+        help: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use haproxy_cfg_parser::tables;
+
+    #[test]
+    fn supported_keywords_exist_in_the_parser() {
+        let rows: HashSet<_> = tables::rows().iter().map(|row| (row.class, row.section, row.name)).collect();
+        for (section, names) in keywords::FULL.iter().chain(keywords::INERT).chain(keywords::IGNORED) {
+            for name in *names {
+                assert!(rows.contains(&(Class::Keyword, *section, *name)), "{section} {name}");
+            }
+        }
+        let lists = [
+            (Class::Bind, options::BIND),
+            (Class::Bind, options::IGNORED_BIND),
+            (Class::Server, options::SERVER),
+            (Class::Server, options::SERVER_TLS),
+            (Class::Server, options::IGNORED_SERVER),
+        ];
+        for (class, names) in lists {
+            for name in names {
+                assert!(rows.contains(&(class, "", *name)), "{class:?} {name}");
+            }
+        }
+    }
+
+    #[test]
+    fn keywords_missing_from_the_tls_library_are_rejected() {
+        let rows = tables::rows();
+        for (name, why) in crate::tls::UNSUPPORTED_KEYWORDS {
+            let mut known = rows.iter().filter(|row| row.name == *name).peekable();
+            assert!(known.peek().is_some(), "{name}");
+            assert!(
+                known.all(|row| supports(row.class, row.section, name) == Support::Refused(why)),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_name_once() {
+        let mut seen = HashSet::new();
+        for (section, names) in keywords::FULL.iter().chain(keywords::INERT).chain(keywords::IGNORED) {
+            for name in *names {
+                assert!(seen.insert((section, name)), "{section} {name}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_word_is_supported_in_its_own_section_only() {
+        assert_eq!(supports(Class::Keyword, "global", "node"), Support::Full);
+        assert!(matches!(supports(Class::Keyword, "peers", "log"), Support::Ignored));
+        assert!(matches!(supports(Class::Keyword, "ring", "backing-file"), Support::Refused(_)));
+    }
+
+    #[test]
+    fn every_rejection_has_a_reason() {
+        for row in tables::rows() {
+            if let Support::Refused(reason) = supports(row.class, row.section, row.name) {
+                assert_ne!(reason, reason::UNKNOWN.text, "{:?} {} {}", row.class, row.section, row.name);
+            }
+        }
+    }
+}

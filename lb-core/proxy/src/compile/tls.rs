@@ -1,0 +1,182 @@
+//! Compiles the TLS settings of `bind` and `server` lines.
+
+use super::{Context, Options};
+use crate::sample::{Expr, Place};
+use crate::tls::{
+    Connector, Endpoint, EndpointError, HttpUse, SniExpression, SniSources, Store, needs_capture,
+};
+use haproxy_cfg_parser::model::{
+    self, Arg, Bind, Call, CheckAction, CheckKind, CheckStep, Config, FormatPart, Mode, Proxy, ServerLine,
+};
+use haproxy_cfg_parser::{Diagnostic, Severity, SystemWorld};
+use std::sync::Arc;
+
+/// Reads the certificates that the global and `crt-store` sections name.
+pub(super) fn store(config: &Config, options: &Options<'_>, findings: &mut Vec<Diagnostic>) -> Arc<Store> {
+    let (store, wrong) = Store::new(config, options.world);
+    let mut context = Context::new(config, None);
+    for (place, reason) in wrong {
+        context.problem(place.as_ref(), reason);
+    }
+    findings.append(&mut context.diagnostics);
+    // Keep the cluster's ticket key seeds so that session tickets remain valid across a reload.
+    if let Some(seeds) = options.previous.and_then(|plan| plan.store.derived_ticket_keys.seeds()) {
+        store.seed(&seeds);
+    }
+    Arc::new(store)
+}
+
+/// Converts the store's warnings, such as skipped companion files of certificates, into
+/// diagnostics.
+pub(super) fn store_diagnostics(store: &Store) -> Vec<Diagnostic> {
+    let finding = |(severity, text)| Diagnostic {
+        severity,
+        place: None,
+        span: None,
+        message: format!("config : {text}"),
+        help: None,
+    };
+    store.remarks().into_iter().map(finding).collect()
+}
+
+/// Compiles the TLS endpoint of a `bind` line. Returns `None` without `ssl`, or after recording an
+/// error.
+pub(super) fn endpoint(
+    line: &Bind,
+    proxy: &Proxy,
+    options: &Options<'_>,
+    context: &mut Context<'_>,
+) -> Option<Arc<Endpoint>> {
+    if !line.options.ssl {
+        return None;
+    }
+    let speaks_http = proxy.mode == Mode::Http;
+    let addresses: Vec<&str> = line.addresses.iter().map(|address| address.1.as_str()).collect();
+    let title = addresses.join(",");
+    let keeps = needs_captured_data(context);
+    let compiled = Endpoint::compile(line, proxy, (speaks_http, keeps), &context.store, options.world);
+    let mut wrong = |reason: String| {
+        context.diagnostics.push(Diagnostic {
+            severity: Severity::Alert,
+            place: Some(line.place.clone()),
+            span: None,
+            message: format!("Proxy '{}': {reason}", proxy.name),
+            help: None,
+        });
+    };
+    match compiled {
+        Ok(endpoint) => {
+            let endpoint = Arc::new(endpoint);
+            for text in endpoint.expiry_warnings() {
+                context.found(Severity::Notice, &line.place, text);
+            }
+            context.store.register_endpoint(&endpoint);
+            return Some(endpoint);
+        }
+        Err(EndpointError::Keyword(reason)) => {
+            let reason = split_cause(&reason, context);
+            context.error(&line.place, format!("'bind {title}' in section 'frontend' : {reason}"));
+        }
+        Err(EndpointError::BindLine(reason, end)) => {
+            wrong(format!("{reason} bind '{title}' at [{}]{end}", line.place));
+        }
+        Err(EndpointError::Prerequisite(reason)) => wrong(reason),
+    }
+    None
+}
+
+/// Compiles the TLS connector of a server. Returns `None` if neither traffic nor checks use TLS and
+/// the runtime API cannot enable it.
+///
+/// # Errors
+/// Returns the reason why the `server` line is invalid.
+pub(super) fn connector(
+    line: &ServerLine,
+    proxy: &Proxy,
+    context: &mut Context<'_>,
+) -> Result<Option<Arc<Connector>>, String> {
+    let encrypted = |step: &CheckStep| matches!(&step.action, CheckAction::Connect(connect) if connect.ssl);
+    let checks = line.others.iter().any(|(name, _)| *name == "check-ssl")
+        || proxy.checks.http.iter().chain(&proxy.checks.tcp).any(encrypted);
+    if !line.ssl && !line.may_use_ssl && !checks {
+        return Ok(None);
+    }
+    let name = line.sni.as_ref().map(|name| {
+        Expr::compile(name, context, Place::HttpRequestBackend)
+            .ok_or("the 'sni' expression cannot be used here")
+    });
+    let speaks_http = HttpUse {
+        in_traffic: proxy.mode == Mode::Http,
+        in_checks: matches!(proxy.checks.kind, CheckKind::Http(_)),
+    };
+    let explicit_sni_auto = line.others.iter().any(|(name, _)| *name == "sni-auto");
+    let sni_auto = explicit_sni_auto || context.store.defaults.server.asks_host == Some(true);
+    if explicit_sni_auto && !speaks_http.in_traffic {
+        let text = "'sni-auto' has no effect in 'mode tcp', where there is no Host header.";
+        context.found(Severity::Notice, &line.place, text);
+    }
+    let boxed = |expression: Expr| -> Box<dyn SniExpression> { Box::new(expression) };
+    let names = SniSources {
+        explicit: name.transpose()?.map(boxed),
+        host: if speaks_http.in_traffic && sni_auto { host(line, context).map(boxed) } else { None },
+        check_host: checked_host(&proxy.checks.kind),
+        omits_ip_sni: false,
+    };
+    build_connector(line, names, speaks_http, context).map(Some)
+}
+
+/// Compiles the expression that extracts the request's host, for `sni-auto`.
+fn host(line: &ServerLine, context: &mut Context<'_>) -> Option<Expr> {
+    let expression = model::Expr {
+        fetch: Call { name: "req.hdr", args: vec![Arg::Str("host".into())] },
+        converters: vec![Call { name: "host_only", args: Vec::new() }],
+        text: "req.hdr(host),host_only".into(),
+        place: line.place.clone(),
+    };
+    Expr::compile(&expression, context, Place::HttpRequestBackend)
+}
+
+/// Returns the hostname from the `Host` header of `option httpchk`, without the port.
+fn checked_host(kind: &CheckKind) -> Option<String> {
+    let CheckKind::Http(Some(request)) = kind else { return None };
+    let (_, value) = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
+    let [FormatPart::Text(host)] = &value.parts[..] else { return None };
+    let port = host.rfind(':').filter(|&colon| !host[colon..].contains(']'));
+    Some(host[..port.unwrap_or(host.len())].to_ascii_lowercase())
+}
+
+/// Builds a TLS connector for a `server` line, which takes its SNI from `names`.
+///
+/// # Errors
+/// Returns the reason why the `server` line is invalid.
+pub(super) fn build_connector(
+    line: &ServerLine,
+    names: SniSources,
+    spoken: HttpUse,
+    context: &mut Context<'_>,
+) -> Result<Arc<Connector>, String> {
+    let system = SystemWorld::default();
+    let world = context.read.unwrap_or(&system);
+    let keeps = needs_captured_data(context);
+    let connector = Connector::compile(line, (names, spoken, keeps), &context.store, world)
+        .map_err(|reason| split_cause(&reason, context))?;
+    let connector = Arc::new(connector);
+    context.store.register_connector(&connector);
+    Ok(connector)
+}
+
+/// Returns the first line of an error. Any further lines hold the cause and are recorded as a
+/// separate diagnostic.
+fn split_cause(reason: &str, context: &mut Context<'_>) -> String {
+    let (first, cause) =
+        reason.split_once('\n').map_or((reason, None), |(first, cause)| (first, Some(cause)));
+    if let Some(cause) = cause {
+        context.alert(format!("config : {cause}"));
+    }
+    first.to_owned()
+}
+
+/// Returns true if any expression needs TLS session data that is only captured on demand.
+fn needs_captured_data(context: &Context<'_>) -> bool {
+    context.config.uses.first(|word| needs_capture(word.name)).is_some()
+}

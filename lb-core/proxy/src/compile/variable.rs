@@ -1,0 +1,57 @@
+//! Evaluates the value of a `set var` command (management guide 9.3 "set var").
+
+use super::dynamic::{quoted, reason};
+use super::{Plan, supported};
+use crate::plan::Variables;
+use crate::sample::{Sample, VarKey};
+use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse};
+
+/// Evaluates the arguments after `set var <name>` as an expression, or as a log format after `fmt`.
+/// Returns `None` if the result has no value.
+///
+/// # Errors
+/// Returns HAProxy's error message.
+#[doc(hidden)]
+pub fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Sample<'static>>, String> {
+    const NEITHER: &str = "Missing either 'expr', 'fmt' or expression.";
+    let (keyword, words) = match words {
+        [] => return Err(NEITHER.into()),
+        [kind, rest @ ..] if kind == "expr" && !rest.is_empty() => ("set-var", rest),
+        [kind, rest @ ..] if kind == "fmt" && !rest.is_empty() => ("set-var-fmt", rest),
+        words => ("set-var", words),
+    };
+    if VarKey::known(name).is_none() && VarKey::is_full() {
+        return Err("Too many variables.".into());
+    }
+    let words: Vec<String> =
+        std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();
+    let text = format!("global\n {keyword} {}\n", words.join(" "));
+    let (config, found) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
+    let (variables, compiled) = Variables::compile(&config);
+    let unmet = supported::check(&config);
+    let mut all = found.iter().chain(&unmet).chain(&compiled);
+    if let Some(finding) = all.find(|finding| finding.severity == Severity::Alert) {
+        // The `set var` command is checked by parsing it as a `global` section directive. Reword the
+        // parser's error message so that it refers to the command instead.
+        let text = reason(finding).replace("in the global section.", "here.");
+        let keyword = format!("'{keyword}': cannot set");
+        return Err(text.replace(&keyword, "'set var': cannot set"));
+    }
+    let exchange = plan.checks.exchange();
+    Ok(variables.first(&exchange))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use crate::sample::{Sample, VarKey};
+    use crate::testing::{exchange, frontend};
+
+    #[test]
+    fn process_variables_are_set_before_first_connection() {
+        let text = "global\n set-var proc.one int(5)\n set-var proc.two var(proc.one),add(1)\n set-var-fmt proc.three <%[var(proc.two)]>\nlisten f\n mode http\n bind 127.0.0.1:80\n";
+        let exchange = exchange(frontend(text).unwrap(), b"");
+        assert_eq!(exchange.var(VarKey::parse("proc.two").unwrap()), Some(Sample::Int(6)));
+        assert_eq!(exchange.var(VarKey::parse("proc.three").unwrap()), Some(Sample::str(b"<6>")));
+    }
+}

@@ -1,0 +1,216 @@
+//! Opens server connections for traffic, health checks, rings and mailers: TCP connect, PROXY
+//! header, TLS handshake and initial data.
+
+use super::proxy_header::proxy_header;
+use super::{ConnectError, Route, dial, dial_briefly};
+use crate::exchange::Exchange;
+use crate::net::{Deadline, Fail, Io, ServerAddress};
+use crate::proxy_protocol::{self, Style};
+use crate::sample::Expr;
+use crate::server::Server;
+use crate::tls::SniExpression;
+use crate::tls::{Connector, Failure, HandshakeError, Protocols};
+use lb_wire::connect::classify;
+use std::any::Any;
+use std::net::SocketAddr;
+
+/// PROXY header to send at the start of a connection.
+#[doc(hidden)]
+pub enum Header {
+    None,
+    /// PROXY header that describes a client's connection, already serialised by [`proxy_header`].
+    Written(Vec<u8>),
+    /// PROXY header for a connection that lb opens for itself rather than for a client. With PROXY protocol
+    /// version 1, it carries the connection's own addresses, as in HAProxy's health checks.
+    Own(Style),
+}
+
+/// Parameters of the TLS handshake with a server.
+#[doc(hidden)]
+pub struct TlsParams<'a> {
+    pub(crate) connector: &'a Connector,
+    /// Server name for SNI.
+    pub(crate) name: Option<String>,
+    /// ALPN protocols that override those of the `server` line.
+    pub(crate) protocols: Option<&'a Protocols>,
+    /// Whether the initial data may be sent as TLS early data.
+    pub(crate) allow_early_data: bool,
+}
+
+/// Parameters for opening a server connection.
+#[doc(hidden)]
+pub struct ConnectParams<'a> {
+    pub route: Route<'a>,
+    pub header: Header,
+    pub tls: Option<TlsParams<'a>>,
+    /// `Some` for health checks, which connect with [`dial_briefly`] because they may finish without ever
+    /// blocking. The value selects whether to delay the final ACK of the TCP handshake.
+    pub brief: Option<bool>,
+}
+
+/// Why a connection could not be opened.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum OpenError {
+    /// The transport connection failed.
+    Connection(ConnectError),
+    /// The transport connected, but the TLS handshake failed.
+    Session(HandshakeError),
+}
+
+impl From<OpenError> for ConnectError {
+    fn from(reason: OpenError) -> Self {
+        match reason {
+            OpenError::Connection(error) => error,
+            OpenError::Session(HandshakeError { why: Failure::Timeout, .. }) => Self::Timeout,
+            OpenError::Session(failure) => Self::Refused(std::io::Error::other(failure.why.to_string())),
+        }
+    }
+}
+
+impl<'a> ConnectParams<'a> {
+    /// Describes a connection without a PROXY header or TLS.
+    pub(crate) fn plain(route: Route<'a>) -> Self {
+        Self { route, header: Header::None, tls: None, brief: None }
+    }
+
+    /// Describes a connection to `server` for `exchange`, as configured on the `server` line.
+    pub(crate) fn of(server: &'a Server, exchange: &Exchange) -> Self {
+        let header = proxy_header(server, exchange);
+        let tls = server.way.encryption();
+        Self {
+            header: if header.is_empty() { Header::None } else { Header::Written(header) },
+            tls: tls.map(|tls| TlsParams {
+                connector: tls,
+                name: server_name(tls, exchange),
+                protocols: server.way.speech.offered(exchange),
+                allow_early_data: tls.allows_early_data() && may_send_early(exchange),
+            }),
+            ..Self::plain(server.route(exchange))
+        }
+    }
+
+    /// Connects, sends the whole PROXY header and completes the TLS handshake. `first` is the initial
+    /// payload, which may be sent during these steps. Returns the connection and the number of bytes of
+    /// `first` that were sent.
+    ///
+    /// # Errors
+    /// Fails if the connection or the TLS handshake fails or exceeds the deadline.
+    pub async fn connect(self, first: &[u8], deadline: &mut Deadline) -> Result<(Io, usize), OpenError> {
+        let Self { route, header, tls, brief } = self;
+        // The first payload bytes (`first`) are sent as part of the TCP connect only if they need no
+        // encryption and do not have to follow a PROXY header that is built after connecting. With TLS,
+        // they may be sent as early data instead.
+        let early = if tls.as_ref().is_some_and(|hello| hello.allow_early_data) { first } else { b"" };
+        let first = if tls.is_some() || matches!(header, Header::Own(_)) { b"" } else { first };
+        let (written, joined);
+        let ahead = match &header {
+            Header::Written(text) => {
+                joined = [text, first].concat();
+                written = text.len();
+                &joined[..]
+            }
+            Header::None | Header::Own(_) => {
+                written = 0;
+                first
+            }
+        };
+        let more = tls.is_some() || !matches!(header, Header::None);
+        let dialled = match brief {
+            Some(quiet) => dial_briefly(&route, ahead, quiet || more, deadline).await,
+            None => dial(&route, ahead, deadline).await,
+        };
+        let (mut io, sent) = dialled.map_err(OpenError::Connection)?;
+        let rest = match header {
+            Header::None => Vec::new(),
+            Header::Written(mut text) => text.split_off(sent.min(written)),
+            Header::Own(style) => local_header(style, &io, &route.to),
+        };
+        if !rest.is_empty() {
+            match io.write_all(&rest, deadline).await {
+                Ok(()) => {}
+                // For a health check, ignore a failure to write the PROXY header: the check's next step
+                // detects the broken connection.
+                Err(_) if brief.is_some() => {}
+                Err(Fail::Timeout) => return Err(OpenError::Connection(ConnectError::Timeout)),
+                Err(Fail::Io(error)) => return Err(OpenError::Connection(classify(error))),
+            }
+        }
+        match tls {
+            None => Ok((io, sent.saturating_sub(written))),
+            Some(hello) => hello.handshake(io, early, deadline).await.map_err(OpenError::Session),
+        }
+    }
+}
+
+impl TlsParams<'_> {
+    async fn handshake(
+        self,
+        io: Io,
+        early: &[u8],
+        deadline: &mut Deadline,
+    ) -> Result<(Io, usize), HandshakeError> {
+        let plan = crate::plan::current::plan();
+        if plan.as_ref().is_some_and(|plan| plan.is_at_tls_limit()) {
+            return Err(crate::tls::Failure::Full.into());
+        }
+        let (io, sent) =
+            self.connector.connect(io, (self.name.as_deref(), self.protocols), early, deadline).await?;
+        if let (Some(plan), Io::Tls(tls)) = (plan, &io)
+            && !tls.ssl().session_reused()
+        {
+            plan.tls_keys[1].count(crate::clock::millis());
+        }
+        Ok((io, sent))
+    }
+}
+
+impl SniExpression for Expr {
+    fn source(&self) -> &str {
+        self.text()
+    }
+}
+
+/// Evaluates the SNI that `connector` sends for `exchange`.
+pub(super) fn server_name(connector: &Connector, exchange: &Exchange) -> Option<String> {
+    let expression: &dyn Any = connector.name.as_deref()?;
+    let mut name = Vec::new();
+    expression.downcast_ref::<Expr>()?.eval(exchange)?.write_text(&mut name);
+    // Convert invalid UTF-8 lossily instead of returning `None`, because a missing SNI would skip the host
+    // name check.
+    Some(String::from_utf8_lossy(&name).into_owned()).filter(|name| !name.is_empty())
+}
+
+/// Returns whether it is safe to send the request as TLS early data: the client itself used early data, or
+/// the backend retries rejected early data (`retry-on 0rtt-rejected`).
+fn may_send_early(exchange: &Exchange) -> bool {
+    exchange.session.tls.as_ref().is_some_and(|session| session.early)
+        || exchange.backend.as_ref().is_some_and(|backend| backend.retry_on.zero_rtt_rejected)
+}
+
+/// Builds the PROXY header for a connection to `to` that has no client.
+fn local_header(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
+    let to = match to {
+        ServerAddress::Inet(to) => Some(*to),
+        _ => None,
+    };
+    let ends = || -> Option<(SocketAddr, SocketAddr)> { io.near().zip(to) };
+    let mut header = Vec::new();
+    proxy_protocol::write(style, ends().filter(|_| style.version == 1), |_| None, &[], &mut header);
+    header
+}
+
+/// Connects to `server` for a client's request, with the PROXY header and TLS if configured. `first` is the
+/// initial payload, which may be sent while connecting. Returns the connection and the number of bytes of
+/// `first` that were sent.
+///
+/// # Errors
+/// Fails like [`dial`].
+pub async fn open(
+    server: &Server,
+    exchange: &Exchange,
+    first: &[u8],
+    deadline: &mut Deadline,
+) -> Result<(Io, usize), ConnectError> {
+    ConnectParams::of(server, exchange).connect(first, deadline).await.map_err(ConnectError::from)
+}

@@ -1,0 +1,481 @@
+//! Pool of idle server connections. Each thread has its own and takes from other threads when it is
+//! empty.
+//!
+//! The pool size follows demand: a thread keeps as many idle connections to a server as it recently
+//! used concurrently, and closes those that stay unused for `pool-purge-delay`.
+
+mod named;
+
+#[doc(hidden)]
+pub use crate::compat::connect_pool::*;
+use crate::net::Io;
+use crate::server::Server;
+use crate::thread::PerThread;
+use named::NamedPool;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Filter on the idle connections that a request may reuse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wanted {
+    /// Only connections that have already been reused successfully, which proves that the server supports
+    /// reuse.
+    Proven,
+    /// Any idle connection.
+    Any,
+}
+
+/// A pooled connection.
+#[derive(Debug)]
+struct Idle {
+    io: Io,
+    since: Instant,
+    /// Number of times that the server's address had changed when this connection was requested. Used to
+    /// detect connections to an outdated address.
+    address_changes: u32,
+    /// Whether the connection has carried a second request.
+    proven: bool,
+}
+
+/// Idle connections of one server on one thread. Each list ends with the most recently used.
+#[derive(Debug, Default)]
+struct ThreadPool {
+    proven: VecDeque<Idle>,
+    fresh: VecDeque<Idle>,
+    /// Connections restricted to requests with a matching reuse key. Allocated on first use.
+    named: Option<Box<NamedPool>>,
+}
+
+impl ThreadPool {
+    fn len(&self) -> usize {
+        self.proven.len() + self.fresh.len() + self.named.as_ref().map_or(0, |named| named.len())
+    }
+
+    /// Takes the most recently used connection that is still open.
+    fn take(&mut self, server: &Server, wanted: Wanted) -> Option<Idle> {
+        let moves = server.moves();
+        let kinds = [Some(&mut self.proven), Some(&mut self.fresh).filter(|_| wanted == Wanted::Any)];
+        for kind in kinds.into_iter().flatten() {
+            while let Some(mut idle) = kind.pop_back() {
+                uncount(server, 1);
+                if idle.address_changes == moves && idle.io.is_quiet() {
+                    return Some(idle);
+                }
+            }
+        }
+        None
+    }
+
+    /// Drops connections that the server has closed, starting with the oldest.
+    fn drop_closed(&mut self, server: &Server) {
+        for kind in [&mut self.proven, &mut self.fresh] {
+            while kind.front_mut().is_some_and(|idle| !idle.io.is_quiet()) {
+                kind.pop_front();
+                uncount(server, 1);
+            }
+        }
+    }
+
+    /// Closes an arbitrary idle connection from among those that only requests with a matching reuse key
+    /// may use.
+    fn drop_named(&mut self, server: &Server) {
+        if self.named.as_mut().is_some_and(|named| named.drop_any()) {
+            uncount(server, 1);
+        }
+    }
+
+    /// Closes the connections for which `keep` returns `false`.
+    fn retain(&mut self, server: &Server, mut keep: impl FnMut(&mut Idle) -> bool) {
+        let before = self.len();
+        self.proven.retain_mut(&mut keep);
+        self.fresh.retain_mut(&mut keep);
+        if let Some(named) = &mut self.named {
+            named.retain(&mut keep);
+        }
+        uncount(server, before - self.len());
+    }
+}
+
+/// Per-thread pools of one server's idle connections. A lock is only contended while another thread
+/// tries to take a connection.
+#[derive(Debug, Default)]
+pub struct IdlePools(OnceLock<PerThread<Mutex<ThreadPool>>>);
+
+impl IdlePools {
+    fn all(&self, server: &Server) -> &PerThread<Mutex<ThreadPool>> {
+        self.0.get_or_init(|| PerThread::new(server.counters.iter().count()))
+    }
+
+    /// Returns the number of idle connections for each of `threads` threads.
+    #[doc(hidden)]
+    pub fn by_thread(&self, threads: usize) -> Vec<usize> {
+        let count = |pool: &Mutex<ThreadPool>| pool.lock().unwrap_or_else(PoisonError::into_inner).len();
+        // Do not allocate the server's per-thread pools just to count them: in a large backend, most
+        // servers may never have had an idle connection.
+        self.0.get().map_or_else(|| vec![0; threads], |all| all.iter().map(count).collect())
+    }
+
+    fn mine(&self, server: &Server) -> MutexGuard<'_, ThreadPool> {
+        // Poisoning can be ignored because the pool is always consistent.
+        self.all(server).mine().lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One thread's connection usage for one server. It determines how many idle connections to that server the
+/// thread keeps.
+struct Demand {
+    server: Arc<Server>,
+    /// Number of times that the server's address had changed when this thread last checked. Used to detect
+    /// a new change.
+    address_changes: u32,
+    /// Smoothed peak of concurrently used connections on this thread, which is the target pool
+    /// size.
+    target: usize,
+    /// Peak of concurrently used connections since the last purge.
+    peak: usize,
+    used: usize,
+}
+
+thread_local! {
+    /// Per server, indexed by its `uid`: this thread's connection usage, from which the target size of the
+    /// idle pool is derived.
+    static DEMANDS: RefCell<Vec<Option<Demand>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Maximum number of idle connections per server and thread.
+const MAX_IDLE: usize = 4096;
+
+/// Minimum pool capacity for idle connections that only requests with a matching key (such as
+/// `pool-conn-name`) may reuse. A minimum is needed because the number of connections in use does not
+/// predict which keys will be requested.
+const MIN_NAMED_IDLE: usize = 5;
+
+/// Default for `pool-purge-delay`, the time an idle connection is kept.
+#[doc(hidden)]
+pub const PURGE_DELAY: Duration = Duration::from_secs(5);
+
+/// Calls `f` with this thread's connection usage statistics for `server`, creating them on first use.
+#[inline]
+fn with_demand<T>(server: &Arc<Server>, f: impl FnOnce(&mut Demand) -> T) -> T {
+    DEMANDS.with_borrow_mut(|needs| {
+        if needs.len() <= server.uid {
+            needs.resize_with(server.uid + 1, || None);
+        }
+        let need = needs[server.uid].get_or_insert_with(|| Demand {
+            server: Arc::clone(server),
+            address_changes: server.moves(),
+            target: 0,
+            peak: 0,
+            used: 0,
+        });
+        need.drop_if_address_changed();
+        f(need)
+    })
+}
+
+impl Demand {
+    /// Closes idle connections to the server's previous address after an address change.
+    #[inline]
+    fn drop_if_address_changed(&mut self) {
+        let moves = self.server.moves();
+        if self.address_changes != moves {
+            self.address_changes = moves;
+            self.server
+                .idle_connections
+                .mine(&self.server)
+                .retain(&self.server, |idle| idle.address_changes == moves);
+        }
+    }
+}
+
+/// Returns the number of idle connections on this thread.
+#[doc(hidden)]
+pub fn idle() -> usize {
+    DEMANDS.with_borrow(|needs| {
+        needs.iter().flatten().map(|need| need.server.idle_connections.mine(&need.server).len()).sum()
+    })
+}
+
+/// Guard that counts one connection as in use on this thread until dropped.
+#[derive(Debug)]
+pub struct InUse {
+    server: usize,
+    moves: u32,
+}
+
+impl InUse {
+    /// Returns the number of times that the server's address had changed when this connection was
+    /// requested.
+    pub fn moves(&self) -> u32 {
+        self.moves
+    }
+}
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        DEMANDS.with_borrow_mut(|needs| {
+            if let Some(Some(need)) = needs.get_mut(self.server) {
+                need.used = need.used.saturating_sub(1);
+            }
+        });
+    }
+}
+
+/// Counts a connection to `server` as in use until the returned guard is dropped.
+#[inline]
+pub fn begin(server: &Arc<Server>) -> InUse {
+    with_demand(server, |need| {
+        need.used += 1;
+        need.peak = need.peak.max(need.used);
+        InUse { server: server.uid, moves: need.address_changes }
+    })
+}
+
+/// Takes an open idle connection: this thread's most recently used, or else one from another
+/// thread.
+#[inline]
+pub fn take(server: &Arc<Server>, wanted: Wanted) -> Option<Io> {
+    find(server, |pool| pool.take(server, wanted))
+}
+
+/// Takes an open idle connection whose reuse key is `name`.
+pub(crate) fn take_named(server: &Arc<Server>, wanted: Wanted, name: &[u8]) -> Option<Io> {
+    find(server, |pool| pool.named.as_mut()?.take(server, wanted, name))
+}
+
+#[inline]
+fn find(server: &Arc<Server>, mut take: impl FnMut(&mut ThreadPool) -> Option<Idle>) -> Option<Io> {
+    if server.idle.load(Ordering::Relaxed) == 0 {
+        return None;
+    }
+    let pools = server.idle_connections.all(server);
+    let own = take(&mut server.idle_connections.mine(server));
+    if let Some(idle) = own {
+        return Some(idle.io);
+    }
+    // Skip other threads' pools that are currently locked. At worst this misses an idle connection, which
+    // is no worse than if it had been returned a moment later.
+    let taken = pools.others().filter_map(|pool| take(&mut *pool.try_lock().ok()?)).next();
+    taken.and_then(|idle| idle.io.moved_here())
+}
+
+/// Returns a reusable connection to the idle pool. Closes it instead if the pool already has enough
+/// connections for the recent load, a limit is reached, or the server's address has changed. `proven` means
+/// that the connection has already been reused successfully.
+#[inline]
+pub fn give(server: &Arc<Server>, in_use: InUse, io: Io, proven: bool, now: Instant) {
+    release_named(server, in_use, io, proven, now, None);
+}
+
+/// Returns a connection to the pool like `give`, under the reuse key `name` if there is one.
+#[inline]
+pub(crate) fn release_named(
+    server: &Arc<Server>,
+    in_use: InUse,
+    io: Io,
+    proven: bool,
+    now: Instant,
+    name: Option<Box<[u8]>>,
+) {
+    let address_changes = in_use.moves;
+    drop(in_use);
+    with_demand(server, |need| {
+        let mut pool = server.idle_connections.mine(server);
+        let keeps = server.config.pool_purge_delay != Some(Duration::ZERO);
+        let few = if name.is_some() { MIN_NAMED_IDLE } else { 0 };
+        let low = few.max(server.config.pool_low_conn.unwrap_or(0) as usize);
+        let limit = server.config.pool_max_conn.and_then(|limit| u32::try_from(limit).ok());
+        let has_room = |pool: &ThreadPool| {
+            let needed = need.used + pool.len() < need.target.max(need.peak) || pool.len() < low;
+            let allowed = limit.is_none_or(|limit| server.idle.load(Ordering::Relaxed) < limit);
+            needed && allowed && keeps && pool.len() < MAX_IDLE
+        };
+        let same = need.address_changes == address_changes && !server.retired.load(Ordering::Relaxed);
+        if same && !has_room(&pool) {
+            pool.drop_closed(server);
+        }
+        if name.is_some() && same && keeps && !has_room(&pool) {
+            // The pool is full, so make room by evicting another keyed connection (see `pool-conn-name`).
+            // The key of the connection being returned was just used, so it is the most likely to be
+            // requested again.
+            pool.drop_named(server);
+        }
+        if same && has_room(&pool) {
+            let idle = Idle { io, since: now, address_changes, proven };
+            match name {
+                Some(name) => pool.named.get_or_insert_default().put(name, idle),
+                None if proven => pool.proven.push_back(idle),
+                None => pool.fresh.push_back(idle),
+            }
+            server.idle.fetch_add(1, Ordering::Relaxed);
+        } else {
+            io.abandon();
+        }
+    });
+}
+
+/// Drops this thread's pooled connections that the server closed or that exceeded
+/// `pool-purge-delay`. Called about once a second.
+pub fn purge(now: Instant) {
+    DEMANDS.with_borrow_mut(|needs| {
+        for slot in needs.iter_mut() {
+            let Some(need) = slot else { continue };
+            let server = &need.server;
+            let mut pool = server.idle_connections.mine(server);
+            if need.used == 0 && server.retired.load(Ordering::Relaxed) {
+                pool.retain(server, |_| false);
+                drop(pool);
+                *slot = None;
+                continue;
+            }
+            need.target = need.used.max(need.target.midpoint(need.peak));
+            need.peak = need.used;
+            let delay = server.config.pool_purge_delay.unwrap_or(PURGE_DELAY);
+            pool.retain(server, |idle| {
+                now.saturating_duration_since(idle.since) < delay && idle.io.is_quiet()
+            });
+            drop(pool);
+            need.drop_if_address_changed();
+        }
+    });
+}
+
+/// Drops all of this thread's idle connections.
+pub fn clear() {
+    DEMANDS.with_borrow_mut(|needs| {
+        for need in needs.drain(..).flatten() {
+            need.server.idle_connections.mine(&need.server).retain(&need.server, |_| false);
+        }
+    });
+}
+
+fn uncount(server: &Server, dropped: usize) {
+    server.idle.fetch_sub(u32::try_from(dropped).unwrap_or(u32::MAX), Ordering::Relaxed);
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::testing::http_frontend;
+    use crate::thread;
+    use std::future::poll_fn;
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::UnixStream;
+
+    #[tokio::test]
+    async fn released_connection_replaces_a_closed_one() {
+        let server = server(" server s 127.0.0.1:81");
+        let (mut first, ended) = connected();
+        drop(ended);
+        // Wait until the event loop has noticed the close.
+        poll_fn(|cx| first.poll_read_ready(cx)).await.unwrap();
+        let in_use = begin(&server);
+        give(&server, in_use, first, false, Instant::now());
+
+        // Simulate a request that may not reuse an idle connection (`http-reuse safe`): it opens a second
+        // one and then returns it to the pool.
+        let (second, mut open) = connected();
+        let in_use = begin(&server);
+        give(&server, in_use, second, false, Instant::now());
+        assert_eq!(server.idle.load(Ordering::Relaxed), 1);
+        let mut taken = take(&server, Wanted::Any).unwrap();
+        open.write_all(b"x").await.unwrap();
+        let mut byte = [0];
+        assert_eq!(poll_fn(|cx| taken.poll_read(cx, &mut byte)).await.unwrap(), 1);
+        assert_eq!(server.idle.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test]
+    async fn pool_max_conn_zero_keeps_nothing() {
+        let server = server(" server s 127.0.0.1:81 pool-max-conn 0");
+        let (connection, _open) = connected();
+        let in_use = begin(&server);
+        give(&server, in_use, connection, false, Instant::now());
+        assert!(take(&server, Wanted::Any).is_none());
+    }
+
+    #[tokio::test]
+    async fn connection_with_one_request_is_not_proven() {
+        let server = server(" server s 127.0.0.1:81");
+        for proven in [true, false] {
+            let (connection, _open) = connected();
+            let in_use = begin(&server);
+            give(&server, in_use, connection, proven, Instant::now());
+            assert_eq!(take(&server, Wanted::Proven).is_some(), proven);
+        }
+    }
+
+    #[tokio::test]
+    async fn named_connection_is_only_found_by_its_name() {
+        let server = server(" server s 127.0.0.1:81 pool-low-conn 3");
+        let name = |text: &str| Some(text.as_bytes().into());
+        let mut open = Vec::new();
+        for text in ["a", "b"] {
+            let (connection, there) = connected();
+            open.push(there);
+            release_named(&server, begin(&server), connection, text == "b", Instant::now(), name(text));
+        }
+        assert!(take(&server, Wanted::Any).is_none());
+        assert!(take_named(&server, Wanted::Any, b"c").is_none());
+        assert!(take_named(&server, Wanted::Proven, b"a").is_none());
+        assert!(take_named(&server, Wanted::Proven, b"b").is_some());
+        assert_eq!(server.idle.load(Ordering::Relaxed), 1);
+        // With `pool-max-conn 1`, return a connection with reuse key "a" and then one with key "b". The
+        // pool must evict "a" and keep "b".
+        let (connection, there) = connected();
+        open.push(there);
+        let scarce = self::server(" server s 127.0.0.1:81 pool-max-conn 1");
+        release_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("a"));
+        let (connection, there) = connected();
+        open.push(there);
+        release_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("b"));
+        assert!(take_named(&scarce, Wanted::Any, b"a").is_none());
+        assert!(take_named(&scarce, Wanted::Any, b"b").is_some());
+        assert_eq!(scarce.idle.load(Ordering::Relaxed), 0);
+        // Close the server's end of the last pooled connection, which `purge` must then drop.
+        open.clear();
+        tokio::task::yield_now().await;
+        purge(Instant::now() + PURGE_DELAY);
+        assert!(take_named(&server, Wanted::Any, b"a").is_none());
+        assert_eq!(server.idle.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test]
+    async fn thread_with_empty_pool_takes_from_another_thread() {
+        let server = server(" server s 127.0.0.1:81");
+        server.idle_connections.0.set(PerThread::new(3)).unwrap();
+        let (connection, mut open) = connected();
+        let in_use = begin(&server);
+        give(&server, in_use, connection, false, Instant::now());
+        let other = Arc::clone(&server);
+        let task = std::thread::spawn(move || {
+            thread::set_index(1);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+            runtime.block_on(async {
+                let mut io = take(&other, Wanted::Any).unwrap();
+                assert!(io.is_quiet());
+                let mut byte = [0];
+                poll_fn(|cx| io.poll_read(cx, &mut byte)).await.unwrap();
+                byte
+            })
+        });
+        open.write_all(b"x").await.unwrap();
+        assert_eq!(task.join().unwrap(), *b"x");
+        assert_eq!(server.idle.load(Ordering::Relaxed), 0);
+    }
+
+    fn server(line: &str) -> Arc<Server> {
+        let frontend = http_frontend(line);
+        let backend = frontend.default_backend.get().cloned().unwrap();
+        backend.servers.load()[0].clone()
+    }
+
+    fn connected() -> (Io, UnixStream) {
+        let (here, there) = UnixStream::pair().unwrap();
+        (Io::Unix(here), there)
+    }
+}

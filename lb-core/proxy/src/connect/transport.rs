@@ -1,0 +1,92 @@
+//! Transport options of a `server` line, which determine how its connections are opened.
+
+use super::source::Source;
+use super::{ConnectParams, HttpVersions, Route, TlsParams};
+use crate::exchange::Exchange;
+use crate::net::ServerAddress;
+use crate::sample::Expr;
+use crate::tls::{Connector, is_constant};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Transport options of a server (manual 5.2 "source", "socks4", "tcp-ut", "tfo").
+#[derive(Debug, Default)]
+pub struct TransportOptions {
+    /// `source`: the local address to connect from.
+    pub source: Source,
+    /// `socks4`: the proxy to go through.
+    pub socks: Option<ServerAddress>,
+    /// `check-via-socks4`: whether health checks also use the SOCKS4 proxy.
+    pub checks_via_socks: bool,
+    /// `tcp-ut`: maximum time that sent data may remain unacknowledged.
+    pub user_timeout: Option<Duration>,
+    /// `tfo`: whether to use TCP Fast Open.
+    pub fast_open: bool,
+    /// TLS connector for traffic or health checks.
+    pub tls: Option<Arc<Connector>>,
+    /// `pool-conn-name`: expression that names pooled connections, instead of the SNI.
+    pub pool_name: Option<Expr>,
+    /// HTTP version settings.
+    pub speech: HttpVersions,
+}
+
+impl TransportOptions {
+    /// Returns the TLS connector for traffic, or `None` if traffic is cleartext.
+    #[inline]
+    pub fn encryption(&self) -> Option<&Connector> {
+        self.tls.as_deref().filter(|connector| connector.is_for_traffic())
+    }
+
+    /// Returns the pool name for `exchange`, from `pool-conn-name` or else the SNI, if there is
+    /// one.
+    pub(crate) fn name(&self, exchange: &Exchange) -> Option<Box<[u8]>> {
+        let Some(expr) = &self.pool_name else {
+            return super::opening::server_name(self.encryption()?, exchange)
+                .map(|name| name.into_bytes().into());
+        };
+        let mut name = Vec::new();
+        expr.eval(exchange)?.write_text(&mut name);
+        Some(name.into())
+    }
+
+    /// Returns whether the pool name may differ between requests.
+    pub(crate) fn has_dynamic_name(&self) -> bool {
+        match &self.pool_name {
+            Some(name) => !is_constant(name.text()),
+            None => self.tls.as_ref().is_some_and(|tls| tls.has_dynamic_sni()),
+        }
+    }
+
+    /// Builds the route to `to` for an exchange.
+    pub(crate) fn route(&self, to: ServerAddress, exchange: &Exchange) -> Route<'_> {
+        Route { via: self.socks.as_ref(), from: self.source.of(Some(exchange)), ..self.plain(to) }
+    }
+
+    /// Builds the route to `to` for a health check, via the SOCKS4 proxy if `through` is set.
+    pub(crate) fn check_route(&self, to: ServerAddress, through: bool) -> Route<'_> {
+        let via = self.socks.as_ref().filter(|_| through);
+        // Health checks do not use TCP Fast Open.
+        Route { via, fast_open: false, ..self.plain(to) }
+    }
+
+    /// Returns the parameters for a connection to `to` that lb opens for its own use rather than for a
+    /// client. `name` is the SNI.
+    #[doc(hidden)]
+    pub fn internal_connection(&self, to: ServerAddress, name: Option<&String>) -> ConnectParams<'_> {
+        let tls = self.encryption();
+        ConnectParams {
+            tls: tls.map(|tls| TlsParams {
+                connector: tls,
+                name: name.cloned(),
+                protocols: None,
+                allow_early_data: false,
+            }),
+            ..ConnectParams::plain(Route { via: self.socks.as_ref(), ..self.plain(to) })
+        }
+    }
+
+    fn plain(&self, to: ServerAddress) -> Route<'_> {
+        let from = self.source.of(None);
+        Route { to, from, via: None, user_timeout: self.user_timeout, fast_open: self.fast_open }
+    }
+}

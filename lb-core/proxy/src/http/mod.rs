@@ -1,0 +1,18 @@
+//! HTTP messages, their codecs and the exchange loop.
+
+mod case;
+pub mod client;
+mod compress;
+mod exchange;
+mod multiplex;
+mod private;
+mod relay;
+#[doc(hidden)]
+pub mod work;
+
+pub use case::Cases;
+pub(crate) use lb_wire::http::reason;
+pub(crate) use lb_wire::http::{End, Link};
+pub use lb_wire::http::{
+    HeaderId, HeaderKey, Headers, Method, Request, Response, Version, h1, h2, header, message,
+};

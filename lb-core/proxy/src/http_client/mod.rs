@@ -1,0 +1,199 @@
+//! HTTP client for lb's own requests: ACME, OCSP, service discovery and OTLP.
+//!
+//! Pingora's HTTP/1.1 client session handles the protocol, over lb's own TCP and TLS streams.
+//! Each request uses its own connection. Requests run on the control thread, which installs the
+//! `httpclient.*` settings of the running configuration with [`configure`].
+//!
+//! Pingora's connector is bypassed so that these requests share lb's certificate store, TLS
+//! settings and resolver.
+
+mod connect;
+mod names;
+mod response;
+mod stream;
+mod url;
+
+pub(crate) use names::NameSources;
+pub(crate) use response::{Lines, Response};
+pub(crate) use url::{encode_query, is_url};
+
+use crate::tls::Connector;
+use pingora_core::protocols::http::v1::client::HttpSession;
+use pingora_http::RequestHeader;
+use response::{Head, describe};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use url::Url;
+
+/// Limit for a whole request, from name resolution to the last byte of a buffered response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_REDIRECTS: usize = 5;
+
+/// The `httpclient.*` settings of one configuration.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Settings {
+    pub(crate) names: NameSources,
+    /// `httpclient.timeout.connect`: limit per address, including the TLS handshake.
+    pub(crate) connect_timeout: Duration,
+    /// `httpclient.retries`: how many more times to try all of a host's addresses after each of them has
+    /// failed once.
+    pub(crate) retries: u32,
+    /// Default TLS configuration, for requests that specify none.
+    pub(crate) connector: Option<Arc<Connector>>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            names: NameSources::default(),
+            connect_timeout: Duration::from_secs(5),
+            retries: 3,
+            connector: None,
+        }
+    }
+}
+
+thread_local! {
+    static SETTINGS: RefCell<Arc<Settings>> = RefCell::default();
+}
+
+/// Applies `settings` to all later requests of the calling thread.
+#[doc(hidden)]
+pub fn configure(settings: &Arc<Settings>) {
+    SETTINGS.set(Arc::clone(settings));
+}
+
+fn settings() -> Arc<Settings> {
+    SETTINGS.with_borrow(Arc::clone)
+}
+
+/// Resolves a host name with the same sources as outbound HTTP requests. Returns no addresses if the name
+/// is unknown.
+pub(crate) async fn resolve(host: &str) -> Vec<IpAddr> {
+    let settings = settings();
+    settings.names.resolve(host, settings.names.prefer).await
+}
+
+/// An outbound request.
+#[derive(Clone, Copy)]
+#[doc(hidden)]
+pub struct Request<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) url: &'a str,
+    /// Extra request headers. They may hold credentials, so all except `Content-Encoding` are dropped after
+    /// a redirect to another origin.
+    pub(crate) headers: &'a [(&'a str, &'a str)],
+    /// Content type and request body.
+    pub(crate) body: Option<(&'a str, &'a [u8])>,
+    /// TLS configuration for `https` URLs.
+    pub(crate) connector: Option<&'a Connector>,
+    /// Unix socket to connect to instead of the URL's host.
+    pub(crate) socket: Option<&'a str>,
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn get(url: &'a str) -> Self {
+        Self { method: "GET", url, headers: &[], body: None, connector: None, socket: None }
+    }
+
+    pub fn post(url: &'a str, content_type: &'a str, content: &'a [u8]) -> Self {
+        Self { method: "POST", body: Some((content_type, content)), ..Self::get(url) }
+    }
+
+    /// Sends the request and reads a response body of at most `max_body` bytes.
+    ///
+    /// # Errors
+    /// Returns a description of the failure. A response with an HTTP error status is returned as `Ok`.
+    pub async fn send(self, max_body: usize) -> Result<Response, String> {
+        let exchange = async {
+            let (head, session) = self.follow_redirects().await?;
+            Response::read(head, session, max_body).await
+        };
+        timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| timed_out())?
+    }
+
+    /// Sends the request and returns the body as a stream of lines of at most `max_line` bytes.
+    ///
+    /// # Errors
+    /// A description of the failure, or of a status other than 200.
+    pub(crate) async fn stream_lines(self, max_line: usize) -> Result<Lines, String> {
+        let (head, session) =
+            timeout(REQUEST_TIMEOUT, self.follow_redirects()).await.map_err(|_| timed_out())??;
+        match head.status {
+            200 => Ok(Lines::new(session, max_line)),
+            status => Err(format!("status {status}")),
+        }
+    }
+
+    async fn follow_redirects(self) -> Result<(Head, HttpSession), String> {
+        let mut is_foreign = false;
+        let mut url = Url::parse(self.url).ok_or_else(|| format!("'{}' is not a valid URL", self.url))?;
+        for _ in 0..=MAX_REDIRECTS {
+            let is_kept =
+                |(name, _): &(&str, &str)| !is_foreign || name.eq_ignore_ascii_case("content-encoding");
+            let headers: Vec<_> = self.headers.iter().copied().filter(is_kept).collect();
+            let (head, session) = Request { headers: &headers, ..self }.exchange(&url).await?;
+            // Only 307 and 308 allow a request with a body to be repeated unchanged.
+            let follows =
+                matches!(head.status, 307 | 308) || (matches!(head.status, 301..=303) && self.body.is_none());
+            let Some(location) = head.header("location").filter(|_| follows) else {
+                return Ok((head, session));
+            };
+            let next = url.join(location).ok_or("the redirect has an invalid location")?;
+            if url.is_https && !next.is_https {
+                return Err("refusing a redirect from https to http".into());
+            }
+            if !url.has_origin_of(&next) {
+                is_foreign = true;
+            }
+            url = next;
+        }
+        Err(format!("more than {MAX_REDIRECTS} redirects"))
+    }
+
+    /// Sends the request to `url` and reads the final response head, skipping interim responses.
+    async fn exchange(&self, url: &Url) -> Result<(Head, HttpSession), String> {
+        let header = self.header(url).map_err(|error| describe(&error))?;
+        let io = connect::open(&settings(), url, self).await?;
+        let mut session = HttpSession::new(Box::new(stream::Stream(io)));
+        let exchange = async {
+            session.write_request_header(Box::new(header)).await?;
+            if let Some((_, content)) = self.body.filter(|(_, content)| !content.is_empty()) {
+                session.write_body(content).await?;
+            }
+            session.finish_body().await?;
+            loop {
+                let header = session.read_resp_header_parts().await?;
+                if !header.status.is_informational() {
+                    return Ok::<_, pingora_core::BError>(Head::new(header));
+                }
+            }
+        };
+        let head = exchange.await.map_err(|error| describe(&error))?;
+        Ok((head, session))
+    }
+
+    fn header(&self, url: &Url) -> pingora_core::Result<RequestHeader> {
+        let mut header = RequestHeader::build(self.method, url.target.as_bytes(), None)?;
+        header.insert_header("Host", url.authority())?;
+        header.insert_header("User-Agent", "lb")?;
+        header.insert_header("Accept", "*/*")?;
+        header.insert_header("Connection", "close")?;
+        for (name, value) in self.headers {
+            header.insert_header((*name).to_owned(), *value)?;
+        }
+        if let Some((content_type, content)) = self.body {
+            header.insert_header("Content-Type", content_type)?;
+            header.insert_header("Content-Length", content.len())?;
+        }
+        Ok(header)
+    }
+}
+
+fn timed_out() -> String {
+    format!("no response within {} s", REQUEST_TIMEOUT.as_secs())
+}

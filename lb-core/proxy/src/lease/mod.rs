@@ -1,0 +1,437 @@
+//! Listen leases: time-limited permission to accept connections on a VIP.
+//!
+//! A lease expires by itself at the deadline set when it was granted. Once a revocation returns, no
+//! socket is listening under that lease.
+//!
+//! For a `bind-only` VIP, the listen lease is the only fencing: every node binds the socket at
+//! start-up, and listens on it only while the lease is valid.
+
+mod filter;
+mod gate;
+mod groups;
+mod probe;
+mod term;
+mod wildcard;
+
+pub use gate::{FrontendState, Gate};
+pub use groups::ListenLeases;
+#[doc(hidden)]
+pub use groups::wait_any;
+#[doc(hidden)]
+pub use probe::PROBE_TIMEOUT;
+pub use probe::Probe;
+pub use term::{Covered, LeaseTerm};
+pub(crate) use wildcard::Socket as SharedSocket;
+
+use socket2::Socket;
+use std::io;
+use std::net::{IpAddr, Shutdown};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, watch};
+
+/// A lease to listen on a group of VIPs. Clones share the same state. A new lease starts out not
+/// granted.
+#[derive(Clone, Debug)]
+pub struct ListenLease(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    /// The instant from which `until` is measured.
+    origin: Instant,
+    /// Expiry time in nanoseconds since `origin`, or 0 if the lease is revoked.
+    until: AtomicU64,
+    /// Number of the current lease term (an uninterrupted period in which the lease is granted). It
+    /// increases with each new term, so that a reader detects an interruption that it did not observe.
+    number: AtomicU64,
+    /// Signals grants and revocations. Expiry is not signalled; waiters use a timer for it.
+    changes: watch::Sender<()>,
+    /// Signals a request to run the listener self-test (a local test connection) immediately.
+    probe_requested: Notify,
+    /// Sockets that are listening under this lease.
+    sockets: Mutex<Vec<Weak<Socket>>>,
+    /// Sockets that start listening when the lease is granted, each with its backlog.
+    waiting: Mutex<Vec<(Weak<Socket>, i32)>>,
+    /// Sockets bound to a wildcard address, each with those VIPs of this lease on which it accepts
+    /// connections.
+    shared: Mutex<Vec<(Weak<SharedSocket>, Vec<IpAddr>)>>,
+    /// Numbers of open client connections on the lease's VIPs, counted by their `LeaseTerm` guards: those
+    /// accepted before a handover drain began, and those accepted during it.
+    running: [AtomicUsize; 2],
+    /// Whether the VIPs are being drained for a handover, so that their connections should close early.
+    parts: AtomicBool,
+    /// Whether new connections are being refused.
+    refuses: AtomicBool,
+    /// Number of listeners on this lease's VIPs that currently fail their self-test (a local test
+    /// connection).
+    probe_failures: AtomicUsize,
+}
+
+impl Default for ListenLease {
+    fn default() -> Self {
+        Self(Arc::new(Inner {
+            origin: Instant::now(),
+            until: AtomicU64::new(0),
+            number: AtomicU64::new(0),
+            changes: watch::Sender::new(()),
+            probe_requested: Notify::new(),
+            sockets: Mutex::default(),
+            waiting: Mutex::default(),
+            shared: Mutex::default(),
+            running: Default::default(),
+            parts: AtomicBool::new(false),
+            refuses: AtomicBool::new(false),
+            probe_failures: AtomicUsize::new(0),
+        }))
+    }
+}
+
+impl ListenLease {
+    /// Grants or extends the lease until `until`. Must not be called concurrently.
+    pub fn grant(&self, until: Instant) {
+        let nanos = u64::try_from(until.saturating_duration_since(self.0.origin).as_nanos());
+        let begins = self.remaining().is_none();
+        if begins {
+            self.0.number.fetch_add(1, Ordering::Release);
+        }
+        self.0.until.store(nanos.unwrap_or(u64::MAX), Ordering::Release);
+        if begins {
+            self.start_listening();
+            self.0.changes.send_replace(());
+        }
+    }
+
+    /// Calls `listen` on every bound socket that is waiting for this lease. This is not left to the traffic
+    /// threads, because clients may connect before those threads learn that the lease is granted.
+    fn start_listening(&self) {
+        let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.takes_more() {
+            return;
+        }
+        for (socket, backlog) in
+            waiting.iter().filter_map(|(socket, backlog)| Some((socket.upgrade()?, *backlog)))
+        {
+            // Remove the SYN-dropping socket filter that an earlier VIP handover may have left. The call
+            // fails harmlessly if there is none. An error from the `listen` call below is ignored too,
+            // because the accept loop reports it.
+            let _ = socket.detach_filter();
+            if socket.listen(backlog).is_ok() {
+                sockets.push(Arc::downgrade(&socket));
+            }
+        }
+    }
+
+    /// Registers a socket to start listening as soon as the lease is granted. Dropping the result
+    /// cancels the registration.
+    ///
+    /// # Errors
+    /// Fails if the descriptor cannot be duplicated.
+    #[doc(hidden)]
+    pub fn listen_on_grant(&self, socket: &Socket, backlog: i32) -> io::Result<Arc<Socket>> {
+        let kept = Arc::new(socket.try_clone()?);
+        let mut waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.retain(|(socket, _)| socket.strong_count() > 0);
+        waiting.push((Arc::downgrade(&kept), backlog));
+        Ok(kept)
+    }
+
+    /// Revokes the lease immediately and stops listening on all its sockets.
+    pub fn withdraw(&self) {
+        let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        self.0.until.store(0, Ordering::Release);
+        for socket in sockets.drain(..).filter_map(|socket| socket.upgrade()) {
+            stop_listening(&socket);
+        }
+        drop(sockets);
+        self.0.changes.send_replace(());
+    }
+
+    /// Starts listening on `socket` under this lease; the socket stays registered while the result
+    /// is alive. Returns `None` if the lease is not granted or is refusing connections.
+    ///
+    /// # Errors
+    /// Fails if the address is in use or the descriptor cannot be duplicated.
+    pub fn listen(&self, socket: &Socket, backlog: i32) -> io::Result<Option<Arc<Socket>>> {
+        let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.takes_more() {
+            return Ok(None);
+        }
+        // Remove the SYN-dropping socket filter that an earlier VIP handover may have left. The call fails
+        // harmlessly if there is none.
+        let _ = socket.detach_filter();
+        let kept = Arc::new(socket.try_clone()?);
+        socket.listen(backlog)?;
+        sockets.retain(|socket| socket.strong_count() > 0);
+        sockets.push(Arc::downgrade(&kept));
+        Ok(Some(kept))
+    }
+
+    /// Starts draining the VIPs for a handover: their connections should close early, and connections
+    /// accepted from now on are counted separately.
+    pub fn part(&self) {
+        self.0.parts.store(true, Ordering::Release);
+    }
+
+    /// Makes the sockets listening under this lease silently drop incoming SYNs. Connections that were
+    /// already established are still served.
+    pub fn refuse(&self) {
+        let sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        self.0.refuses.store(true, Ordering::Release);
+        for socket in sockets.iter().filter_map(Weak::upgrade) {
+            if filter::drop_syns(&socket, &[]).is_err() {
+                stop_listening(&socket);
+            }
+        }
+        drop(sockets);
+        for (socket, ips) in &*self.0.shared.lock().unwrap_or_else(PoisonError::into_inner) {
+            socket.upgrade().iter().for_each(|socket| socket.block(ips));
+        }
+    }
+
+    /// Cancels a drain, so that new connections are accepted and kept open again.
+    pub fn admit(&self) {
+        let sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        self.0.parts.store(false, Ordering::Release);
+        if !self.0.refuses.swap(false, Ordering::AcqRel) {
+            return;
+        }
+        // Remove the SYN-dropping filters. This fails harmlessly on a socket that has none.
+        for socket in sockets.iter().filter_map(Weak::upgrade) {
+            let _ = socket.detach_filter();
+        }
+        drop(sockets);
+        for (socket, ips) in &*self.0.shared.lock().unwrap_or_else(PoisonError::into_inner) {
+            socket.upgrade().iter().for_each(|socket| socket.unblock(ips));
+        }
+    }
+
+    /// Registers a socket that is bound to a wildcard address and so also receives connections to this
+    /// lease's VIPs `ips`. The registration lasts as long as the socket.
+    fn share(&self, socket: &Arc<SharedSocket>, ips: Vec<IpAddr>) {
+        let mut shared = self.0.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        shared.retain(|(socket, _)| socket.strong_count() > 0);
+        shared.push((Arc::downgrade(socket), ips));
+    }
+
+    /// Returns true if both handles refer to the same lease.
+    #[doc(hidden)]
+    pub fn ptr_eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Returns true if the lease is granted and is not refusing new connections.
+    #[inline]
+    pub fn takes_more(&self) -> bool {
+        self.is_granted() && !self.0.refuses.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the VIPs are being drained for a handover, so that their connections should close
+    /// early.
+    #[inline]
+    pub fn parts(&self) -> bool {
+        self.0.parts.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of open client connections on the lease's VIPs that were accepted before the
+    /// handover drain began ([`Self::part`]), and the total number. Each connection is counted by its
+    /// `LeaseTerm` guard.
+    pub fn running(&self) -> (usize, usize) {
+        let [before, since] = [0, 1].map(|age| self.count(age).load(Ordering::Acquire));
+        (before, before + since)
+    }
+
+    /// Returns the index of the `running` counter in which a new client connection is counted: 1 while the
+    /// VIPs are being drained for a handover, otherwise 0.
+    fn counter_index(&self) -> usize {
+        usize::from(self.0.parts.load(Ordering::Acquire))
+    }
+
+    fn count(&self, age: usize) -> &AtomicUsize {
+        let [before, since] = &self.0.running;
+        if age == 0 { before } else { since }
+    }
+
+    /// Returns true if no listener on this lease's VIPs currently fails its self-test (a local test
+    /// connection).
+    pub fn is_served(&self) -> bool {
+        self.0.probe_failures.load(Ordering::Relaxed) == 0
+    }
+
+    /// Requests an immediate self-test (a local test connection) of this lease's listeners. Without a
+    /// request, they are tested only rarely while the lease is not granted.
+    pub fn ask(&self) {
+        self.0.probe_requested.notify_waiters();
+    }
+
+    /// Waits until a listener self-test (a local test connection) is requested or the lease is granted.
+    #[doc(hidden)]
+    pub async fn probe_due(&self) {
+        tokio::select! {
+            () = self.0.probe_requested.notified() => {}
+            _ = self.turned(None) => {}
+        }
+    }
+
+    /// Records that a listener fails its self-test (a local test connection), until the returned guard is
+    /// dropped.
+    #[doc(hidden)]
+    pub fn report_failure(&self) -> FailureGuard {
+        self.0.probe_failures.fetch_add(1, Ordering::Relaxed);
+        FailureGuard(self.clone())
+    }
+
+    /// Stops listening on `socket`, synchronised with grants and revocations.
+    pub fn rest(&self, socket: &Socket) {
+        let _in_turn = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        stop_listening(socket);
+    }
+
+    /// Returns true if the lease is granted and has not expired.
+    #[inline]
+    pub fn is_granted(&self) -> bool {
+        self.remaining().is_some()
+    }
+
+    /// Returns the number of the current lease term (an uninterrupted period in which the lease is
+    /// granted), or `None` if the lease is not granted.
+    pub fn tenure(&self) -> Option<u64> {
+        // Check the expiry before reading the term number. In the opposite order, a new grant between the
+        // two reads could make an ended lease term appear current.
+        self.remaining().map(|_| self.0.number.load(Ordering::Acquire))
+    }
+
+    /// Returns true if the lease term with the given number has ended.
+    #[inline]
+    pub fn is_over(&self, tenure: u64) -> bool {
+        self.tenure() != Some(tenure)
+    }
+
+    /// Waits until the number of the current lease term (an uninterrupted period in which the lease is
+    /// granted) differs from `seen`, and returns it. `None` means that the lease is not granted.
+    pub async fn turned(&self, seen: Option<u64>) -> Option<u64> {
+        let mut turns = self.0.changes.subscribe();
+        loop {
+            let tenure = self.tenure();
+            if tenure != seen {
+                return tenure;
+            }
+            let left = self.remaining();
+            tokio::select! {
+                _ = turns.changed() => {}
+                () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
+            }
+        }
+    }
+
+    fn remaining(&self) -> Option<Duration> {
+        let until = Duration::from_nanos(self.0.until.load(Ordering::Acquire));
+        until.checked_sub(self.0.origin.elapsed()).filter(|left| !left.is_zero())
+    }
+}
+
+/// Guard that, until it is dropped, records that a listener on the lease's VIPs fails its self-test (a
+/// local test connection).
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct FailureGuard(ListenLease);
+
+impl Drop for FailureGuard {
+    fn drop(&mut self) {
+        self.0.0.probe_failures.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Stops listening on a socket, resetting connections that have not been accepted yet.
+#[doc(hidden)]
+pub fn stop_listening(socket: &Socket) {
+    // Shutting down a non-listening socket would mark it as closed for reading, which later
+    // accepted connections would inherit.
+    if socket.is_listener().unwrap_or(false) {
+        // This fails harmlessly if the socket was already shut down through a duplicate descriptor.
+        let _ = socket.shutdown(Shutdown::Read);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use std::io::{Read, Write};
+
+    const LONG: Duration = Duration::from_secs(600);
+
+    #[tokio::test]
+    async fn lease_ends_on_revocation_and_expiry() {
+        let permit = ListenLease::default();
+        assert!(!permit.is_granted());
+        permit.grant(Instant::now() + LONG);
+        let first = permit.turned(None).await;
+        assert!(permit.is_granted() && first.is_some());
+        let (turned, ()) = tokio::join!(permit.turned(first), async { permit.withdraw() });
+        assert_eq!(turned, None);
+        assert!(!permit.is_granted());
+        permit.grant(Instant::now() + Duration::from_millis(5));
+        permit.turned(permit.tenure()).await;
+        assert!(!permit.is_granted());
+    }
+
+    #[test]
+    fn lease_is_unhealthy_while_any_probe_fails() {
+        let permit = ListenLease::default();
+        let complaints = [permit.report_failure(), permit.report_failure()];
+        for complaint in complaints {
+            assert!(!permit.is_served());
+            drop(complaint);
+        }
+        assert!(permit.is_served());
+    }
+
+    #[test]
+    fn waiting_sockets_listen_when_lease_is_granted() {
+        let permit = ListenLease::default();
+        let address = lb_harness::loopback::free_port().unwrap();
+        let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        socket.bind(&address.into()).unwrap();
+        let connects = || std::net::TcpStream::connect(address).is_ok();
+        let waiting = permit.listen_on_grant(&socket, 8).unwrap();
+        assert!(!connects());
+        permit.grant(Instant::now() + LONG);
+        assert!(connects());
+        permit.withdraw();
+        assert!(!connects());
+        // Cancel `listen_on_grant`, so that the socket does not start listening when the lease is granted
+        // again.
+        drop(waiting);
+        permit.grant(Instant::now() + LONG);
+        assert!(!connects());
+    }
+
+    #[test]
+    fn sockets_stop_listening_when_lease_is_revoked() {
+        let permit = ListenLease::default();
+        let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        // Use a fixed port: an ephemeral one would be released when the socket first stops
+        // listening.
+        let address = lb_harness::loopback::free_port().unwrap();
+        socket.bind(&address.into()).unwrap();
+        let connects = || std::net::TcpStream::connect(address).is_ok();
+        assert!(permit.listen(&socket, 8).unwrap().is_none() && !connects());
+        permit.grant(Instant::now() + LONG);
+        let listening = permit.listen(&socket, 8).unwrap();
+        assert!(listening.is_some() && connects());
+        permit.withdraw();
+        assert!(!connects());
+        // Revoking the lease has already made the socket stop listening, and `rest` stops it a second time.
+        // Check that the socket still accepts working connections once the lease is granted again.
+        permit.rest(&socket);
+        permit.grant(Instant::now() + LONG);
+        assert!(permit.listen(&socket, 8).unwrap().is_some());
+        let mut client = std::net::TcpStream::connect(address).unwrap();
+        client.write_all(b"heard").unwrap();
+        let mut buffer = [0; 5];
+        let (accepted, _) = socket.accept().unwrap();
+        std::net::TcpStream::from(accepted).read_exact(&mut buffer).unwrap();
+    }
+}

@@ -1,0 +1,164 @@
+//! Lease terms, which tie connections to the period in which this node holds a VIP.
+
+use super::{ListenLease, ListenLeases, SharedSocket};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Guard that ties a client connection to one lease term, an uninterrupted period in which this node holds
+/// a VIP. The lease counts its live guards, so that a drain can wait for them.
+#[derive(Debug)]
+pub struct LeaseTerm {
+    permit: ListenLease,
+    number: u64,
+    /// Index of the lease's connection counter that this guard incremented and must decrement when dropped.
+    /// Connections accepted before and during a VIP handover are counted separately.
+    counter_index: usize,
+}
+
+impl LeaseTerm {
+    /// Returns a reference to the current lease term, or `None` if the lease is not granted.
+    pub fn of(permit: &ListenLease) -> Option<Self> {
+        let number = permit.tenure()?;
+        let counter_index = permit.counter_index();
+        permit.count(counter_index).fetch_add(1, Ordering::AcqRel);
+        Some(Self { permit: permit.clone(), number, counter_index })
+    }
+
+    /// Returns true if the lease term has ended, in which case all work started in it must stop.
+    #[inline]
+    pub fn is_over(&self) -> bool {
+        self.permit.is_over(self.number)
+    }
+
+    /// Returns true if the VIP is being drained for a handover, so that the connection holding this guard
+    /// should close early.
+    #[inline]
+    pub fn parts(&self) -> bool {
+        self.permit.parts()
+    }
+}
+
+impl Drop for LeaseTerm {
+    fn drop(&mut self) {
+        self.permit.count(self.counter_index).fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// The VIPs on which a listener bound to a wildcard address receives connections, with their listen leases.
+#[derive(Clone, Debug)]
+pub struct Covered {
+    /// Each VIP with its listen lease.
+    ips: Arc<[(IpAddr, ListenLease)]>,
+    /// The first VIP's listen lease, which permits this node to accept connections to that VIP.
+    permit: ListenLease,
+}
+
+impl Covered {
+    /// Creates a set of VIPs that all use the same lease.
+    pub fn new(ips: impl IntoIterator<Item = IpAddr>, permit: &ListenLease) -> Self {
+        Self { ips: ips.into_iter().map(|ip| (ip, permit.clone())).collect(), permit: permit.clone() }
+    }
+
+    /// Creates a set of VIPs that each use their own group's lease.
+    pub(crate) fn each(ips: impl IntoIterator<Item = IpAddr>, permits: &ListenLeases) -> Self {
+        let ips: Arc<[_]> = ips.into_iter().map(|ip| (ip, permits.of(ip))).collect();
+        let permit = ips.first().map(|(_, permit)| permit.clone()).unwrap_or_default();
+        Self { ips, permit }
+    }
+
+    /// Returns the first VIP's listen lease, which permits this node to accept connections to that VIP.
+    pub fn permit(&self) -> &ListenLease {
+        &self.permit
+    }
+
+    /// Returns true if this node holds the lease for any of the VIPs.
+    pub(crate) fn is_granted(&self) -> bool {
+        self.ips.iter().any(|(_, permit)| permit.is_granted())
+    }
+
+    /// Returns the distinct leases of the VIPs.
+    #[doc(hidden)]
+    pub fn permits(&self) -> Vec<ListenLease> {
+        let mut permits: Vec<ListenLease> = Vec::new();
+        for (_, permit) in &*self.ips {
+            if !permits.iter().any(|known| known.ptr_eq(permit)) {
+                permits.push(permit.clone());
+            }
+        }
+        permits
+    }
+
+    /// Registers a socket bound to a wildcard address with the lease of each VIP that it covers, until the
+    /// returned value is dropped.
+    ///
+    /// # Errors
+    /// Fails if the descriptor cannot be duplicated.
+    #[doc(hidden)]
+    pub fn share(&self, socket: BorrowedFd<'_>) -> io::Result<Arc<SharedSocket>> {
+        let socket = Arc::new(SharedSocket::new(socket.try_clone_to_owned()?));
+        for permit in self.permits() {
+            let ips = self.ips.iter().filter(|(_, of)| of.ptr_eq(&permit)).map(|(ip, _)| *ip).collect();
+            permit.share(&socket, ips);
+        }
+        Ok(socket)
+    }
+
+    /// Returns the listen lease that this node must hold to accept a connection to the local address
+    /// `reached`, or `None` if that address is not a VIP.
+    pub fn at(&self, reached: SocketAddr) -> Option<&ListenLease> {
+        // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6.
+        let reached = reached.ip().to_canonical();
+        self.ips.iter().find(|(ip, _)| *ip == reached).map(|(_, permit)| permit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use std::time::{Duration, Instant};
+
+    const LONG: Duration = Duration::from_secs(600);
+
+    #[test]
+    fn term_ends_when_lease_is_revoked() {
+        let permit = ListenLease::default();
+        assert!(LeaseTerm::of(&permit).is_none());
+        permit.grant(Instant::now() + LONG);
+        let tenure = LeaseTerm::of(&permit).unwrap();
+        permit.grant(Instant::now() + 2 * LONG);
+        assert!(!tenure.is_over());
+        permit.withdraw();
+        // Grant the lease again at once. The old lease term must count as ended, although nothing checked
+        // it while the lease was revoked.
+        permit.grant(Instant::now() + LONG);
+        assert!(tenure.is_over() && !LeaseTerm::of(&permit).unwrap().is_over());
+    }
+
+    #[test]
+    fn work_started_during_drain_is_counted_separately() {
+        let permit = ListenLease::default();
+        permit.grant(Instant::now() + LONG);
+        let before = LeaseTerm::of(&permit);
+        permit.part();
+        let since = LeaseTerm::of(&permit);
+        assert_eq!(permit.running(), (1, 2));
+        drop(before);
+        assert_eq!(permit.running(), (0, 1));
+        permit.refuse();
+        assert!(permit.is_granted() && !permit.takes_more() && !since.as_ref().unwrap().is_over());
+        drop(since);
+        assert_eq!(permit.running(), (0, 0));
+    }
+
+    #[test]
+    fn only_covered_vips_need_a_lease() {
+        let covered = Covered::new(["10.0.0.9".parse().unwrap()], &ListenLease::default());
+        let needs = |address: &str| covered.at(address.parse().unwrap()).is_some();
+        assert!(needs("10.0.0.9:80") && needs("[::ffff:10.0.0.9]:80"));
+        assert!(!needs("10.0.0.1:80") && !needs("[::1]:80"));
+    }
+}

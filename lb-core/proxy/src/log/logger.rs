@@ -1,0 +1,211 @@
+//! Loggers, which send a proxy's messages to its log targets.
+
+use super::framing;
+use super::target::Target;
+use crate::plan::{Context, Plan};
+use crate::process;
+use haproxy_cfg_parser::Severity;
+use haproxy_cfg_parser::model::{Address, Global, LogFraming, LogTarget, Proxy, StandardStream};
+use std::cell::RefCell;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+/// Default maximum message length (`len`), including the trailing newline.
+const DEFAULT_LENGTH: usize = 1024;
+
+/// Sender fields of the syslog header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// Program name, set by `log-tag`.
+    pub tag: String,
+    /// Host name, set by `log-send-hostname`.
+    pub hostname: Option<String>,
+}
+
+impl Identity {
+    /// Returns the tag and host name that identify a proxy's log messages. The tag is the proxy's
+    /// `log-tag`, else the global one, else `haproxy`.
+    pub fn of(proxy: Option<&Proxy>, global: &Global) -> Self {
+        let own = proxy.and_then(|proxy| proxy.log_tag.clone());
+        Self {
+            tag: own.or_else(|| global.log_tag.clone()).unwrap_or_else(|| "haproxy".to_owned()),
+            hostname: global
+                .log_send_hostname
+                .as_ref()
+                .map(|name| name.clone().unwrap_or_else(process::hostname)),
+        }
+    }
+}
+
+/// Returns a proxy's log targets in order, expanding `log global` to the global targets.
+pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
+    let mut targets = Vec::new();
+    for log in &proxy.logs {
+        match log.address {
+            Some(_) => targets.push(log.clone()),
+            None => targets.extend(global.logs.iter().cloned()),
+        }
+    }
+    targets
+}
+
+/// Builds the process-wide logger from the targets in the `global` section.
+#[doc(hidden)]
+pub fn process_logger(plan: &Plan) -> Option<Logger> {
+    let mut context = Context::new(&plan.config, None);
+    context.rings.clone_from(&plan.rings);
+    let identity = Identity::of(None, &plan.config.global);
+    Logger::compile(&plan.config.global.logs, identity, &mut context)
+}
+
+/// A set of open log targets, each with its format and filters.
+#[derive(Debug)]
+pub struct Logger {
+    identity: Identity,
+    outputs: Box<[Output]>,
+}
+
+#[derive(Debug)]
+struct Output {
+    target: Target,
+    framing: LogFraming,
+    facility: u8,
+    level: u8,
+    min_level: u8,
+    /// Maximum message length, including the trailing newline.
+    length: usize,
+    sample: Option<Sampling>,
+    /// Whether sending to the target is currently failing.
+    failing: AtomicBool,
+    /// Address of the target. Proxies that log to the same address have separate outputs.
+    address: Address,
+}
+
+/// Addresses of log targets whose failure has already been reported, so that loggers sharing a target do
+/// not repeat the alert. An address is removed when any logger sends to it successfully again.
+static REPORTED: Mutex<Vec<Address>> = Mutex::new(Vec::new());
+
+impl Output {
+    /// Counts a dropped log message. If the log target is unreachable, also reports an alert, only once
+    /// even if several proxies use that target. A target that is merely slow causes no alert.
+    #[cold]
+    fn record_drop(&self, number: usize, error: &io::Error) {
+        process::live().dropped_logs.fetch_add(1, Ordering::Relaxed);
+        if error.kind() == io::ErrorKind::WouldBlock || self.failing.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        {
+            let mut reported = REPORTED.lock().unwrap_or_else(PoisonError::into_inner);
+            if reported.contains(&self.address) {
+                return;
+            }
+            reported.push(self.address.clone());
+        }
+        let reason = error.to_string();
+        let reason = reason.split(" (os error").next().unwrap_or_default();
+        let code = error.raw_os_error().unwrap_or_default();
+        let text = format!("sendmsg()/writev() failed in logger #{number}: {reason} (errno={code})");
+        process::report(Severity::Alert, &text);
+    }
+
+    /// Marks the target as working again, so that its next failure is reported.
+    #[cold]
+    fn recovered(&self) {
+        self.failing.store(false, Ordering::Relaxed);
+        REPORTED.lock().unwrap_or_else(PoisonError::into_inner).retain(|address| *address != self.address);
+    }
+}
+
+/// Log sampling: selects certain positions out of every `size` messages.
+#[derive(Debug)]
+struct Sampling {
+    /// Log sampling: which messages of each group of `size` are logged, as 1-based inclusive ranges.
+    ranges: Box<[(u32, u32)]>,
+    size: u32,
+    next: AtomicU32,
+}
+
+impl Sampling {
+    fn takes_next(&self) -> bool {
+        let index = self.next.fetch_add(1, Ordering::Relaxed) % self.size + 1;
+        self.ranges.iter().any(|(first, last)| (*first..=*last).contains(&index))
+    }
+}
+
+thread_local! {
+    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+impl Logger {
+    /// Creates a logger by opening the log `targets`, as returned by [`resolve`]. Records errors in
+    /// `context`, and returns `None` if no target was opened.
+    pub fn compile(targets: &[LogTarget], identity: Identity, context: &mut Context<'_>) -> Option<Self> {
+        let mut outputs = Vec::with_capacity(targets.len());
+        for log in targets {
+            let Some(address) = &log.address else { continue };
+            if log.profile.is_some() {
+                context.error(&log.place, "'log' : lb does not support log profiles yet; remove 'profile'");
+            }
+            match Target::open(address, context) {
+                Ok(target) => outputs.push(Output {
+                    // A ring's own `format` overrides that of the `log` directive.
+                    framing: match &target {
+                        Target::Ring(ring) => ring.framing,
+                        _ => log.format.unwrap_or(default_framing(address)),
+                    },
+                    target,
+                    facility: log.facility,
+                    level: log.level,
+                    min_level: log.min_level,
+                    length: log.max_len.unwrap_or(DEFAULT_LENGTH),
+                    sample: log.sample.as_ref().map(|(ranges, size)| Sampling {
+                        ranges: ranges.clone().into(),
+                        size: (*size).max(1),
+                        next: AtomicU32::new(0),
+                    }),
+                    failing: AtomicBool::new(false),
+                    address: address.clone(),
+                }),
+                Err(reason) => context.error(&log.place, format!("'log' : {reason}")),
+            }
+        }
+        (!outputs.is_empty()).then(|| Self { identity, outputs: outputs.into() })
+    }
+
+    /// Sends a message at `level` (0 = emerg to 7 = debug) to every target whose filters accept it.
+    /// A message that cannot be sent immediately is dropped and counted in
+    /// [`process::Live::dropped_logs`].
+    #[inline]
+    pub fn send(&self, level: u8, message: &[u8]) {
+        BUFFER.with_borrow_mut(|buffer| {
+            for (index, output) in self.outputs.iter().enumerate() {
+                if level > output.level || output.sample.as_ref().is_some_and(|sample| !sample.takes_next()) {
+                    continue;
+                }
+                buffer.clear();
+                let level = level.max(output.min_level);
+                framing::header(output.framing, output.facility, level, &self.identity, buffer);
+                buffer.extend_from_slice(message);
+                // The length limit includes the newline.
+                buffer.truncate(output.length.saturating_sub(1));
+                buffer.push(b'\n');
+                match output.target.send(buffer) {
+                    Ok(()) if output.failing.load(Ordering::Relaxed) => output.recovered(),
+                    Ok(()) => {}
+                    Err(error) => output.record_drop(index + 1, &error),
+                }
+            }
+        });
+    }
+}
+
+/// Returns the default format: raw text for file descriptors, syslog for sockets.
+fn default_framing(address: &Address) -> LogFraming {
+    match address {
+        Address::Standard(StandardStream::Stdout | StandardStream::Stderr) | Address::Fd(_) => {
+            LogFraming::Raw
+        }
+        _ => LogFraming::Local,
+    }
+}

@@ -1,0 +1,94 @@
+//! SMTP client (RFC 5321) for email alerts. As in HAProxy, a rejected mail is not retried.
+
+use super::{Mail, Mailbox, Mailer};
+use crate::connect::{self, ConnectParams};
+use crate::net::{Buffer, Deadline};
+use std::sync::PoisonError;
+use std::time::Instant;
+
+/// Maximum length of an SMTP reply, in bytes.
+const MAX_REPLY_LEN: usize = 4096;
+
+/// Spawns one delivery task per mail server on the calling thread's `LocalSet`.
+#[doc(hidden)]
+pub fn drive(mailbox: &Mailbox) {
+    let routes = std::mem::take(&mut *mailbox.mailers.lock().unwrap_or_else(PoisonError::into_inner));
+    for mut route in routes {
+        crate::task::spawn_local(async move {
+            while let Some(mail) = route.mails.recv().await {
+                if let Err(reason) = deliver(&route, &mail).await {
+                    tracing::warn!(address = %route.address, reason, "cannot deliver email alert");
+                }
+            }
+        });
+    }
+}
+
+/// Returns the SMTP dialogue as pairs of the expected reply code and the command to send next.
+fn dialogue(mail: &Mail, date: &str) -> [(&'static str, String); 7] {
+    let Mail { hello, from, to, text } = mail;
+    [
+        ("220 ", format!("HELO {hello}\r\n")),
+        ("250 ", format!("MAIL FROM:<{from}>\r\n")),
+        ("250 ", format!("RCPT TO:<{to}>\r\n")),
+        ("250 ", "DATA\r\n".into()),
+        (
+            "354 ",
+            format!(
+                "From: {from}\r\nTo: {to}\r\nDate: {date}\r\nSubject: [HAProxy Alert] {text}\r\n\r\n{text}\r\n\r\n.\r\n"
+            ),
+        ),
+        ("250 ", "QUIT\r\n".into()),
+        ("221 ", String::new()),
+    ]
+}
+
+async fn deliver(route: &Mailer, mail: &Mail) -> Result<(), &'static str> {
+    let mut deadline = Deadline::default();
+    deadline.after(Instant::now(), Some(route.timeout));
+    let way = connect::Route::straight(route.address.clone());
+    let (mut io, _) =
+        ConnectParams::plain(way).connect(b"", &mut deadline).await.map_err(|_| "cannot connect")?;
+    let date = jiff::Zoned::now().strftime("%a, %d %b %Y %T %z (%Z)").to_string();
+    let mut answer = Buffer::new(MAX_REPLY_LEN);
+    for (code, line) in dialogue(mail, &date) {
+        answer.clear();
+        while !is_complete_reply(answer.filled(), code)? {
+            if answer.is_full()
+                || io.read(&mut answer, &mut deadline).await.map_err(|_| "no reply from the mail server")?
+                    == 0
+            {
+                return Err("no reply from the mail server");
+            }
+        }
+        io.write_all(line.as_bytes(), &mut deadline).await.map_err(|_| "the connection was lost")?;
+    }
+    Ok(())
+}
+
+/// Returns whether `answer` is a complete reply with `code`, skipping continuation lines
+/// (`250-...`). Fails on any other code.
+fn is_complete_reply(answer: &[u8], code: &str) -> Result<bool, &'static str> {
+    let mut lines = answer.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
+    let last = lines.find(|line| line.get(3) != Some(&b'-'));
+    match last {
+        None => Ok(false),
+        Some(line) if line.starts_with(code.as_bytes()) => Ok(true),
+        Some(_) => Err("unexpected reply from the mail server"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn smtp_replies_are_parsed() {
+        assert_eq!(is_complete_reply(b"220 hi\r\n", "220 "), Ok(true));
+        assert_eq!(is_complete_reply(b"220 h", "220 "), Ok(false));
+        assert_eq!(is_complete_reply(b"250-a\r\n250 b\r\n", "250 "), Ok(true));
+        assert_eq!(is_complete_reply(b"250-a\r\n", "250 "), Ok(false));
+        assert!(is_complete_reply(b"550 no\r\n", "250 ").is_err());
+        assert_eq!(is_complete_reply(b"", "250 "), Ok(false));
+    }
+}

@@ -1,0 +1,380 @@
+//! Runtime of a `peers` section: collects local table changes and maintains a session with each
+//! peer.
+
+mod handshake;
+mod session;
+
+use super::{Peer, Section};
+use crate::net::Io;
+use crate::plan::Plan;
+use crate::table::{Entry, Table};
+use session::Session;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+/// Minimum interval between batches of updates. An isolated change is sent immediately.
+const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(2);
+/// Delay before reconnecting after a failed attempt.
+const RECONNECT_DELAY: Duration = Duration::from_secs(5);
+/// Maximum duration of a handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time to wait for a peer to resync from before this process considers itself up to date.
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
+/// If a peer connects to this process within this time after this process connected to it, the two
+/// connections count as simultaneous, and the peer names decide which one is kept.
+const SIMULTANEOUS_OPEN_WINDOW: Duration = Duration::from_secs(2);
+/// Time for which a stopping process tries to send its stick tables to the process that replaces it.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of one connection attempt from a stopping process to the process that replaces it.
+const HANDOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay between connection attempts from a stopping process to the process that replaces it.
+const HANDOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of concurrent incoming handshakes. A section's task limit is this value plus two tasks
+/// per peer.
+const MAX_HANDSHAKES: usize = 64;
+
+/// Update log of one table: the latest change of each entry, ordered by update ID.
+struct UpdateLog {
+    table: Arc<Table>,
+    /// Most recently assigned update ID.
+    last: u64,
+    entries: BTreeMap<u64, Arc<Entry>>,
+    /// Current update ID of each entry, keyed by the entry's memory address.
+    update_ids: HashMap<usize, u64>,
+}
+
+impl UpdateLog {
+    fn new(table: &Arc<Table>) -> Self {
+        Self { table: Arc::clone(table), last: 0, entries: BTreeMap::new(), update_ids: HashMap::new() }
+    }
+
+    /// Moves the table's pending changes into the log. Returns whether there were any.
+    fn collect_changes(&mut self) -> bool {
+        let changes = self.table.changes();
+        let any = !changes.is_empty();
+        for entry in changes {
+            self.last += 1;
+            if let Some(before) = self.update_ids.insert(Arc::as_ptr(&entry).addr(), self.last) {
+                self.entries.remove(&before);
+            }
+            self.entries.insert(self.last, entry);
+        }
+        if self.entries.len() > 2 * self.table.used() + 1024 {
+            // The update log has grown to over twice the stick table's size, so drop the entries that have
+            // since been removed from the table.
+            self.entries.retain(|_, entry| !entry.is_removed());
+            let entries = &self.entries;
+            self.update_ids.retain(|_, number| entries.contains_key(number));
+        }
+        any
+    }
+}
+
+/// Progress of this process's initial resync from its peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Resync {
+    /// A resync is needed, and this process has been waiting since the given instant for a peer to provide
+    /// it.
+    Wanted(Instant),
+    /// Resyncing from the peer with this index.
+    From(usize),
+    /// The resync is complete.
+    Done,
+}
+
+/// State shared by all peer sessions of a section.
+struct SectionState {
+    section: Arc<Section>,
+    logs: RefCell<Vec<UpdateLog>>,
+    resync: Cell<Resync>,
+    /// Shards that have been fully resynced, if the peers are sharded.
+    resynced: RefCell<Vec<i32>>,
+    /// Peers that answered a resync request while not up to date themselves.
+    partial: RefCell<Vec<usize>>,
+    /// ID of the current session with each peer; 0 if there is none.
+    sessions: RefCell<Vec<u64>>,
+    /// Time at which this process opened its current outgoing session to each peer.
+    dialled_at: RefCell<HashMap<usize, Instant>>,
+    /// Last update ID acknowledged by each peer, per table.
+    acked: RefCell<Vec<Vec<u64>>>,
+    next: Cell<u64>,
+    /// Wakes the sessions when there are new updates or the shared state changes.
+    wakeup: watch::Sender<()>,
+}
+
+impl SectionState {
+    fn new(section: Arc<Section>) -> Self {
+        let peers = section.peers.len();
+        Self {
+            logs: RefCell::new(section.tables.iter().map(UpdateLog::new).collect()),
+            resync: Cell::new(Resync::Wanted(Instant::now())),
+            resynced: RefCell::default(),
+            partial: RefCell::default(),
+            sessions: RefCell::new(vec![0; peers]),
+            acked: RefCell::new(vec![vec![0; section.tables.len()]; peers]),
+            next: Cell::new(1),
+            dialled_at: RefCell::default(),
+            wakeup: watch::Sender::new(()),
+            section,
+        }
+    }
+
+    fn peer(&self, index: usize) -> Option<&Peer> {
+        self.section.peers.get(index)
+    }
+
+    fn session_of(&self, peer: usize) -> u64 {
+        self.sessions.borrow().get(peer).copied().unwrap_or(0)
+    }
+
+    /// Registers a new session with a peer, superseding any existing one, and returns its ID.
+    fn begin(&self, peer: usize) -> u64 {
+        let number = self.next.replace(self.next.get() + 1);
+        if let Some(session) = self.sessions.borrow_mut().get_mut(peer) {
+            *session = number;
+        }
+        self.wakeup.send_replace(());
+        number
+    }
+
+    /// Returns whether to keep this process's outgoing connection when both sides have connected to each
+    /// other at once. The connection opened by the side whose peer name sorts first is kept.
+    fn outgoing_wins(&self, peer: usize) -> bool {
+        let called = self.dialled_at.borrow().get(&peer).copied();
+        let fresh = called.is_some_and(|called| called.elapsed() < SIMULTANEOUS_OPEN_WINDOW);
+        fresh && self.peer(peer).is_some_and(|peer| self.section.local < peer.name)
+    }
+
+    fn end(&self, peer: usize, number: u64) {
+        if self.session_of(peer) == number {
+            self.dialled_at.borrow_mut().remove(&peer);
+            if let Some(session) = self.sessions.borrow_mut().get_mut(peer) {
+                *session = 0;
+            }
+            if self.resync.get() == Resync::From(peer) {
+                self.resync.set(Resync::Wanted(Instant::now()));
+            }
+            self.wakeup.send_replace(());
+        }
+    }
+
+    /// Returns whether to request a resync from `peer`: it has not already answered with a partial resync,
+    /// and its shard has not been resynced yet.
+    fn can_resync_from(&self, peer: usize) -> bool {
+        !self.partial.borrow().contains(&peer)
+            && self.peer(peer).is_some_and(|peer| !self.resynced.borrow().contains(&peer.shard))
+    }
+
+    fn is_local(&self, peer: usize) -> bool {
+        self.peer(peer).is_some_and(|peer| peer.name == self.section.local)
+    }
+
+    /// Records that `peer` could supply only part of the stick table contents, and moves on to
+    /// resynchronise from the next peer, if any is left.
+    fn resynced_partly(&self, peer: usize) {
+        self.partial.borrow_mut().push(peer);
+        let more =
+            (0..self.section.peers.len()).any(|other| !self.is_local(other) && self.can_resync_from(other));
+        self.resync.set(if more { Resync::Wanted(Instant::now()) } else { Resync::Done });
+        self.wakeup.send_replace(());
+    }
+
+    /// Records a complete resync from a peer. If that peer holds only one shard, the resync
+    /// continues with the peers of other shards.
+    fn resynced(&self, peer: usize) {
+        let shard = self.peer(peer).map_or(0, |peer| peer.shard);
+        self.resynced.borrow_mut().push(shard);
+        let more = (0..self.section.peers.len())
+            .any(|other| self.peer(other).is_some_and(|peer| peer.shard != 0) && self.can_resync_from(other));
+        let wanted = shard != 0 && more;
+        self.resync.set(if wanted { Resync::Wanted(Instant::now()) } else { Resync::Done });
+        if wanted {
+            self.wakeup.send_replace(());
+        }
+    }
+
+    /// Returns whether the resync has finished, or timed out with no peer available.
+    fn is_up_to_date(&self) -> bool {
+        match self.resync.get() {
+            Resync::Done => true,
+            Resync::Wanted(since) => since.elapsed() >= RESYNC_TIMEOUT,
+            Resync::From(_) => false,
+        }
+    }
+
+    /// Runs a session with a peer until the connection ends.
+    async fn run_session(&self, peer: usize, io: Io, rest: &[u8]) {
+        let number = self.begin(peer);
+        if let Some(peer) = self.peer(peer) {
+            peer.update_state(|state| {
+                (state.status, state.greeted) = ("ESTA", Some(Instant::now()));
+                state.connections += 1;
+                state.open += 1;
+            });
+        }
+        let end = Session::new(self, peer, number, io).run(rest).await;
+        tracing::debug!(section = self.section.name, ?end, "peer session ended");
+        if let Some(peer) = self.peer(peer) {
+            peer.update_state(|state| {
+                state.errors += u32::from(end == session::SessionEnd::Nonsense);
+                state.open = state.open.saturating_sub(1);
+            });
+        }
+        self.end(peer, number);
+    }
+
+    /// Reconnects to a peer whenever there is no session with it.
+    async fn reconnect_loop(self: Rc<Self>, index: usize) {
+        let mut failure_logged = false;
+        loop {
+            let mut wakeup = self.wakeup.subscribe();
+            while self.session_of(index) != 0 {
+                // Ignore the error: it occurs only once the `peers` section has been dropped, which also
+                // drops this task.
+                let _ = wakeup.changed().await;
+            }
+            let Some(peer) = self.peer(index) else { return };
+            match handshake::connect(&self.section, peer).await {
+                Ok((io, rest)) => {
+                    if std::mem::take(&mut failure_logged) {
+                        tracing::info!(peer = peer.name, "peer is reachable again");
+                    }
+                    // If the peer has connected to this process in the meantime, there are two connections.
+                    // Both sides keep the one opened by the side whose peer name sorts first.
+                    if self.session_of(index) == 0 || self.section.local < peer.name {
+                        self.dialled_at.borrow_mut().insert(index, Instant::now());
+                        self.run_session(index, io, &rest).await;
+                    }
+                    // A random delay keeps two peers from connecting simultaneously again.
+                    tokio::time::sleep(Duration::from_millis(50 + fastrand::u64(..2000))).await;
+                }
+                Err(reason) => {
+                    peer.update_state(|state| state.status = reason.status());
+                    if !std::mem::replace(&mut failure_logged, true) {
+                        tracing::warn!(peer = peer.name, %reason, "cannot connect to peer");
+                    }
+                    tokio::time::sleep(RECONNECT_DELAY).await;
+                }
+            }
+        }
+    }
+
+    /// Performs the handshake on an incoming connection and runs the session.
+    async fn accept(self: Rc<Self>, socket: OwnedFd) {
+        match handshake::accept(&self.section, socket, |peer| self.outgoing_wins(peer)).await {
+            Ok((index, io, rest)) => {
+                if self.session_of(index) != 0
+                    && let Some(peer) = self.peer(index)
+                {
+                    peer.update_state(|state| state.collisions += 1);
+                }
+                self.run_session(index, io, &rest).await;
+            }
+            Err(handshake::HandshakeError::Refused(300)) => {}
+            Err(reason) => tracing::warn!(section = self.section.name, %reason, "rejected a peer connection"),
+        }
+    }
+}
+
+/// Runs a `peers` section until it is removed from the plan.
+async fn serve(section: Arc<Section>) {
+    let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let Some(mut incoming) = incoming else { return };
+    let mut table_changed = section.table_changed.clone();
+    let hub = Rc::new(SectionState::new(Arc::clone(&section)));
+    let mut tasks = JoinSet::new();
+    let mut gathered = Instant::now();
+    for (index, peer) in section.peers.iter().enumerate() {
+        if peer.name != section.local && peer.address.is_some() {
+            tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).reconnect_loop(index)));
+        }
+    }
+    loop {
+        tokio::select! {
+            Some(socket) = incoming.recv() => {
+                // If the section has too many tasks, drop the socket, which closes the connection.
+                if tasks.len() < 2 * section.peers.len() + MAX_HANDSHAKES {
+                    tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).accept(socket)));
+                }
+            }
+            Ok(()) = table_changed.changed() => {
+                if gathered.elapsed() < MIN_BATCH_INTERVAL {
+                    tokio::time::sleep_until((gathered + MIN_BATCH_INTERVAL).into()).await;
+                }
+                gathered = Instant::now();
+                table_changed.borrow_and_update();
+                let mut any = false;
+                hub.logs.borrow_mut().iter_mut().for_each(|log| any |= log.collect_changes());
+                if any {
+                    hub.wakeup.send_replace(());
+                }
+            }
+            Some(_) = tasks.join_next() => {}
+        }
+    }
+}
+
+/// Pushes the table contents to the successor process, which listens on this process's former peer
+/// address. Returns early if the connection fails, because there is then no successor.
+#[doc(hidden)]
+pub async fn push_to_successor(section: Arc<Section>) {
+    let Some(index) = section.peers.iter().position(|peer| peer.name == section.local) else { return };
+    let hub = SectionState::new(Arc::clone(&section));
+    hub.resync.set(Resync::Done);
+    let Some(peer) = hub.peer(index).filter(|peer| peer.address.is_some()) else { return };
+    let begun = Instant::now();
+    while begun.elapsed() < HANDOVER_TIMEOUT {
+        match tokio::time::timeout(HANDOVER_CONNECT_TIMEOUT, handshake::connect(&section, peer)).await {
+            Ok(Ok((io, rest))) => {
+                let number = hub.begin(index);
+                let end = Session::new(&hub, index, number, io).teaching().run(&rest).await;
+                tracing::debug!(section = section.name, ?end, "session with the new process ended");
+                if end == session::SessionEnd::Taught {
+                    return;
+                }
+            }
+            Ok(Err(handshake::HandshakeError::Connection(_))) => return,
+            // Retry after a failed handshake or a timeout: while closing its listener, this process may
+            // have accepted the connection that was meant for its successor.
+            Ok(Err(_)) | Err(_) => {}
+        }
+        tokio::time::sleep(HANDOVER_RETRY_DELAY).await;
+    }
+}
+
+/// Tasks that run the `peers` sections of a plan.
+#[derive(Default)]
+#[doc(hidden)]
+pub struct Sections(Vec<(Arc<Section>, JoinHandle<()>)>);
+
+impl Sections {
+    /// Spawns a task on the calling thread's `LocalSet` for each new `peers` section in `plan`, and aborts
+    /// the tasks of removed sections.
+    pub fn serve(&mut self, plan: &Plan) {
+        self.0.retain(|(known, task)| {
+            let stays = plan.peers.iter().any(|one| Arc::ptr_eq(one, known));
+            if !stays {
+                task.abort();
+            }
+            stays
+        });
+        for section in &plan.peers {
+            if !self.0.iter().any(|(known, _)| Arc::ptr_eq(known, section)) {
+                let task = crate::task::spawn_local(serve(Arc::clone(section)));
+                self.0.push((Arc::clone(section), task));
+            }
+        }
+    }
+}
+
+impl Drop for Sections {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|(_, task)| task.abort());
+    }
+}

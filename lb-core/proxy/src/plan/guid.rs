@@ -1,0 +1,177 @@
+//! Stable identifiers of proxies, listeners and servers that survive renaming: `guid` and
+//! `guid-prefix` (manual 4.2, 5.1 and 5.2, since HAProxy 3.0).
+
+use super::Plan;
+use haproxy_cfg_parser::model::{Address, Bind, Config, Place, Proxy, ServerLine};
+use haproxy_cfg_parser::{Diagnostic, Severity};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+/// Maximum length of a GUID in bytes.
+const MAX_GUID_LEN: usize = 127;
+
+/// Returns a proxy's GUID, if it has one.
+#[doc(hidden)]
+pub fn of_proxy(proxy: &Proxy) -> Option<&str> {
+    let (_, words, _) = proxy.others.iter().rfind(|(name, ..)| *name == "guid")?;
+    words.first().map(String::as_str)
+}
+
+/// Assigns a GUID to a proxy created at runtime.
+pub(crate) fn set(proxy: &mut Proxy, guid: &str) {
+    proxy.others.push(("guid", vec![guid.to_owned()], proxy.place.clone()));
+}
+
+/// Returns a server's GUID, if it has one.
+#[doc(hidden)]
+pub fn of_server(line: &ServerLine) -> Option<&str> {
+    let (_, words) = line.others.iter().find(|(name, _)| *name == "guid")?;
+    words.first().map(String::as_str)
+}
+
+/// Returns the GUIDs of a `bind` line's listeners: the `guid-prefix` followed by a zero-based
+/// index.
+pub(crate) fn of_listeners(bind: &Bind) -> Vec<String> {
+    let prefix = bind.options.others.iter().rfind(|(name, _)| *name == "guid-prefix");
+    let Some(prefix) = prefix.and_then(|(_, words)| words.first()) else { return Vec::new() };
+    let count: usize = bind.addresses.iter().map(|(address, _)| listeners(address)).sum();
+    (0..count).map(|number| format!("{prefix}-{number}")).collect()
+}
+
+/// Returns the number of listeners that an address expands to.
+fn listeners(address: &Address) -> usize {
+    match address {
+        Address::Inet { ports: (low, high), .. } => usize::from(high.saturating_sub(*low)) + 1,
+        _ => 1,
+    }
+}
+
+/// Returns an error message if `guid` is too long or contains an invalid character.
+#[doc(hidden)]
+pub fn validation_error(guid: &str) -> Option<String> {
+    let is_good = |c: char| c.is_ascii_alphanumeric() || "_-.:".contains(c);
+    if guid.len() > MAX_GUID_LEN {
+        return Some("UID too big".into());
+    }
+    guid.chars().find(|c| !is_good(*c)).map(|c| format!("invalid character '{c}'"))
+}
+
+/// A GUID declared in the configuration, with its owner and location.
+struct GuidDeclaration<'a> {
+    guid: String,
+    owner: String,
+    place: &'a Place,
+    keyword: String,
+}
+
+/// Returns all GUIDs declared in the configuration, in order.
+fn declarations(config: &Config) -> impl Iterator<Item = GuidDeclaration<'_>> {
+    config.proxies.iter().flat_map(|proxy| {
+        let own = of_proxy(proxy).map(|guid| GuidDeclaration {
+            guid: guid.to_owned(),
+            owner: format!("{} {}", proxy.kind.name(), proxy.name),
+            place: proxy
+                .others
+                .iter()
+                .rfind(|(name, ..)| *name == "guid")
+                .map_or(&proxy.place, |line| &line.2),
+            keyword: "'guid'".into(),
+        });
+        let listeners = proxy.binds.iter().flat_map(move |bind| {
+            of_listeners(bind).into_iter().map(move |guid| GuidDeclaration {
+                guid,
+                owner: format!("listener {} ({}:{})", proxy.name, bind.place.file, bind.place.line),
+                place: &bind.place,
+                keyword: "'bind' : 'guid-prefix'".into(),
+            })
+        });
+        let servers = proxy.servers.iter().filter_map(move |line| {
+            // Only the first server of a template gets the GUID.
+            let name = line.names().into_iter().next()?;
+            Some(GuidDeclaration {
+                guid: of_server(line)?.to_owned(),
+                owner: format!("server {}/{name}", proxy.name),
+                place: &line.place,
+                keyword: format!("'server {}/{name}' : 'guid'", proxy.name),
+            })
+        });
+        own.into_iter().chain(listeners).chain(servers)
+    })
+}
+
+/// Reports invalid and duplicate GUIDs.
+pub(crate) fn check(config: &Config) -> Vec<Diagnostic> {
+    let mut owners = HashMap::new();
+    let wrong = |claim: GuidDeclaration<'_>| {
+        let GuidDeclaration { guid, owner, place, keyword } = claim;
+        let reason = validation_error(&guid).or_else(|| match owners.entry(guid) {
+            Entry::Occupied(first) => Some(format!("duplicate entry with {}", first.get())),
+            Entry::Vacant(free) => {
+                free.insert(owner);
+                None
+            }
+        })?;
+        Some(Diagnostic {
+            severity: Severity::Alert,
+            message: format!("config : parsing [{place}] : {keyword}: {reason}"),
+            place: Some(place.clone()),
+            span: None,
+            help: None,
+        })
+    };
+    declarations(config).filter_map(wrong).collect()
+}
+
+/// Checks that `guid` can be assigned to a server or backend added at runtime.
+///
+/// # Errors
+/// Fails if the GUID is invalid or already in use.
+pub(crate) fn is_free(plan: &Plan, guid: &str) -> Result<(), String> {
+    let added = || {
+        plan.backends.load().iter().find_map(|backend| {
+            if backend.section.as_deref().and_then(of_proxy) == Some(guid) {
+                return Some(format!("backend {}", backend.name));
+            }
+            let servers = backend.servers.load();
+            let same = servers.iter().find(|server| of_server(&server.config) == Some(guid));
+            same.map(|server| format!("server {}/{}", backend.name, server.name))
+        })
+    };
+    let in_file = || declarations(&plan.config).find(|claim| claim.guid == guid).map(|claim| claim.owner);
+    let taken = || added().or_else(in_file).map(|owner| format!("duplicate entry with {owner}"));
+    validation_error(guid).or_else(taken).map_or(Ok(()), |reason| Err(format!("'guid': {reason}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing;
+
+    fn errors(text: &str) -> Vec<String> {
+        let head = "defaults\n timeout client 2s\n timeout server 2s\n timeout connect 2s\n";
+        let found = testing::plan(&format!("{head}{text}"), None).err().unwrap_or_default();
+        found.into_iter().map(|finding| finding.message).collect()
+    }
+
+    #[test]
+    fn guids_must_be_valid_and_unique() {
+        let good = "frontend f\n guid a\n bind 127.0.0.1:1-3 guid-prefix b\n\
+            backend b\n guid c\n server-template s 3 127.0.0.1:4 guid d\n";
+        assert_eq!(errors(good), <[&str; 0]>::default());
+        assert_eq!(
+            errors(
+                "listen f\n guid a\n bind 127.0.0.1:1,127.0.0.1:2 guid-prefix b\n server s 127.0.0.1:4 guid b-1\nbackend b\n guid a\n"
+            ),
+            [
+                "config : parsing [test.cfg:8] : 'server f/s' : 'guid': duplicate entry with listener f (test.cfg:7)",
+                "config : parsing [test.cfg:10] : 'guid': duplicate entry with listen f"
+            ]
+        );
+        assert_eq!(
+            errors(&format!("backend b\n guid a,b\n server s 127.0.0.1:4 guid {}\n", "x".repeat(128))),
+            [
+                "config : parsing [test.cfg:6] : 'guid': invalid character ','",
+                "config : parsing [test.cfg:7] : 'server b/s' : 'guid': UID too big"
+            ]
+        );
+    }
+}

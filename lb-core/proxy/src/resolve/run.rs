@@ -1,0 +1,587 @@
+//! The resolver task of one `resolvers` section, with its sockets, timers and tracked names.
+
+use super::cache::RecordCache;
+use super::follow::{self, ResolvedServer, TargetChange};
+use super::message::{self, Reply};
+use super::resolution::{Failure, QueryKind, Resolution, Step, Timing};
+use super::{Families, Nameserver, Record, Request, Resolvers, Service};
+use crate::process;
+use crate::proxy::Backend;
+use crate::server::Server;
+use haproxy_cfg_parser::model;
+use slab::Slab;
+use socket2::SockRef;
+use std::collections::hash_map::{Entry, HashMap};
+use std::collections::{BTreeSet, HashSet, hash_map::RandomState};
+use std::hash::BuildHasher;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::net::UdpSocket;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+/// Maximum number of host names that one `resolvers` section tracks.
+const MAX_NAMES: usize = 65_536;
+/// Maximum number of received datagrams waiting to be processed.
+const MAX_QUEUED_RESPONSES: usize = 4096;
+
+impl Resolvers {
+    /// Returns the task that runs this `resolvers` section, on the first call only. The task ends when the
+    /// section is dropped.
+    #[doc(hidden)]
+    pub fn task(&self) -> Option<impl Future<Output = ()> + 'static> {
+        let incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+        let section = (Arc::clone(&self.config), Arc::clone(&self.nameservers), self.families);
+        Some(run(section, incoming, self.backends.subscribe()))
+    }
+}
+
+/// Runs one `resolvers` section until it is dropped. Resolves the host names of the servers in `backends`
+/// that use the section, and the names that rules request.
+async fn run(
+    (config, nameservers, families): (Arc<model::Resolvers>, Arc<[Nameserver]>, Families),
+    mut requests: mpsc::Receiver<Request>,
+    mut backends: watch::Receiver<Vec<Arc<Backend>>>,
+) {
+    let (sender, mut received) = mpsc::channel(MAX_QUEUED_RESPONSES);
+    let mut task = Task::new(config, nameservers, families, sender);
+    task.serve(&backends.borrow_and_update().clone(), Instant::now());
+    loop {
+        let due = task.due().unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
+        tokio::select! {
+            Some((index, bytes)) = received.recv() => task.on_datagram(index, &bytes, Instant::now()),
+            request = requests.recv() => match request {
+                Some(request) => task.request(request, Instant::now()),
+                None => return,
+            },
+            Ok(()) = backends.changed() => task.serve(&backends.borrow_and_update().clone(), Instant::now()),
+            () = tokio::time::sleep_until(due.into()) => {}
+        }
+        task.tick(Instant::now());
+    }
+}
+
+/// Opens a UDP socket connected to one name server, so that it receives only that server's
+/// datagrams.
+fn open(address: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = std::net::UdpSocket::bind((any, 0))?;
+    socket.connect(address)?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
+
+async fn listen(socket: Arc<UdpSocket>, index: usize, size: usize, sender: mpsc::Sender<(usize, Vec<u8>)>) {
+    let mut buffer = vec![0; size];
+    loop {
+        match socket.recv(&mut buffer).await {
+            Ok(length) => {
+                let bytes = buffer.get(..length).unwrap_or_default().to_vec();
+                if sender.send((index, bytes)).await.is_err() {
+                    return;
+                }
+            }
+            // Ignore ICMP port unreachable and keep receiving, because the name server may start later.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+/// A host name that is being resolved for servers, rules or lb's own outbound HTTP requests.
+struct TrackedName {
+    name: String,
+    kind: QueryKind,
+    resolution: Resolution,
+    /// Id of the outstanding query, and which name servers have responded to it.
+    pending_query: Option<(u16, Vec<bool>)>,
+    cache: RecordCache,
+    /// Time of the last valid response, or of this entry's creation.
+    last_valid: Instant,
+    /// Whether the cache holds the records of a successful resolution.
+    found: bool,
+    followers: Vec<ResolvedServer>,
+    waiting: Vec<oneshot::Sender<IpAddr>>,
+    /// Outbound HTTP requests waiting for the full address list.
+    clients: Vec<oneshot::Sender<Vec<IpAddr>>>,
+    due: Instant,
+}
+
+struct Task {
+    families: Families,
+    config: Arc<model::Resolvers>,
+    nameservers: Arc<[Nameserver]>,
+    backends: Vec<Arc<Backend>>,
+    /// Tasks that receive datagrams from the sockets.
+    listeners: JoinSet<()>,
+    /// One socket per name server, opened on first use so that an unused section needs none.
+    sockets: Vec<Option<Arc<UdpSocket>>>,
+    responses: mpsc::Sender<(usize, Vec<u8>)>,
+    names: Slab<TrackedName>,
+    index: HashMap<(String, QueryKind), usize>,
+    ids: HashMap<u16, usize>,
+    deadlines: BTreeSet<(Instant, usize)>,
+    /// Hash key that makes query ids unpredictable.
+    secret: RandomState,
+    id_counter: u64,
+}
+
+fn count(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+impl Task {
+    fn new(
+        config: Arc<model::Resolvers>,
+        nameservers: Arc<[Nameserver]>,
+        families: Families,
+        sender: mpsc::Sender<(usize, Vec<u8>)>,
+    ) -> Self {
+        Self {
+            families,
+            sockets: vec![None; nameservers.len()],
+            config,
+            nameservers,
+            backends: Vec::new(),
+            listeners: JoinSet::new(),
+            responses: sender,
+            names: Slab::new(),
+            index: HashMap::new(),
+            ids: HashMap::new(),
+            deadlines: BTreeSet::new(),
+            secret: RandomState::new(),
+            id_counter: 0,
+        }
+    }
+
+    /// Updates the set of servers that this `resolvers` section resolves to match `backends`. Servers that
+    /// it already resolves keep their state, and servers that are gone are no longer updated.
+    fn serve(&mut self, backends: &[Arc<Backend>], now: Instant) {
+        self.backends = backends.to_vec();
+        let mut wanted: HashMap<usize, (&Arc<Backend>, Arc<Server>)> = HashMap::new();
+        for backend in backends {
+            let of_section =
+                |server: &&Arc<Server>| server.config.resolve.resolvers.as_ref() == Some(&self.config.name);
+            let servers = backend.servers.load();
+            let own = servers.iter().filter(of_section);
+            wanted.extend(own.map(|one| (one.uid, (backend, Arc::clone(one)))));
+        }
+        let mut known = HashSet::new();
+        for (_, name) in self.names.iter_mut() {
+            name.followers.retain_mut(|follower| match wanted.get(&follower.server.uid) {
+                Some((backend, server)) => {
+                    follower.backend = Arc::clone(backend);
+                    known.insert(server.uid);
+                    true
+                }
+                None => false,
+            });
+        }
+        let mut new: Vec<_> = wanted.into_iter().filter(|(uid, _)| !known.contains(uid)).collect();
+        new.sort_unstable_by_key(|(uid, _)| *uid);
+        for (_, (backend, server)) in new {
+            let follower = ResolvedServer::new(backend, &server);
+            if let Some(service) = server.service() {
+                self.follow(service.to_owned(), QueryKind::Service, follower, now);
+            } else if let Some(name) = server.hostname() {
+                self.follow(name.to_string(), family(&follower), follower, now);
+            }
+        }
+    }
+
+    fn due(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(due, _)| *due)
+    }
+
+    fn tick(&mut self, now: Instant) {
+        while let Some((due, key)) = self.deadlines.first().copied() {
+            if due > now {
+                return;
+            }
+            let hold = self.config.hold.valid;
+            let Some(name) = self.names.get_mut(key) else {
+                self.deadlines.remove(&(due, key));
+                continue;
+            };
+            // Stop resolving an unused name, and drop it once `hold valid` has expired.
+            let unwanted = name.followers.is_empty() && name.waiting.is_empty() && name.clients.is_empty();
+            if unwanted && name.resolution.is_idle() {
+                let end = name.last_valid + hold;
+                if end <= now {
+                    self.forget(key);
+                } else {
+                    self.deadlines.remove(&(due, key));
+                    name.due = end;
+                    self.deadlines.insert((end, key));
+                }
+                continue;
+            }
+            if let Some((_, answered)) = &name.pending_query {
+                for (server, answered) in self.nameservers.iter().zip(answered) {
+                    if !answered {
+                        count(&server.counters.timeout);
+                    }
+                }
+            }
+            let step = name.resolution.tick(now);
+            self.step(key, step, now, None);
+        }
+    }
+
+    /// Handles a datagram from the name server at `index`.
+    fn on_datagram(&mut self, index: usize, bytes: &[u8], now: Instant) {
+        let nameservers = Arc::clone(&self.nameservers);
+        let Some(server) = nameservers.get(index) else { return };
+        let counters = &server.counters;
+        if bytes.len() > usize::from(self.config.payload).max(512) {
+            return count(&counters.too_big);
+        }
+        let Some(id) = message::id(bytes) else { return count(&counters.invalid) };
+        // An unknown id means a late, duplicate or spoofed response.
+        let Some(key) = self.ids.get(&id).copied() else { return count(&counters.outdated) };
+        let Some(name) = self.names.get_mut(key) else { return };
+        let Some(question) = name.resolution.pending_query() else { return count(&counters.outdated) };
+        let reply = message::reply(bytes, &name.name, question);
+        if reply == Reply::Invalid {
+            // Ignore a response that does not match the query, and keep the query open because the real
+            // response may still arrive.
+            return count(&counters.invalid);
+        }
+        let Some((_, answered)) = &mut name.pending_query else { return };
+        match answered.get_mut(index) {
+            Some(done) if !*done => *done = true,
+            _ => return count(&counters.outdated),
+        }
+        count_reply(server, &reply);
+        let is_definite = matches!(reply, Reply::Nx | Reply::Empty);
+        let step = name.resolution.on_response(reply, now);
+        if is_definite && step == Step::Wait && name.resolution.pending_query().is_none() {
+            // The name has no records, so fail the waiting lookups of lb's HTTP client now. The client can
+            // then try its next search domain without waiting for the retries.
+            name.clients.clear();
+        }
+        self.step(key, step, now, Some(index));
+    }
+
+    fn request(&mut self, request: Request, now: Instant) {
+        match request {
+            Request::Addresses { name, lookup, reply } => {
+                let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
+                let hold = self.config.hold.valid;
+                let Some(name) = self.names.get_mut(key) else { return };
+                if name.found && now.saturating_duration_since(name.last_valid) < hold {
+                    // Ignore a send error: the requester may have cancelled the lookup.
+                    let _ = reply.send(name.cache.addresses().collect());
+                } else {
+                    name.clients.push(reply);
+                    name.resolution.resolve_now(now);
+                    self.schedule(key);
+                }
+            }
+            Request::LookUp { name, lookup, reply: sender } => {
+                let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
+                let hold = self.config.hold.valid;
+                let Some(name) = self.names.get_mut(key) else { return };
+                if name.found && now.saturating_duration_since(name.last_valid) < hold {
+                    answer(&mut name.cache, [sender]);
+                } else {
+                    name.waiting.push(sender);
+                    name.resolution.resolve_now(now);
+                    self.schedule(key);
+                }
+            }
+            Request::Follow { backend, server, name, is_renamed } => {
+                let backend = self.backends.iter().find(|known| known.name == backend).cloned();
+                let Some(backend) = backend else { return };
+                let Some(server) = backend.servers.find(&server) else { return };
+                for (_, name) in self.names.iter_mut() {
+                    name.followers
+                        .retain(|follower| name.kind == QueryKind::Service || !follower.is(&server));
+                }
+                let name = message::canonical(&name);
+                if !is_renamed {
+                    follow::rename(&server, Some(&name));
+                }
+                let follower = ResolvedServer::new(&backend, &server);
+                self.follow(name, family(&follower), follower, now);
+            }
+        }
+    }
+
+    /// Finds or creates the entry for a host name. Returns `None` if the `resolvers` section already tracks
+    /// too many names.
+    fn name(&mut self, name: String, kind: QueryKind, now: Instant) -> Option<usize> {
+        let full = self.names.len() >= MAX_NAMES;
+        let config = &self.config;
+        match self.index.entry((name.clone(), kind)) {
+            Entry::Occupied(known) => Some(*known.get()),
+            Entry::Vacant(_) if full => None,
+            Entry::Vacant(vacant) => {
+                let timing = Timing::new(config);
+                let key = self.names.insert(TrackedName {
+                    name,
+                    kind,
+                    resolution: Resolution::new(kind, timing, now).accepting(self.families),
+                    pending_query: None,
+                    cache: RecordCache::default(),
+                    last_valid: now,
+                    found: false,
+                    followers: Vec::new(),
+                    waiting: Vec::new(),
+                    clients: Vec::new(),
+                    due: now,
+                });
+                vacant.insert(key);
+                self.deadlines.insert((now, key));
+                Some(key)
+            }
+        }
+    }
+
+    fn follow(&mut self, name: String, wanted: QueryKind, follower: ResolvedServer, now: Instant) {
+        let Some(key) = self.name(message::canonical(&name), wanted, now) else { return };
+        let Some(name) = self.names.get_mut(key) else { return };
+        name.followers.push(follower);
+        if name.found {
+            self.apply_records(key, "DNS cache");
+        }
+    }
+
+    fn forget(&mut self, key: usize) {
+        let Some(name) = self.names.try_remove(key) else { return };
+        self.deadlines.remove(&(name.due, key));
+        self.index.remove(&(name.name, name.kind));
+        if let Some((id, _)) = name.pending_query {
+            self.ids.remove(&id);
+        }
+    }
+
+    /// Updates the timer of the host name at `key` to the next deadline of its resolution state machine.
+    fn schedule(&mut self, key: usize) {
+        if let Some(name) = self.names.get_mut(key) {
+            self.deadlines.remove(&(name.due, key));
+            name.due = name.resolution.due();
+            self.deadlines.insert((name.due, key));
+        }
+    }
+
+    fn step(&mut self, key: usize, step: Step, now: Instant, from: Option<usize>) {
+        let config = Arc::clone(&self.config);
+        match step {
+            Step::Wait => {}
+            Step::Query(question) => {
+                self.close(key);
+                let servers = self.send_query(key, question);
+                if let Some(name) = self.names.get_mut(key) {
+                    name.resolution.query_sent(servers);
+                }
+            }
+            Step::Found(mut records) => {
+                for record in &mut records {
+                    if let Record::Service(service) = record {
+                        service.addresses.retain(|ip| self.families.accepts(*ip));
+                    }
+                }
+                self.close(key);
+                let source = from.and_then(|index| self.nameservers.get(index));
+                let source =
+                    source.map_or_else(String::new, |server| format!("{}/{}", config.name, server.name));
+                if let Some(name) = self.names.get_mut(key) {
+                    name.cache.update(records, now, config.hold.obsolete);
+                    (name.last_valid, name.found) = (now, true);
+                    answer(&mut name.cache, name.waiting.drain(..));
+                    for client in name.clients.drain(..) {
+                        let _ = client.send(name.cache.addresses().collect());
+                    }
+                }
+                let moves = self.apply_records(key, &source);
+                if let Some(server) = from.and_then(|index| self.nameservers.get(index)) {
+                    server.counters.update.fetch_add(moves, Ordering::Relaxed);
+                }
+            }
+            Step::Failed(failure) => {
+                self.close(key);
+                count(&process::live().unresolved);
+                let (hold, cause) = match failure {
+                    Failure::Nx => (config.hold.nx, "DNS NX status"),
+                    Failure::Refused => (config.hold.refused, "DNS refused status"),
+                    Failure::Timeout => (config.hold.timeout, "DNS timeout status"),
+                    Failure::Other => (config.hold.other, "unspecified DNS error"),
+                };
+                let mut targets = Vec::new();
+                if let Some(name) = self.names.get_mut(key) {
+                    name.waiting.clear();
+                    name.clients.clear();
+                    if now.saturating_duration_since(name.last_valid) >= hold {
+                        (name.found, name.cache) = (false, RecordCache::default());
+                        for follower in &mut name.followers {
+                            match name.kind {
+                                QueryKind::Service => {
+                                    targets.extend(follow::release_srv_record(follower, cause))
+                                }
+                                _ => follower.mark_unresolved(cause),
+                            }
+                        }
+                    }
+                }
+                self.retarget(targets, now);
+            }
+        }
+        self.schedule(key);
+    }
+
+    /// Applies a name's cached records to its servers. Returns the number of changed addresses.
+    fn apply_records(&mut self, key: usize, source: &str) -> u64 {
+        let now = Instant::now();
+        let Some(name) = self.names.get_mut(key) else { return 0 };
+        if name.kind != QueryKind::Service {
+            return follow::assign_addresses(&mut name.followers, &mut name.cache, source);
+        }
+        let services: Vec<Service> = name
+            .cache
+            .records()
+            .filter_map(|record| match record {
+                Record::Service(service) => Some(service.clone()),
+                Record::Address(_) => None,
+            })
+            .collect();
+        let targets = follow::assign_srv_records(&mut name.followers, &services);
+        self.retarget(targets, now);
+        0
+    }
+
+    fn retarget(&mut self, targets: Vec<TargetChange>, now: Instant) {
+        for target in targets {
+            match target {
+                TargetChange::Begin(follower, name) => self.follow(name, family(&follower), follower, now),
+                TargetChange::End(server, name) => {
+                    for wanted in [QueryKind::Ipv4First, QueryKind::Ipv6First] {
+                        let key = self.index.get(&(name.clone(), wanted)).copied();
+                        if let Some(name) = key.and_then(|key| self.names.get_mut(key)) {
+                            name.followers.retain(|follower| !follower.is(&server));
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Discards the outstanding DNS query, if any, for the host name at `key`.
+    fn close(&mut self, key: usize) {
+        if let Some((id, _)) = self.names.get_mut(key).and_then(|name| name.pending_query.take()) {
+            self.ids.remove(&id);
+        }
+    }
+
+    /// Sends a query to all name servers and returns the number of successful sends.
+    fn send_query(&mut self, key: usize, question: super::Question) -> usize {
+        let Some(id) = self.fresh_id() else { return 0 };
+        self.open_sockets();
+        let Some(name) = self.names.get_mut(key) else { return 0 };
+        let Some(bytes) = message::query(id, &name.name, question, self.config.payload) else {
+            return 0;
+        };
+        let mut answered = Vec::with_capacity(self.sockets.len());
+        for (socket, server) in self.sockets.iter().zip(&*self.nameservers) {
+            let sent = socket.as_ref().is_some_and(|socket| send(socket, &bytes));
+            count(if sent { &server.counters.sent } else { &server.counters.snd_error });
+            answered.push(!sent);
+        }
+        let servers = answered.iter().filter(|answered| !**answered).count();
+        name.pending_query = Some((id, answered));
+        self.ids.insert(id, key);
+        servers
+    }
+
+    /// Opens any name server sockets that are still closed.
+    fn open_sockets(&mut self) {
+        for (index, server) in self.nameservers.iter().enumerate() {
+            let Some(slot @ None) = self.sockets.get_mut(index) else { continue };
+            match open(server.address) {
+                Ok(socket) => {
+                    let socket = Arc::new(socket);
+                    let size = usize::from(self.config.payload).max(512) + 1;
+                    self.listeners.spawn(crate::task::boxed(listen(
+                        Arc::clone(&socket),
+                        index,
+                        size,
+                        self.responses.clone(),
+                    )));
+                    *slot = Some(socket);
+                }
+                Err(error) => {
+                    tracing::error!(nameserver = server.name, %error, "cannot open a nameserver socket")
+                }
+            }
+        }
+    }
+
+    /// Returns an unpredictable id that no outstanding query uses.
+    fn fresh_id(&mut self) -> Option<u16> {
+        (0..64).find_map(|_| {
+            self.id_counter = self.id_counter.wrapping_add(1);
+            let id = (self.secret.hash_one(self.id_counter) & 0xffff) as u16;
+            (!self.ids.contains_key(&id)).then_some(id)
+        })
+    }
+}
+
+/// Sends a datagram, retrying once because the first error may be left over from an earlier send. Bypasses
+/// tokio, which treats a new socket as unwritable until it has been polled, so the first query would not be
+/// sent until it timed out and was retried.
+fn send(socket: &UdpSocket, bytes: &[u8]) -> bool {
+    let socket = SockRef::from(socket);
+    socket.send(bytes).is_ok() || socket.send(bytes).is_ok()
+}
+
+/// Sends each waiting request the next address in round-robin order.
+fn answer(kept: &mut RecordCache, waiting: impl IntoIterator<Item = oneshot::Sender<IpAddr>>) {
+    for sender in waiting {
+        if let Some(ip) = kept.next() {
+            // Ignore a send error: the HTTP exchange that requested the lookup may have ended.
+            let _ = sender.send(ip);
+        }
+    }
+}
+
+fn family(follower: &ResolvedServer) -> QueryKind {
+    if follower.server.config.resolve.prefer_ipv4 { QueryKind::Ipv4First } else { QueryKind::Ipv6First }
+}
+
+fn count_reply(server: &Nameserver, reply: &Reply) {
+    let counters = &server.counters;
+    match reply {
+        Reply::Records { aliased, .. } => {
+            count(&counters.valid);
+            if *aliased {
+                count(&counters.cname);
+            }
+        }
+        Reply::Empty => count(&counters.any_err),
+        Reply::DeadAlias => count(&counters.cname_error),
+        Reply::Nx => count(&counters.nx),
+        Reply::Refused => count(&counters.refused),
+        Reply::Other => count(&counters.other),
+        Reply::Truncated => count(&counters.truncated),
+        Reply::Invalid => count(&counters.invalid),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[tokio::test]
+    async fn first_query_is_sent_immediately() {
+        let server = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let socket = open(server.local_addr().unwrap()).unwrap();
+        assert!(send(&socket, b"question"));
+        let mut received = [0; 9];
+        assert_eq!(server.recv(&mut received).unwrap(), 8);
+    }
+}

@@ -1,0 +1,314 @@
+//! Variables (HAProxy manual 2.8), stored under interned keys.
+
+use super::{Place, Sample};
+use haproxy_cfg_parser::model::{Scope, VarName};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
+
+/// A variable's scope and name, interned as an integer at load time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct VarKey(u32);
+
+static NAMES: LazyLock<Mutex<HashMap<String, u32>>> = LazyLock::new(Mutex::default);
+
+/// Maximum number of distinct variable names, beyond which the runtime API refuses to create new ones.
+/// Names in the configuration are accepted even above this limit.
+const MAX_NAMES: usize = 100_000;
+
+impl VarKey {
+    /// Interns a variable name. Names keep their number for the life of the process, so session
+    /// variables survive a reload.
+    pub fn new(name: &VarName) -> Self {
+        let mut names = lock(&NAMES);
+        let next = u32::try_from(names.len()).unwrap_or(u32::MAX);
+        let number = *names.entry(name.name.clone()).or_insert(next);
+        Self(number << 3 | scope_bits(name.scope))
+    }
+
+    /// Parses and interns `scope.name`, as written in converter arguments. Returns `None` for an
+    /// unknown scope or an empty name.
+    pub fn parse(text: &str) -> Option<Self> {
+        VarName::parse(text).ok().map(|name| Self::new(&name))
+    }
+
+    /// Like [`Self::parse`], but returns `None` instead of interning a new name.
+    pub fn known(text: &str) -> Option<Self> {
+        let VarName { scope, name } = VarName::parse(text).ok()?;
+        let number = *lock(&NAMES).get(&name)?;
+        Some(Self(number << 3 | scope_bits(scope)))
+    }
+
+    /// Returns whether the runtime API may no longer add variable names.
+    pub(crate) fn is_full() -> bool {
+        lock(&NAMES).len() >= MAX_NAMES
+    }
+
+    /// Returns the value of a `proc` variable, or `None` for other scopes.
+    #[doc(hidden)]
+    pub fn process_value(self) -> Option<Sample<'static>> {
+        if self.is_process() { process_get(self) } else { None }
+    }
+
+    /// Sets a `proc` variable. Does nothing for other scopes.
+    pub(crate) fn set_process(self, value: Sample<'static>) {
+        if self.is_process() {
+            process_set(self, Some(value));
+        }
+    }
+
+    fn is(self, scope: Scope) -> bool {
+        self.0 & 7 == scope_bits(scope)
+    }
+
+    /// Returns whether the variable can be used in the kind of rule or format given by `place`. Variables
+    /// of scope `res` are available only in response rules and logs, and those of scope `check` never are.
+    pub(crate) fn is_reachable(self, place: Place) -> bool {
+        match self {
+            key if key.is(Scope::Check) => false,
+            key if key.is(Scope::Res) => place.is_response() || place == Place::Log,
+            _ => true,
+        }
+    }
+
+    /// Returns whether the variable has scope `proc` and lives as long as the process.
+    pub fn is_process(self) -> bool {
+        self.is(Scope::Proc)
+    }
+
+    /// Returns whether the variable has scope `sess` and lives as long as the client connection.
+    pub fn is_session(self) -> bool {
+        self.is(Scope::Sess)
+    }
+}
+
+fn scope_bits(scope: Scope) -> u32 {
+    match scope {
+        Scope::Proc => 0,
+        Scope::Sess => 1,
+        Scope::Txn => 2,
+        Scope::Req => 3,
+        Scope::Res => 4,
+        Scope::Check => 5,
+        Scope::Parent => 6,
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+type Value = Option<Sample<'static>>;
+
+type Values = Vec<(VarKey, Value)>;
+
+/// Variables of an exchange or a session.
+///
+/// The `set-var` converter only has a shared borrow of the exchange, so its writes go to a pending list.
+/// Every read checks that list, and the next write through `&mut self` merges it into the stored values.
+#[derive(Debug, Default)]
+pub struct Vars {
+    // Keep this struct small when empty, because every connection has one.
+    values: Values,
+    pending: Mutex<Option<Box<Values>>>,
+    has_pending: AtomicBool,
+    /// Storage for all values after [`Self::share`] has been called; the other fields then stay
+    /// empty.
+    shared: Option<Arc<Mutex<Values>>>,
+}
+
+impl Clone for Vars {
+    fn clone(&self) -> Self {
+        if self.shared.is_some() {
+            return Self { shared: self.shared.clone(), ..Self::default() };
+        }
+        let waiting = lock(&self.pending).clone();
+        let has_pending = AtomicBool::new(waiting.is_some());
+        Self { values: self.values.clone(), pending: Mutex::new(waiting), has_pending, shared: None }
+    }
+}
+
+impl Vars {
+    /// Makes all later clones share these variables instead of copying them. The streams of an HTTP/2
+    /// connection use this to share its session variables.
+    pub(crate) fn share(&mut self) {
+        self.merge_pending();
+        let values = std::mem::take(&mut self.values);
+        self.shared.get_or_insert_with(|| Arc::new(Mutex::new(values)));
+    }
+
+    /// Returns true if no variable was ever set.
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty()
+            && !self.has_pending.load(Ordering::Relaxed)
+            && self.shared.as_ref().is_none_or(|shared| lock(shared).is_empty())
+    }
+
+    /// Returns the value of a variable.
+    pub fn get(&self, key: VarKey) -> Option<Sample<'_>> {
+        if self.has_pending.load(Ordering::Relaxed)
+            && let Some((_, value)) =
+                lock(&self.pending).iter().flat_map(|all| all.iter().rev()).find(|(name, _)| *name == key)
+        {
+            return value.clone();
+        }
+        match self.values.iter().find(|(name, _)| *name == key) {
+            Some((_, value)) => value.as_ref().map(Sample::borrow),
+            None => lock(self.shared.as_ref()?).iter().find(|(name, _)| *name == key)?.1.clone(),
+        }
+    }
+
+    /// Sets a variable, or removes it with `None`. Writes to a parent stream's scopes, such as `ptxn`, are
+    /// ignored because no stream in lb has a parent.
+    pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
+        self.merge_pending();
+        match &self.shared {
+            Some(shared) => put(&mut lock(shared), key, value),
+            None => put(&mut self.values, key, value),
+        }
+    }
+
+    #[inline]
+    fn merge_pending(&mut self) {
+        if std::mem::take(self.has_pending.get_mut()) {
+            let waiting = std::mem::take(self.pending.get_mut().unwrap_or_else(PoisonError::into_inner));
+            for (key, value) in waiting.into_iter().flat_map(|all| *all) {
+                put(&mut self.values, key, value);
+            }
+        }
+    }
+
+    /// Sets a variable, or removes it with `None`, without needing `&mut self`, as the `set-var` converter
+    /// requires.
+    pub fn set_later(&self, key: VarKey, value: Option<Sample<'static>>) {
+        if key.is(Scope::Parent) {
+            return;
+        }
+        if let Some(shared) = &self.shared {
+            return put(&mut lock(shared), key, value);
+        }
+        let mut waiting = lock(&self.pending);
+        let waiting = waiting.get_or_insert_default();
+        // Writes from the `set-var` converter are queued in this list. Keep only the latest one for each
+        // variable: a session's list lasts as long as the connection and would otherwise keep growing.
+        waiting.retain(|(name, _)| *name != key);
+        waiting.push((key, value));
+        self.has_pending.store(true, Ordering::Relaxed);
+    }
+
+    /// Removes all variables.
+    pub fn clear(&mut self) {
+        self.values.clear();
+        if self.shared.is_some() {
+            self.shared = None;
+        }
+        self.has_pending = AtomicBool::new(false);
+        *self.pending.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// Removes the variables of scope `req`. Called when the response begins.
+    pub fn end_request(&mut self) {
+        self.values.retain(|(key, _)| !key.is(Scope::Req));
+        if *self.has_pending.get_mut()
+            && let Some(waiting) = self.pending.get_mut().unwrap_or_else(PoisonError::into_inner)
+        {
+            waiting.retain(|(key, _)| !key.is(Scope::Req));
+        }
+    }
+}
+
+fn put(values: &mut Values, key: VarKey, value: Value) {
+    match values.iter_mut().find(|(name, _)| *name == key) {
+        Some(slot) => slot.1 = value,
+        None if value.is_some() && !key.is(Scope::Parent) => values.push((key, value)),
+        None => {}
+    }
+}
+
+static PROCESS: LazyLock<RwLock<HashMap<VarKey, Sample<'static>>>> = LazyLock::new(RwLock::default);
+
+/// Returns the value of a `proc` variable.
+pub(super) fn process_get(key: VarKey) -> Option<Sample<'static>> {
+    PROCESS.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned()
+}
+
+/// Sets a `proc` variable, or removes it with `None`. The map of these variables cannot grow without bound,
+/// because the number of variable names is limited.
+pub(super) fn process_set(key: VarKey, value: Option<Sample<'static>>) {
+    let mut map = PROCESS.write().unwrap_or_else(PoisonError::into_inner);
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+}
+
+impl crate::exchange::Exchange {
+    /// Returns the value of a variable of any scope.
+    pub fn var(&self, key: VarKey) -> Option<Sample<'_>> {
+        if key.is_process() {
+            process_get(key)
+        } else if key.is_session() {
+            self.session.vars.get(key)
+        } else {
+            self.vars.get(key)
+        }
+    }
+
+    /// Sets a variable of any scope, or removes it with `None`.
+    pub fn set_var(&mut self, key: VarKey, value: Option<Sample<'static>>) {
+        if key.is_process() {
+            process_set(key, value);
+        } else if key.is_session() {
+            self.session.vars.set(key, value);
+        } else {
+            self.vars.set(key, value);
+        }
+    }
+
+    /// Like [`Self::set_var`], but through a shared borrow, for use by converters.
+    pub fn set_var_later(&self, key: VarKey, value: Option<Sample<'static>>) {
+        if key.is_process() {
+            process_set(key, value);
+        } else if key.is_session() {
+            self.session.vars.set_later(key, value);
+        } else {
+            self.vars.set_later(key, value);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn pending_values_are_visible_and_merged() {
+        let (a, b) = (VarKey::parse("txn.a").unwrap(), VarKey::parse("req.a").unwrap());
+        let mut vars = Vars::default();
+        vars.set(a, Some(Sample::Int(1)));
+        vars.set_later(a, Some(Sample::Int(2)));
+        assert_eq!(vars.get(a), Some(Sample::Int(2)));
+        vars.set(b, Some(Sample::Int(3)));
+        assert_eq!((vars.get(a), vars.get(b)), (Some(Sample::Int(2)), Some(Sample::Int(3))));
+        vars.end_request();
+        assert_eq!((vars.get(a), vars.get(b)), (Some(Sample::Int(2)), None));
+        vars.set_later(a, None);
+        assert_eq!(vars.get(a), None);
+    }
+
+    #[test]
+    fn names_are_checked() {
+        assert!(
+            VarKey::parse("txn.").is_none()
+                && VarKey::parse("foo.x").is_none()
+                && VarKey::parse("x").is_none()
+        );
+        assert_ne!(VarKey::parse("txn.same"), VarKey::parse("sess.same"));
+        let (mut vars, parent) = (Vars::default(), VarKey::parse("ptxn.a").unwrap());
+        vars.set(parent, Some(Sample::Int(1)));
+        vars.set_later(parent, Some(Sample::Int(1)));
+        assert_eq!(vars.get(parent), None, "there is no parent stream");
+        assert_eq!(VarKey::parse("txn.same"), VarKey::parse("txn.same"));
+    }
+}

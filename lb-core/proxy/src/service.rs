@@ -1,0 +1,132 @@
+//! Built-in services that respond to a request instead of a server, such as the statistics page and
+//! the Prometheus exporter.
+//!
+//! A service inspects the request and returns a response, which the exchange loop sends. Long
+//! bodies are generated in chunks to bound memory use.
+
+use crate::exchange::Exchange;
+use crate::proxy::Page;
+use crate::rule::Message;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+
+/// Target size of a body chunk in bytes. [`Pieces::next`] should stop soon after reaching it.
+pub const PIECE: usize = 8 * 1024;
+
+/// A built-in handler for HTTP requests.
+pub trait Service: Send + Sync {
+    /// Returns the name that is logged in place of the server name.
+    fn name(&self) -> &'static str;
+
+    /// Returns true if `http-response` rules apply to this service's responses, as they do to a
+    /// server's.
+    fn is_ruled(&self) -> bool {
+        true
+    }
+
+    /// Returns true if the service needs the request body.
+    fn reads_body(&self, exchange: &Exchange) -> bool;
+
+    /// Builds the response. `body` is the part of the request body that was read, or `None` if the
+    /// body exceeds one buffer or never arrived.
+    fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer;
+}
+
+/// The service selected for a request.
+#[derive(Clone)]
+pub enum Choice {
+    /// The statistics page of a proxy.
+    Page(Arc<Page>),
+    /// `use-service prometheus-exporter`.
+    Exporter,
+    /// A service instance supplied directly by a rule.
+    Own(Arc<dyn Service>),
+}
+
+impl std::fmt::Debug for Choice {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Page(page) => f.debug_tuple("Page").field(page).finish(),
+            Self::Exporter => f.write_str("Exporter"),
+            Self::Own(service) => f.debug_tuple("Own").field(&service.name()).finish(),
+        }
+    }
+}
+
+/// Function that returns the calling thread's instance of the selected built-in service, such as the
+/// statistics page. Returns `None` outside traffic threads.
+pub(crate) type ServiceResolver = fn(&Choice) -> Option<Arc<dyn Service>>;
+
+static RESOLVER: OnceLock<ServiceResolver> = OnceLock::new();
+
+/// Installs the function that looks up built-in services, such as the statistics page. Only the first call
+/// has an effect.
+#[doc(hidden)]
+pub fn set_resolver(finder: ServiceResolver) {
+    let _ = RESOLVER.set(finder);
+}
+
+/// Resolves `choice` to a service. Built-in services are only available on traffic threads.
+pub(crate) fn find(choice: &Choice) -> Option<Arc<dyn Service>> {
+    if let Choice::Own(service) = choice {
+        return Some(Arc::clone(service));
+    }
+    RESOLVER.get().and_then(|finder| finder(choice))
+}
+
+/// The response of a service.
+pub enum Answer {
+    /// A complete response.
+    Message(Message),
+    /// A response head whose body is generated in chunks.
+    Pieces(Message, Box<dyn Pieces>),
+    /// A response that becomes available when an asynchronous operation completes.
+    Later(Pin<Box<dyn Future<Output = Message> + Send>>),
+}
+
+/// A body that is generated incrementally, in chunks.
+pub trait Pieces: Send {
+    /// Writes the next chunk to the empty string `out`. Returns false after the last chunk.
+    fn next(&mut self, out: &mut String) -> bool;
+}
+
+/// Returns a body that prints `items` with `write`, about [`PIECE`] bytes at a time.
+#[doc(hidden)]
+pub fn pieces_of<I>(items: I, write: impl FnMut(I::Item, &mut String) + Send + 'static) -> Box<dyn Pieces>
+where
+    I: Iterator + Send + 'static,
+{
+    struct Listing<I, W>(I, W);
+
+    impl<I: Iterator + Send, W: FnMut(I::Item, &mut String) + Send> Pieces for Listing<I, W> {
+        fn next(&mut self, out: &mut String) -> bool {
+            while out.len() < PIECE {
+                let Some(item) = self.0.next() else { return false };
+                (self.1)(item, out);
+            }
+            true
+        }
+    }
+
+    Box::new(Listing(items, write))
+}
+
+/// Decodes a URL-encoded form or query field (`%41`, `+`).
+#[doc(hidden)]
+pub fn decode_field(text: &[u8]) -> String {
+    let mut out = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let [first, tail @ ..] = rest {
+        rest = tail;
+        let escaped = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
+        match (first, escaped.and_then(|hex| u8::from_str_radix(hex, 16).ok())) {
+            (b'%', Some(byte)) => {
+                out.push(byte);
+                rest = tail.get(2..).unwrap_or_default();
+            }
+            (b'+', _) => out.push(b' '),
+            (byte, _) => out.push(*byte),
+        }
+    }
+    String::from_utf8_lossy(&out).into_owned()
+}

@@ -1,0 +1,447 @@
+//! Data types and memory layout of stick table entries. Values are stored as 32-bit words, in the
+//! order that `show table` prints them.
+
+use super::{Timestamp, acks, rate};
+use haproxy_cfg_parser::model::Stored;
+
+/// A data type that a stick table can `store`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // each variant is named after its `store` keyword
+pub enum Data {
+    ServerId,
+    Gpt0,
+    Gpc0,
+    Gpc0Rate,
+    ConnCnt,
+    ConnRate,
+    ConnCur,
+    SessCnt,
+    SessRate,
+    HttpReqCnt,
+    HttpReqRate,
+    HttpErrCnt,
+    HttpErrRate,
+    BytesInCnt,
+    BytesInRate,
+    BytesOutCnt,
+    BytesOutRate,
+    Gpc1,
+    Gpc1Rate,
+    ServerKey,
+    HttpFailCnt,
+    HttpFailRate,
+    Gpt,
+    Gpc,
+    GpcRate,
+    GlitchCnt,
+    GlitchRate,
+}
+
+/// Number of data types.
+const DATA_TYPE_COUNT: usize = 27;
+
+/// Storage format of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StorageFormat {
+    /// A 32-bit integer.
+    Number,
+    /// A 64-bit integer.
+    Long,
+    /// A rate counter: events per period.
+    Rate,
+    /// ID of an interned server name; 0 means none.
+    Name,
+}
+
+impl StorageFormat {
+    fn words(self) -> usize {
+        match self {
+            Self::Number | Self::Name => 1,
+            Self::Long => 2,
+            Self::Rate => rate::WORDS,
+        }
+    }
+}
+
+#[rustfmt::skip]
+const DATA_TYPES: [(&str, Data, StorageFormat); DATA_TYPE_COUNT] = [
+    ("server_id", Data::ServerId, StorageFormat::Number),
+    ("gpt0", Data::Gpt0, StorageFormat::Number),
+    ("gpc0", Data::Gpc0, StorageFormat::Number),
+    ("gpc0_rate", Data::Gpc0Rate, StorageFormat::Rate),
+    ("conn_cnt", Data::ConnCnt, StorageFormat::Number),
+    ("conn_rate", Data::ConnRate, StorageFormat::Rate),
+    ("conn_cur", Data::ConnCur, StorageFormat::Number),
+    ("sess_cnt", Data::SessCnt, StorageFormat::Number),
+    ("sess_rate", Data::SessRate, StorageFormat::Rate),
+    ("http_req_cnt", Data::HttpReqCnt, StorageFormat::Number),
+    ("http_req_rate", Data::HttpReqRate, StorageFormat::Rate),
+    ("http_err_cnt", Data::HttpErrCnt, StorageFormat::Number),
+    ("http_err_rate", Data::HttpErrRate, StorageFormat::Rate),
+    ("bytes_in_cnt", Data::BytesInCnt, StorageFormat::Long),
+    ("bytes_in_rate", Data::BytesInRate, StorageFormat::Rate),
+    ("bytes_out_cnt", Data::BytesOutCnt, StorageFormat::Long),
+    ("bytes_out_rate", Data::BytesOutRate, StorageFormat::Rate),
+    ("gpc1", Data::Gpc1, StorageFormat::Number),
+    ("gpc1_rate", Data::Gpc1Rate, StorageFormat::Rate),
+    ("server_key", Data::ServerKey, StorageFormat::Name),
+    ("http_fail_cnt", Data::HttpFailCnt, StorageFormat::Number),
+    ("http_fail_rate", Data::HttpFailRate, StorageFormat::Rate),
+    ("gpt", Data::Gpt, StorageFormat::Number),
+    ("gpc", Data::Gpc, StorageFormat::Number),
+    ("gpc_rate", Data::GpcRate, StorageFormat::Rate),
+    ("glitch_cnt", Data::GlitchCnt, StorageFormat::Number),
+    ("glitch_rate", Data::GlitchRate, StorageFormat::Rate),
+];
+
+impl Data {
+    /// Returns the data type with this `store` keyword.
+    pub fn of(name: &str) -> Option<Self> {
+        DATA_TYPES.iter().find(|(known, ..)| *known == name).map(|(_, data, _)| *data)
+    }
+
+    /// Returns the data type's `store` keyword.
+    pub fn name(self) -> &'static str {
+        DATA_TYPES[self as usize].0
+    }
+
+    pub(super) fn format(self) -> StorageFormat {
+        DATA_TYPES[self as usize].2
+    }
+
+    /// Iterates over all data types.
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        DATA_TYPES.iter().map(|(_, data, _)| *data)
+    }
+
+    /// Returns the data type's number in the peers protocol.
+    pub(super) fn bit(self) -> u32 {
+        self as u32
+    }
+
+    /// Returns whether the value is a counter that is summed over cluster nodes.
+    fn is_additive(self) -> bool {
+        !matches!(self, Self::ServerId | Self::ServerKey | Self::Gpt0 | Self::Gpt)
+    }
+
+    /// Returns whether the data type is an array.
+    #[doc(hidden)]
+    pub fn is_array(self) -> bool {
+        matches!(self, Self::Gpt | Self::Gpc | Self::GpcRate)
+    }
+
+    /// Returns the array type and element index that can substitute for a legacy data type, such as element
+    /// 0 of `gpc` for `gpc0`.
+    fn array(self) -> Option<(Self, u32)> {
+        Some(match self {
+            Self::Gpt0 => (Self::Gpt, 0),
+            Self::Gpc0 => (Self::Gpc, 0),
+            Self::Gpc1 => (Self::Gpc, 1),
+            Self::Gpc0Rate => (Self::GpcRate, 0),
+            Self::Gpc1Rate => (Self::GpcRate, 1),
+            _ => return None,
+        })
+    }
+}
+
+/// Location of one stored data type within each entry of a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Column {
+    /// The data type that the column holds.
+    pub data: Data,
+    /// The number of values: 1, or more for arrays.
+    pub count: u32,
+    /// The period of a rate, in milliseconds.
+    pub period: u32,
+    /// Offset of the column's first word.
+    offset: usize,
+    /// Index of the column's first value among all values of an entry.
+    first: u32,
+    /// Location, within an entry, of the counts that other cluster nodes contribute to this column. All
+    /// fields are zero if the column is not summed over nodes.
+    blocks: NodeBlocks,
+}
+
+/// Layout of an entry in a table that is replicated across the cluster. The entry is an array of 32-bit
+/// words: this node's own values come first, followed by one fixed-size area with the counts of each other
+/// node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct NodeBlocks {
+    /// Number of 32-bit words that an entry uses for this node's own data; 0 if the table is not replicated
+    /// across a cluster.
+    own: u32,
+    /// Number of 32-bit words that an entry uses for the counts of each other cluster node.
+    other: u32,
+}
+
+impl NodeBlocks {
+    /// Returns the offset, in 32-bit words, at which an entry stores the values of cluster node `node`.
+    /// Node 0 is this node.
+    pub(super) fn begin(self, node: usize) -> usize {
+        if node == 0 { 0 } else { self.own as usize + self.other as usize * (node - 1) }
+    }
+
+    /// Returns the number of cluster nodes, including this one, whose counts are stored in a stick-table
+    /// entry. `words` is the entry's raw storage.
+    fn nodes(self, words: &[u32]) -> usize {
+        1 + words.len().saturating_sub(self.own as usize).checked_div(self.other as usize).unwrap_or(0)
+    }
+}
+
+/// Location of a single value, or array element, within an entry.
+#[derive(Clone, Copy, Debug)]
+pub struct Cell {
+    format: StorageFormat,
+    offset: usize,
+    period: u32,
+    /// Index of the value among all values of an entry.
+    number: u32,
+    /// Location, within an entry, of the counts that other cluster nodes contribute to this value. All
+    /// fields are zero if the value is not summed over nodes.
+    blocks: NodeBlocks,
+}
+
+/// Memory layout of a table's entries.
+#[derive(Debug)]
+pub struct Layout {
+    columns: [Option<Column>; DATA_TYPE_COUNT],
+    /// Size of an entry in 32-bit words, excluding the counts that it stores for other cluster nodes.
+    pub words: usize,
+    /// Layout of the per-node areas of a stick-table entry. In a table that is replicated across the
+    /// cluster, each entry stores every node's counts separately.
+    pub(super) blocks: NodeBlocks,
+    /// Offset of the bitmap that records which values were overwritten rather than incremented, for
+    /// replication to other cluster nodes.
+    marks: usize,
+    /// Offset within an entry, in 32-bit words, of this node's counts that other cluster nodes have not
+    /// acknowledged yet (see the `acks` module).
+    pub(super) unacked: usize,
+}
+
+impl Layout {
+    /// Computes the entry layout for the data types in `store`. `servers` adds `server_id` and
+    /// `server_key`. `shared` is set for a table that is replicated across the cluster, and adds space for
+    /// per-node counts and replication state.
+    pub fn new(store: &[Stored], servers: bool, shared: bool) -> Self {
+        let mut layout = Self {
+            columns: [None; DATA_TYPE_COUNT],
+            words: 0,
+            blocks: NodeBlocks::default(),
+            marks: 0,
+            unacked: 0,
+        };
+        let mut values = 0;
+        for (name, data, form) in DATA_TYPES {
+            let item = store.iter().find(|item| item.name == name);
+            let implied = servers && matches!(data, Data::ServerId | Data::ServerKey);
+            if item.is_none() && !implied {
+                continue;
+            }
+            let (count, period) = item.map_or((1, 0), |item| (item.count, item.period.as_millis()));
+            // Clamp a zero period to 1 ms.
+            let period = u32::try_from(period).unwrap_or(u32::MAX).max(1);
+            let offset = layout.words;
+            layout.columns[data as usize] =
+                Some(Column { data, count, period, offset, first: values, blocks: NodeBlocks::default() });
+            layout.words += form.words() * count as usize;
+            values += count;
+        }
+        if shared {
+            layout.marks = layout.words;
+            layout.unacked = layout.marks + values.div_ceil(u32::BITS) as usize;
+            layout.words = layout.unacked + acks::words(values);
+            layout.blocks = NodeBlocks { own: layout.words as u32, other: layout.marks as u32 };
+            for column in layout.columns.iter_mut().flatten().filter(|column| column.data.is_additive()) {
+                column.blocks = layout.blocks;
+            }
+        }
+        layout
+    }
+
+    /// Iterates over the stored columns in order.
+    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().flatten()
+    }
+
+    /// Returns the location of a value or array element, or `None` if the table does not store it.
+    #[inline]
+    pub fn cell(&self, data: Data, index: u32) -> Option<Cell> {
+        let (column, index) = match (self.columns[data as usize], data.array()) {
+            (Some(column), _) => (column, index),
+            (None, Some((array, index))) => (self.columns[array as usize]?, index),
+            (None, None) => return None,
+        };
+        column.cell(index)
+    }
+}
+
+impl Layout {
+    /// Returns the part of an entry that stores this node's counts that other cluster nodes have not
+    /// acknowledged yet.
+    pub(super) fn unacked_words<'w>(&self, words: &'w mut [u32]) -> Option<&'w mut [u32]> {
+        words.get_mut(self.unacked..self.blocks.begin(1))
+    }
+
+    /// Resets one value of an entry to zero, including other cluster nodes' counts and this node's counts
+    /// that they have not acknowledged yet.
+    pub(super) fn reset(&self, cell: Cell, words: &mut [u32]) {
+        cell.reset(words);
+        if let Some(unheard) = self.unacked_words(words).filter(|_| cell.is_summed()) {
+            acks::reset(unheard, cell.number());
+        }
+    }
+
+    /// Records that a value was overwritten rather than incremented, so that the overwrite can be
+    /// replicated to other cluster nodes.
+    pub(super) fn mark(&self, words: &mut [u32], cell: Cell) {
+        if let Some(word) = words.get_mut(self.marks + (cell.number / u32::BITS) as usize) {
+            *word |= 1 << (cell.number % u32::BITS);
+        }
+    }
+
+    /// Returns the values of an entry that were overwritten rather than incremented, and clears that
+    /// record. Each is identified by its data type number in the peers protocol and its array index.
+    pub(super) fn take_marks(&self, words: &mut [u32]) -> Vec<(u32, u32)> {
+        let Some(marks) =
+            words.get_mut(self.marks..self.unacked).filter(|marks| marks.iter().any(|word| *word != 0))
+        else {
+            return Vec::new();
+        };
+        let is_marked = |number: u32| {
+            marks.get((number / u32::BITS) as usize).is_some_and(|word| word >> (number % u32::BITS) & 1 == 1)
+        };
+        let all = self.columns().flat_map(|column| (0..column.count).map(move |index| (column, index)));
+        let marked = all.filter(|(column, index)| is_marked(column.first + index));
+        let marked = marked.map(|(column, index)| (column.data.bit(), index)).collect();
+        marks.fill(0);
+        marked
+    }
+}
+
+impl Column {
+    /// Returns the location of one element, or `None` if the index is out of range.
+    #[inline]
+    pub fn cell(&self, index: u32) -> Option<Cell> {
+        let format = self.data.format();
+        (index < self.count).then(|| Cell {
+            format,
+            offset: self.offset + format.words() * index as usize,
+            period: self.period,
+            number: self.first + index,
+            blocks: self.blocks,
+        })
+    }
+}
+
+impl Cell {
+    /// Returns the index of this value among all values of an entry.
+    pub(super) fn number(self) -> usize {
+        self.number as usize
+    }
+
+    /// Returns the offset of the value's first word.
+    pub(super) fn offset(self) -> usize {
+        self.offset
+    }
+
+    /// Returns the current time in milliseconds if this value is a rate counter. Returns 0 without reading
+    /// the clock for other values, which do not depend on time.
+    #[inline]
+    pub(super) fn now(self) -> u32 {
+        if self.format == StorageFormat::Rate { Timestamp::now().millis() } else { 0 }
+    }
+
+    /// Returns the period of a rate, in milliseconds.
+    pub(super) fn period(self) -> u32 {
+        self.period
+    }
+
+    /// Reads the value at time `now`, summed over all nodes in a cluster table.
+    #[inline]
+    pub fn read(self, words: &[u32], now: u32) -> u64 {
+        if self.blocks.own == 0 { self.own(words, now) } else { self.sum(words, now) }
+    }
+
+    fn sum(self, words: &[u32], now: u32) -> u64 {
+        (0..self.blocks.nodes(words))
+            .fold(0, |sum: u64, node| sum.saturating_add(self.for_node(node).own(words, now)))
+    }
+
+    /// Returns the location at which an entry stores cluster node `node`'s count for this value. Node 0 is
+    /// this node.
+    pub(super) fn for_node(self, node: usize) -> Self {
+        Self { offset: self.offset + self.blocks.begin(node), ..self }
+    }
+
+    /// Returns whether the value is summed over cluster nodes.
+    pub(super) fn is_summed(self) -> bool {
+        self.blocks.own != 0
+    }
+
+    /// Resets the value to zero for all nodes.
+    fn reset(self, words: &mut [u32]) {
+        (0..self.blocks.nodes(words)).for_each(|node| self.for_node(node).set(words, 0, 0));
+    }
+
+    /// Reads the value without adding other nodes' counts.
+    #[inline]
+    pub(super) fn own(self, words: &[u32], now: u32) -> u64 {
+        let rest = words.get(self.offset..).unwrap_or_default();
+        match (self.format, rest) {
+            (StorageFormat::Number | StorageFormat::Name, [value, ..]) => u64::from(*value),
+            (StorageFormat::Long, [low, high, ..]) => u64::from(*high) << 32 | u64::from(*low),
+            (StorageFormat::Rate, [began, count, before, ..]) => {
+                u64::from(rate::read(&[*began, *count, *before], self.period, now))
+            }
+            _ => 0,
+        }
+    }
+
+    /// Adds to the value, wrapping on overflow as HAProxy does.
+    #[inline]
+    pub fn add(self, words: &mut [u32], now: u32, amount: u64) {
+        if self.format != StorageFormat::Rate {
+            let value = self.own(words, now).wrapping_add(amount);
+            self.set(words, now, value);
+        } else if let Some(rate) = words.get_mut(self.offset..).and_then(|rest| rest.first_chunk_mut()) {
+            rate::add(rate, self.period, now, amount as u32);
+        }
+    }
+
+    /// Overwrites the value.
+    pub fn set(self, words: &mut [u32], now: u32, value: u64) {
+        let rest = words.get_mut(self.offset..).unwrap_or_default();
+        match (self.format, rest) {
+            (StorageFormat::Number | StorageFormat::Name, [word, ..]) => *word = value as u32,
+            (StorageFormat::Long, [low, high, ..]) => (*low, *high) = (value as u32, (value >> 32) as u32),
+            (StorageFormat::Rate, rest) => {
+                if let Some(rate) = rest.first_chunk_mut() {
+                    rate::set(rate, now, value as u32);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Copies a value of the same format from another entry.
+    pub(super) fn copy(self, words: &mut [u32], from: Self, others: &[u32]) {
+        let length = self.format.words();
+        let (to, from) =
+            (words.get_mut(self.offset..self.offset + length), others.get(from.offset..from.offset + length));
+        if let (Some(to), Some(from)) = (to, from) {
+            to.copy_from_slice(from);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_types_are_listed_in_discriminant_order() {
+        for (index, (name, data, _)) in DATA_TYPES.iter().enumerate() {
+            assert_eq!(*data as usize, index, "{name}");
+        }
+    }
+}

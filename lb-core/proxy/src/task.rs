@@ -1,0 +1,33 @@
+//! Spawns background tasks as boxed futures, so that they all have the same type.
+//!
+//! tokio's task machinery is compiled four times for each type of future that is spawned. Boxing the tasks
+//! that carry no traffic lets them share that code, which shortens the build. Connection and request tasks
+//! are spawned with tokio directly.
+
+use std::future::Future;
+use std::pin::Pin;
+use tokio::task::JoinHandle;
+
+/// Boxes a future for [`tokio::spawn`] or a `JoinSet`.
+pub(crate) fn boxed(
+    future: impl Future<Output = ()> + Send + 'static,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(future)
+}
+
+/// Boxes a future for `spawn_local`.
+pub(crate) fn boxed_local(future: impl Future<Output = ()> + 'static) -> Pin<Box<dyn Future<Output = ()>>> {
+    Box::pin(future)
+}
+
+/// Spawns a task on the current runtime.
+#[doc(hidden)]
+pub fn spawn(future: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    tokio::spawn(boxed(future))
+}
+
+/// Spawns a task on the current `LocalSet`.
+#[doc(hidden)]
+pub fn spawn_local(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
+    tokio::task::spawn_local(boxed_local(future))
+}

@@ -1,0 +1,35 @@
+//! Compiles the parsed configuration into a runnable plan: resolves names, compiles rules and collects all
+//! errors.
+
+use crate::stats::file;
+use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::{Diagnostic, Severity};
+pub use lb_proxy::compile::*;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Compiles a configuration into a plan and a list of warnings.
+///
+/// # Errors
+/// Returns all diagnostics, including warnings, if any of them is an error.
+pub fn compile(
+    config: &Arc<Config>,
+    options: &Options<'_>,
+) -> Result<(Plan, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let (plan, mut diagnostics) = lb_proxy::compile::compile(config, options)?;
+    diagnostics.extend(preload_counters(&plan, options));
+    Ok((plan, diagnostics))
+}
+
+/// Loads initial statistics counters from the `stats-file` (manual 3.1) for the proxies, listeners and
+/// servers that were not in the previous configuration. Returns any warnings.
+fn preload_counters(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
+    let Some(path) = plan.config.global.stats_file.as_deref() else { return Vec::new() };
+    let warnings = match options.world.read(Path::new(path)) {
+        Ok(text) => file::preload(plan, options.previous, path, &String::from_utf8_lossy(&text)),
+        Err(_) => vec![format!("config: Can't load stats-file '{path}': cannot open file.")],
+    };
+    let warning =
+        |message| Diagnostic { severity: Severity::Warning, place: None, span: None, message, help: None };
+    warnings.into_iter().map(warning).collect()
+}

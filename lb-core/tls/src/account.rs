@@ -1,0 +1,248 @@
+//! ACME account keys, JWS signing and certificate requests (RFC 8555 6.2, RFC 7515, RFC 7638).
+
+use super::pair::library_reason;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use openssl::asn1::Asn1Time;
+use openssl::bn::{BigNum, BigNumContext, MsbOption};
+use openssl::ec::{EcGroup, EcKey};
+use openssl::ecdsa::EcdsaSig;
+use openssl::error::ErrorStack;
+use openssl::hash::{MessageDigest, hash};
+use openssl::nid::Nid;
+use openssl::pkey::{Id, PKey, Private};
+use openssl::rsa::Rsa;
+use openssl::sign::Signer;
+use openssl::stack::Stack;
+use openssl::x509::extension::SubjectAlternativeName;
+use openssl::x509::{X509, X509NameBuilder, X509Req};
+
+/// Algorithm and size of generated keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum KeyType {
+    /// ECDSA on the named curve.
+    Curve(String),
+    /// RSA with the given number of bits.
+    Rsa(u32),
+}
+
+/// The private key of an ACME account.
+#[doc(hidden)]
+pub struct Account(PKey<Private>);
+
+/// Encodes bytes as unpadded base64url, as ACME requires.
+#[doc(hidden)]
+pub fn encode(bytes: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+fn generate_key(kind: &KeyType) -> Result<PKey<Private>, ErrorStack> {
+    match kind {
+        KeyType::Rsa(bits) => PKey::from_rsa(Rsa::generate(*bits)?),
+        KeyType::Curve(name) => {
+            let curve = match name.as_str() {
+                "P-384" | "secp384r1" => Nid::SECP384R1,
+                "P-521" | "secp521r1" => Nid::SECP521R1,
+                _ => Nid::X9_62_PRIME256V1,
+            };
+            PKey::from_ec_key(EcKey::generate(&*EcGroup::from_curve_name(curve)?)?)
+        }
+    }
+}
+
+impl Account {
+    /// Generates an account key and returns it with its PEM encoding.
+    ///
+    /// # Errors
+    /// Fails if the TLS library runs out of memory.
+    pub fn create(kind: &KeyType) -> Result<(Self, Vec<u8>), String> {
+        let key = generate_key(kind).map_err(|error| library_reason(&error))?;
+        let text = key.private_key_to_pem_pkcs8().map_err(|error| library_reason(&error))?;
+        Ok((Self(key), text))
+    }
+
+    /// Parses a PEM account key. Returns `None` if it is missing or of an unsupported type.
+    pub fn read(text: &[u8]) -> Option<Self> {
+        let key = PKey::private_key_from_pem_callback(text, |_| Ok(0)).ok()?;
+        let account = Self(key);
+        account.public().ok().map(|_| account)
+    }
+
+    /// Returns the public key as a JWK with its members sorted by name.
+    ///
+    /// # Errors
+    /// Fails if the TLS library runs out of memory.
+    pub fn public(&self) -> Result<String, String> {
+        self.jwk().map_err(|error| library_reason(&error))
+    }
+
+    fn jwk(&self) -> Result<String, ErrorStack> {
+        if self.0.id() == Id::RSA {
+            let key = self.0.rsa()?;
+            let (e, n) = (encode(&key.e().to_vec()), encode(&key.n().to_vec()));
+            return Ok(format!(r#"{{"e":"{e}","kty":"RSA","n":"{n}"}}"#));
+        }
+        let key = self.0.ec_key()?;
+        let (name, _, length) = curve(&key);
+        let (mut x, mut y) = (BigNum::new()?, BigNum::new()?);
+        let mut context = BigNumContext::new()?;
+        key.public_key().affine_coordinates(key.group(), &mut x, &mut y, &mut context)?;
+        let (x, y) = (encode(&x.to_vec_padded(length)?), encode(&y.to_vec_padded(length)?));
+        Ok(format!(r#"{{"crv":"{name}","kty":"EC","x":"{x}","y":"{y}"}}"#))
+    }
+
+    /// Returns the JWK thumbprint (RFC 7638), which is used in challenge responses.
+    ///
+    /// # Errors
+    /// Fails if the TLS library runs out of memory.
+    pub fn thumbprint(&self) -> Result<String, String> {
+        let public = self.public()?;
+        let digest =
+            hash(MessageDigest::sha256(), public.as_bytes()).map_err(|error| library_reason(&error))?;
+        Ok(encode(&digest))
+    }
+
+    /// Signs `payload` as a JWS for `url`. `account` is the account URL, once the server has
+    /// assigned one.
+    ///
+    /// # Errors
+    /// Fails if the TLS library runs out of memory.
+    pub fn sign(
+        &self,
+        (url, nonce): (&str, &str),
+        account: Option<&str>,
+        payload: &str,
+    ) -> Result<String, String> {
+        self.signed((url, nonce), account, payload).map_err(|error| library_reason(&error))
+    }
+
+    fn signed(
+        &self,
+        (url, nonce): (&str, &str),
+        account: Option<&str>,
+        payload: &str,
+    ) -> Result<String, ErrorStack> {
+        let is_rsa = self.0.id() == Id::RSA;
+        let algorithm = if is_rsa { "RS256" } else { curve(&self.0.ec_key()?).1 };
+        let who = match account {
+            Some(address) => format!(r#""kid":"{address}""#),
+            None => format!(r#""jwk":{}"#, self.jwk()?),
+        };
+        let head =
+            encode(format!(r#"{{"alg":"{algorithm}",{who},"nonce":"{nonce}","url":"{url}"}}"#).as_bytes());
+        let payload = encode(payload.as_bytes());
+        let digest = match algorithm {
+            "ES384" => MessageDigest::sha384(),
+            "ES512" => MessageDigest::sha512(),
+            _ => MessageDigest::sha256(),
+        };
+        let mut signer = Signer::new(digest, &self.0)?;
+        signer.update(format!("{head}.{payload}").as_bytes())?;
+        let mut signature = signer.sign_to_vec()?;
+        if !is_rsa {
+            // JWS encodes an ECDSA signature as `r` and `s`, each padded to the curve's size.
+            let (parts, length) = (EcdsaSig::from_der(&signature)?, curve(&self.0.ec_key()?).2);
+            signature = [parts.r().to_vec_padded(length)?, parts.s().to_vec_padded(length)?].concat();
+        }
+        let signature = encode(&signature);
+        Ok(format!(r#"{{"protected":"{head}","payload":"{payload}","signature":"{signature}"}}"#))
+    }
+}
+
+/// Returns the key's JWK curve name, JWS algorithm and coordinate size in bytes.
+fn curve(key: &EcKey<Private>) -> (&'static str, &'static str, i32) {
+    match key.group().curve_name() {
+        Some(Nid::SECP384R1) => ("P-384", "ES384", 48),
+        Some(Nid::SECP521R1) => ("P-521", "ES512", 66),
+        _ => ("P-256", "ES256", 32),
+    }
+}
+
+/// Generates a key and a CSR for `names`. Returns the CSR in DER and the key in PEM.
+///
+/// # Errors
+/// Fails if the TLS library runs out of memory.
+#[doc(hidden)]
+pub fn create_csr(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, String), String> {
+    let made = || -> Result<_, ErrorStack> {
+        let key = generate_key(kind)?;
+        let mut subject = X509NameBuilder::new()?;
+        if let Some(first) = names.first().filter(|name| name.len() <= 64) {
+            subject.append_entry_by_nid(Nid::COMMONNAME, first)?;
+        }
+        let mut builder = X509Req::builder()?;
+        builder.set_subject_name(&subject.build())?;
+        builder.set_pubkey(&key)?;
+        let mut alternatives = SubjectAlternativeName::new();
+        for name in names {
+            alternatives.dns(name);
+        }
+        let mut extensions = Stack::new()?;
+        extensions.push(alternatives.build(&builder.x509v3_context(None))?)?;
+        builder.add_extensions(&extensions)?;
+        builder.sign(&key, MessageDigest::sha256())?;
+        Ok((builder.build().to_der()?, key.private_key_to_pem_pkcs8()?))
+    };
+    let (request, key) = made().map_err(|error| library_reason(&error))?;
+    Ok((request, String::from_utf8_lossy(&key).into_owned()))
+}
+
+/// Generates a self-signed placeholder certificate and key, used until the CA issues a real one.
+///
+/// # Errors
+/// Fails if the TLS library runs out of memory.
+pub(crate) fn placeholder_certificate() -> Result<String, String> {
+    let made = || -> Result<Vec<u8>, ErrorStack> {
+        let key = generate_key(&KeyType::Curve("P-256".into()))?;
+        let mut subject = X509NameBuilder::new()?;
+        subject.append_entry_by_nid(Nid::COMMONNAME, "expired")?;
+        let subject = subject.build();
+        let mut builder = X509::builder()?;
+        builder.set_version(2)?;
+        builder.set_subject_name(&subject)?;
+        builder.set_issuer_name(&subject)?;
+        builder.set_pubkey(&key)?;
+        let mut serial = BigNum::new()?;
+        serial.rand(63, MsbOption::ONE, false)?;
+        builder.set_serial_number(&*serial.to_asn1_integer()?)?;
+        // Make the placeholder certificate expire immediately, so that a real one is ordered at once.
+        builder.set_not_before(&*Asn1Time::days_from_now(0)?)?;
+        builder.set_not_after(&*Asn1Time::days_from_now(0)?)?;
+        builder.sign(&key, MessageDigest::sha256())?;
+        Ok([builder.build().to_pem()?, key.private_key_to_pem_pkcs8()?].concat())
+    };
+    let text = made().map_err(|error| library_reason(&error))?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn keys_sign_and_have_stable_thumbprints() {
+        for (kind, length) in [
+            (KeyType::Curve("P-256".into()), 64),
+            (KeyType::Curve("P-384".into()), 96),
+            (KeyType::Rsa(2048), 256),
+        ] {
+            let (account, text) = Account::create(&kind).unwrap();
+            let again = Account::read(&text).unwrap();
+            assert_eq!(account.thumbprint().unwrap(), again.thumbprint().unwrap());
+            let signed = account.sign(("http://a.test/o", "n"), Some("http://a.test/1"), "{}").unwrap();
+            let signature = signed.rsplit('"').nth(1).unwrap();
+            assert_eq!(URL_SAFE_NO_PAD.decode(signature).unwrap().len(), length);
+        }
+        assert!(Account::read(b"foo").is_none());
+    }
+
+    #[test]
+    fn requests_name_all_hosts() {
+        let (request, key) =
+            create_csr(&["a.test".into(), "b.test".into()], &KeyType::Curve("P-256".into())).unwrap();
+        assert!(memchr::memmem::find(&request, b"b.test").is_some() && key.contains("PRIVATE KEY"));
+        assert!(X509Req::from_der(&request).is_ok());
+    }
+}

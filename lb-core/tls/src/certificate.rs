@@ -1,0 +1,178 @@
+//! Formats certificate fields for sample fetches (manual 7.3.4, "ssl_c_s_dn" and related fetches).
+
+use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
+use openssl::x509::{GeneralNameRef, X509, X509NameEntryRef};
+
+/// Selects a certificate's subject or issuer name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Side {
+    Subject,
+    Issuer,
+}
+
+/// Selects the part of a distinguished name that a fetch returns.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct DnSelector {
+    /// Attribute type, such as `CN`; `None` selects the whole name.
+    part: Option<String>,
+    /// Occurrence of the attribute, counted from 1, or from -1 backwards.
+    occurrence: i64,
+    /// Whether to use RFC 2253 format: reverse order, separated by commas.
+    rfc2253: bool,
+}
+
+impl DnSelector {
+    /// Builds a selector from a fetch's arguments.
+    ///
+    /// # Errors
+    /// Fails on an unknown format.
+    pub fn new(part: Option<&str>, occurrence: Option<i64>, form: Option<&str>) -> Result<Self, String> {
+        let rfc2253 = match form {
+            None | Some("") => false,
+            Some("rfc2253") => true,
+            Some(form) => return Err(format!("only rfc2253 is supported (got '{form}')")),
+        };
+        let part = part.filter(|part| !part.is_empty()).map(str::to_ascii_lowercase);
+        Ok(Self { part, occurrence: occurrence.filter(|&nth| nth != 0).unwrap_or(1), rfc2253 })
+    }
+
+    /// Extracts the selected part of the name, or `None` if it is absent.
+    pub fn read(&self, certificate: &X509, side: Side) -> Option<String> {
+        let name = match side {
+            Side::Subject => certificate.subject_name(),
+            Side::Issuer => certificate.issuer_name(),
+        };
+        let entries: Vec<(String, String)> = name.entries().filter_map(entry).collect();
+        let Some(part) = &self.part else {
+            let written = |(kind, value): &(String, String)| format!("{kind}={value}");
+            return Some(if self.rfc2253 {
+                entries
+                    .iter()
+                    .rev()
+                    .map(|(kind, value)| format!("{kind}={}", escape(value)))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            } else {
+                entries.iter().map(|entry| format!("/{}", written(entry))).collect()
+            });
+        };
+        let mut values: Vec<String> = entries
+            .into_iter()
+            .filter(|(kind, _)| kind.eq_ignore_ascii_case(part))
+            .map(|(_, value)| value)
+            .collect();
+        let nth = usize::try_from(self.occurrence.unsigned_abs()).ok()?;
+        let at = if self.occurrence > 0 { nth - 1 } else { values.len().checked_sub(nth)? };
+        (at < values.len()).then(|| values.swap_remove(at))
+    }
+}
+
+/// Escapes an attribute value (RFC 2253, 2.4), so that it cannot pose as further attributes.
+fn escape(value: &str) -> String {
+    let mut out = String::new();
+    for (at, byte) in value.bytes().enumerate() {
+        let is_at_edge = (at == 0 && matches!(byte, b' ' | b'#')) || (at + 1 == value.len() && byte == b' ');
+        match byte {
+            ..0x20 | 0x7f.. => out.push_str(&format!("\\{byte:02X}")),
+            _ if is_at_edge || b",+\"\\<>;".contains(&byte) => out.extend(['\\', char::from(byte)]),
+            _ => out.push(char::from(byte)),
+        }
+    }
+    out
+}
+
+/// Returns the type and value of a distinguished name attribute.
+#[doc(hidden)]
+pub fn entry(entry: &X509NameEntryRef) -> Option<(String, String)> {
+    let kind =
+        entry.object().nid().short_name().ok().map_or_else(|| entry.object().to_string(), str::to_owned);
+    Some((kind, String::from_utf8_lossy(entry.data().as_slice()).into_owned()))
+}
+
+/// Formats the subject alternative names as `DNS:a.test, DNS:b.test`. As in HAProxy, an IP address
+/// yields an empty entry.
+#[doc(hidden)]
+pub fn subject_alt_names(certificate: &X509) -> String {
+    let names = certificate.subject_alt_names();
+    let shown = |name: &GeneralNameRef| {
+        let text = name.dnsname().map(|text| format!("DNS:{text}"));
+        let text = text.or_else(|| name.email().map(|text| format!("email:{text}")));
+        text.or_else(|| name.uri().map(|text| format!("URI:{text}"))).unwrap_or_default()
+    };
+    names.iter().flatten().map(shown).collect::<Vec<_>>().join(", ")
+}
+
+#[doc(hidden)]
+pub fn serial(certificate: &X509) -> Option<Vec<u8>> {
+    certificate.serial_number().to_bn().ok().map(|number| number.to_vec())
+}
+
+#[doc(hidden)]
+pub fn sha1(certificate: &X509) -> Option<Vec<u8>> {
+    certificate.digest(MessageDigest::sha1()).ok().map(|digest| digest.to_vec())
+}
+
+#[doc(hidden)]
+pub fn der(certificate: &X509) -> Option<Vec<u8>> {
+    certificate.to_der().ok()
+}
+
+/// Returns the certificate's one-based version.
+#[doc(hidden)]
+pub fn version(certificate: &X509) -> i64 {
+    i64::from(crate::sys::certificate_version(certificate)) + 1
+}
+
+#[doc(hidden)]
+pub fn not_before(certificate: &X509) -> Option<String> {
+    compact(&certificate.not_before().to_string())
+}
+
+#[doc(hidden)]
+pub fn not_after(certificate: &X509) -> Option<String> {
+    compact(&certificate.not_after().to_string())
+}
+
+/// Returns the short name of the certificate's signature algorithm.
+#[doc(hidden)]
+pub fn signature_algorithm(certificate: &X509) -> Option<String> {
+    short(certificate.signature_algorithm().object().nid())
+}
+
+/// Returns the short name of the certificate's public key algorithm.
+#[doc(hidden)]
+pub fn key(certificate: &X509) -> Option<String> {
+    short(Nid::from_raw(certificate.public_key().ok()?.id().as_raw()))
+}
+
+fn short(algorithm: Nid) -> Option<String> {
+    algorithm.short_name().ok().map(str::to_owned)
+}
+
+/// Converts a time such as `Dec 21 09:00:00 2026 GMT` to `YYMMDDhhmmssZ`.
+fn compact(time: &str) -> Option<String> {
+    const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
+    let mut words = time.split_whitespace();
+    let (month, day, clock, year) = (words.next()?, words.next()?, words.next()?, words.next()?);
+    let month = MONTHS.find(month)? / 3 + 1;
+    Some(format!("{}{month:02}{day:0>2}{}Z", year.get(2..)?, clock.replace(':', "")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_attribute_values() {
+        assert_eq!(escape("#a,OU=admin\u{e9} "), "\\#a\\,OU=admin\\C3\\A9\\ ");
+    }
+
+    #[test]
+    fn times_are_compact() {
+        assert_eq!(compact("Dec  1 09:08:07 2026 GMT").as_deref(), Some("261201090807Z"));
+        assert_eq!(compact("never"), None);
+    }
+}

@@ -1,0 +1,390 @@
+//! TLS termination for a `bind` line, with certificate selection by SNI.
+//!
+//! A session starts in a context that lives as long as the `bind` line, so session tickets survive
+//! certificate changes. The ClientHello then switches it to the selected certificate's context.
+//! That context is built on first use, because few certificates of a large set are requested soon
+//! after loading.
+
+use super::context::{Role, Trust, new_builder};
+use super::generate::Signer;
+use super::pair::CertifiedKey;
+use super::protocols::TO_CLIENTS;
+use super::settings::{Defaults, Settings};
+use super::store::{CrtTarget, Files, Store};
+use super::table::CertificateTable;
+use super::tickets::{self, SessionTicketKeys, TicketKeys};
+use super::{capture, verify};
+use crate::sys::{self, library};
+use crate::tls_hello;
+use arc_swap::ArcSwap;
+use haproxy_cfg_parser::model::{Bind, Place, Proxy};
+use haproxy_cfg_parser::{Severity, World};
+use openssl::asn1::Asn1Time;
+use openssl::error::ErrorStack;
+use openssl::ssl::{Ssl, SslContext, SslRef};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Creates TLS sessions for the clients of a `bind` line.
+#[doc(hidden)]
+pub struct Endpoint {
+    /// TLS context in which every handshake starts, before SNI selects a certificate. Like the session
+    /// ticket keys, it lasts as long as the `bind` line.
+    context: SslContext,
+    /// The `bind` line's certificates. Replacing them through the runtime API does not affect TLS sessions
+    /// that have already selected a certificate.
+    table: Arc<ArcSwap<CertificateTable>>,
+    pub(crate) line: BindLine,
+    /// Session ticket keys.
+    tickets: Arc<TicketKeys>,
+    /// Whether TLS sessions record handshake data for later use by sample fetches.
+    captures: bool,
+    /// Whether a runtime API command has changed the conditions under which handshakes are accepted
+    /// ([`CertificateTable::admission`]) since the `bind` line was compiled.
+    admission_changed: AtomicBool,
+}
+
+/// The TLS configuration of a `bind` line.
+pub(crate) struct BindLine {
+    pub(crate) settings: Arc<Settings>,
+    /// Whether lb itself parses HTTP on this `bind` line's connections, rather than forwarding the
+    /// decrypted bytes to a server.
+    pub(crate) speaks_http: bool,
+    pub(crate) sources: Vec<Source>,
+    /// The CA that signs certificates for `generate-certificates`.
+    pub(crate) signer: Option<Arc<Signer>>,
+    /// Name of the proxy. Error messages identify the `bind` line by this name, its addresses (`title`) and
+    /// its location in the configuration (`place`).
+    pub(crate) proxy: String,
+    pub(crate) title: String,
+    pub(crate) place: Place,
+}
+
+/// A source of certificates for a `bind` line.
+pub(crate) enum Source {
+    /// `crt`, `default-crt`, or `ssl-f-use` with its own settings.
+    Certificates { names: Vec<String>, settings: Option<Arc<Settings>>, is_default: bool },
+    /// `crt-list`, or a directory.
+    List(String),
+}
+
+impl BindLine {
+    /// Returns whether this `bind` line uses the crt-list or directory `path`.
+    pub(crate) fn has_list(&self, path: &str) -> bool {
+        self.sources.iter().any(|source| matches!(source, Source::List(known) if known == path))
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoint").field("place", &self.line.place).finish_non_exhaustive()
+    }
+}
+
+/// Error in the TLS configuration of a `bind` line.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum EndpointError {
+    /// An invalid keyword or referenced file.
+    Keyword(String),
+    /// An error in the `bind` line as a whole. The message consists of the first string, a description of
+    /// the `bind` line, and the second string.
+    BindLine(String, &'static str),
+    /// `generate-certificates` lacks a usable signing CA. The message already includes the location in the
+    /// configuration.
+    Prerequisite(String),
+}
+
+/// Maximum amount of early data accepted from a client, in bytes.
+pub(super) const MAX_EARLY_DATA: u32 = 15360;
+
+/// The `server_name` extension type (RFC 6066 3).
+const SERVER_NAME: u16 = 0;
+
+impl Endpoint {
+    /// Compiles a `bind` line with `ssl`. `speaks_http` is set if lb terminates HTTP itself.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message for invalid settings.
+    pub fn compile(
+        bind: &Bind,
+        proxy: &Proxy,
+        (speaks_http, keeps): (bool, bool),
+        store: &Store,
+        world: &dyn World,
+    ) -> Result<Self, EndpointError> {
+        let mut settings = Settings::default();
+        let (mut named, mut tickets) = (Vec::new(), None);
+        let (mut generates, mut ca_sign_file, mut pass) = (false, None, "");
+        for (name, words) in &bind.options.others {
+            let value = words.first().map_or("", String::as_str);
+            match *name {
+                "crt" | "default-crt" | "crt-list" => named.push((*name, value)),
+                "tls-ticket-keys" => {
+                    tickets = Some(store.ticket_keys(value, world).map_err(EndpointError::Keyword)?);
+                }
+                "generate-certificates" => generates = true,
+                "ca-sign-file" => ca_sign_file = Some(value),
+                "ca-sign-pass" => pass = value,
+                name => settings.apply_keyword(name, value).map_err(EndpointError::Keyword)?,
+            }
+        }
+        let defaults = &store.defaults;
+        let mut settings = settings.or(defaults.for_bind(&bind.place));
+        if speaks_http {
+            if settings.alpn.is_none() {
+                settings.apply_keyword("alpn", "h2,http/1.1").map_err(EndpointError::Keyword)?;
+            }
+            settings.retain_alpn(TO_CLIENTS);
+        }
+        store.load_trust_files(&settings, world).map_err(EndpointError::Keyword)?;
+        let addresses: Vec<&str> = bind.addresses.iter().map(|address| address.1.as_str()).collect();
+        let mut line = BindLine {
+            settings: Arc::new(settings),
+            speaks_http,
+            sources: Vec::new(),
+            signer: if generates { Some(signer((ca_sign_file, pass), bind, defaults, world)?) } else { None },
+            proxy: proxy.name.clone(),
+            title: addresses.join(","),
+            place: bind.place.clone(),
+        };
+        for (word, value) in named {
+            let source = match word {
+                "crt-list" => {
+                    load_crt_list(value, &line, store, world)
+                        .map_err(|why| EndpointError::Keyword(format!("'crt-list' : {why}")))?;
+                    Source::List(value.to_owned())
+                }
+                _ => match store.find(value, world).map_err(EndpointError::Keyword)? {
+                    CrtTarget::Certificates(names) => {
+                        for name in &names {
+                            let wanted = store.updates.register(name, None, defaults.updates_ocsp, false);
+                            wanted.map_err(EndpointError::Keyword)?;
+                        }
+                        Source::Certificates { names, settings: None, is_default: word == "default-crt" }
+                    }
+                    CrtTarget::List(path) => Source::List(path),
+                },
+            };
+            line.sources.push(source);
+        }
+        // As in HAProxy, later `ssl-f-use` lines take precedence.
+        for (_, words, _) in proxy.others.iter().rev().filter(|(name, ..)| *name == "ssl-f-use") {
+            line.sources.push(load_ssl_f_use(words, &line, store, world).map_err(EndpointError::Keyword)?);
+        }
+        let parameters = store.parameters(world).map_err(EndpointError::Keyword)?;
+        let table =
+            CertificateTable::build(&line, &store.files(), defaults, (&parameters, &store.generated))?;
+        let table = Arc::new(ArcSwap::from_pointee(table));
+        let context = initial_context(&line, Arc::clone(&table), defaults.capture)?;
+        // Identify the `bind` line by its proxy and its index there, so that every process derives the same
+        // session ticket keys for it.
+        let place = proxy.binds.iter().position(|other| other.place == bind.place).unwrap_or_default();
+        let own = || store.derived_ticket_keys.keys(format!("{}/{place}", proxy.name));
+        let tickets = tickets
+            .or_else(own)
+            .ok_or_else(|| EndpointError::Keyword("cannot generate random TLS ticket keys".into()))?;
+        Ok(Self {
+            context,
+            table,
+            line,
+            tickets,
+            admission_changed: AtomicBool::new(false),
+            captures: keeps || defaults.bind.keeps_secrets || defaults.capture > 0,
+        })
+    }
+
+    /// Returns a warning for each expired certificate.
+    pub fn expiry_warnings(&self) -> Vec<String> {
+        let Ok(now) = Asn1Time::days_from_now(0) else { return Vec::new() };
+        let table = self.table();
+        let mut names: Vec<_> = table
+            .certificates
+            .iter()
+            .filter(|shown| shown.pair.certificate.not_after() < now)
+            .map(|shown| (&shown.name, shown.pair.certificate.not_after()))
+            .collect();
+        names.dedup_by_key(|(name, _)| Arc::clone(name));
+        names.into_iter().map(|(name, end)| format!("the certificate '{name}' expired on {end}.")).collect()
+    }
+
+    /// Returns the current certificate table.
+    pub(crate) fn table(&self) -> Arc<CertificateTable> {
+        self.table.load_full()
+    }
+
+    /// Rebuilds the certificate table from updated `files`.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message if the files are incompatible with the `bind` line.
+    pub(crate) fn rebuild(&self, files: &Files, store: &Store) -> Result<CertificateTable, String> {
+        // This reads no file: the DH parameters were cached when the `bind` line was first compiled.
+        let parameters = store.parameters(&haproxy_cfg_parser::SystemWorld::default())?;
+        let table =
+            CertificateTable::build(&self.line, files, &store.defaults, (&parameters, &store.generated));
+        table.map_err(|wrong| self.describe_error(wrong))
+    }
+
+    /// Returns a copy of the `bind` line's certificate table, updated for the one replaced certificate
+    /// `pair`. Returns `None` if such an incremental update is not possible and the table must be built
+    /// from scratch.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message if the certificate is incompatible with the `bind` line.
+    pub(crate) fn renewed(
+        &self,
+        pair: &Arc<CertifiedKey>,
+        files: &Files,
+        store: &Store,
+    ) -> Result<Option<CertificateTable>, String> {
+        self.table().renewed(pair, &store.defaults, files).map_err(|wrong| self.describe_error(wrong))
+    }
+
+    /// Formats an error for a runtime API response.
+    fn describe_error(&self, wrong: EndpointError) -> String {
+        match wrong {
+            EndpointError::Keyword(reason) => reason,
+            EndpointError::Prerequisite(reason) => format!("Proxy '{}': {reason}", self.line.proxy),
+            EndpointError::BindLine(reason, end) => {
+                let BindLine { proxy, title, place, .. } = &self.line;
+                format!("Proxy '{proxy}': {reason} bind '{title}' at [{place}]{end}")
+            }
+        }
+    }
+
+    /// Installs a new certificate table for future handshakes.
+    pub(crate) fn set_table(&self, table: CertificateTable) {
+        self.admission_changed.fetch_or(table.admission != self.table.load().admission, Ordering::Relaxed);
+        self.table.store(Arc::new(table));
+    }
+
+    /// Returns true if the replacement endpoint `next` would accept every handshake that this endpoint has
+    /// accepted.
+    pub fn admits_like(&self, next: &Self) -> bool {
+        !self.admission_changed.load(Ordering::Relaxed)
+            && self.table.load().admission == next.table.load().admission
+    }
+
+    /// Creates a TLS session for a new client.
+    ///
+    /// # Errors
+    /// Fails if the TLS library runs out of memory.
+    pub fn session(&self) -> Result<Ssl, ErrorStack> {
+        let mut session = Ssl::new(&self.context)?;
+        let table = self.table.load();
+        if table.verifies {
+            verify::record_errors(&mut session)?;
+            tickets::limit_lifetime(&mut session, self.line.settings.lifetime)?;
+        }
+        if table.accepts_early_data {
+            library::set_early_data(&mut session, MAX_EARLY_DATA)?;
+        }
+        if self.captures {
+            capture::enable(&mut session)?;
+        }
+        tickets::attach_keys(&mut session, &self.tickets)?;
+        session.set_accept_state();
+        Ok(session)
+    }
+}
+
+/// Builds the TLS context in which every handshake starts. Its ClientHello callback then switches the
+/// session to the context of the selected certificate.
+fn initial_context(
+    line: &BindLine,
+    table: Arc<ArcSwap<CertificateTable>>,
+    capture: usize,
+) -> Result<SslContext, EndpointError> {
+    let wrong = |error: &ErrorStack| {
+        EndpointError::Keyword(format!(
+            "unable to allocate SSL context: {}",
+            super::pair::library_reason(error)
+        ))
+    };
+    let mut context = new_builder(&line.settings, Role::Server, &Trust::default())
+        .map_err(|reason| EndpointError::BindLine(format!("{reason} for"), "."))?;
+    // Leave the TLS versions unrestricted in the context with which every handshake starts, because the
+    // certificate selected later by SNI may allow different versions than its `bind` line.
+    context.set_min_proto_version(None).map_err(|error| wrong(&error))?;
+    context.set_max_proto_version(None).map_err(|error| wrong(&error))?;
+    sys::ticket::set_ticket_key_provider::<SessionTicketKeys>(&mut context);
+    library::choose_by_hello(&mut context, move |session| {
+        capture::hello(session, capture);
+        choose(session, &table.load())
+    });
+    // Acknowledge the client's SNI extension.
+    context.set_servername_callback(|_, _| Ok(()));
+    Ok(context.build())
+}
+
+/// Selects a session's certificate by SNI. Returns `false` if none applies.
+fn choose(session: &mut SslRef, table: &CertificateTable) -> Result<bool, ErrorStack> {
+    let name = sys::hello_extension(session, SERVER_NAME).and_then(tls_hello::host_name);
+    let name = name.and_then(|name| str::from_utf8(name).ok());
+    let Some(choice) = table.choose(name) else { return Ok(false) };
+    choice.apply_to(session)?;
+    Ok(true)
+}
+
+/// Loads the CA for `generate-certificates`.
+fn signer(
+    (file, pass): (Option<&str>, &str),
+    bind: &Bind,
+    defaults: &Defaults,
+    world: &dyn World,
+) -> Result<Arc<Signer>, EndpointError> {
+    let place = &bind.place;
+    let Some(file) = file else {
+        return Err(EndpointError::Prerequisite(format!(
+            "cannot enable certificate generation, no CA certificate File configured at [{place}]."
+        )));
+    };
+    let file = defaults.ca_path(file);
+    let signer = Signer::read(&file, pass, defaults, world);
+    signer.map(Arc::new).map_err(|why| {
+        EndpointError::Prerequisite(format!(
+            "Failed to read CA certificate file '{file}' at [{place}]. Chain loading failed: {why}"
+        ))
+    })
+}
+
+/// Loads a crt-list and the CA files that its entries refer to.
+fn load_crt_list(path: &str, line: &BindLine, store: &Store, world: &dyn World) -> Result<(), String> {
+    store.list(path, world)?;
+    let list = store.files().lists.get(path).cloned().unwrap_or_default();
+    for item in &list.items {
+        let is_without = |name: &String| name.starts_with('!') && name != "!*";
+        if item.names.iter().any(is_without) && !item.names.iter().any(|name| name.starts_with('*')) {
+            store.remark(Severity::Warning, format!(
+                "parsing [{}]: crt-list: negative filters on crt-list line \"{}\" without a positive wildcard filter won't do \
+                 anything!",
+                line.place, item.certificate
+            ));
+        }
+    }
+    for item in list.items.iter().filter(|item| !item.options.is_empty()) {
+        store.load_trust_files(&line.with(item.settings())?, world)?;
+    }
+    Ok(())
+}
+
+/// Loads the certificate of an `ssl-f-use` directive.
+fn load_ssl_f_use(
+    words: &[String],
+    line: &BindLine,
+    store: &Store,
+    world: &dyn World,
+) -> Result<Source, String> {
+    let text = match words {
+        [word, certificate, options @ ..] if word == "crt" => {
+            format!("{certificate} [{}]", options.join(" "))
+        }
+        _ => return Err("'ssl-f-use' expects 'crt' with a certificate first".into()),
+    };
+    let item = super::list::CrtListEntry::read(&text, 0)?.unwrap_or_default();
+    let names = store.load_entry(&item, world)?;
+    let settings = line.with(item.settings())?;
+    store.load_trust_files(&settings, world)?;
+    Ok(Source::Certificates { names, settings: Some(Arc::new(settings)), is_default: false })
+}

@@ -1,0 +1,144 @@
+//! TLS handshake failures, with HAProxy's error codes and messages.
+
+use super::verify;
+use crate::net::Fault;
+use crate::sys::library;
+use openssl::ssl::{Error, ErrorCode, SslRef};
+use std::fmt;
+
+/// Reason why a TLS handshake failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Failure {
+    /// The handshake timed out.
+    Timeout,
+    /// The peer closed the connection.
+    Closed,
+    /// The transport failed.
+    Broken,
+    /// A CA certificate in the peer's chain failed verification.
+    Authority,
+    /// The peer's own certificate failed verification.
+    Certificate,
+    /// The server's certificate does not match the SNI (`true`) or `verifyhost` (`false`).
+    Name(bool),
+    /// A TLS library error that no other variant covers, with its code and reason.
+    Refused(String),
+    /// The `maxsslconn` limit was reached.
+    Full,
+}
+
+impl Failure {
+    /// Classifies the handshake error of `session`.
+    pub fn of(error: &Error, session: &SslRef) -> Self {
+        let blamed = verify::of(session);
+        match LibraryError::of(error) {
+            Some(_) if session.verify_result().as_raw() != 0 && blamed.ca != 0 => Self::Authority,
+            Some(_) if session.verify_result().as_raw() != 0 && blamed.certificate != 0 => Self::Certificate,
+            Some(first) => Self::Refused(first.text),
+            None if error.io_error().is_some() => Self::Broken,
+            None if matches!(error.code(), ErrorCode::ZERO_RETURN | ErrorCode::SYSCALL) => Self::Closed,
+            None => Self::Broken,
+        }
+    }
+
+    /// Returns whether the handshake failed only because the peer closed the connection or timed out.
+    /// `option dontlognull` suppresses the log line for such failures.
+    pub fn is_silent(&self) -> bool {
+        matches!(self, Self::Timeout | Self::Closed)
+    }
+}
+
+impl Failure {
+    /// Returns HAProxy's error code and message.
+    pub fn fault(&self) -> &'static Fault {
+        match self {
+            Self::Closed => &Fault { code: 24, text: "Connection closed during SSL handshake" },
+            Self::Timeout => &Fault { code: 26, text: "Timeout during SSL handshake" },
+            Self::Full => &Fault { code: 27, text: "Too many SSL connections" },
+            Self::Authority => &Fault { code: 30, text: "SSL client CA chain cannot be verified" },
+            Self::Certificate => &Fault { code: 31, text: "SSL client certificate not trusted" },
+            Self::Name(false) => &Fault {
+                code: 32,
+                text: "Server presented an SSL certificate different from the configured one",
+            },
+            Self::Name(true) => &Fault {
+                code: 33,
+                text: "Server presented an SSL certificate different from the expected one",
+            },
+            Self::Broken | Self::Refused(_) => &Fault { code: 34, text: "SSL handshake failure" },
+        }
+    }
+}
+
+impl Failure {
+    /// Returns HAProxy's error for a handshake with a backend server, or `None` for a timeout,
+    /// which HAProxy does not report.
+    pub fn of_server(&self) -> Option<&'static Fault> {
+        match self {
+            Self::Timeout => None,
+            Self::Full | Self::Name(_) => Some(self.fault()),
+            _ => Some(Self::Broken.fault()),
+        }
+    }
+}
+
+/// A failed TLS handshake with a server.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct HandshakeError {
+    pub why: Failure,
+    /// The underlying library error, if any.
+    pub error: Option<LibraryError>,
+}
+
+impl HandshakeError {
+    /// Classifies the handshake error of `session`. `asked` is set if an SNI was sent.
+    pub(crate) fn of(error: &Error, session: &SslRef, asked: bool) -> Self {
+        let verdict = session.verify_result().as_raw();
+        let is_misnamed = matches!(verdict, HOSTNAME_MISMATCH | IP_MISMATCH);
+        let why = if is_misnamed { Failure::Name(asked) } else { Failure::of(error, session) };
+        Self { why, error: LibraryError::of(error) }
+    }
+}
+
+impl From<Failure> for HandshakeError {
+    fn from(why: Failure) -> Self {
+        Self { why, error: None }
+    }
+}
+
+/// X.509 verification result codes.
+const HOSTNAME_MISMATCH: i32 = 62;
+const IP_MISMATCH: i32 = 64;
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.fault().text)?;
+        match self {
+            Self::Refused(reason) => write!(f, " ({reason})"),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A TLS library error that ended a handshake (`ssl_fc_err`, `ssl_fc_err_str`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LibraryError {
+    /// The library's numeric error code.
+    pub code: u64,
+    /// The code and reason, formatted as OpenSSL does.
+    pub text: String,
+}
+
+impl LibraryError {
+    /// Returns the first error in the library's error stack.
+    #[doc(hidden)]
+    pub fn of(error: &Error) -> Option<Self> {
+        let first = error.ssl_error()?.errors().first()?;
+        let (part, reason) =
+            (first.library().unwrap_or_default(), library::reason(first).unwrap_or_default());
+        let code = library::error_code(first);
+        Some(Self { code, text: format!("error:{code:08X}:{part}::{reason}") })
+    }
+}

@@ -1,0 +1,96 @@
+//! TLS certificates, settings and contexts (manual 5.1, 5.2).
+//!
+//! The TLS library is used here and in [`lb_wire::net::Tls`], which performs the I/O; other code sees
+//! only [`SessionInfo`]. `sys::library` hides the differences between OpenSSL and AWS-LC.
+//!
+//! Programs that embed lb use this crate as `lb_core::tls`. Its hidden items exist only for lb's other
+//! crates and may change in any release.
+
+mod account;
+mod ca;
+mod capture;
+#[doc(hidden)]
+pub mod certificate;
+mod companion;
+mod compat;
+mod connector;
+mod context;
+mod endpoint;
+#[doc(hidden)]
+pub mod errors;
+mod failure;
+mod generate;
+mod list;
+mod names;
+mod ocsp;
+mod pair;
+mod protocols;
+mod provenance;
+mod session_info;
+mod settings;
+mod store;
+mod sys;
+mod table;
+mod tickets;
+mod updates;
+mod verify;
+mod versions;
+
+#[doc(hidden)]
+pub use crate::compat::*;
+#[doc(hidden)]
+pub use account::{Account, KeyType, create_csr, encode};
+#[doc(hidden)]
+pub use capture::{CapturedData, CapturedHello, needs_capture};
+pub use connector::Connector;
+#[doc(hidden)]
+pub use connector::{HttpUse, SniExpression, SniSources, is_constant};
+#[doc(hidden)]
+pub use endpoint::{Endpoint, EndpointError};
+pub use failure::LibraryError;
+#[doc(hidden)]
+pub use failure::{Failure, HandshakeError};
+#[doc(hidden)]
+pub use ocsp::hex;
+#[doc(hidden)]
+pub use ocsp::text as response_text;
+#[doc(hidden)]
+pub use pair::CertifiedKey;
+#[doc(hidden)]
+pub use protocols::Protocols;
+#[doc(hidden)]
+pub use provenance::Provenance;
+pub use session_info::SessionInfo;
+#[doc(hidden)]
+pub use store::decode;
+#[doc(hidden)]
+pub use store::hosts;
+pub use store::{Content, Edit, FileCopy, Kind, Secret, Store};
+pub use tickets::{Seeds, secret};
+#[doc(hidden)]
+pub use updates::{OUTCOMES, Update};
+
+use lb_wire::{clock, net, tls_hello};
+use sys::library;
+
+/// Keywords that this build's TLS library does not support, each with its error message.
+#[doc(hidden)]
+pub const UNSUPPORTED_KEYWORDS: &[(&str, &str)] = library::UNSUPPORTED_KEYWORDS;
+
+/// Returns the error message for a keyword that this build's TLS library does not support.
+#[doc(hidden)]
+pub fn unsupported_reason(name: &str) -> Option<&'static str> {
+    UNSUPPORTED_KEYWORDS.iter().find(|(known, _)| *known == name).map(|(_, why)| *why)
+}
+
+/// Returns the TLS library's version string, such as `OpenSSL 3.6.0 1 Oct 2025`.
+pub fn library() -> &'static str {
+    openssl::version::version()
+}
+
+/// Returns the TLS library's name and the OpenSSL API version it implements, for configuration
+/// conditions.
+pub fn interface() -> (&'static str, &'static str) {
+    let (name, version) = library().split_once(' ').unwrap_or_default();
+    (name, library::INTERFACE.or(version.split(' ').next()).unwrap_or_default())
+}

@@ -1,0 +1,412 @@
+//! Loads certificates, keys and companion files following HAProxy's conventions (manual 5.1 "crt",
+//! 3.1 "ssl-load-extra-files", 3.12.1).
+
+use super::settings::Defaults;
+use super::{companion, ocsp};
+use crate::sys::library;
+use arc_swap::ArcSwapOption;
+use haproxy_cfg_parser::World;
+use openssl::asn1::{Asn1Time, Asn1TimeRef};
+use openssl::dh::Dh;
+use openssl::error::ErrorStack;
+use openssl::nid::Nid;
+use openssl::ocsp::OcspCertId;
+use openssl::pkey::{Id, PKey, Params, Private};
+use openssl::x509::{X509, X509Ref, X509VerifyResult};
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// Paths of the files that a certificate was loaded from, for display.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SourceFiles {
+    pub(crate) certificate: Option<String>,
+    pub(crate) key: Option<String>,
+    pub(crate) ocsp: Option<String>,
+    pub(crate) issuer: Option<String>,
+    pub(crate) sctl: Option<String>,
+}
+
+/// Kind of a certificate's companion file, identified by its extension.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CompanionFile {
+    Key,
+    Ocsp,
+    Issuer,
+    Sctl,
+}
+
+impl CompanionFile {
+    pub(crate) const ALL: [(&'static str, Self); 4] =
+        [("key", Self::Key), ("ocsp", Self::Ocsp), ("issuer", Self::Issuer), ("sctl", Self::Sctl)];
+}
+
+/// A certificate and its associated data, possibly still incomplete.
+#[derive(Clone, Default)]
+#[doc(hidden)]
+pub struct CertificateDraft {
+    pub(crate) certificate: Option<X509>,
+    /// Intermediate certificates sent with the leaf.
+    pub(crate) chain: Vec<X509>,
+    pub(crate) key: Option<PKey<Private>>,
+    /// Diffie-Hellman parameters.
+    pub(crate) parameters: Option<Arc<Dh<Params>>>,
+    /// The issuer's certificate, if it is not in the chain.
+    pub(crate) issuer: Option<X509>,
+    /// An OCSP response in DER.
+    pub(crate) ocsp: Option<Vec<u8>>,
+    /// Signed certificate timestamp list (RFC 6962 3.3).
+    pub(crate) sctl: Option<Vec<u8>>,
+    pub(crate) files: SourceFiles,
+    pub provenance: Option<super::Provenance>,
+}
+
+/// A certificate with its matching private key, ready for use.
+#[doc(hidden)]
+pub struct CertifiedKey {
+    /// Name in the certificate store and in the runtime API.
+    pub(crate) name: Arc<str>,
+    pub certificate: X509,
+    pub key: PKey<Private>,
+    /// All the data that this certificate was built from.
+    pub parts: CertificateDraft,
+    /// The certificate's DNS alternative names and common names, in lower case.
+    pub names: Vec<String>,
+    /// The DER-encoded OCSP id; set if stapling is enabled for this certificate.
+    pub(crate) ocsp_id: OnceLock<Vec<u8>>,
+    /// The OCSP response to staple, which can be replaced at run time.
+    pub(crate) ocsp: ArcSwapOption<Vec<u8>>,
+    /// `nextUpdate` of the OCSP response, in seconds since 1970.
+    ocsp_expires: AtomicI64,
+}
+
+impl CertificateDraft {
+    /// Parses a PEM certificate file. `file` is used in error messages.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message if the text contains no valid certificate.
+    pub(crate) fn read(text: &[u8], file: &str) -> Result<Self, String> {
+        let wrong = |why: String| format!("unable to load certificate from file '{file}': {why}.");
+        let mut certificates =
+            self::certificates(text).map_err(|error| wrong(library_reason(&error)))?.into_iter();
+        let certificate = certificates.next().ok_or_else(|| wrong("no start line".into()))?;
+        let has_parameters = memchr::memmem::find(text, b"BEGIN DH PARAMETERS").is_some();
+        let parameters = if has_parameters { Dh::params_from_pem(text).ok() } else { None };
+        Ok(Self {
+            certificate: Some(certificate),
+            chain: certificates.collect(),
+            key: key(text),
+            parameters: parameters.map(Arc::new),
+            provenance: super::Provenance::parse(text),
+            ..Self::default()
+        })
+    }
+
+    /// Adds the content of a companion file. Returns `false` if it is invalid for `part`.
+    pub(crate) fn add_companion(&mut self, part: CompanionFile, content: &[u8]) -> bool {
+        match part {
+            CompanionFile::Key => match key(content) {
+                Some(key) => self.key = Some(key),
+                None => return false,
+            },
+            CompanionFile::Issuer => {
+                match certificates(content).ok().and_then(|all| all.into_iter().next()) {
+                    Some(issuer) => self.issuer = Some(issuer),
+                    None => return false,
+                }
+            }
+            CompanionFile::Ocsp => self.ocsp = Some(content.to_vec()),
+            CompanionFile::Sctl => match content {
+                [high, low, list @ ..]
+                    if list.len() >= 2 && usize::from(u16::from_be_bytes([*high, *low])) == list.len() =>
+                {
+                    self.sctl = Some(content.to_vec());
+                }
+                _ => return false,
+            },
+        }
+        true
+    }
+
+    /// Encodes the certificate, chain, key and DH parameters as PEM.
+    ///
+    /// # Errors
+    /// Fails if the TLS library runs out of memory.
+    pub fn text(&self) -> Result<String, ErrorStack> {
+        let mut text =
+            self.provenance.as_ref().map(super::Provenance::comment).unwrap_or_default().into_bytes();
+        for certificate in self.certificate.iter().chain(&self.chain) {
+            text.extend(certificate.to_pem()?);
+        }
+        if let Some(key) = &self.key {
+            text.extend(key.private_key_to_pem_pkcs8()?);
+        }
+        if let Some(parameters) = &self.parameters {
+            text.extend(parameters.params_to_pem()?);
+        }
+        Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// Returns the extensions and contents of the issuer, OCSP and SCTL companion files.
+    pub(crate) fn companion_files(&self) -> Vec<(String, Vec<u8>)> {
+        let issuer = self.issuer.as_ref().and_then(|issuer| issuer.to_pem().ok());
+        let parts = [("issuer", issuer), ("ocsp", self.ocsp.clone()), ("sctl", self.sctl.clone())];
+        parts.into_iter().filter_map(|(end, content)| Some((end.to_owned(), content?))).collect()
+    }
+
+    /// Returns the issuer's certificate from the chain or the issuer file.
+    pub(crate) fn find_issuer(&self) -> Option<&X509> {
+        let certificate = self.certificate.as_ref()?;
+        let has_signed = |authority: &&X509| authority.issued(certificate) == X509VerifyResult::OK;
+        // A certificate from the `.issuer` file is not verified here. If it is the wrong issuer, the OCSP
+        // response does not match and is rejected later.
+        self.chain.iter().find(has_signed).or(self.issuer.as_ref())
+    }
+
+    /// Validates the certificate, key and other parts collected so far, and combines them into a usable
+    /// certificate called `name`. Also returns a warning if the OCSP response is ignored.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message if a part is missing or inconsistent.
+    pub(crate) fn finish(self, name: &str) -> Result<(CertifiedKey, Option<String>), String> {
+        let (Some(certificate), Some(key)) = (self.certificate.clone(), self.key.clone()) else {
+            return Err(format!("No Private Key found in '{name}.key'."));
+        };
+        if !certificate.public_key().is_ok_and(|public| public.public_eq(&key)) {
+            return Err(format!("inconsistencies between private key and certificate loaded '{name}'."));
+        }
+        let (ocsp_id, mut response, mut remark) = (OnceLock::new(), None, None);
+        if let Some(bytes) = &self.ocsp {
+            let id = self.find_issuer().and_then(|issuer| ocsp::id(&certificate, issuer));
+            let id = id.ok_or_else(|| {
+                let file = self.files.ocsp.clone().unwrap_or_else(|| format!("{name}.ocsp"));
+                format!(
+                    " '{file}' is present and activates OCSP but it is impossible to compute the OCSP certificate ID (maybe the \
+                     issuer could not be found)'."
+                )
+            })?;
+            match ocsp::check(bytes, &id) {
+                Ok(()) => response = Some(bytes.clone()),
+                Err(why) => remark = Some(format!("Loading: {why}. Content will be ignored.")),
+            }
+            crate::sys::ocsp_id(&id).into_iter().for_each(|id| drop(ocsp_id.set(id)));
+        }
+        let names = names(&certificate);
+        let (ocsp, ocsp_expires) = Default::default();
+        let pair = CertifiedKey {
+            name: name.into(),
+            certificate,
+            key,
+            parts: self,
+            names,
+            ocsp_id,
+            ocsp,
+            ocsp_expires,
+        };
+        if let Some(response) = response {
+            pair.set_ocsp(response);
+        }
+        Ok((pair, remark))
+    }
+}
+
+impl CertifiedKey {
+    /// Returns the start and the end of the validity period in seconds since 1970.
+    pub fn validity(&self) -> Option<(i64, i64)> {
+        Some((unix_time(self.certificate.not_before())?, unix_time(self.certificate.not_after())?))
+    }
+
+    /// Returns whether this certificate should replace `other` under the same name. If both were issued
+    /// through ACME, the later `notBefore` wins; otherwise the later `notAfter` wins.
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+        if self.parts.provenance.is_some() && other.parts.provenance.is_some() {
+            return self.certificate.not_before() > other.certificate.not_before();
+        }
+        self.certificate.not_after() > other.certificate.not_after()
+    }
+    /// Returns the key type. Clients may support only some types.
+    pub(crate) fn key_type(&self) -> Id {
+        self.key.id()
+    }
+
+    /// Replaces the OCSP response, which the caller has checked.
+    pub(crate) fn set_ocsp(&self, response: Vec<u8>) {
+        let expires = self.ocsp_cert_id().and_then(|id| ocsp::next_update(&response, &id));
+        self.ocsp.store(Some(Arc::new(response)));
+        self.ocsp_expires.store(expires.unwrap_or(0), Ordering::Release);
+    }
+
+    /// Returns the OCSP response to staple. Clients reject an expired one, so that is left out.
+    pub(crate) fn current_ocsp(&self) -> Option<Arc<Vec<u8>>> {
+        let is_current = crate::clock::unix_seconds() <= self.ocsp_expires.load(Ordering::Acquire);
+        is_current.then(|| self.ocsp.load_full()).flatten()
+    }
+
+    /// Enables OCSP stapling even though no response has been loaded yet.
+    pub(crate) fn enable_stapling(&self) {
+        if let Some(id) = self.ocsp_cert_id().and_then(|id| crate::sys::ocsp_id(&id)) {
+            let _ = self.ocsp_id.set(id);
+        }
+    }
+
+    /// Returns the OCSP certificate id, if the issuer is known.
+    pub(crate) fn ocsp_cert_id(&self) -> Option<OcspCertId> {
+        ocsp::id(&self.certificate, self.parts.find_issuer()?)
+    }
+}
+
+/// Loads a certificate file and the companion files that `ssl-load-extra-files` enables.
+///
+/// # Errors
+/// Returns HAProxy's error message if a file is missing or invalid.
+pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result<CertificateDraft, String> {
+    let text = world.read(Path::new(file)).map_err(|error| {
+        format!("unable to stat SSL certificate from file '{file}' : {}.", reason(&error))
+    })?;
+    let mut draft = CertificateDraft::read(&text, file)?;
+    draft.files.certificate = Some(file.to_owned());
+    let has_key = draft.key.is_some();
+    draft.files.key = Some(file.to_owned()).filter(|_| has_key);
+    for (end, part) in CompanionFile::ALL {
+        // Read a `.key` file only if the certificate file had no key, and an `.issuer` file only if an OCSP
+        // response needs an issuer that is not in the chain.
+        let is_wanted = match part {
+            CompanionFile::Key => !has_key,
+            CompanionFile::Issuer => draft.ocsp.is_some() && draft.find_issuer().is_none(),
+            CompanionFile::Ocsp | CompanionFile::Sctl => true,
+        };
+        if !is_wanted || !defaults.reads_extra(end) {
+            continue;
+        }
+        let path = companion::file(file, end, defaults);
+        let content = world.read(Path::new(&path));
+        if let Ok(content) = &content
+            && !draft.add_companion(part, content)
+        {
+            return Err(match part {
+                CompanionFile::Key => format!("No Private Key found in '{path}'."),
+                _ => format!(" '{path}' is present but cannot be read or parsed'."),
+            });
+        }
+        match part {
+            CompanionFile::Key if content.is_err() => {
+                return Err(format!("No Private Key found in '{path}'."));
+            }
+            CompanionFile::Key => draft.files.key = Some(path),
+            CompanionFile::Issuer => draft.files.issuer = Some(path).filter(|_| content.is_ok()),
+            CompanionFile::Ocsp => draft.files.ocsp = Some(path),
+            CompanionFile::Sctl => draft.files.sctl = Some(path),
+        }
+    }
+    defaults.issuers.complete(&mut draft);
+    Ok(draft)
+}
+
+/// Loads a certificate together with the related files, such as its key or OCSP response, that the
+/// configuration names explicitly (manual 3.12.1).
+///
+/// # Errors
+/// Returns HAProxy's error message if a file is missing or invalid.
+pub(crate) fn read_named(
+    file: &str,
+    named: &[(CompanionFile, String)],
+    defaults: &Defaults,
+    world: &dyn World,
+) -> Result<CertificateDraft, String> {
+    let text = world.read(Path::new(file)).map_err(|_| format!("cannot open the file '{file}'."))?;
+    let mut draft = CertificateDraft::read(&text, file)?;
+    draft.files.certificate = Some(file.to_owned());
+    // A certificate file written by lb's ACME client contains its own key. Ignore a separate key file in
+    // that case, because it may hold an older key.
+    let has_own_key = draft.provenance.is_some() && draft.key.is_some();
+    for (part, path) in named.iter().filter(|(part, _)| !has_own_key || *part != CompanionFile::Key) {
+        let content = world.read(Path::new(path));
+        let taken = content.as_ref().is_ok_and(|content| draft.add_companion(*part, content));
+        if !taken {
+            return Err(match (part, content) {
+                (CompanionFile::Key, Ok(_)) => format!("unable to load private key from file '{path}'."),
+                (CompanionFile::Ocsp, _) => {
+                    format!("Error opening OCSP response file '{path}' cannot be read or parsed.")
+                }
+                _ => format!(" '{path}' cannot be read or parsed."),
+            });
+        }
+        let place = match part {
+            CompanionFile::Key => &mut draft.files.key,
+            CompanionFile::Ocsp => &mut draft.files.ocsp,
+            CompanionFile::Issuer => &mut draft.files.issuer,
+            CompanionFile::Sctl => &mut draft.files.sctl,
+        };
+        *place = Some(path.clone());
+    }
+    defaults.issuers.complete(&mut draft);
+    Ok(draft)
+}
+
+/// Converts a time in a certificate to seconds since 1970.
+pub(crate) fn unix_time(time: &Asn1TimeRef) -> Option<i64> {
+    let passed = Asn1Time::from_unix(0).ok()?.diff(time).ok()?;
+    Some(i64::from(passed.days) * 86_400 + i64::from(passed.secs))
+}
+
+/// Parses all certificates of a PEM text, including `TRUSTED CERTIFICATE` blocks.
+pub(crate) fn certificates(text: &[u8]) -> Result<Vec<X509>, ErrorStack> {
+    const TRUSTED: &str = "TRUSTED CERTIFICATE-----";
+    if memchr::memmem::find(text, TRUSTED.as_bytes()).is_none() {
+        return X509::stack_from_pem(text);
+    }
+    let mut all = Vec::new();
+    for block in String::from_utf8_lossy(text).split("-----BEGIN ").skip(1) {
+        let Some(body) = block.strip_prefix(TRUSTED) else {
+            all.extend(X509::stack_from_pem(format!("-----BEGIN {block}").as_bytes())?);
+            continue;
+        };
+        let base64: String = body.split("-----").next().unwrap_or_default().split_whitespace().collect();
+        all.push(crate::sys::certificate_with_trust(&openssl::base64::decode_block(&base64)?)?);
+    }
+    Ok(all)
+}
+
+/// Encodes a CA certificate in PEM, as a `TRUSTED CERTIFICATE` if it has trust settings.
+pub(crate) fn ca_pem(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
+    let der = crate::sys::der_with_trust(certificate)?;
+    if der == certificate.to_der()? {
+        return certificate.to_pem();
+    }
+    let base64 = openssl::base64::encode_block(&der);
+    Ok(format!("-----BEGIN TRUSTED CERTIFICATE-----\n{base64}\n-----END TRUSTED CERTIFICATE-----\n")
+        .into_bytes())
+}
+
+/// Returns a certificate's DNS alternative names and common names, sorted and in lower case.
+fn names(certificate: &X509Ref) -> Vec<String> {
+    let alternatives = certificate.subject_alt_names();
+    let hosts = alternatives.iter().flatten().filter_map(|name| name.dnsname().map(str::to_ascii_lowercase));
+    let common = certificate.subject_name().entries_by_nid(Nid::COMMONNAME);
+    let common = common.filter_map(|entry| Some(entry.data().to_string().ok()?.to_ascii_lowercase()));
+    let mut all: Vec<String> = hosts.chain(common).collect();
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+/// Parses the first private key in a PEM text. Encrypted keys are rejected instead of prompting for
+/// a passphrase.
+fn key(text: &[u8]) -> Option<PKey<Private>> {
+    memchr::memmem::find(text, b"PRIVATE KEY-----")?;
+    PKey::private_key_from_pem_callback(text, |_| Ok(0)).ok()
+}
+
+/// Returns the reason of a TLS library error, without its codes.
+pub(crate) fn library_reason(error: &ErrorStack) -> String {
+    let last = error.errors().last();
+    last.and_then(library::reason).unwrap_or_else(|| "not in PEM form".to_owned())
+}
+
+/// Returns an I/O error's description without Rust's `(os error N)` suffix.
+pub(crate) fn reason(error: &io::Error) -> String {
+    error
+        .raw_os_error()
+        .map_or_else(|| error.to_string(), |number| nix::errno::Errno::from_raw(number).desc().to_owned())
+}

@@ -1,0 +1,98 @@
+//! TLS session information for rules and logs.
+
+use super::capture::{self, CapturedData};
+use super::failure::LibraryError;
+use super::verify::{self, VerifyErrors};
+use crate::sys;
+use openssl::nid::Nid;
+use openssl::ssl::{NameType, SslRef};
+use openssl::x509::X509;
+
+/// Properties of a TLS session, captured at the end of the handshake.
+#[derive(Debug)]
+pub struct SessionInfo {
+    /// Name of the protocol version.
+    pub version: &'static str,
+    /// Name of the cipher suite; `(NONE)` if none was negotiated.
+    pub cipher: &'static str,
+    /// The cipher's key size in bits, as (bits that the algorithm processes, bits that are actually
+    /// secret).
+    pub bits: (i32, i32),
+    /// The SNI sent by the client.
+    pub server_name: Option<String>,
+    /// The protocol negotiated through ALPN.
+    pub alpn: Option<Vec<u8>>,
+    /// Whether the client sent early data.
+    pub early: bool,
+    /// Whether the session was resumed.
+    pub resumed: bool,
+    /// The TLS session id.
+    pub session_id: Vec<u8>,
+    /// Result of verifying the peer's certificate; 0 if it was valid or not requested.
+    pub verified: i32,
+    /// Verification errors in the peer's chain.
+    #[doc(hidden)]
+    pub verify_errors: VerifyErrors,
+    /// The peer's certificate.
+    pub peer: Option<X509>,
+    /// The peer's certificate chain. It starts with the leaf only if the peer is a server.
+    pub chain: Vec<X509>,
+    /// The root CA of the peer's verified chain.
+    pub root: Option<X509>,
+    /// The certificate that lb presented.
+    pub own: Option<X509>,
+    /// Key exchange group in OpenSSL's numbering; 0 if there is none.
+    group: i64,
+    /// Extra handshake data, captured only if sample fetches need it.
+    #[doc(hidden)]
+    pub captured: Option<Box<CapturedData>>,
+    /// The library error that ended the handshake, if any.
+    pub error: Option<LibraryError>,
+}
+
+impl SessionInfo {
+    /// Collects the properties of a session whose handshake has completed or failed with `error`.
+    #[doc(hidden)]
+    pub fn of(session: &SslRef, error: Option<LibraryError>) -> Self {
+        let cipher = session.current_cipher();
+        let bits = cipher.map(|cipher| cipher.bits());
+        Self {
+            version: session.version_str(),
+            cipher: cipher.map_or("(NONE)", |cipher| cipher.name()),
+            bits: bits.map_or((0, 0), |bits| (bits.algorithm, bits.secret)),
+            server_name: session.servername(NameType::HOST_NAME).map(str::to_owned),
+            alpn: session.selected_alpn_protocol().map(<[u8]>::to_vec),
+            early: false,
+            resumed: session.session_reused(),
+            session_id: session.session().map(|session| session.id().to_vec()).unwrap_or_default(),
+            verified: session.verify_result().as_raw(),
+            verify_errors: verify::of(session),
+            peer: session.peer_certificate().or_else(|| verify::peer(session)),
+            chain: session.peer_cert_chain().into_iter().flatten().map(ToOwned::to_owned).collect(),
+            root: sys::verified_root(session),
+            own: session.certificate().map(ToOwned::to_owned),
+            group: sys::library::negotiated_group(session),
+            captured: capture::of(session),
+            error,
+        }
+    }
+
+    /// Returns the key exchange group's name, in upper case as in HAProxy.
+    #[doc(hidden)]
+    pub fn group(&self) -> Option<String> {
+        let known = GROUPS.iter().find(|(number, _)| *number == self.group).map(|(_, name)| *name);
+        let named = || Nid::from_raw(self.group.try_into().ok()?).short_name().ok();
+        (self.group != 0).then(|| known.or_else(named).unwrap_or_default().to_ascii_uppercase())
+    }
+}
+
+/// Groups that the library does not name, or names differently from the TLS registry.
+const GROUPS: &[(i64, &str)] = &[
+    (Nid::X9_62_PRIME256V1.as_raw() as i64, "SECP256R1"),
+    (UNNAMED | 0x11EB, "SECP256R1MLKEM768"),
+    (UNNAMED | 0x11EC, "X25519MLKEM768"),
+    (UNNAMED | 0x11ED, "SECP384R1MLKEM1024"),
+];
+
+/// Marker bit for a group that has no NID and is identified by its TLS id.
+const UNNAMED: i64 = 0x100_0000;

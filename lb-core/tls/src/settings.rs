@@ -1,0 +1,351 @@
+//! TLS settings of `bind` lines, `server` lines and crt-list entries.
+
+use super::companion::Issuers;
+use super::generate;
+use super::protocols::Protocols;
+use super::verify::{self, Ignored};
+use super::versions::Versions;
+use haproxy_cfg_parser::model::{Class, Config, Place, Word};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Peer certificate verification mode (`verify`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Verify {
+    /// No certificate is requested or verified.
+    #[default]
+    None,
+    /// A certificate is optional, but must be valid if presented.
+    Optional,
+    /// A valid certificate is required.
+    Required,
+}
+
+/// TLS settings of one `bind` line, `server` line or crt-list entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[doc(hidden)]
+pub struct Settings {
+    pub(crate) versions: Versions,
+    /// Cipher list for TLS 1.2 and earlier.
+    pub(crate) ciphers: Option<String>,
+    /// Cipher suites for TLS 1.3.
+    pub(crate) ciphersuites: Option<String>,
+    pub(crate) curves: Option<String>,
+    /// `ecdhe`, used only if `curves` is not set.
+    pub(crate) curve: Option<String>,
+    pub(crate) sigalgs: Option<String>,
+    /// `client-sigalgs`: signature algorithms for client certificates.
+    pub(crate) client_sigalgs: Option<String>,
+    /// ALPN protocol list.
+    pub(crate) alpn: Option<Protocols>,
+    pub(crate) verify: Option<Verify>,
+    pub(crate) ca_file: Option<String>,
+    /// CA file for verification only; its names are not sent to clients.
+    pub(crate) ca_verify_file: Option<String>,
+    pub(crate) crl_file: Option<String>,
+    /// Verification errors ignored in the peer's own certificate (`crt-ignore-err`).
+    pub(crate) crt_ignored: Ignored,
+    /// Verification errors ignored in the peer's CA certificates (`ca-ignore-err`).
+    pub(crate) ca_ignored: Ignored,
+    /// `no-tls-tickets`.
+    pub(crate) no_tickets: Option<bool>,
+    /// `prefer-client-ciphers`: use the client's cipher order.
+    pub(crate) prefer_client: bool,
+    /// `no-ca-names`: do not send the accepted CA names to clients.
+    pub(crate) no_ca_names: bool,
+    /// `strict-sni`: reject names that match no certificate.
+    pub(crate) strict: Option<bool>,
+    /// `sni-auto`: use the request's host as the SNI.
+    pub asks_host: Option<bool>,
+    /// `allow-0rtt`: accept or send early data.
+    pub(crate) early: Option<bool>,
+    /// `ssl-security-level`: OpenSSL security level, which sets the minimum strength of keys and
+    /// algorithms.
+    pub(crate) security_level: Option<u32>,
+    /// `tune.ssl.cachesize`: size of the session cache for clients without tickets.
+    pub(crate) cache: Option<i32>,
+    /// `tune.ssl.lifetime`: how long a session may be resumed, in seconds.
+    pub(crate) lifetime: Option<i64>,
+    /// `tune.ssl.keylog`: capture session secrets for sample fetches.
+    pub(crate) keeps_secrets: bool,
+}
+
+impl Settings {
+    /// Removes the ALPN protocols that are not in `spoken`.
+    pub(crate) fn retain_alpn(&mut self, spoken: &[&str]) {
+        if let Some(protocols) = &mut self.alpn {
+            protocols.retain_supported(spoken);
+        }
+    }
+
+    /// Applies one TLS keyword and its value.
+    ///
+    /// # Errors
+    /// Fails if the value is invalid.
+    pub(crate) fn apply_keyword(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let text = || Some(value.to_owned());
+        match name {
+            "ciphers" => self.ciphers = text(),
+            "ciphersuites" => self.ciphersuites = text(),
+            "curves" => self.curves = text(),
+            "ecdhe" => self.curve = text(),
+            "sigalgs" => self.sigalgs = text(),
+            "client-sigalgs" => self.client_sigalgs = text(),
+            "alpn" => self.alpn = Some(Protocols::read(value, false)?),
+            "no-alpn" => self.alpn = Some(Protocols::default()),
+            "verify" => {
+                self.verify = Some(match value {
+                    "none" => Verify::None,
+                    "optional" => Verify::Optional,
+                    "required" => Verify::Required,
+                    _ => {
+                        return Err(format!(
+                            "'verify' : unknown verify method '{value}', only 'none', 'optional', and 'required' are supported"
+                        ));
+                    }
+                });
+            }
+            "ca-file" => self.ca_file = text(),
+            "ca-verify-file" => self.ca_verify_file = text(),
+            "crl-file" => self.crl_file = text(),
+            "crt-ignore-err" => self.crt_ignored = verify::parse_ignored(name, value)?,
+            "ca-ignore-err" => self.ca_ignored = verify::parse_ignored(name, value)?,
+            "no-tls-tickets" => self.no_tickets = Some(true),
+            "tls-tickets" => self.no_tickets = Some(false),
+            "prefer-client-ciphers" => self.prefer_client = true,
+            "no-ca-names" => self.no_ca_names = true,
+            "strict-sni" => self.strict = Some(true),
+            "no-strict-sni" => self.strict = Some(false),
+            "allow-0rtt" => self.early = Some(true),
+            "sni-auto" => self.asks_host = Some(true),
+            "no-sni-auto" => self.asks_host = Some(false),
+            _ => {
+                self.versions.apply_keyword(name, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fills unset options from `default`.
+    pub(crate) fn or(self, default: &Self) -> Self {
+        let or = |own: Option<String>, other: &Option<String>| own.or_else(|| other.clone());
+        Self {
+            versions: self.versions.or(default.versions),
+            ciphers: or(self.ciphers, &default.ciphers),
+            ciphersuites: or(self.ciphersuites, &default.ciphersuites),
+            curves: or(self.curves, &default.curves),
+            curve: or(self.curve, &default.curve),
+            sigalgs: or(self.sigalgs, &default.sigalgs),
+            client_sigalgs: or(self.client_sigalgs, &default.client_sigalgs),
+            alpn: self.alpn.or_else(|| default.alpn.clone()),
+            verify: self.verify.or(default.verify),
+            ca_file: or(self.ca_file, &default.ca_file),
+            ca_verify_file: or(self.ca_verify_file, &default.ca_verify_file),
+            crl_file: or(self.crl_file, &default.crl_file),
+            crt_ignored: self.crt_ignored.or(default.crt_ignored),
+            ca_ignored: self.ca_ignored.or(default.ca_ignored),
+            no_tickets: self.no_tickets.or(default.no_tickets),
+            prefer_client: self.prefer_client || default.prefer_client,
+            no_ca_names: self.no_ca_names || default.no_ca_names,
+            strict: self.strict.or(default.strict),
+            early: self.early.or(default.early),
+            asks_host: self.asks_host.or(default.asks_host),
+            security_level: self.security_level.or(default.security_level),
+            cache: self.cache.or(default.cache),
+            lifetime: self.lifetime.or(default.lifetime),
+            keeps_secrets: self.keeps_secrets || default.keeps_secrets,
+        }
+    }
+}
+
+/// TLS settings from the `global` section.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct Defaults {
+    /// Defaults for `bind` lines.
+    pub(crate) bind: Settings,
+    /// Defaults for `server` lines.
+    pub server: Settings,
+    /// `crt-base`: directory for relative certificate paths.
+    pub(crate) crt_base: Option<String>,
+    /// `ca-base`: directory for relative CA and CRL paths.
+    ca_base: Option<String>,
+    /// `key-base`: directory for relative key paths in `crt-store` sections.
+    pub(crate) key_base: Option<String>,
+    /// `ssl-dh-param-file`: file with the default Diffie-Hellman parameters.
+    pub(crate) dh_file: Option<String>,
+    /// `tune.ssl.default-dh-param`, in bits.
+    pub(crate) dh_bits: Option<u32>,
+    /// `ssl-load-extra-files`: the companion files to load; `None` loads all.
+    extra: Option<Vec<String>>,
+    /// `ssl-load-extra-del-ext`: the companion files of `NAME.crt` are `NAME.key` and so on.
+    pub(crate) deletes_extension: bool,
+    /// `issuers-chain-path`: directory of the intermediate certificate chains used to complete certificates
+    /// that lack one.
+    pub(crate) issuers_chain_path: Option<String>,
+    /// The chains loaded from `issuers-chain-path`.
+    pub(crate) issuers: Issuers,
+    /// `ocsp-update.mode`: whether OCSP responses are refreshed by default.
+    pub(crate) updates_ocsp: bool,
+    /// `ocsp-update.disable`: turns off all OCSP updates.
+    pub(crate) disables_ocsp_update: bool,
+    /// `ocsp-update.mindelay` and `maxdelay`, in seconds.
+    pub(crate) ocsp_delays: (i64, i64),
+    /// `tune.ssl.capture-buffer-size`: bytes captured from each ClientHello list.
+    pub(crate) capture: usize,
+    /// `tune.ssl.ssl-ctx-cache-size`: number of generated certificates to cache.
+    pub(crate) generated_cache_size: usize,
+    /// Earlier values of the `bind` and `server` TLS defaults, keyed by the location of the configuration
+    /// line that uses them. An `ssl-default-*` directive affects only later lines, so the lines before it
+    /// need the defaults that were in force at that point.
+    earlier: HashMap<Place, Arc<(Settings, Settings)>>,
+}
+
+/// Prefix of the global keywords that apply only to the lines after them.
+const POSITIONAL: &str = "ssl-default-";
+
+impl Defaults {
+    /// Collects the global TLS settings. The parser has already reported any errors.
+    pub(crate) fn of(config: &Config) -> Self {
+        let lines = &config.global.tls;
+        let total = lines.iter().filter(|(name, _)| name.starts_with(POSITIONAL)).count();
+        let mut all = Self::after(lines, total);
+        let is_relevant = |word: &Word| {
+            let is_line =
+                matches!(word.name, "bind" | "server" | "server-template" | "default-server" | "peer");
+            (word.class == Class::Keyword && (is_line || word.name.starts_with(POSITIONAL)))
+                || (word.class == Class::Server && word.name == "ssl")
+        };
+        // As in HAProxy, a server uses the `ssl-default-*` settings in force at the line on which its `ssl`
+        // keyword appears, which may be a `default-server` line.
+        let (mut seen, mut current, mut inherited, mut keyword) = (0, None, None, "");
+        for used in config.uses.of(is_relevant).take_while(|_| total > 0) {
+            let name = used.word.name;
+            if name.starts_with(POSITIONAL) {
+                (seen, current) = (seen + 1, None);
+                continue;
+            }
+            if current.is_none() && seen < total {
+                let Self { bind, server, .. } = Self::after(lines, seen);
+                current = Some(Arc::new((bind, server)));
+            }
+            let settings = match name {
+                "ssl" if keyword == "default-server" => {
+                    inherited = Some(current.clone());
+                    continue;
+                }
+                "ssl" | "bind" => &current,
+                _ => inherited.as_ref().unwrap_or(&current),
+            };
+            keyword = name;
+            match settings {
+                Some(settings) => all.earlier.insert(used.place, Arc::clone(settings)),
+                None => all.earlier.remove(&used.place),
+            };
+        }
+        all
+    }
+
+    /// Returns the defaults for the `bind` line at `place`.
+    pub(crate) fn for_bind(&self, place: &Place) -> &Settings {
+        self.earlier.get(place).map_or(&self.bind, |earlier| &earlier.0)
+    }
+
+    /// Returns the defaults for the `server` line at `place`.
+    pub(crate) fn for_server(&self, place: &Place) -> &Settings {
+        self.earlier.get(place).map_or(&self.server, |earlier| &earlier.1)
+    }
+
+    /// Applies all global TLS lines, but only the first `positional` of the `ssl-default-*` ones.
+    fn after(lines: &[(String, Vec<String>)], mut positional: usize) -> Self {
+        let mut all = Self {
+            ocsp_delays: (300, 3600),
+            generated_cache_size: generate::DEFAULT_CACHE_SIZE,
+            ..Self::default()
+        };
+        for (name, words) in lines {
+            if name.starts_with(POSITIONAL) {
+                let Some(left) = positional.checked_sub(1) else { continue };
+                positional = left;
+            }
+            let value = words.first().map_or("", String::as_str);
+            match name.as_str() {
+                "crt-base" => all.crt_base = Some(value.to_owned()),
+                "ca-base" => all.ca_base = Some(value.to_owned()),
+                "ssl-dh-param-file" => all.dh_file = Some(value.to_owned()),
+                "ssl-load-extra-files" => all.extra = Some(words.clone()),
+                "tune.ssl.default-dh-param" => all.dh_bits = value.parse().ok(),
+                "ssl-load-extra-del-ext" => all.deletes_extension = true,
+                "ssl-skip-self-issued-ca" => all.issuers.skips_roots = true,
+                "issuers-chain-path" => all.issuers_chain_path = Some(value.to_owned()),
+                "key-base" => all.key_base = Some(value.to_owned()),
+                "tune.ssl.capture-buffer-size" | "tune.ssl.capture-cipherlist-size" => {
+                    all.capture = value.parse().unwrap_or(0);
+                }
+                "tune.ssl.ssl-ctx-cache-size" => all.generated_cache_size = value.parse().unwrap_or(0),
+                "tune.ssl.keylog" => {
+                    (all.bind.keeps_secrets, all.server.keeps_secrets) = (value == "on", value == "on");
+                }
+                "ocsp-update.mode" => all.updates_ocsp = value == "on",
+                "ocsp-update.disable" => all.disables_ocsp_update = value == "on",
+                "ocsp-update.mindelay" | "tune.ssl.ocsp-update.mindelay" => {
+                    all.ocsp_delays.0 = value.parse().unwrap_or(300);
+                }
+                "ocsp-update.maxdelay" | "tune.ssl.ocsp-update.maxdelay" => {
+                    all.ocsp_delays.1 = value.parse().unwrap_or(3600);
+                }
+                "tune.ssl.lifetime" => all.bind.lifetime = value.parse().ok(),
+                "tune.ssl.cachesize" => all.bind.cache = value.parse().ok(),
+                "ssl-security-level" => {
+                    let level = value.parse().ok();
+                    (all.bind.security_level, all.server.security_level) = (level, level);
+                }
+                "ssl-server-verify" => {
+                    let _ = all.server.apply_keyword("verify", value);
+                }
+                _ => {
+                    let (side, rest) = match name.strip_prefix("ssl-default-bind-") {
+                        Some(rest) => (&mut all.bind, rest),
+                        None => match name.strip_prefix("ssl-default-server-") {
+                            Some(rest) => (&mut all.server, rest),
+                            None => continue,
+                        },
+                    };
+                    if rest != "options" {
+                        let _ = side.apply_keyword(rest, value);
+                        continue;
+                    }
+                    let mut words = words.iter();
+                    while let Some(word) = words.next() {
+                        let value = if word.ends_with("-ver") { words.next() } else { None };
+                        let _ = side.apply_keyword(word, value.map_or("", String::as_str));
+                    }
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns whether companion files of this kind are loaded (`ssl-load-extra-files`).
+    pub(crate) fn reads_extra(&self, kind: &str) -> bool {
+        self.extra.as_ref().is_none_or(|kinds| kinds.iter().any(|known| known == "all" || known == kind))
+    }
+
+    /// Resolves a certificate path against `crt-base`.
+    pub fn certificate_path(&self, path: &str) -> String {
+        join_base(self.crt_base.as_deref(), path)
+    }
+
+    /// Resolves a CA or CRL path against `ca-base`.
+    pub(crate) fn ca_path(&self, path: &str) -> String {
+        join_base(self.ca_base.as_deref(), path)
+    }
+}
+
+/// Joins `path` to `base`, unless it is absolute or an `@` reference.
+pub(crate) fn join_base(base: Option<&str>, path: &str) -> String {
+    match base {
+        Some(base) if !path.starts_with(['/', '@']) => format!("{base}/{path}"),
+        _ => path.to_owned(),
+    }
+}

@@ -1,0 +1,391 @@
+//! Runtime API changes to the loaded certificates, CA files and CRLs (management guide 9.3, "set ssl cert"
+//! and related commands).
+//!
+//! The same code runs twice for each command, first to validate it and then to apply it. The command's
+//! response is therefore known before anything changes.
+//!
+//! A change rebuilds the certificate tables of all `bind` and `server` lines that use the file, and then
+//! swaps them in. If any line rejects the change, none is modified.
+
+use super::super::ocsp;
+use super::super::pair::{self, CertificateDraft, CertifiedKey, CompanionFile};
+use super::{Files, Store, StoredCertificate, Transactions, lock};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use openssl::ocsp::OcspResponse;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::Arc;
+
+/// Text that may contain a private key. Its `Debug` output shows only the length.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "({} bytes)", self.0.len())
+    }
+}
+
+/// Kinds of TLS files that the runtime API updates through transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    /// Certificates with their keys.
+    Certificate,
+    /// CA certificates.
+    Authorities,
+    /// Certificate revocation lists.
+    Revoked,
+}
+
+/// A runtime change to the TLS store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Edit {
+    /// Creates an empty certificate, CA file or CRL file in the store (`new ssl ...`).
+    New(Kind, String),
+    /// Stages new content for the named certificate, CA file or CRL file until `commit ssl ...` applies it.
+    /// If the `bool` is true, the new content is appended instead of replacing the existing content.
+    Set(Kind, String, Secret, bool),
+    /// Applies the content that `set ssl ...` staged for the named file (`commit ssl ...`).
+    Commit(Kind, String),
+    /// Discards the content that `set ssl ...` staged for the named file (`abort ssl ...`).
+    Abort(Kind, String),
+    /// Deletes an unused file from the store.
+    Delete(Kind, String),
+    /// Adds a line to a crt-list (`add ssl crt-list`).
+    Enlist(String, String),
+    /// Removes a certificate, given as `NAME` or `NAME:LINE`, from a crt-list (`del ssl crt-list`).
+    Strike(String, String),
+    /// Replaces a certificate, its chain and its key immediately, without a transaction.
+    Replace(String, Secret),
+    /// Installs a DER-encoded OCSP response for the certificate it covers.
+    Vouch(Vec<u8>),
+    /// Rotates in a new session ticket key for a key file, given by name or as `#ID`.
+    Ticket(String, Secret),
+}
+
+impl Kind {
+    /// Returns the name of this file type as used in most runtime API messages.
+    fn title(self) -> &'static str {
+        match self {
+            Self::Certificate => "certificate",
+            Self::Authorities => "CA file",
+            Self::Revoked => "CRL file",
+        }
+    }
+
+    fn not_there(self, name: &str) -> String {
+        format!(
+            "Can't replace a {} which is not referenced by the configuration!\nCan't update {name}!",
+            self.title()
+        )
+    }
+}
+
+pub(super) type EditResult = Result<String, String>;
+
+impl Store {
+    /// Applies an edit and returns the response text. With `apply` unset, performs a dry run.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message if the edit cannot be applied.
+    pub fn edit(&self, edit: &Edit, apply: bool) -> EditResult {
+        match edit {
+            Edit::New(kind, name) => self.create(*kind, name, apply),
+            Edit::Set(Kind::Certificate, name, text, _) => self.set_certificate(name, &text.0, apply),
+            Edit::Set(kind, name, text, adds) => self.set_ca_or_crl(*kind, name, &text.0, (*adds, apply)),
+            Edit::Commit(kind, name) => {
+                self.commit(*kind, name, apply).map_err(|why| format!("{why}\nCan't commit {name}!"))
+            }
+            Edit::Abort(kind, name) => self.abort(*kind, name, apply),
+            Edit::Delete(kind, name) => self.delete(*kind, name, apply),
+            Edit::Enlist(list, line) => {
+                self.add_to_list(list, line, apply).map_err(|(start, why)| format!("{start}{why}"))
+            }
+            Edit::Strike(list, certificate) => self
+                .remove_from_list(list, certificate, apply)
+                .map_err(|why| format!("Can't delete the entry: {why}")),
+            Edit::Replace(name, text) => self.replace(name, &text.0, apply),
+            Edit::Vouch(response) => self.set_ocsp_response(response, apply),
+            Edit::Ticket(name, key) => self.rotate_ticket_keys(name, &key.0, apply),
+        }
+    }
+
+    fn create(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
+        let mut files = self.files();
+        let name: Arc<str> = name.into();
+        if files.has(kind, &name) {
+            let title = if kind == Kind::Certificate { "Certificate" } else { kind.title() };
+            return Err(format!("{title} '{name}' already exists!"));
+        }
+        let message = match kind {
+            Kind::Certificate => format!("New empty certificate store '{name}'!"),
+            _ => format!("New {} created '{name}'!", kind.title()),
+        };
+        if apply {
+            match kind {
+                Kind::Certificate => drop(files.certificates.insert(name, StoredCertificate::Empty)),
+                Kind::Authorities => drop(files.ca_files.insert(name, Arc::default())),
+                Kind::Revoked => drop(files.crls.insert(name, Arc::default())),
+            }
+        }
+        Ok(message)
+    }
+
+    /// Splits `name` into a known certificate and an optional companion file extension.
+    fn part_of(&self, name: &str) -> Option<(String, Option<CompanionFile>)> {
+        let files = self.files();
+        if files.certificates.contains_key(name) {
+            return Some((name.to_owned(), None));
+        }
+        let (stem, end) = name.rsplit_once('.')?;
+        let part = CompanionFile::ALL.iter().find(|(known, _)| *known == end).map(|(_, part)| *part)?;
+        let with_end = format!("{stem}.crt");
+        let known = |name: &str| files.certificates.contains_key(name).then(|| name.to_owned());
+        let found = known(stem).or_else(|| known(&with_end).filter(|_| self.defaults.deletes_extension))?;
+        Some((found, Some(part)))
+    }
+
+    fn set_certificate(&self, word: &str, text: &str, apply: bool) -> EditResult {
+        let failed = |why: &str| format!("{why}\nCan't update {word}!");
+        let mut drafts = lock(&self.transactions);
+        let ongoing = drafts.certificate.as_ref().map(|(name, _)| name.clone());
+        let found = self.part_of(word);
+        if let Some(ongoing) = &ongoing
+            && found.as_ref().is_none_or(|(name, _)| name != ongoing)
+        {
+            return Err(failed(&transaction_conflict(ongoing, word)));
+        }
+        let (name, part) = found.ok_or_else(|| Kind::Certificate.not_there(word))?;
+        let mut draft = match &drafts.certificate {
+            Some((_, draft)) => draft.clone(),
+            None => self.files().pair(&name).map(|pair| pair.parts.clone()).unwrap_or_default(),
+        };
+        match part {
+            None => {
+                let read = CertificateDraft::read(text.as_bytes(), &name);
+                let read = read.map_err(|why| failed(&format!("{why}\nCan't load the payload")))?;
+                draft = CertificateDraft { files: draft.files, ..read };
+            }
+            Some(part) => {
+                let content = match part {
+                    CompanionFile::Ocsp => decode(text),
+                    _ => Some(text.as_bytes().to_vec()),
+                };
+                if !content.is_some_and(|content| draft.add_companion(part, &content)) {
+                    return Err(failed("Can't load the payload"));
+                }
+            }
+        }
+        if apply {
+            drafts.certificate = Some((name.clone(), draft));
+        }
+        let done = if ongoing.is_some() { "updated" } else { "created" };
+        Ok(format!("Transaction {done} for certificate {name}!"))
+    }
+
+    fn set_ca_or_crl(&self, kind: Kind, name: &str, text: &str, (adds, apply): (bool, bool)) -> EditResult {
+        let failed = |why: &str| format!("{why}\nCan't update {name}!");
+        let mut drafts = lock(&self.transactions);
+        let ongoing = drafts.name(kind).map(str::to_owned);
+        if let Some(ongoing) = ongoing.as_ref().filter(|ongoing| *ongoing != name) {
+            return Err(failed(&transaction_conflict(ongoing, name)));
+        }
+        let files = self.files();
+        if !files.has(kind, name) {
+            return Err(kind.not_there(name));
+        }
+        let invalid = || failed("Invalid payload");
+        if kind == Kind::Authorities {
+            let read = pair::certificates(text.as_bytes()).ok().filter(|read| !read.is_empty());
+            let read = read.ok_or_else(invalid)?;
+            let before = match &drafts.ca_file {
+                _ if !adds => Vec::new(),
+                Some((_, draft)) => draft.clone(),
+                None => files.ca_files.get(name).map(|known| known.to_vec()).unwrap_or_default(),
+            };
+            if apply {
+                drafts.ca_file = Some((name.to_owned(), [before, read].concat()));
+            }
+        } else {
+            let read = super::super::ca::parse_crls(text.as_bytes()).ok_or_else(invalid)?;
+            if apply {
+                drafts.crl = Some((name.to_owned(), Arc::new(read)));
+            }
+        }
+        let done = if ongoing.is_some() { "updated" } else { "created" };
+        let title = if kind == Kind::Authorities { "CA" } else { "CRL" };
+        Ok(format!("transaction {done} for {title} {name}!"))
+    }
+
+    fn commit(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
+        let mut drafts = lock(&self.transactions);
+        match drafts.name(kind) {
+            None => return Err("No ongoing transaction! !".into()),
+            Some(ongoing) if ongoing != name => return Err(transaction_conflict(ongoing, name)),
+            Some(_) => {}
+        }
+        let mut files = self.files().clone();
+        let mut remark = None;
+        let path: Arc<str> = name.into();
+        match kind {
+            Kind::Certificate => {
+                let draft = drafts.certificate.as_ref().map(|(_, draft)| draft.clone()).unwrap_or_default();
+                if draft.certificate.is_none() || draft.key.is_none() {
+                    return Err(
+                        "The transaction must contain at least a certificate and a private key!".into()
+                    );
+                }
+                let (pair, message) = draft.finish(name)?;
+                remark = message;
+                if self.updates.is_enabled(name) {
+                    pair.enable_stapling();
+                }
+                files.certificates.insert(path, StoredCertificate::Valid(Arc::new(pair)));
+            }
+            Kind::Authorities => {
+                let draft = drafts.ca_file.as_ref().map(|(_, draft)| draft.clone());
+                files.ca_files.insert(path, Arc::new(draft.unwrap_or_default()));
+            }
+            Kind::Revoked => {
+                let draft = drafts.crl.as_ref().map(|(_, draft)| Arc::clone(draft));
+                files.crls.insert(path, draft.unwrap_or_default());
+            }
+        }
+        let uses = self.uses(kind, name);
+        let remark = remark.map(|remark| format!("{remark}\n")).unwrap_or_default();
+        let message = format!("Committing {name}{}\n{remark}Success!", ".".repeat(uses));
+        if apply {
+            self.renew(files, kind, name)?;
+            drafts.end(kind);
+            self.plan_updates();
+        }
+        Ok(message)
+    }
+
+    fn replace(&self, name: &str, text: &str, apply: bool) -> EditResult {
+        let mut files = self.files().clone();
+        let before = files.pair(name).map(|pair| pair.parts.files.clone());
+        let draft = CertificateDraft {
+            files: before.unwrap_or_default(),
+            ..CertificateDraft::read(text.as_bytes(), name)?
+        };
+        let (pair, _) = draft.finish(name)?;
+        files.certificates.insert(name.into(), StoredCertificate::Valid(Arc::new(pair)));
+        if apply {
+            self.renew(files, Kind::Certificate, name)?;
+        }
+        Ok(String::new())
+    }
+
+    fn abort(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
+        let mut drafts = lock(&self.transactions);
+        match drafts.name(kind) {
+            None => return Err("No ongoing transaction!".into()),
+            Some(ongoing) if ongoing != name => {
+                return Err(format!(
+                    "The ongoing transaction is about '{ongoing}' but you are trying to abort a transaction for '{name}'"
+                ));
+            }
+            Some(_) => {}
+        }
+        if apply {
+            drafts.end(kind);
+        }
+        Ok(format!("Transaction aborted for certificate '{name}'!"))
+    }
+
+    pub(super) fn delete(&self, kind: Kind, name: &str, apply: bool) -> EditResult {
+        let title = kind.title();
+        let refuse = |why: &str| Err(format!("Can't remove the {title}: {title} '{name}' {why}!"));
+        let is_used = self.uses(kind, name) > 0;
+        let mut files = self.files();
+        if !files.has(kind, name) {
+            return refuse("doesn't exist");
+        }
+        let is_listed = |files: &Files| {
+            files.lists.values().any(|list| list.items.iter().any(|item| item.certificate == name))
+        };
+        if is_used || kind == Kind::Certificate && is_listed(&files) {
+            return refuse("in use, can't be deleted");
+        }
+        if apply {
+            match kind {
+                Kind::Certificate => drop(files.certificates.remove(name)),
+                Kind::Authorities => drop(files.ca_files.remove(name)),
+                Kind::Revoked => drop(files.crls.remove(name)),
+            }
+        }
+        let title = if kind == Kind::Certificate { "Certificate" } else { title };
+        Ok(format!("{title} '{name}' deleted!"))
+    }
+
+    fn set_ocsp_response(&self, response: &[u8], apply: bool) -> EditResult {
+        OcspResponse::from_der(response).map_err(|_| "Unable to parse OCSP response.")?;
+        let mut why = "OCSP single response: Certificate ID does not match any certificate or issuer";
+        let mut found = false;
+        let files = self.files();
+        for pair in files.certificates.values().filter_map(StoredCertificate::pair) {
+            let Some(id) = pair.ocsp_id.get().and_then(|_| pair.ocsp_cert_id()) else { continue };
+            match ocsp::check(response, &id) {
+                Ok(()) => {
+                    found = true;
+                    if apply {
+                        pair.set_ocsp(response.to_vec());
+                    }
+                }
+                Err(reason) if reason.contains("does not match") => {}
+                Err(reason) => why = reason,
+            }
+        }
+        if found {
+            Ok("OCSP Response updated!".into())
+        } else {
+            Err(format!("{}.", why.trim_end_matches('.')))
+        }
+    }
+}
+
+impl Files {
+    pub(super) fn has(&self, kind: Kind, name: &str) -> bool {
+        match kind {
+            Kind::Certificate => self.certificates.contains_key(name),
+            Kind::Authorities => self.ca_files.contains_key(name),
+            Kind::Revoked => self.crls.contains_key(name),
+        }
+    }
+
+    pub(super) fn pair(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
+        self.certificates.get(name)?.pair()
+    }
+}
+
+impl Transactions {
+    /// Returns the file name of the ongoing transaction of this kind.
+    pub(super) fn name(&self, kind: Kind) -> Option<&str> {
+        match kind {
+            Kind::Certificate => self.certificate.as_ref().map(|(name, _)| name.as_str()),
+            Kind::Authorities => self.ca_file.as_ref().map(|(name, _)| name.as_str()),
+            Kind::Revoked => self.crl.as_ref().map(|(name, _)| name.as_str()),
+        }
+    }
+
+    fn end(&mut self, kind: Kind) {
+        match kind {
+            Kind::Certificate => self.certificate = None,
+            Kind::Authorities => self.ca_file = None,
+            Kind::Revoked => self.crl = None,
+        }
+    }
+}
+
+fn transaction_conflict(ongoing: &str, name: &str) -> String {
+    format!("The ongoing transaction is about '{ongoing}' but you are trying to set '{name}'")
+}
+
+/// Decodes base64, ignoring whitespace. Returns `None` if the result is empty.
+#[doc(hidden)]
+pub fn decode(text: &str) -> Option<Vec<u8>> {
+    let text: String = text.split_whitespace().collect();
+    STANDARD.decode(text).ok().filter(|bytes| !bytes.is_empty())
+}

@@ -1,0 +1,247 @@
+//! In-memory store of certificates, CA files, CRLs and crt-lists, by name (manual 3.12, management
+//! guide 9.3 "show ssl cert").
+//!
+//! `bind` and `server` lines are compiled from the store, so a runtime change can rebuild them
+//! without reading any file.
+
+mod edit;
+mod lists;
+mod load;
+mod renew;
+mod replication;
+mod show;
+mod tickets;
+
+#[doc(hidden)]
+pub use edit::decode;
+pub use edit::{Edit, Kind, Secret};
+pub(crate) use load::CrtTarget;
+#[doc(hidden)]
+pub use load::hosts;
+pub use replication::{Content, FileCopy};
+
+use super::connector::Connector;
+use super::context::parameters;
+use super::endpoint::Endpoint;
+use super::generate::Cache;
+use super::list::CrtList;
+use super::pair::{CertificateDraft, CertifiedKey};
+use super::settings::Defaults;
+use super::tickets::{DerivedKeys, TicketKeys};
+use super::updates::Updates;
+use haproxy_cfg_parser::model::{Config, Place};
+use haproxy_cfg_parser::{Severity, World};
+use openssl::dh::Dh;
+use openssl::pkey::Params;
+use openssl::x509::{X509, X509Crl};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+/// All loaded TLS files, and the `bind` and `server` lines that use them.
+#[derive(Default)]
+pub struct Store {
+    #[doc(hidden)]
+    pub defaults: Defaults,
+    files: Mutex<Files>,
+    transactions: Mutex<Transactions>,
+    endpoints: Mutex<Vec<Weak<Endpoint>>>,
+    connectors: Mutex<Vec<Weak<Connector>>>,
+    parameters: OnceLock<Arc<Dh<Params>>>,
+    /// Session ticket key files, in the order in which they were loaded.
+    tickets: Mutex<Vec<Arc<TicketKeys>>>,
+    /// Session ticket keys of `bind` lines without a key file.
+    #[doc(hidden)]
+    pub derived_ticket_keys: DerivedKeys,
+    /// Hashes of the TLS files' on-disk content, keyed by file kind and name. Cluster replication uses them
+    /// to detect that nodes have different files on disk.
+    file_hashes: Mutex<HashMap<String, u64>>,
+    /// Cache of the server certificates generated on demand (`generate-certificates`).
+    pub(crate) generated: Arc<Cache>,
+    #[doc(hidden)]
+    pub updates: Updates,
+    /// Signals that a certificate, CA file or CRL has been replaced at run time.
+    #[doc(hidden)]
+    pub changed: tokio::sync::watch::Sender<()>,
+    /// Names of the certificates whose keys JWT converters may use (`jwt on`).
+    for_jwt: Mutex<BTreeSet<String>>,
+    /// Pending warnings and notices from loading files.
+    remarks: Mutex<Vec<(Severity, String)>>,
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store of {} certificates", self.files().certificates.len())
+    }
+}
+
+impl Store {
+    /// Allows JWT converters to use a certificate's key.
+    fn allow_jwt(&self, name: &str) {
+        lock(&self.for_jwt).insert(name.to_owned());
+    }
+
+    /// Returns the certificate `name` if JWT converters may use it.
+    #[doc(hidden)]
+    pub fn for_jwt(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        let may = lock(&self.for_jwt).contains(name);
+        may.then(|| self.files().certificates.get(name)?.pair().cloned()).flatten()
+    }
+}
+
+/// The contents of the loaded files, by name.
+#[derive(Clone, Default)]
+pub(crate) struct Files {
+    pub(crate) certificates: BTreeMap<Arc<str>, StoredCertificate>,
+    pub(crate) ca_files: BTreeMap<Arc<str>, Arc<Vec<X509>>>,
+    pub(crate) crls: BTreeMap<Arc<str>, Arc<Vec<X509Crl>>>,
+    pub(crate) lists: BTreeMap<Arc<str>, Arc<CrtList>>,
+}
+
+/// State of a named certificate in the store.
+#[derive(Clone)]
+pub(crate) enum StoredCertificate {
+    /// Created through the runtime API and not yet filled.
+    Empty,
+    Valid(Arc<CertifiedKey>),
+    /// Unusable, for the given reason. Any line that refers to it is rejected.
+    Invalid(String),
+}
+
+impl StoredCertificate {
+    pub(crate) fn pair(&self) -> Option<&Arc<CertifiedKey>> {
+        match self {
+            Self::Valid(pair) => Some(pair),
+            _ => None,
+        }
+    }
+}
+
+/// Uncommitted runtime API transactions, at most one per kind of file.
+#[derive(Default)]
+struct Transactions {
+    certificate: Option<(String, CertificateDraft)>,
+    ca_file: Option<(String, Vec<X509>)>,
+    crl: Option<(String, Arc<Vec<X509Crl>>)>,
+}
+
+/// Returns the certificates named on `bind` lines, each with the location of its first use.
+fn used(config: &Config, defaults: &Defaults) -> HashMap<String, Place> {
+    let mut used = HashMap::new();
+    for line in config.proxies.iter().flat_map(|proxy| &proxy.binds).filter(|_| !config.crt_stores.is_empty())
+    {
+        let named = line.options.others.iter().filter(|(name, _)| matches!(*name, "crt" | "default-crt"));
+        for word in named.flat_map(|(_, words)| words) {
+            used.entry(defaults.certificate_path(word)).or_insert_with(|| line.place.clone());
+        }
+    }
+    used
+}
+
+fn is_before(one: &Place, other: &Place) -> bool {
+    one.file == other.file && one.line < other.line
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Store {
+    /// Loads the files named in the `global` and `crt-store` sections. Also returns any errors with
+    /// their locations.
+    #[doc(hidden)]
+    pub fn new(config: &Config, world: &dyn World) -> (Self, Vec<(Option<Place>, String)>) {
+        let defaults = Defaults::of(config);
+        let generated = Arc::new(Cache::new(defaults.generated_cache_size));
+        let mut store = Self { defaults, generated, ..Self::default() };
+        let mut wrong = Vec::new();
+        if let Some(folder) = store.defaults.issuers_chain_path.clone()
+            && let Err(why) = store.defaults.issuers.read(&folder, world)
+        {
+            wrong
+                .push((None, format!("unable to open directory '{folder}' of 'issuers-chain-path' : {why}")));
+        }
+        let used = used(config, &store.defaults);
+        for section in &config.crt_stores {
+            for load in &section.loads {
+                let before = |name: &str| used.get(name).is_some_and(|place| is_before(place, &load.place));
+                if let Err(why) = store.load(section, load, before, world) {
+                    wrong.push((Some(load.place.clone()), why));
+                }
+            }
+        }
+        (store, wrong)
+    }
+
+    pub(crate) fn files(&self) -> MutexGuard<'_, Files> {
+        lock(&self.files)
+    }
+
+    /// Returns the default Diffie-Hellman parameters, loading them on first use.
+    ///
+    /// # Errors
+    /// Fails if `ssl-dh-param-file` cannot be read.
+    pub(crate) fn parameters(&self, world: &dyn World) -> Result<Arc<Dh<Params>>, String> {
+        if let Some(known) = self.parameters.get() {
+            return Ok(Arc::clone(known));
+        }
+        let made = Arc::new(parameters(&self.defaults, world)?);
+        Ok(Arc::clone(self.parameters.get_or_init(|| made)))
+    }
+
+    /// Registers a `bind` line to be rebuilt when its files change.
+    #[doc(hidden)]
+    pub fn register_endpoint(&self, endpoint: &Arc<Endpoint>) {
+        lock(&self.endpoints).push(Arc::downgrade(endpoint));
+    }
+
+    /// Registers a server's TLS connector to be rebuilt when its files change, and forgets connectors that
+    /// have been dropped.
+    #[doc(hidden)]
+    pub fn register_connector(&self, connector: &Arc<Connector>) {
+        let mut known = lock(&self.connectors);
+        if known.len() == known.capacity() {
+            known.retain(|one| one.strong_count() > 0);
+        }
+        known.push(Arc::downgrade(connector));
+    }
+
+    /// Unregisters a deleted server, which open connections may still keep alive.
+    #[doc(hidden)]
+    pub fn unregister_connector(&self, connector: &Arc<Connector>) {
+        lock(&self.connectors).retain(|known| !std::ptr::eq(known.as_ptr(), Arc::as_ptr(connector)));
+    }
+
+    fn endpoints(&self) -> Vec<Arc<Endpoint>> {
+        lock(&self.endpoints).iter().filter_map(Weak::upgrade).collect()
+    }
+
+    fn connectors(&self) -> Vec<Arc<Connector>> {
+        lock(&self.connectors).iter().filter_map(Weak::upgrade).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        self.files().pair(name).cloned()
+    }
+
+    /// On a reload, copies the ACME certificate `name` from the `previous` store, replacing the one that
+    /// was loaded from its file.
+    #[doc(hidden)]
+    pub fn inherit(&self, previous: &Self, name: &str) {
+        if let Some(known) = previous.certificate(name) {
+            self.files().certificates.insert(name.into(), StoredCertificate::Valid(known));
+        }
+    }
+
+    /// Queues a non-fatal diagnostic.
+    pub(crate) fn remark(&self, severity: Severity, text: String) {
+        lock(&self.remarks).push((severity, text));
+    }
+
+    /// Takes the diagnostics queued since the last call.
+    #[doc(hidden)]
+    pub fn remarks(&self) -> Vec<(Severity, String)> {
+        std::mem::take(&mut lock(&self.remarks))
+    }
+}

@@ -1,0 +1,210 @@
+//! TLS library bindings. The only module of this crate that may use `unsafe`.
+#![allow(unsafe_code)]
+
+#[cfg(feature = "aws-lc")]
+pub(crate) mod aws_lc;
+#[cfg(not(feature = "aws-lc"))]
+pub(crate) mod openssl;
+pub(crate) mod ticket;
+
+#[cfg(feature = "aws-lc")]
+pub(crate) use aws_lc as library;
+#[cfg(not(feature = "aws-lc"))]
+pub(crate) use openssl as library;
+
+use ::openssl::error::ErrorStack;
+use ::openssl::ssl::{SslContextBuilder, SslRef};
+use ::openssl::stack::StackRef;
+use ::openssl::x509::store::X509StoreBuilderRef;
+use ::openssl::x509::{X509, X509CrlRef, X509Ref};
+use foreign_types::ForeignTypeRef;
+
+unsafe extern "C" {
+    fn d2i_X509_AUX(
+        out: *mut *mut openssl_sys::X509,
+        der: *mut *const u8,
+        length: libc::c_long,
+    ) -> *mut openssl_sys::X509;
+    fn i2d_X509_AUX(certificate: *const openssl_sys::X509, out: *mut *mut u8) -> libc::c_int;
+}
+
+/// Parses a DER certificate followed by OpenSSL trust settings (`TRUSTED CERTIFICATE`), which list the uses
+/// for which it is trusted or rejected. Verification enforces those settings.
+pub(crate) fn certificate_with_trust(der: &[u8]) -> Result<X509, ErrorStack> {
+    let (mut start, length) = (der.as_ptr(), libc::c_long::try_from(der.len()).unwrap_or(0));
+    // SAFETY: the library reads at most `length` bytes of `der` and returns a new certificate or null.
+    let certificate = unsafe { d2i_X509_AUX(std::ptr::null_mut(), &raw mut start, length) };
+    if certificate.is_null() {
+        return Err(ErrorStack::get());
+    }
+    // SAFETY: the pointer is valid and nothing else owns it.
+    Ok(unsafe { <X509 as foreign_types::ForeignType>::from_ptr(certificate) })
+}
+
+/// Encodes a certificate together with its trust settings, if it has any.
+pub(crate) fn der_with_trust(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
+    // SAFETY: with a null buffer the library only computes the length.
+    let length = unsafe { i2d_X509_AUX(certificate.as_ptr(), std::ptr::null_mut()) };
+    let mut der = vec![0; usize::try_from(length).map_err(|_| ErrorStack::get())?];
+    let mut end = der.as_mut_ptr();
+    // SAFETY: `der` has the length that the library has just computed for this immutable certificate.
+    if unsafe { i2d_X509_AUX(certificate.as_ptr(), &raw mut end) } == length {
+        Ok(der)
+    } else {
+        Err(ErrorStack::get())
+    }
+}
+
+/// Adds a certificate revocation list (CRL) to a store.
+pub(crate) fn add_crl(store: &mut X509StoreBuilderRef, list: &X509CrlRef) -> Result<(), ErrorStack> {
+    // SAFETY: both pointers are valid, and the store takes its own reference to the CRL.
+    let done = unsafe { library::X509_STORE_add_crl(store.as_ptr(), list.as_ptr()) };
+    if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
+}
+
+/// Returns the data of a ClientHello extension. Only available during the ClientHello callback.
+pub(crate) fn hello_extension(session: &SslRef, kind: u16) -> Option<&[u8]> {
+    let (mut start, mut length) = (std::ptr::null(), 0);
+    // SAFETY: the session is borrowed and retains the ClientHello for the duration of the callback.
+    let found = unsafe {
+        openssl_sys::SSL_client_hello_get0_ext(session.as_ptr(), kind.into(), &raw mut start, &raw mut length)
+    };
+    match found {
+        1 if length == 0 => Some(&[]),
+        // SAFETY: the library has just set `start` and `length` to a range in the session's copy of
+        // the ClientHello.
+        1 => Some(unsafe { std::slice::from_raw_parts(start, length) }),
+        _ => None,
+    }
+}
+
+/// Encodes an OCSP certificate id in DER, the lookup key for OCSP responses.
+pub(crate) fn ocsp_id(id: &::openssl::ocsp::OcspCertIdRef) -> Option<Vec<u8>> {
+    // SAFETY: `id` is borrowed, and with a null buffer the call only computes the length.
+    let length = unsafe { library::i2d_OCSP_CERTID(id.as_ptr(), std::ptr::null_mut()) };
+    let mut bytes = vec![0; usize::try_from(length).ok().filter(|&length| length > 0)?];
+    let mut end = bytes.as_mut_ptr();
+    // SAFETY: `bytes` has the length that the previous call computed.
+    let written = unsafe { library::i2d_OCSP_CERTID(id.as_ptr(), &raw mut end) };
+    (written == length).then_some(bytes)
+}
+
+/// Formats an OCSP response with the TLS library's `OCSP_RESPONSE_print`.
+pub(crate) fn ocsp_text(response: &::openssl::ocsp::OcspResponseRef) -> Option<String> {
+    /// `BIO_CTRL_INFO`, which returns the address and length of a memory BIO's data.
+    const INFO: libc::c_int = 3;
+    // SAFETY: the memory BIO is owned by this block, and its text is copied before the BIO is
+    // freed.
+    unsafe {
+        let out = openssl_sys::BIO_new(openssl_sys::BIO_s_mem());
+        if out.is_null() {
+            return None;
+        }
+        let printed = library::OCSP_RESPONSE_print(out, response.as_ptr(), 0) == 1;
+        let mut start: *mut u8 = std::ptr::null_mut();
+        let length = openssl_sys::BIO_ctrl(out, INFO, 0, (&raw mut start).cast());
+        let text = usize::try_from(length)
+            .ok()
+            .filter(|_| printed && !start.is_null())
+            .map(|length| String::from_utf8_lossy(std::slice::from_raw_parts(start, length)).into_owned());
+        openssl_sys::BIO_free_all(out);
+        text
+    }
+}
+
+/// Returns a CRL's zero-based version and the NID of its signature algorithm.
+pub(crate) fn crl_version_and_signature_nid(list: &X509CrlRef) -> (i64, i32) {
+    // SAFETY: the CRL is borrowed, and both calls only read an integer from it.
+    unsafe {
+        (library::X509_CRL_get_version(list.as_ptr()), library::X509_CRL_get_signature_nid(list.as_ptr()))
+    }
+}
+
+/// Returns the ClientHello's extension types, two bytes each. Only available during the ClientHello
+/// callback.
+pub(crate) fn hello_extensions(session: &SslRef) -> Vec<u8> {
+    let (mut start, mut length) = (std::ptr::null_mut(), 0);
+    // SAFETY: the session is borrowed; the library sets `start` and `length` to an array allocated
+    // for the caller.
+    let found = unsafe {
+        openssl_sys::SSL_client_hello_get1_extensions_present(
+            session.as_ptr(),
+            &raw mut start,
+            &raw mut length,
+        )
+    };
+    if found != 1 || start.is_null() {
+        return Vec::new();
+    }
+    // SAFETY: the array has `length` elements, belongs to the caller and is freed once, after the
+    // copy.
+    unsafe {
+        let types = std::slice::from_raw_parts(start, length);
+        let bytes = types.iter().flat_map(|kind| (*kind as u16).to_be_bytes()).collect();
+        openssl_sys::OPENSSL_free(start.cast());
+        bytes
+    }
+}
+
+/// Returns the ClientHello's `legacy_version`. Only available during the ClientHello callback.
+pub(crate) fn hello_version(session: &SslRef) -> u16 {
+    // SAFETY: the session is borrowed, and the call only reads a number from it.
+    unsafe { openssl_sys::SSL_client_hello_get0_legacy_version(session.as_ptr()) as u16 }
+}
+
+/// Returns the ClientHello's cipher suites, two bytes each. OpenSSL provides them only during the
+/// ClientHello callback, AWS-LC after the handshake.
+pub(crate) fn hello_ciphers(session: &SslRef) -> &[u8] {
+    let mut start = std::ptr::null();
+    // SAFETY: the session is borrowed and retains the ClientHello for the duration of the callback.
+    unsafe {
+        let length = openssl_sys::SSL_client_hello_get0_ciphers(session.as_ptr(), &raw mut start);
+        if length == 0 || start.is_null() { &[] } else { std::slice::from_raw_parts(start, length) }
+    }
+}
+
+/// Returns the client random and the server random of a TLS session.
+pub(crate) fn randoms(session: &SslRef) -> [Vec<u8>; 2] {
+    let read: [unsafe extern "C" fn(_, _, _) -> _; 2] =
+        [openssl_sys::SSL_get_client_random, openssl_sys::SSL_get_server_random];
+    read.map(|read| {
+        let mut bytes = vec![0; 32];
+        // SAFETY: the session is borrowed, and the call writes at most `bytes.len()` bytes.
+        let length = unsafe { read(session.as_ptr(), bytes.as_mut_ptr(), bytes.len()) };
+        bytes.truncate(length);
+        bytes
+    })
+}
+
+/// Returns a certificate's zero-based version.
+pub(crate) fn certificate_version(certificate: &X509Ref) -> i32 {
+    // SAFETY: the certificate is borrowed, and the call only reads a small number from it.
+    unsafe { openssl_sys::X509_get_version(certificate.as_ptr()) as i32 }
+}
+
+/// Returns the root CA of the peer's verified certificate chain.
+pub(crate) fn verified_root(session: &SslRef) -> Option<X509> {
+    // SAFETY: the session is borrowed and owns the chain.
+    let chain = unsafe { openssl_sys::SSL_get0_verified_chain(session.as_ptr()) };
+    // SAFETY: the chain is non-null and owned by the borrowed session.
+    let chain = (!chain.is_null()).then(|| unsafe { StackRef::<X509>::from_ptr(chain) })?;
+    chain.iter().last().map(ToOwned::to_owned)
+}
+
+/// Sets the TLS 1.3 cipher suites of a context.
+pub(crate) fn set_suites(context: &mut SslContextBuilder, list: &str) -> Result<(), ErrorStack> {
+    let list = std::ffi::CString::new(list).map_err(|_| ErrorStack::get())?;
+    // SAFETY: the context is borrowed, and the string is NUL-terminated and outlives the call,
+    // which copies it.
+    let done = unsafe { openssl_sys::SSL_CTX_set_ciphersuites(context.as_ptr(), list.as_ptr()) };
+    if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
+}
+
+/// Sets the signature algorithms of a context.
+pub(crate) fn set_signatures(context: &mut SslContextBuilder, list: &str) -> Result<(), ErrorStack> {
+    let list = std::ffi::CString::new(list).map_err(|_| ErrorStack::get())?;
+    // SAFETY: the context is borrowed, and the string is NUL-terminated and outlives the call,
+    // which copies it.
+    let done = unsafe { openssl_sys::SSL_CTX_set1_sigalgs_list(context.as_ptr(), list.as_ptr()) };
+    if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
+}

@@ -1,0 +1,413 @@
+//! Certificate table of a `bind` line: maps each SNI name to a set of certificates and the TLS context that
+//! serves them.
+
+use super::capture;
+use super::context::{Role, Trust, add_certificates, enable_stapling, mode, new_builder};
+use super::endpoint::{BindLine, EndpointError, MAX_EARLY_DATA, Source};
+use super::generate::{Cache, CertificateGenerator};
+use super::names::SniIndex;
+use super::pair::{CertifiedKey, library_reason};
+use super::protocols::TO_CLIENTS;
+use super::settings::{Defaults, Settings, Verify};
+use super::store::Files;
+use crate::sys::library;
+use haproxy_cfg_parser::fingerprint::fingerprint;
+use openssl::dh::Dh;
+use openssl::error::ErrorStack;
+use openssl::pkey::Params;
+use openssl::ssl::{SslContext, SslContextBuilder, SslRef};
+use sha2::{Digest, Sha256};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, OnceLock};
+
+/// A certificate as configured on a `bind` line.
+#[derive(Clone)]
+pub(crate) struct ServedCertificate {
+    /// Name in the certificate store.
+    pub(crate) name: Arc<str>,
+    pub(crate) pair: Arc<CertifiedKey>,
+    pub(crate) settings: Arc<Settings>,
+    /// SNI filters, which replace the names in the certificate.
+    pub(crate) names: Vec<String>,
+    /// Whether this certificate is served when no name matches.
+    pub(crate) is_default: bool,
+    /// Whether this is the line's first certificate, which makes it an implicit default.
+    pub(crate) is_first: bool,
+    /// Line number of the crt-list entry, if it comes from one.
+    pub(crate) line: Option<usize>,
+}
+
+impl ServedCertificate {
+    /// Returns the SNI filters, or the certificate's own names if there are none.
+    pub(crate) fn all_names(&self) -> &[String] {
+        if self.names.is_empty() { &self.pair.names } else { &self.names }
+    }
+}
+
+/// The certificates of a `bind` line, indexed by SNI.
+pub(crate) struct CertificateTable {
+    pub(crate) certificates: Vec<Arc<ServedCertificate>>,
+    names: Arc<SniIndex<u32>>,
+    choices: HashMap<Arc<[u32]>, Arc<CertificateChoice>>,
+    default: Option<Arc<CertificateChoice>>,
+    /// Generates certificates for SNI names that have none (`generate-certificates`).
+    generator: Option<CertificateGenerator>,
+    /// Whether any entry verifies client certificates.
+    pub(crate) verifies: bool,
+    /// Whether any entry accepts early data.
+    pub(crate) accepts_early_data: bool,
+    /// Digest of the settings that determine whether a client's handshake succeeds, such as client
+    /// verification, TLS versions and ciphers. Renewing a certificate does not change it.
+    pub(crate) admission: u64,
+}
+
+/// The certificates for one set of names, one per key type, with their session settings.
+pub(crate) struct CertificateChoice {
+    pairs: Vec<Arc<CertifiedKey>>,
+    settings: Arc<Settings>,
+    trust: Trust,
+    parameters: Arc<Dh<Params>>,
+    /// TLS context, built on first use because most certificates of a large set are not requested soon
+    /// after loading.
+    context: OnceLock<Option<SslContext>>,
+}
+
+impl CertificateTable {
+    /// Builds the table for a `bind` line from the store's files.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message for invalid settings.
+    pub(crate) fn build(
+        line: &BindLine,
+        files: &Files,
+        defaults: &Defaults,
+        (parameters, cache): (&Arc<Dh<Params>>, &Arc<Cache>),
+    ) -> Result<Self, EndpointError> {
+        let certificates = shown(line, files)?;
+        let is_strict = line.settings.strict.unwrap_or_default();
+        // A `bind` line without certificates is valid only with `strict-sni`. Even then,
+        // `generate-certificates` needs one, because generated certificates reuse an existing certificate's
+        // key.
+        if certificates.is_empty() && (!is_strict || line.signer.is_some()) {
+            return Err(EndpointError::BindLine("no SSL certificate specified for".into(), " (use 'crt')."));
+        }
+        let mut trusts: HashMap<*const Settings, Trust> = HashMap::new();
+        let mut trials: HashMap<*const Settings, SslContextBuilder> = HashMap::new();
+        for one in &certificates {
+            let settings = Arc::as_ptr(&one.settings);
+            let trial = match trials.entry(settings) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(place) => {
+                    let (trust, trial) = validate_settings(&one.settings, defaults, files)?;
+                    trusts.insert(settings, trust);
+                    place.insert(trial)
+                }
+            };
+            // Check that the TLS library accepts the certificate: its key may be too short for the security
+            // level.
+            validate(trial, &one.name, &one.pair)?;
+        }
+        let choice = |set: &[u32]| {
+            let chosen = one_of_each_kind(set.iter().filter_map(|&index| certificates.get(index as usize)));
+            let settings = Arc::clone(&chosen.first()?.settings);
+            Some(Arc::new(CertificateChoice {
+                trust: trusts.get(&Arc::as_ptr(&settings)).cloned().unwrap_or_default(),
+                pairs: chosen.iter().map(|one| Arc::clone(&one.pair)).collect(),
+                settings,
+                parameters: Arc::clone(parameters),
+                context: OnceLock::new(),
+            }))
+        };
+        let mut names = SniIndex::default();
+        let mut unnamed = Vec::new();
+        for (index, one) in (0..).zip(&certificates) {
+            one.all_names().iter().filter(|name| *name != "*").for_each(|name| names.add(name, index));
+            if one.is_default {
+                unnamed.push(index);
+            }
+        }
+        let mut choices = HashMap::new();
+        for set in names.sets() {
+            if !choices.contains_key(&set[..])
+                && let Some(choice) = choice(&set)
+            {
+                choices.insert(set.into(), choice);
+            }
+        }
+        // The default certificates are served when no certificate matches the SNI, unless `strict-sni` is
+        // set. They are also the template for `generate-certificates`.
+        let first = choice(&unnamed);
+        let generator = line.signer.as_ref().zip(first.clone());
+        let generator = generator.map(|(signer, first)| CertificateGenerator::new(signer, cache, first));
+        let default = first.filter(|_| !is_strict);
+        choices.values().chain(&default).try_for_each(|choice| choice.validate())?;
+        let verifies = certificates.iter().any(|one| one.settings.verify.unwrap_or_default() != Verify::None);
+        let accepts_early_data = certificates.iter().any(|one| one.settings.early == Some(true));
+        let admission = admission(&certificates, &trusts, is_strict);
+        Ok(Self {
+            certificates,
+            names: Arc::new(names),
+            choices,
+            default,
+            generator,
+            verifies,
+            accepts_early_data,
+            admission,
+        })
+    }
+
+    /// Returns a copy of the table with one certificate replaced, a fast path for renewals. Returns
+    /// `None` if its names or key type differ, which requires a full rebuild.
+    ///
+    /// # Errors
+    /// Fails if the certificate is incompatible with the `bind` line.
+    pub(crate) fn renewed(
+        &self,
+        pair: &Arc<CertifiedKey>,
+        defaults: &Defaults,
+        files: &Files,
+    ) -> Result<Option<Self>, EndpointError> {
+        let mut certificates = self.certificates.clone();
+        for one in certificates.iter_mut().filter(|one| one.name == pair.name) {
+            if one.pair.names != pair.names || one.pair.key_type() != pair.key_type() {
+                return Ok(None);
+            }
+            let (_, mut trial) = validate_settings(&one.settings, defaults, files)?;
+            validate(&mut trial, &pair.name, pair)?;
+            *one = Arc::new(ServedCertificate { pair: Arc::clone(pair), ..ServedCertificate::clone(one) });
+        }
+        let with =
+            |choice: &Arc<CertificateChoice>| match choice.pairs.iter().any(|one| one.name == pair.name) {
+                true => Arc::new(choice.with(pair)),
+                false => Arc::clone(choice),
+            };
+        let choices: HashMap<_, _> =
+            self.choices.iter().map(|(set, choice)| (Arc::clone(set), with(choice))).collect();
+        choices.values().try_for_each(|choice| choice.validate())?;
+        Ok(Some(Self {
+            certificates,
+            names: Arc::clone(&self.names),
+            choices,
+            default: self.default.as_ref().map(with),
+            generator: self.generator.as_ref().map(|maker| maker.with_template(with)),
+            verifies: self.verifies,
+            accepts_early_data: self.accepts_early_data,
+            admission: self.admission,
+        }))
+    }
+
+    /// Selects the certificates for a client's SNI, if it sent one.
+    pub(crate) fn choose(&self, name: Option<&str>) -> Option<Arc<CertificateChoice>> {
+        let set = name.map(|name| self.names.find(name)).unwrap_or_default();
+        let made = || self.generator.as_ref()?.choose(name?);
+        self.choices.get(&set[..]).cloned().or_else(made).or_else(|| self.default.clone())
+    }
+}
+
+/// Computes [`CertificateTable::admission`], a digest of the settings that determine whether a handshake
+/// succeeds.
+fn admission(
+    shown: &[Arc<ServedCertificate>],
+    trusts: &HashMap<*const Settings, Trust>,
+    is_strict: bool,
+) -> u64 {
+    let mut policies: HashMap<*const Settings, u64> = HashMap::new();
+    let mut policy = |one: &ServedCertificate| {
+        let (settings, address) = (&one.settings, Arc::as_ptr(&one.settings));
+        *policies.entry(address).or_insert_with(|| {
+            let trust = trusts.get(&address).map(|trust| trust.digest(settings));
+            fingerprint(&(trust, settings.versions, &settings.ciphers, &settings.ciphersuites))
+        })
+    };
+    let distinct: BTreeSet<u64> = shown.iter().map(|one| policy(one)).collect();
+    let mut hasher = DefaultHasher::new();
+    (is_strict, &distinct).hash(&mut hasher);
+    // SNI names affect whether a handshake succeeds only under `strict-sni`, or if the certificates differ
+    // in their verification, version or cipher settings.
+    if is_strict || distinct.len() > 1 {
+        shown.iter().for_each(|one| (policy(one), one.all_names(), one.is_default).hash(&mut hasher));
+    }
+    hasher.finish()
+}
+
+/// Checks that the library accepts a certificate, by loading it into a trial context.
+fn validate(trial: &mut SslContextBuilder, name: &str, pair: &CertifiedKey) -> Result<(), EndpointError> {
+    trial.set_certificate(&pair.certificate).map_err(|error| {
+        let why = library_reason(&error);
+        EndpointError::Keyword(format!("unable to load SSL certificate into SSL Context '{name}': {why}."))
+    })
+}
+
+/// Validates `settings` by building a trial context, and collects their CAs and CRLs.
+fn validate_settings(
+    settings: &Settings,
+    defaults: &Defaults,
+    files: &Files,
+) -> Result<(Trust, SslContextBuilder), EndpointError> {
+    let wants = settings.verify.unwrap_or_default() != Verify::None;
+    // Without a CA no client could be verified; fail instead of silently skipping verification.
+    if wants && settings.ca_file.is_none() && settings.ca_verify_file.is_none() {
+        return Err(EndpointError::BindLine("verify is enabled but no CA file specified for".into(), "."));
+    }
+    let trust = Trust::find(settings, defaults, files);
+    let trial = new_builder(settings, Role::Server, &trust)
+        .map_err(|reason| EndpointError::BindLine(format!("{reason} for"), "."))?;
+    Ok((trust, trial))
+}
+
+impl CertificateChoice {
+    /// Checks that the TLS library can serve these certificates' signed certificate timestamps (SCTs).
+    /// AWS-LC stores them per context, so it cannot if the context has several certificates.
+    fn validate(&self) -> Result<(), EndpointError> {
+        let stamped = self.pairs.iter().find(|pair| pair.parts.sctl.is_some());
+        match stamped.filter(|_| library::SHARES_TIMESTAMPS && self.pairs.len() > 1) {
+            Some(pair) => Err(EndpointError::Keyword(format!(
+                "this build's TLS library cannot serve the certificate timestamps (SCTs) of '{}', because \
+                 its names also have certificates with other key types",
+                pair.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a copy of this set of certificates in which `pair` replaces the certificate of the same
+    /// name.
+    fn with(&self, pair: &Arc<CertifiedKey>) -> Self {
+        let other = |one: &Arc<CertifiedKey>| Arc::clone(if one.name == pair.name { pair } else { one });
+        self.with_certificates(self.pairs.iter().map(other).collect())
+    }
+
+    pub(crate) fn pairs(&self) -> &[Arc<CertifiedKey>] {
+        &self.pairs
+    }
+
+    /// Returns a copy with the same TLS settings but with the certificates `pairs`.
+    pub(crate) fn with_certificates(&self, pairs: Vec<Arc<CertifiedKey>>) -> Self {
+        Self {
+            pairs,
+            settings: Arc::clone(&self.settings),
+            trust: self.trust.clone(),
+            parameters: Arc::clone(&self.parameters),
+            context: OnceLock::new(),
+        }
+    }
+
+    /// Switches a session to these certificates and their settings.
+    pub(crate) fn apply_to(&self, session: &mut SslRef) -> Result<(), ErrorStack> {
+        let context =
+            self.context.get_or_init(|| self.build_context().ok()).as_ref().ok_or_else(ErrorStack::get)?;
+        session.set_ssl_context(context)?;
+        session.set_verify(mode(&self.settings, Role::Server));
+        let takes_early = self.settings.early == Some(true);
+        library::set_early_data(session, if takes_early { MAX_EARLY_DATA } else { 0 })?;
+        // Set the TLS version range explicitly: an `SSL` object copies the range from its context at
+        // creation, so switching to another context does not update it.
+        if let Some(range) = self.settings.versions.range() {
+            session.set_min_proto_version(Some(range.min))?;
+            session.set_max_proto_version(Some(range.max))?;
+        }
+        Ok(())
+    }
+
+    fn build_context(&self) -> Result<SslContext, ErrorStack> {
+        let mut context =
+            new_builder(&self.settings, Role::Server, &self.trust).map_err(|_| ErrorStack::get())?;
+        add_certificates(&mut context, &self.pairs, &self.parameters)?;
+        enable_stapling(&mut context, &self.pairs)?;
+        capture::name(&mut context, &self.pairs)?;
+        // A resumed session is not verified again, so derive the session id context from the verification
+        // settings and certificates. A session then resumes only while those are unchanged.
+        let mut identity = Sha256::new_with_prefix(self.trust.digest(&self.settings));
+        for pair in &self.pairs {
+            identity.update(pair.certificate.to_der()?);
+        }
+        context.set_session_id_context(&identity.finalize())?;
+        Ok(context.build())
+    }
+}
+
+/// Lists the certificates of a `bind` line in configuration order.
+fn shown(line: &BindLine, files: &Files) -> Result<Vec<Arc<ServedCertificate>>, EndpointError> {
+    let mut all: Vec<Arc<ServedCertificate>> = Vec::new();
+    let mut add = |(name, line): (&str, _),
+                   settings: &Arc<Settings>,
+                   names: &[String],
+                   (is_first, is_explicit)| {
+        let known = files.certificates.get_key_value(name);
+        let Some((name, pair)) = known.and_then(|(name, known)| Some((name, known.pair()?))) else { return };
+        let is_open = names.iter().any(|name| name == "*");
+        all.push(Arc::new(ServedCertificate {
+            name: Arc::clone(name),
+            pair: Arc::clone(pair),
+            settings: Arc::clone(settings),
+            names: names.to_vec(),
+            is_default: is_first || is_explicit || is_open,
+            is_first,
+            line,
+        }));
+    };
+    let mut is_first = true;
+    // Most crt-list entries have identical settings; share them so that they are processed once.
+    let mut known: HashSet<Arc<Settings>> = HashSet::new();
+    for source in &line.sources {
+        match source {
+            Source::Certificates { names, settings, is_default } => {
+                let settings = settings.as_ref().unwrap_or(&line.settings);
+                names.iter().for_each(|name| add((name, None), settings, &[], (is_first, *is_default)));
+                is_first = false;
+            }
+            Source::List(path) => {
+                let list = files.lists.get(path.as_str()).cloned().unwrap_or_default();
+                for item in &list.items {
+                    let settings = match item.options.is_empty() {
+                        true => Arc::clone(&line.settings),
+                        false => Arc::new(line.with(item.settings()).map_err(EndpointError::Keyword)?),
+                    };
+                    let settings = known.get(&settings).cloned().unwrap_or(settings);
+                    known.insert(Arc::clone(&settings));
+                    add((&item.certificate, Some(item.line)), &settings, &item.names, (is_first, false));
+                    is_first = false;
+                }
+            }
+        }
+    }
+    Ok(all)
+}
+
+impl BindLine {
+    /// Returns the `bind` line's settings overridden by a certificate's own options.
+    ///
+    /// # Errors
+    /// Fails if an option is unsupported or its value is invalid.
+    pub(crate) fn with<'a>(
+        &self,
+        options: impl Iterator<Item = &'a (&'static str, String)>,
+    ) -> Result<Settings, String> {
+        let mut own = Settings::default();
+        for (name, value) in options {
+            if let Some(why) = super::unsupported_reason(name) {
+                return Err(format!("'{name}' : {why}"));
+            }
+            own.apply_keyword(name, value)?;
+        }
+        if self.speaks_http {
+            own.retain_alpn(TO_CLIENTS);
+        }
+        Ok(own.or(&self.settings))
+    }
+}
+
+/// Keeps the first certificate of each key type, because a client may support only some types.
+fn one_of_each_kind<'a>(
+    all: impl Iterator<Item = &'a Arc<ServedCertificate>>,
+) -> Vec<&'a Arc<ServedCertificate>> {
+    let mut chosen: Vec<&Arc<ServedCertificate>> = Vec::new();
+    for one in all {
+        if !chosen.iter().any(|known| known.pair.key_type() == one.pair.key_type()) {
+            chosen.push(one);
+        }
+    }
+    chosen
+}

@@ -1,0 +1,322 @@
+//! TLS session ticket keys, loaded from files or derived from seeds (manual 5.1 "tls-ticket-keys").
+
+use super::pair::unix_time;
+use super::store::decode;
+use crate::clock::unix_seconds;
+use crate::sys::ticket::TicketKeyProvider;
+use arc_swap::ArcSwap;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use haproxy_cfg_parser::World;
+use hmac::{Hmac, Mac};
+use openssl::cipher::Cipher;
+use openssl::cipher_ctx::CipherCtxRef;
+use openssl::error::ErrorStack;
+use openssl::ex_data::Index;
+use openssl::rand::rand_bytes;
+use openssl::ssl::{Ssl, SslRef, SslVersion};
+use sha2::{Digest, Sha256};
+use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+/// Number of active ticket keys, taken from the end of the file.
+const KEY_COUNT: usize = 3;
+
+/// Secrets from which the ticket keys of `bind` lines without a key file are derived, oldest first.
+pub type Seeds = [[u8; 32]; KEY_COUNT];
+
+/// Generates a random secret, or returns `None` if the random number generator fails.
+pub fn secret() -> Option<[u8; 32]> {
+    let mut bytes = [0; 32];
+    rand_bytes(&mut bytes).ok().map(|()| bytes)
+}
+
+/// A ticket key, split into its parts in HAProxy's layout.
+#[derive(Clone, PartialEq, Eq)]
+struct Key {
+    name: [u8; 16],
+    cipher: Vec<u8>,
+    mac: Vec<u8>,
+}
+
+/// A set of ticket keys. The penultimate key encrypts; the last one decrypts tickets from processes
+/// that have already rotated.
+pub(crate) struct TicketKeys {
+    /// Path of the key file as configured, or the `bind` line's identifier for derived keys.
+    pub(crate) file: String,
+    /// The keys, oldest first. The runtime API can replace them.
+    keys: ArcSwap<[Key; KEY_COUNT]>,
+}
+
+impl TicketKeys {
+    /// Reads a file with one base64 key per line.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message.
+    pub(crate) fn read(path: &str, world: &dyn World) -> Result<Self, String> {
+        let text = world
+            .read(Path::new(path))
+            .map_err(|_| format!("'{path}' : unable to load ssl tickets keys file"))?;
+        let text = String::from_utf8_lossy(&text);
+        let mut keys: Vec<Key> = Vec::new();
+        for (line, text) in (1..).zip(text.lines()) {
+            let bytes = decode(text)
+                .ok_or_else(|| format!("'{path}' : unable to decode base64 key on line {line}"))?;
+            let key = key(&bytes)
+                .filter(|key| keys.first().is_none_or(|first| first.cipher.len() == key.cipher.len()))
+                .ok_or_else(|| format!("'{path}' : wrong sized key on line {line}"))?;
+            keys.push(key);
+        }
+        let last = keys.split_off(keys.len().saturating_sub(KEY_COUNT));
+        let last = <[Key; KEY_COUNT]>::try_from(last);
+        last.map(|keys| Self { file: path.to_owned(), keys: ArcSwap::from_pointee(keys) }).map_err(|_| {
+            format!("'{path}' : please supply at least {KEY_COUNT} keys in the tls-tickets-file")
+        })
+    }
+
+    /// Appends a key and drops the oldest; with `apply` unset, only validates. Returns `false` if
+    /// the key has the wrong size.
+    pub(crate) fn rotate(&self, bytes: &[u8], apply: bool) -> bool {
+        let keys = self.keys.load();
+        let [_, second, last] = &**keys;
+        let Some(next) = key(bytes).filter(|next| next.cipher.len() == last.cipher.len()) else {
+            return false;
+        };
+        if apply {
+            self.keys.store(Arc::new([second.clone(), last.clone(), next]));
+        }
+        true
+    }
+
+    /// Replaces all keys with base64-encoded ones. Returns `false` if their number or size differs.
+    pub(crate) fn replace<'a>(&self, texts: impl Iterator<Item = &'a str>) -> bool {
+        let size = self.keys.load()[0].cipher.len();
+        let read = texts.map(|text| key(&decode(text)?).filter(|key| key.cipher.len() == size));
+        let keys = read.collect::<Option<Vec<_>>>().and_then(|keys| <[Key; KEY_COUNT]>::try_from(keys).ok());
+        let fits = keys.is_some();
+        keys.into_iter().for_each(|keys| self.keys.store(Arc::new(keys)));
+        fits
+    }
+
+    /// Returns the keys in base64, as in a key file.
+    pub(crate) fn texts(&self) -> [String; KEY_COUNT] {
+        let keys = self.keys.load();
+        [0, 1, 2].map(|index| {
+            let Key { name, cipher, mac } = &keys[index];
+            STANDARD.encode([&name[..], cipher, mac].concat())
+        })
+    }
+}
+
+/// Ticket keys of the `bind` lines that have no key file.
+#[derive(Default)]
+#[doc(hidden)]
+pub struct DerivedKeys {
+    /// Key derivation seeds, shared by all cluster nodes once replicated.
+    seeds: Mutex<Option<Seeds>>,
+    all: Mutex<Vec<Arc<TicketKeys>>>,
+}
+
+impl DerivedKeys {
+    /// Derives the ticket keys for one `bind` line. `name` identifies that line in the same way in all
+    /// processes.
+    pub(crate) fn keys(&self, name: String) -> Option<Arc<TicketKeys>> {
+        let own = || Some([secret()?, secret()?, secret()?]);
+        let seeds = self.seeds().or_else(own)?;
+        let keys = ArcSwap::from_pointee(derived(&name, &seeds));
+        let keys = Arc::new(TicketKeys { file: name, keys });
+        self.all.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&keys));
+        Some(keys)
+    }
+
+    /// Returns the seeds shared with other nodes, if any.
+    pub fn seeds(&self) -> Option<Seeds> {
+        *self.seeds.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the seeds and derives all keys from them again.
+    pub(crate) fn seed(&self, seeds: &Seeds) {
+        *self.seeds.lock().unwrap_or_else(PoisonError::into_inner) = Some(*seeds);
+        for line in self.all.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            line.keys.store(Arc::new(derived(&line.file, seeds)));
+        }
+    }
+}
+
+/// Derives a `bind` line's keys with HMAC, so that they reveal nothing about another line's keys.
+fn derived(line: &str, seeds: &Seeds) -> [Key; KEY_COUNT] {
+    seeds.map(|seed| {
+        // Zero-padding to the block size is equivalent to HMAC's own key padding.
+        let mut block = [0; 64];
+        block[..seed.len()].copy_from_slice(&seed);
+        let part = |number: u8| -> [u8; 32] {
+            let mac = <Hmac<Sha256> as Mac>::new((&block).into());
+            mac.chain_update([number]).chain_update(line).finalize().into_bytes().into()
+        };
+        let [name, cipher, mac] = [part(0), part(1), part(2)];
+        let name = name.first_chunk().copied().unwrap_or_default();
+        Key { name, cipher: cipher.to_vec(), mac: mac.to_vec() }
+    })
+}
+
+/// Returns the key that encrypts new tickets.
+fn encryption_key(keys: &[Key; KEY_COUNT]) -> &Key {
+    &keys[KEY_COUNT - 2]
+}
+
+/// Splits a 48-byte or 80-byte key into name, cipher key and MAC key.
+fn key(bytes: &[u8]) -> Option<Key> {
+    let (name, rest) = bytes.split_first_chunk::<16>()?;
+    let (cipher, mac) = rest.split_at_checked(rest.len() / 2)?;
+    matches!(rest.len(), 32 | 64).then(|| Key { name: *name, cipher: cipher.to_vec(), mac: mac.to_vec() })
+}
+
+/// Returns the ex-data index under which a session stores its ticket keys.
+fn ex_index() -> Result<Index<Ssl, Arc<TicketKeys>>, ErrorStack> {
+    static PLACE: OnceLock<Index<Ssl, Arc<TicketKeys>>> = OnceLock::new();
+    match PLACE.get() {
+        Some(place) => Ok(*place),
+        None => Ssl::new_ex_index().map(|place| *PLACE.get_or_init(|| place)),
+    }
+}
+
+/// Attaches a `bind` line's ticket keys to a session.
+pub(crate) fn attach_keys(session: &mut SslRef, keys: &Arc<TicketKeys>) -> Result<(), ErrorStack> {
+    session.set_ex_data(ex_index()?, Arc::clone(keys));
+    Ok(())
+}
+
+/// Session lifetime in seconds when `tune.ssl.lifetime` is unset: OpenSSL's default.
+const DEFAULT_LIFETIME: i64 = 7200;
+
+/// Limits how long the verification of a client's certificate stays valid.
+///
+/// The TLS library gives every renewed ticket a full lifetime, so a client that keeps resuming would never
+/// be verified again. An expiry time is therefore fixed at the full handshake and passed from ticket to
+/// ticket in the last four bytes of the IV, which the ticket's MAC covers.
+struct Expiry {
+    lifetime: i64,
+    /// Expiry time of the session ticket that the client presented, in seconds since 1970.
+    presented: AtomicU32,
+}
+
+impl Expiry {
+    fn index() -> Result<Index<Ssl, Self>, ErrorStack> {
+        static INDEX: OnceLock<Index<Ssl, Expiry>> = OnceLock::new();
+        match INDEX.get() {
+            Some(index) => Ok(*index),
+            None => Ssl::new_ex_index().map(|index| *INDEX.get_or_init(|| index)),
+        }
+    }
+
+    /// Returns the XOR mask that hides the expiry time stored in a ticket's IV. An observer could otherwise
+    /// use that time to link a client's tickets.
+    fn mask(key: &Key, iv: &[u8; 16]) -> u32 {
+        let digest = Sha256::new_with_prefix(&key.mac).chain_update(&iv[..12]).finalize();
+        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+    }
+
+    /// Writes the time after which the session may no longer be resumed into the last four bytes of a new
+    /// ticket's random IV.
+    fn stamp(&self, session: &SslRef, key: &Key, iv: &mut [u8; 16]) {
+        let deadline = match session.peer_certificate() {
+            None => u32::MAX,
+            Some(_) if session.session_reused() => self.presented.load(Ordering::Relaxed),
+            Some(certificate) => {
+                let now = unix_seconds();
+                // Cap the deadline at the client certificate's expiry, unless the certificate has already
+                // expired and was accepted through `crt-ignore-err`.
+                let not_after = unix_time(certificate.not_after()).filter(|end| *end >= now);
+                let deadline = now.saturating_add(self.lifetime).min(not_after.unwrap_or(i64::MAX));
+                u32::try_from(deadline).unwrap_or(u32::MAX)
+            }
+        };
+        let masked = deadline ^ Self::mask(key, iv);
+        iv[12..].copy_from_slice(&masked.to_be_bytes());
+    }
+
+    /// Reads the expiry time from the IV of a ticket that the client presented. Returns false if it has
+    /// passed.
+    fn accept(&self, key: &Key, iv: &[u8; 16]) -> bool {
+        let deadline = u32::from_be_bytes([iv[12], iv[13], iv[14], iv[15]]) ^ Self::mask(key, iv);
+        self.presented.store(deadline, Ordering::Relaxed);
+        unix_seconds() <= i64::from(deadline)
+    }
+}
+
+/// Makes a session with a client certificate resumable for at most `lifetime` seconds after its full handshake.
+pub(crate) fn limit_lifetime(session: &mut SslRef, lifetime: Option<i64>) -> Result<(), ErrorStack> {
+    let lifetime = lifetime.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_LIFETIME);
+    session.set_ex_data(Expiry::index()?, Expiry { lifetime, presented: AtomicU32::new(0) });
+    Ok(())
+}
+
+/// Ticket key provider that uses the keys attached to each session.
+pub(crate) struct SessionTicketKeys;
+
+impl TicketKeyProvider for SessionTicketKeys {
+    fn prepare(
+        session: &SslRef,
+        name: &mut [u8; 16],
+        iv: &mut [u8; 16],
+        cipher: &mut CipherCtxRef,
+        mac: &mut dyn FnMut(&[u8]) -> bool,
+        seals: bool,
+    ) -> i32 {
+        let Some(keys) = ex_index().ok().and_then(|place| session.ex_data(place)) else { return 0 };
+        let method =
+            |key: &Key| if key.cipher.len() == 16 { Cipher::aes_128_cbc() } else { Cipher::aes_256_cbc() };
+        let keys = keys.keys.load();
+        let sealing = encryption_key(&keys);
+        let expiry = Expiry::index().ok().and_then(|index| session.ex_data(index));
+        if seals {
+            *name = sealing.name;
+            let is_random = rand_bytes(iv).is_ok();
+            if let Some(expiry) = expiry {
+                expiry.stamp(session, sealing, iv);
+            }
+            let ready = is_random
+                && cipher.encrypt_init(Some(method(sealing)), Some(&sealing.cipher), Some(iv)).is_ok()
+                && mac(&sealing.mac);
+            // If key setup failed, return 0: no ticket is issued, which only prevents the session from
+            // being resumed.
+            return i32::from(ready);
+        }
+        let Some(key) = keys.iter().find(|key| key.name == *name) else { return 0 };
+        let ready = expiry.is_none_or(|expiry| expiry.accept(key, iv))
+            && mac(&key.mac)
+            && cipher.decrypt_init(Some(method(key)), Some(&key.cipher), Some(iv)).is_ok();
+        match ready {
+            false => 0,
+            // TLS 1.3 tickets are single-use (RFC 8446 C.4), so always issue a new one.
+            true if key == sealing && session.version2() != Some(SslVersion::TLS1_3) => 1,
+            true => 2,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn derived_keys_differ_per_line_and_match_across_nodes() {
+        let (one, other) = (DerivedKeys::default(), DerivedKeys::default());
+        let keys = |lines: &DerivedKeys, name: &str| lines.keys(name.into()).map(|keys| keys.texts());
+        assert_ne!(keys(&one, "f/0"), keys(&other, "f/0"));
+        let early = one.keys("f/0".into());
+        let seeds = [[1; 32], [2; 32], [3; 32]];
+        [&one, &other].into_iter().for_each(|lines| lines.seed(&seeds));
+        assert_eq!(keys(&one, "f/0"), keys(&other, "f/0"));
+        assert_eq!(early.map(|keys| keys.texts()), keys(&other, "f/0"));
+        assert_ne!(keys(&one, "f/0"), keys(&one, "f/1"));
+    }
+
+    #[test]
+    fn keys_have_two_sizes() {
+        let parts = |length| key(&vec![7; length]).map(|key| (key.cipher.len(), key.mac.len()));
+        assert_eq!((parts(48), parts(80)), (Some((16, 16)), Some((32, 32))));
+        assert_eq!((parts(47), parts(64), parts(9)), (None, None, None));
+    }
+}

@@ -1,0 +1,316 @@
+//! Schedules OCSP response updates and records their results (manual 3.12.1 "ocsp-update").
+
+use super::ocsp::{self, hex};
+use super::pair::CertifiedKey;
+use super::store::{Store, StoredCertificate};
+use crate::clock::unix_seconds;
+use openssl::ocsp::OcspRequest;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+
+/// Descriptions of update results, indexed by status code.
+#[doc(hidden)]
+pub const OUTCOMES: [&str; 6] = [
+    "Unknown",
+    "Update successful",
+    "HTTP error",
+    "Missing \"ocsp-response\" header",
+    "OCSP response check failure",
+    "Error during insertion",
+];
+
+/// A certificate's configured `ocsp-update` setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct UpdateSetting {
+    on: bool,
+    /// Whether the `ocsp-update` setting comes from a `crt-store` section. If so, other lines that use the
+    /// certificate without the option inherit the setting.
+    is_from_crt_store: bool,
+    /// The certificate's position in configuration order.
+    position: usize,
+}
+
+/// Update state of one certificate.
+#[derive(Clone, Debug)]
+struct Entry {
+    /// Set for a one-off update requested through the runtime API.
+    once: bool,
+    position: usize,
+    request: Vec<u8>,
+    url: String,
+    id: String,
+    next: i64,
+    last: Option<i64>,
+    successes: u32,
+    failures: u32,
+    /// Failures since the last success, which determine the back-off.
+    consecutive_failures: u32,
+    outcome: u8,
+}
+
+impl Entry {
+    /// Prepares the OCSP request for a certificate. Returns `None` if it has no responder URL or
+    /// known issuer.
+    fn of(pair: &CertifiedKey) -> Option<Self> {
+        let url = pair.certificate.ocsp_responders().ok()?.iter().next()?.to_string();
+        let mut request = OcspRequest::new().ok()?;
+        request.add_id(pair.ocsp_cert_id()?).ok()?;
+        let id = hex(&crate::sys::ocsp_id(&*pair.ocsp_cert_id()?)?, false);
+        let request = request.to_der().ok()?;
+        let (next, last, position) = (0, None, usize::MAX);
+        Some(Self {
+            once: false,
+            position,
+            request,
+            url,
+            id,
+            next,
+            last,
+            successes: 0,
+            failures: 0,
+            consecutive_failures: 0,
+            outcome: 0,
+        })
+    }
+}
+
+/// An OCSP request that is due to be sent.
+#[doc(hidden)]
+pub struct Update {
+    pub name: String,
+    pub url: String,
+    pub request: Vec<u8>,
+}
+
+/// The OCSP update schedule of a certificate store.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct Updates {
+    settings: Mutex<BTreeMap<String, UpdateSetting>>,
+    entries: Mutex<BTreeMap<String, Entry>>,
+    pub wakeup: Arc<Notify>,
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Updates {
+    /// Returns whether any certificate names an OCSP responder with an `https` URL.
+    pub fn uses_https(&self) -> bool {
+        lock(&self.entries).values().any(|entry| entry.url.starts_with("https:"))
+    }
+    /// Registers a certificate's `ocsp-update` setting; `explicit` is `None` if the option is absent.
+    /// `is_from_crt_store` is set for a `crt-store` section.
+    ///
+    /// # Errors
+    /// Fails if another line has a conflicting setting.
+    pub(crate) fn register(
+        &self,
+        name: &str,
+        explicit: Option<bool>,
+        default: bool,
+        is_from_crt_store: bool,
+    ) -> Result<(), String> {
+        let mut wishes = lock(&self.settings);
+        let on = explicit.unwrap_or(default);
+        let position = wishes.len();
+        let known =
+            *wishes.entry(name.to_owned()).or_insert(UpdateSetting { on, is_from_crt_store, position });
+        if known.on == on || explicit.is_none() && known.is_from_crt_store {
+            return Ok(());
+        }
+        let text = |on| if on { "on" } else { "off" };
+        Err(format!(
+            "'{name}' is already defined with incompatible parameters:\n- different parameter 'ocsp-update' : previously '{}' vs \
+             '{}'",
+            text(known.on),
+            text(on)
+        ))
+    }
+
+    /// Returns whether `ocsp-update` is on for a certificate.
+    pub(crate) fn is_enabled(&self, name: &str) -> bool {
+        lock(&self.settings).get(name).is_some_and(|wish| wish.on)
+    }
+
+    /// Stops updates for a certificate that is no longer used.
+    pub(crate) fn forget(&self, name: &str) {
+        lock(&self.settings).remove(name);
+        lock(&self.entries).remove(name);
+    }
+
+    /// Returns whether no updates are scheduled.
+    pub fn is_empty(&self) -> bool {
+        lock(&self.entries).is_empty()
+    }
+
+    /// Returns the due updates, most overdue first, with ties in configuration order.
+    pub fn due(&self) -> Vec<Update> {
+        let now = unix_seconds();
+        let entries = lock(&self.entries);
+        let mut due: Vec<_> = entries.iter().filter(|(_, entry)| entry.next <= now).collect();
+        due.sort_by_key(|(_, entry)| (entry.next, entry.position));
+        let update = |(name, entry): (&String, &Entry)| Update {
+            name: name.clone(),
+            url: entry.url.clone(),
+            request: entry.request.clone(),
+        };
+        due.into_iter().map(update).collect()
+    }
+
+    /// Returns the seconds until the next update is due.
+    pub fn seconds_until_due(&self) -> i64 {
+        lock(&self.entries).values().map(|entry| entry.next - unix_seconds()).min().unwrap_or(i64::MAX)
+    }
+
+    /// Returns the output of `show ssl ocsp-updates`.
+    pub fn show(&self) -> String {
+        let mut out = "OCSP Certid | Path | Next Update | Last Update | Successes | Failures | Last Update Status | Last \
+                       Update Status (str)\n"
+            .to_owned();
+        let date = |seconds| {
+            let time = jiff::Timestamp::from_second(seconds).unwrap_or_default();
+            time.strftime("%d/%b/%Y:%H:%M:%S +0000").to_string()
+        };
+        let entries = lock(&self.entries);
+        let mut entries: Vec<_> = entries.iter().collect();
+        entries.sort_by_key(|(_, entry)| entry.next);
+        for (name, entry) in entries {
+            let last = entry.last.map_or_else(|| "-".to_owned(), date);
+            let Entry { id, next, successes, failures, outcome, .. } = entry;
+            let text = OUTCOMES[usize::from(*outcome)];
+            let _ = writeln!(
+                out,
+                "{id} | {name} | {} | {last} | {successes} | {failures} | {outcome} | {text}",
+                date(*next)
+            );
+        }
+        out
+    }
+}
+
+impl Store {
+    /// Schedules OCSP updates. Called after the configuration is compiled, and after a runtime change to
+    /// certificates or crt-lists. A certificate without an OCSP response is updated immediately.
+    #[doc(hidden)]
+    pub fn plan_updates(&self) {
+        if self.defaults.disables_ocsp_update {
+            return;
+        }
+        let files = self.files();
+        let mut entries = lock(&self.updates.entries);
+        let wanted = files.certificates.iter().filter(|(name, _)| self.updates.is_enabled(name));
+        for (name, pair) in wanted.filter_map(|(name, known)| Some((name, known.pair()?))) {
+            pair.enable_stapling();
+            let Some(mut entry) = Entry::of(pair) else { continue };
+            if entries.get(&**name).is_some_and(|known| known.id == entry.id) {
+                continue;
+            }
+            let first = if pair.ocsp.load().is_some() { self.defaults.ocsp_delays.0 } else { 0 };
+            entry.next = unix_seconds() + first;
+            entry.position =
+                lock(&self.updates.settings).get(&**name).map_or(usize::MAX, |wish| wish.position);
+            entries.insert(name.to_string(), entry);
+        }
+        drop(entries);
+        self.updates.wakeup.notify_one();
+    }
+
+    /// Schedules an immediate OCSP update for the certificate `name`, even if `ocsp-update` is off. A
+    /// certificate that is not already being updated needs a loaded OCSP response and a responder to query;
+    /// returns `false` otherwise.
+    #[doc(hidden)]
+    pub fn update_now(&self, name: &str) -> bool {
+        let files = self.files();
+        let pair = files
+            .certificates
+            .get(name)
+            .and_then(StoredCertificate::pair)
+            .filter(|pair| pair.ocsp.load().is_some());
+        let mut entries = lock(&self.updates.entries);
+        if let Some(entry) = entries.get_mut(name) {
+            entry.next = 0;
+        } else if let Some(entry) = pair.and_then(|pair| Entry::of(pair)) {
+            entries.insert(name.to_owned(), Entry { once: true, ..entry });
+        } else {
+            return false;
+        }
+        drop(entries);
+        self.updates.wakeup.notify_one();
+        true
+    }
+
+    /// Checks that a fetched OCSP response applies to the certificate `name` and has a valid signature.
+    ///
+    /// # Errors
+    /// Returns HAProxy's error message.
+    #[doc(hidden)]
+    pub fn verify_ocsp(&self, name: &str, response: &[u8]) -> Result<(), &'static str> {
+        let pair = self.files().certificates.get(name).and_then(StoredCertificate::pair).cloned();
+        let found = pair.as_ref().and_then(|pair| pair.ocsp_cert_id().zip(pair.parts.find_issuer()));
+        let (id, issuer) = found.ok_or("the certificate has no issuer")?;
+        ocsp::check(response, &id)?;
+        ocsp::verify(response, issuer).map_err(|_| "OCSP_basic_verify() failed")
+    }
+
+    /// Records the result of an OCSP update for the certificate `name` and schedules its next update.
+    /// Returns the certificate's total numbers of successful and failed updates.
+    #[doc(hidden)]
+    pub fn record_ocsp_update(&self, name: &str, outcome: u8) -> (u32, u32) {
+        let end = match self.files().certificates.get(name).and_then(StoredCertificate::pair) {
+            Some(pair) => pair
+                .ocsp
+                .load()
+                .as_ref()
+                .and_then(|response| ocsp::next_update(response, &pair.ocsp_cert_id()?)),
+            None => None,
+        };
+        let mut entries = lock(&self.updates.entries);
+        let Some(entry) = entries.get_mut(name) else { return (0, 0) };
+        let (shortest, longest) = self.defaults.ocsp_delays;
+        entry.outcome = outcome;
+        if outcome == 1 {
+            entry.successes += 1;
+            entry.consecutive_failures = 0;
+            entry.last = Some(unix_seconds());
+            let left = end.map_or(i64::MAX, |end| end - unix_seconds());
+            // Schedule the next update after half of the OCSP response's remaining validity, so that a new
+            // response arrives before it expires.
+            entry.next = unix_seconds() + (left / 2).clamp(shortest, longest.max(shortest));
+        } else {
+            entry.failures += 1;
+            entry.consecutive_failures += 1;
+            // Back off exponentially with consecutive failures.
+            let pause = shortest.saturating_mul(1 << entry.consecutive_failures.min(6)) / 2;
+            entry.next = unix_seconds() + pause.clamp(1, longest.max(1));
+        }
+        let counts = (entry.successes, entry.failures);
+        if entry.once {
+            entries.remove(name);
+        }
+        counts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn conflicting_ocsp_update_settings_are_rejected() {
+        let updates = Updates::default();
+        updates.register("a", Some(true), false, true).unwrap();
+        // Once a `crt-store` has turned `ocsp-update` on for a certificate, a line that omits the option
+        // inherits the setting. A line that turns it off is rejected.
+        updates.register("a", None, false, false).unwrap();
+        let why = updates.register("a", Some(false), false, false).unwrap_err();
+        assert!(why.contains("different parameter 'ocsp-update' : previously 'on' vs 'off'"), "{why}");
+        updates.register("b", None, false, false).unwrap();
+        assert!(updates.register("b", Some(true), false, false).is_err());
+        assert!(updates.is_enabled("a") && !updates.is_enabled("b") && !updates.is_enabled("c"));
+    }
+}

@@ -1,0 +1,148 @@
+//! Records peer certificate verification errors and ignores the configured ones (manual 5.1
+//! "crt-ignore-err", 7.3.4 "ssl_c_err").
+
+use super::errors;
+use openssl::error::ErrorStack;
+use openssl::ex_data::Index;
+use openssl::ssl::{Ssl, SslRef};
+use openssl::x509::{X509, X509StoreContext, X509StoreContextRef};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
+
+/// Bit set of X.509 verification error codes to ignore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Ignored(u128);
+
+impl Ignored {
+    fn has(self, error: i32) -> bool {
+        u32::try_from(error).is_ok_and(|error| error < u128::BITS && self.0 >> error & 1 == 1)
+    }
+
+    /// Returns this set, or `default` if it is empty.
+    pub(crate) fn or(self, default: Self) -> Self {
+        if self.0 == 0 { default } else { self }
+    }
+}
+
+/// Parses the value of `crt-ignore-err` or `ca-ignore-err`: `all`, or a list of error names or
+/// numbers.
+///
+/// # Errors
+/// Fails on an unknown error name.
+pub(crate) fn parse_ignored(option: &str, list: &str) -> Result<Ignored, String> {
+    if list == "all" {
+        return Ok(Ignored(u128::MAX));
+    }
+    let mut set = 0;
+    for word in list.split(',') {
+        let number = errors::number(word).or_else(|| word.parse().ok()).filter(|&number| number < u128::BITS);
+        let number = number.ok_or_else(|| {
+            format!("'{option}' : error constant '{word}' unknown in error IDs list '{list}'")
+        })?;
+        set |= 1 << number;
+    }
+    Ok(Ignored(set))
+}
+
+/// Records the first verification error in a peer's leaf certificate and in its CA chain, even if the error
+/// is configured to be ignored. 0 means no error.
+#[derive(Debug, Default)]
+pub(crate) struct VerifyErrorRecorder {
+    /// First error in the leaf certificate.
+    certificate: AtomicI32,
+    /// First error in a CA certificate.
+    ca: AtomicI32,
+    /// Chain depth of the first CA error.
+    depth: AtomicI32,
+    /// The peer's certificate, saved here because the TLS library does not keep it after a failed
+    /// handshake.
+    peer: OnceLock<X509>,
+}
+
+/// Snapshot of a session's verification errors: leaf error, CA error and the depth of the CA error.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct VerifyErrors {
+    pub certificate: i32,
+    pub ca: i32,
+    pub depth: i32,
+}
+
+/// Returns the OpenSSL `ex_data` index under which a TLS session stores its verification errors.
+fn ex_index() -> Result<Index<Ssl, VerifyErrorRecorder>, ErrorStack> {
+    static PLACE: OnceLock<Index<Ssl, VerifyErrorRecorder>> = OnceLock::new();
+    match PLACE.get() {
+        Some(place) => Ok(*place),
+        None => Ssl::new_ex_index().map(|place| *PLACE.get_or_init(|| place)),
+    }
+}
+
+/// Enables recording of verification errors for a session.
+pub(crate) fn record_errors(session: &mut SslRef) -> Result<(), ErrorStack> {
+    session.set_ex_data(ex_index()?, VerifyErrorRecorder::default());
+    Ok(())
+}
+
+/// Returns the verification errors recorded for a session's peer.
+pub(crate) fn of(session: &SslRef) -> VerifyErrors {
+    let blame = ex_index().ok().and_then(|place| session.ex_data(place));
+    blame.map_or_else(VerifyErrors::default, |blame| VerifyErrors {
+        certificate: blame.certificate.load(Relaxed),
+        ca: blame.ca.load(Relaxed),
+        depth: blame.depth.load(Relaxed),
+    })
+}
+
+/// Returns the peer's certificate if its chain had a verification error.
+pub(crate) fn peer(session: &SslRef) -> Option<X509> {
+    session.ex_data(ex_index().ok()?)?.peer.get().cloned()
+}
+
+/// Verification callback: records any error, and accepts the certificate if it is valid or the
+/// error is ignored.
+pub(crate) fn verify_callback(
+    good: bool,
+    found: &X509StoreContextRef,
+    (own, above): (Ignored, Ignored),
+) -> bool {
+    if good {
+        return true;
+    }
+    let (error, depth) = (found.error().as_raw(), found.error_depth() as i32);
+    let session = X509StoreContext::ssl_idx().ok().and_then(|session| found.ex_data(session));
+    if let Some(blame) = session.and_then(|session| session.ex_data(ex_index().ok()?)) {
+        if let Some(peer) = found.chain().and_then(|chain| chain.get(0)) {
+            blame.peer.get_or_init(|| peer.to_owned());
+        }
+        let first = |place: &AtomicI32| place.compare_exchange(0, error, Relaxed, Relaxed).is_ok();
+        if depth == 0 {
+            first(&blame.certificate);
+        } else if first(&blame.ca) {
+            blame.depth.store(depth, Relaxed);
+        }
+    }
+    let is_ignored = if depth == 0 { own.has(error) } else { above.has(error) };
+    if is_ignored {
+        // Clear the TLS library's per-thread error queue, because leftover entries would fail the next TLS
+        // call of any connection on this thread.
+        drop(ErrorStack::get());
+    }
+    is_ignored
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn errors_have_names_and_numbers() {
+        let set = parse_ignored("crt-ignore-err", "X509_V_ERR_CERT_HAS_EXPIRED,21").unwrap();
+        assert!(set.has(10) && set.has(21) && !set.has(9) && !set.has(-1) && !set.has(300));
+        assert!(parse_ignored("crt-ignore-err", "all").unwrap().has(127));
+        assert_eq!(
+            parse_ignored("crt-ignore-err", "10,foo").unwrap_err(),
+            "'crt-ignore-err' : error constant 'foo' unknown in error IDs list '10,foo'"
+        );
+    }
+}
