@@ -161,7 +161,7 @@ limits LIMIT="1000":
 # Build lb with AWS-LC instead of OpenSSL (target/aws-lc/release/lb) and run the TLS suites on it.
 aws-lc *ARGUMENTS:
     cargo build --release --features aws-lc --bin lb --target-dir target/aws-lc
-    cargo test --release -p lb-core --features aws-lc --lib --target-dir target/aws-lc -- --skip certificate_responses_match_haproxy
+    cargo test --release -p lb-core -p lb-tls -p lb-proxy -p lb-acme --features lb-core/aws-lc --lib --target-dir target/aws-lc -- --skip certificate_responses_match_haproxy
     LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip cleartext_on_a_tls_port {{ARGUMENTS}}
 
 # Run the complete CI pipeline. Installs missing Debian packages.

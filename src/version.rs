@@ -1,6 +1,8 @@
 //! The HAProxy version that lb is compatible with, and this build's features (`-v`, `-vv`, `-cc`).
 
 use crate::cli::VersionForm;
+use lb_core::module;
+use lb_core::proxy::Coding;
 use std::fmt::Write;
 
 /// HAProxy version whose behaviour lb follows; `version_atleast()` compares against it.
@@ -109,17 +111,26 @@ fn build() -> String {
         .iter()
         .map(|feature| format!("{}{}", if feature.on { '+' } else { '-' }, feature.name))
         .collect();
+    let codings = Coding::ALL.map(|(name, coding)| format!("{name}(\"{}\")", coding.token().unwrap_or(name)));
+    let services = module::rows(|module| module.services).map(|spec| format!(" {}", spec.name));
+    let filters =
+        module::rows(|module| module.filters).map(|spec| format!("\t[{}] {}\n", spec.label, spec.name));
+    let modules: Vec<&str> = module::all().iter().map(|module| module.name).collect();
     format!(
         "Build options :\n  TARGET  = {target}\n  CPU     = {arch}\n  CC      = rustc\n  OPTIONS = {options}\n\n\
          Feature list : {list}\n\n\
          Built with multi-threading support (MAX_THREADS={threads}, default={default}).\n\
          Built with OpenSSL version : {tls}\n\
-         Compression algorithms supported : identity(\"identity\"), deflate(\"deflate\"), \
-         raw-deflate(\"deflate\"), gzip(\"gzip\")\n\n\
+         Compression algorithms supported : {codings}\n\
+         Built with modules : {modules}\n\n\
          Available polling systems :\n      epoll : pref=300,  test result OK\n\
          Total: 1 (1 usable), will use epoll.\n\n\
-         Available services : prometheus-exporter\n\n\
-         Available filters :\n\t[CACHE] cache\n\t[COMP] compression\n\t[OTEL] opentelemetry\n\n",
+         Available services : prometheus-exporter{services}\n\n\
+         Available filters :\n{filters}\n",
+        codings = codings.join(", "),
+        modules = modules.join(" "),
+        services = services.collect::<String>(),
+        filters = filters.collect::<String>(),
         arch = std::env::consts::ARCH,
         tls = lb_core::tls::library(),
         options = options.join(" "),

@@ -17,9 +17,20 @@ const CRATES: &[(&str, &[&str])] = &[
             "rule",
             "expr",
             "context",
-            "directive language render value",
+            "directive extension language render value",
             "diagnostic lex model",
-            "environment raw source suggest world",
+            "environment fingerprint raw source suggest world",
+        ],
+    ),
+    (
+        "lb-cluster",
+        &[
+            "cluster",
+            "status",
+            // The Raft node passes requests from other nodes to the services that are built on it.
+            "raft control command_replication secret_replication table_replication files health vip",
+            "state store transport track notify counts events",
+            "runtime urgency sys",
         ],
     ),
     (
@@ -32,7 +43,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "engine",
             "listen stats::page stats::prometheus",
             "admin extension",
-            "compile",
+            "compile modules",
             "stats activity ocsp_update",
             "sys",
         ],
@@ -44,11 +55,11 @@ const CRATES: &[(&str, &[&str])] = &[
             "compile",
             // Layer of the modules that run as tasks and perform network I/O.
             "http::client http::exchange http::multiplex http::private http::relay tcp arrival \
-             check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run",
+             check::driver check::script::run resolve::run log::deliver mail::deliver peers::run",
             // These modules implement the configuration's directives, rules and sample fetches. They depend
             // on each other, so they share one layer.
-            "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http acme http_client",
-            "lease privileged task",
+            "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail plan table peers http http_client filter module",
+            "handle lease privileged task",
         ],
     ),
 ];

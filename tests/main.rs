@@ -10,6 +10,7 @@ mod discover;
 mod docs;
 mod examples;
 mod features;
+mod filters;
 mod health;
 mod http2;
 mod http_edge_cases;

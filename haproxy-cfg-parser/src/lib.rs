@@ -19,6 +19,8 @@ mod directive;
 mod environment;
 mod expr;
 #[doc(hidden)]
+pub mod extension;
+#[doc(hidden)]
 pub mod fingerprint;
 mod language;
 pub mod lex;

@@ -6,16 +6,15 @@ mod expiry;
 mod members;
 
 use crate::command_replication::CommandReplicator;
+use crate::control::{DriverCommand, DriverFlags, View};
 use crate::notify::Sender;
-use crate::raft::{self, Error, Node, Prepared, PreparedGroup, Status};
+use crate::raft::{self, Error, Node, Prepared, PreparedGroup};
 use crate::runtime;
-use crate::state::{LeaseTerm, Member, NodeId};
 use crate::status::{About, Group, Observer};
-use crate::transport::Counted;
 use crate::urgency;
 use crate::vip::{VipBackend, kernel};
+pub(crate) use driver::DriverConfig;
 use driver::{Driver, Parent};
-pub(crate) use driver::{DriverConfig, DriverFlags, HOW_TO_REJOIN};
 use lb_core::admin::Authority;
 use lb_core::check::ProbePolicy;
 use lb_core::process::Severity;
@@ -25,49 +24,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-
-/// Snapshot of the cluster's state as observed by this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
-    /// Raft status of this node.
-    pub status: Status,
-    /// Current VIP holder according to the replicated state.
-    pub holder: Option<LeaseTerm>,
-    /// Expiry of this node's VIP lease, or `None` if it is not the holder.
-    pub until: Option<Instant>,
-    /// Whether this node has recent contact with a leader or, as the leader, with a quorum.
-    pub quorum: bool,
-    /// Time of the last message from a leader.
-    pub leader_heard: Option<Instant>,
-    /// Counters of the cluster's node-to-node transport.
-    pub counted: Counted,
-}
-
-/// Command sent to the cluster thread.
-#[derive(Debug)]
-pub(crate) enum DriverCommand {
-    /// Hands the VIPs and the Raft leadership to another node. This node may acquire them again later.
-    StepDown,
-    /// Hands the VIPs over to another node and stops this node from acquiring them again. This node remains
-    /// a Raft voter.
-    Retire,
-    /// Adds a node to the cluster.
-    Admit(Member, CommandReply),
-    /// Removes a node from the cluster.
-    Remove(NodeId, CommandReply),
-    /// Puts the named node into maintenance (`true`) or takes it out.
-    Maintenance(String, bool, CommandReply),
-    /// Makes this node the only Raft voter, to recover the cluster after the other nodes have been lost.
-    Recover(CommandReply),
-    /// Stops the node.
-    Stop,
-}
-
-/// Channel that receives the result of a command.
-pub(crate) type CommandReply = oneshot::Sender<Result<(), String>>;
 
 /// Handle to a running Raft node and its VIP state machine. Dropping it stops both.
 pub struct Cluster {

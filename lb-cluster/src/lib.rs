@@ -26,6 +26,7 @@
 mod cluster;
 pub mod command_replication;
 mod compat;
+mod control;
 pub mod counts;
 mod events;
 pub mod files;
@@ -48,6 +49,7 @@ pub mod vip;
 
 #[doc(hidden)]
 pub use crate::compat::root::*;
-pub use cluster::{Cluster, View};
+pub use cluster::Cluster;
+pub use control::View;
 pub use events::{Event, Events};
 pub use lb_core::admin::{Applied, Authority, Change, Local};

@@ -12,7 +12,7 @@ mod records;
 
 pub use records::SyncMessage;
 
-use crate::cluster::View;
+use crate::control::View;
 use crate::raft::{Line, Node, Role};
 use crate::runtime::{Tasks, now, since, sleep, sleep_coarse, wall_millis};
 use crate::state::{Member, NodeId};

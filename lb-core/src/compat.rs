@@ -81,3 +81,21 @@ pub(crate) mod root {
         pub use crate::sessions::*;
     }
 }
+
+/// Handles for inspecting the HTTP caches.
+pub mod cache {
+    pub use lb_proxy::handle::{Cache, Caching, Object};
+}
+
+/// Handles that show whether OpenTelemetry tracing is in use.
+pub mod otel {
+    pub use lb_proxy::filter::FilterEntry as Filter;
+    pub use lb_proxy::handle::Traces;
+}
+
+/// Compiled frontends and backends, and their counters, which persist across reloads.
+pub mod proxy {
+    #[doc(hidden)]
+    pub use lb_compression::{compress, hide_encodings};
+    pub use lb_proxy::proxy::*;
+}

@@ -1,11 +1,13 @@
-//! Turns a configuration into a running proxy: listeners, HTTP exchanges, rules, load balancing and
-//! logging.
+//! Turns a configuration into a running proxy, and is the one crate that programs need to embed or extend lb.
 //!
-//! `ARCHITECTURE.md` lists the modules in the order in which a request passes through them.
+//! - To run a configuration, [`compile`] it, bind its sockets with [`listen`] and start an [`engine::Engine`].
+//!   [`admin`], [`stats`] and [`extension`] observe and control it.
+//! - To add a feature, write a [`module::Module`] with [`filter`]s, [`rule`] actions, [`sample`] fetches or
+//!   [`service`]s, and [`register!`] it. docs/modules.md has an example.
 //!
-//! The modules form layers, which `tests/layers.rs` enforces. When a lower layer needs a higher
-//! one, the dependency is injected: `engine` installs the service resolver
-//! (`service::set_resolver`), and the embedding program supplies `engine::Hooks`.
+//! The other modules are the internals that these expose. Hidden items exist only for lb's own crates and may
+//! change in any release. `ARCHITECTURE.md` describes the crates that this one re-exports, and
+//! `tests/layers.rs` enforces the layers within each.
 
 mod activity;
 pub mod admin;
@@ -14,21 +16,23 @@ pub mod compile;
 pub mod engine;
 pub mod extension;
 pub mod listen;
+mod modules;
 mod ocsp_update;
 pub mod stats;
 mod sys;
 
 #[doc(hidden)]
 pub use compat::root::*;
+pub use compat::{cache, otel, proxy};
 #[doc(hidden)]
 pub use lb_proxy::privileged;
 pub use lb_proxy::{
-    acl, balance, cache, check, connect, exchange, forwarded, http, log, otel, peers, proxy, resolve, rule,
-    sample, server, service, table, tcp,
+    acl, balance, check, connect, exchange, filter, forwarded, http, log, module, peers, register, resolve,
+    rule, sample, server, service, table, tcp,
 };
 pub use lb_tls as tls;
 pub use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, thread, tls_hello};
 
 #[cfg(test)]
 use lb_proxy::testing;
-use lb_proxy::{acme, arrival, discover, http_client, lease, mail, plan, task};
+use lb_proxy::{arrival, http_client, lease, mail, plan, task};

@@ -8,4 +8,4 @@ mod latency;
 mod linear;
 mod repeated;
 mod tables;
-mod trio;
+pub(crate) mod trio;

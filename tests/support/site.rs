@@ -13,6 +13,7 @@ const PRELUDE: &str = "global\n nbthread 1\n stats socket unix@admin.sock level 
 pub(crate) struct Site {
     proxy: Option<Proxy>,
     directory: TempDir,
+    threads: usize,
     pub(crate) program: PathBuf,
     /// Addresses that replace `<0>` to `<3>` in a configuration.
     pub(crate) at: [SocketAddr; 4],
@@ -22,11 +23,19 @@ impl Site {
     pub(crate) fn new() -> Self {
         let program = crate::lb().into();
         let at = [(); 4].map(|()| loopback::free_port().unwrap());
-        Self { proxy: None, directory: tempfile::tempdir().unwrap(), program, at }
+        Self { proxy: None, directory: tempfile::tempdir().unwrap(), threads: 1, program, at }
     }
 
     pub(crate) fn running(config: &str) -> Self {
         let mut site = Self::new();
+        site.start(config);
+        site
+    }
+
+    /// Starts the proxy with two traffic threads.
+    pub(crate) fn threaded(config: &str) -> Self {
+        let mut site = Self::new();
+        site.threads = 2;
         site.start(config);
         site
     }
@@ -46,10 +55,11 @@ impl Site {
     }
 
     fn configure(&self, config: &str) {
+        let prelude = PRELUDE.replace("nbthread 1", &format!("nbthread {}", self.threads));
         let addresses = self.at.iter().enumerate();
         let config = addresses
             .fold(config.to_owned(), |text, (n, at)| text.replace(&format!("<{n}>"), &at.to_string()));
-        self.write("haproxy.cfg", format!("{PRELUDE}{config}\n"));
+        self.write("haproxy.cfg", format!("{prelude}{config}\n"));
     }
 
     /// Starts the proxy with `config` after a common prelude. Stops a previous process first.

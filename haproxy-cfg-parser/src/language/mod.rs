@@ -6,10 +6,12 @@ pub mod fetch;
 pub mod format;
 pub(crate) mod group;
 pub mod reach;
+mod ruleset;
 mod signature;
 
 pub use converter::Converter;
 pub use fetch::Fetch;
+pub use ruleset::Ruleset;
 pub(crate) use signature::{Param, Signature};
 
 use crate::model::Class;

@@ -12,6 +12,7 @@ mod discover;
 mod error_page;
 mod expr;
 mod global;
+mod module_settings;
 mod otel;
 mod peers;
 mod proxy;
@@ -35,6 +36,8 @@ pub use discover::*;
 pub use error_page::*;
 pub use expr::*;
 pub use global::*;
+#[doc(hidden)]
+pub use module_settings::{BandwidthFilter, BandwidthScope, CacheOptions, CompressionLimits, ModuleSettings};
 pub use otel::*;
 pub use peers::*;
 pub use proxy::*;
@@ -92,6 +95,8 @@ pub struct Config {
     pub cluster: Option<Cluster>,
     #[doc(hidden)]
     pub cluster_options: ClusterOptions,
+    #[doc(hidden)]
+    pub modules: ModuleSettings,
     /// Environment variables after all `setenv`, `presetenv`, `unsetenv` and `resetenv` lines.
     pub environment: Vec<(String, String)>,
     /// Every keyword that the configuration uses, so that the engine can reject those it does not

@@ -79,7 +79,23 @@ pub(crate) fn lua(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// Parses `cache-use NAME` and `cache-store NAME`.
+/// Parses `cache-use NAME [no-early-hints]`.
+pub(crate) fn cache_use(r: &mut Reader<'_, '_, '_>) -> Parsed {
+    let mut args = cache(r)?;
+    if r.eat("no-early-hints") {
+        args.push(ActionArg::Keyed("no-early-hints", None));
+    }
+    Ok(args)
+}
+
+/// Parses the arguments of an action that a module adds: all words up to the condition.
+pub(crate) fn words(r: &mut Reader<'_, '_, '_>) -> Parsed {
+    Ok(std::iter::from_fn(|| if r.at_end() { None } else { r.word() })
+        .map(|word| ActionArg::Str(word.into()))
+        .collect())
+}
+
+/// Parses `cache-store NAME`.
 pub(crate) fn cache(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("expects a cache name")?;
     Ok(vec![ActionArg::Str(name.into())])

@@ -2,8 +2,16 @@
 
 use super::modifier::Modifier;
 use crate::context::{Args, Cx};
-use crate::model::Cache;
+use crate::model::{Cache, CacheOptions};
 use crate::{Diagnostic, Severity, value};
+use std::time::Duration;
+
+/// Default `timeout` of `collapse-requests`.
+const COLLAPSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum `timeout` of `collapse-requests`.
+const MAX_COLLAPSE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Default `ratio` of `early-hints`, in percent.
+const HINTS_PERCENT: u8 = 25;
 
 /// Maximum value of `total-max-size`, in megabytes.
 const MAX_SIZE_MB: u64 = 4095;
@@ -11,6 +19,59 @@ const MAX_SIZE_MB: u64 = 4095;
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let (refused, place) = (name.is_empty(), cx.place.clone());
     cx.config.caches.push(Cache { name: name.to_owned(), place, refused, ..Cache::default() });
+    cx.config.modules.caches.push(CacheOptions::default());
+}
+
+/// Parses a line that enables an optional feature of the current `cache` section.
+pub(crate) fn option(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
+    let Some(options) = cx.config.modules.caches.last_mut() else { return };
+    if let Err(expected) = set_option(options, args.get(0), &args.rest(1)) {
+        cx.error(args, 0, format!("'{}' expects {expected}.", args.get(0)));
+    }
+}
+
+/// Applies one line to `options`. The error describes the valid arguments.
+fn set_option(options: &mut CacheOptions, word: &str, args: &[&str]) -> Result<(), &'static str> {
+    let switch = || match args {
+        ["on"] => Ok(true),
+        ["off"] => Ok(false),
+        _ => Err("\"on\" or \"off\""),
+    };
+    let period = || {
+        let period = if let [text] = args { value::time(text, "s").ok() } else { None };
+        period.ok_or("a time, in seconds unless it has a unit")
+    };
+    match word {
+        "collapse-requests" => {
+            let is_valid = |time: &Duration| !time.is_zero() && *time <= MAX_COLLAPSE_TIMEOUT;
+            let collapse = match args {
+                ["on", "timeout", text] => value::time(text, "ms").ok().filter(is_valid).map(Some),
+                _ => switch().ok().map(|on| on.then_some(COLLAPSE_TIMEOUT)),
+            };
+            options.collapse =
+                collapse.ok_or("\"off\", \"on\" or \"on timeout <time>\" with a time of up to 10m")?;
+        }
+        "early-hints" => {
+            let ratio = |text: &str| text.parse().ok().filter(|ratio| (1..100).contains(ratio));
+            let percent = match args {
+                ["on"] => Some(HINTS_PERCENT),
+                ["on", "ratio", text] => ratio(text),
+                ["off"] => Some(0),
+                ["only"] => Some(100),
+                [mode @ ("off" | "only"), "ratio", text] => {
+                    ratio(text).map(|_| if *mode == "only" { 100 } else { 0 })
+                }
+                _ => None,
+            };
+            options.hints_percent = percent
+                .ok_or("\"on\", \"off\" or \"only\", and optionally \"ratio\" with a number from 1 to 99")?;
+        }
+        "range-requests" => options.range_requests = switch()?,
+        "revalidate" => options.revalidate = switch()?,
+        "stale-if-error" => options.stale_if_error = period()?,
+        _ => options.stale_while_revalidate = period()?,
+    }
+    Ok(())
 }
 
 /// Parses a line of the current `cache` section.

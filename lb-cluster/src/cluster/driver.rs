@@ -12,12 +12,12 @@ mod reporting;
 mod succession;
 mod ticks;
 
+pub(crate) use config::DriverConfig;
 pub(super) use config::Parent;
-pub(crate) use config::{DriverConfig, DriverFlags};
-pub(crate) use reporting::HOW_TO_REJOIN;
 
 use super::expiry::Expiry;
-use super::{DriverCommand, View, members};
+use super::members;
+use crate::control::{DriverCommand, View};
 use crate::notify::Notice;
 use crate::raft::{Node, Rank, Role, Status};
 use crate::runtime::{self, Tasks, now, since};

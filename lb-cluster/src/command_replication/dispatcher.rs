@@ -5,6 +5,7 @@ use super::config_drift::{DRIFT_CHECK_INTERVAL, DriftDetector};
 use crate::raft::{Node, Undecided};
 use crate::runtime::{now, sleep, sleep_coarse};
 use crate::state::{Decision, Outcome};
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +26,8 @@ pub(crate) enum SessionRequest {
     },
     /// Obtains the leader's read index.
     ReadIndex { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
+    /// Runs a module's command on all other nodes. The response names each node that did not confirm it.
+    Broadcast { words: Vec<String>, deadline: Instant, answer: oneshot::Sender<Vec<String>> },
 }
 
 /// Serves requests while the node runs. Dropping the future cancels all requests in flight.
@@ -70,6 +73,16 @@ async fn answer(node: &Node, ask: SessionRequest) {
         }
         SessionRequest::ReadIndex { deadline, answer } => {
             let _ = answer.send(node.read_place(deadline).await);
+        }
+        SessionRequest::Broadcast { words, deadline, answer } => {
+            let (status, limit) = (node.status(), deadline.saturating_duration_since(now()));
+            let peers = status.seats.into_iter().filter(|seat| seat.node != status.node);
+            let calls = peers.map(async |seat| {
+                let result =
+                    node.line(seat.node, seat.member.clone()).run_command(words.clone(), limit).await;
+                result.err().map(|why| format!("{} ({})", seat.member.name, why.trim_end_matches('.')))
+            });
+            let _ = answer.send(join_all(calls).await.into_iter().flatten().collect());
         }
     }
 }

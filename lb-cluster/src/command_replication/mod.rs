@@ -235,6 +235,17 @@ impl Authority for CommandReplicator {
         self.wait_applied(place, deadline).await
     }
 
+    async fn broadcast(&self, words: &[String], deadline: Instant) -> Applied {
+        let words = words.to_vec();
+        let failed = self.request(|answer| SessionRequest::Broadcast { words, deadline, answer }).await;
+        let reason = match failed.map_err(Undecided::why) {
+            Ok(nodes) if nodes.is_empty() => return Ok(()),
+            Ok(nodes) => format!("not confirmed by {}", nodes.join(", ")),
+            Err(why) => format!("not sent to the other nodes, because {why}"),
+        };
+        Err(format!("Done on this node, but {reason}. It is safe to repeat the command."))
+    }
+
     fn is_shared(&self) -> bool {
         true
     }

@@ -38,7 +38,7 @@ pub use push::{DONE, MIN_UP, WATCH};
 pub use register::{Digest, Register};
 pub use step::{Mark, Standing};
 
-use crate::cluster::View;
+use crate::control::View;
 use crate::events::Events;
 use crate::raft::{Node, Replica};
 use crate::runtime::now;

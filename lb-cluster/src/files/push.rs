@@ -6,7 +6,7 @@ use super::register::{Digest, Register, Trial, Version};
 use super::staging::Text;
 use super::trial::{TrialMonitor, Verdict};
 use super::{Files, MAX_TEXT};
-use crate::cluster::View;
+use crate::control::View;
 use crate::raft::{Line, Node, Role, Undecided};
 use crate::runtime::{Tasks, incarnation_id, now, since, sleep, wall_millis};
 use crate::transport;

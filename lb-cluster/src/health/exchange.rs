@@ -2,7 +2,7 @@
 //! to Raft. Runs on the cluster thread.
 
 use super::policy::{Census, Health};
-use crate::cluster::View;
+use crate::control::View;
 use crate::counts::Counts;
 use crate::raft::{Line, Node, Role};
 use crate::runtime::{Tasks, interval, now, since, sleep, sleep_coarse};

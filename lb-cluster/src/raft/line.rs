@@ -103,6 +103,20 @@ impl Line {
         )
     }
 
+    /// Runs a module's runtime API command on the peer.
+    ///
+    /// # Errors
+    /// Returns the reason why the command failed there or was not confirmed within `limit`.
+    pub(crate) async fn run_command(&mut self, words: Vec<String>, limit: Duration) -> Result<(), String> {
+        match self.request(Request::Command(words), limit).await {
+            Ok(Response::Executed(result)) => result,
+            Ok(_) | Err(transport::Error::Refused(_)) => {
+                Err("refused; it may run an older version".to_owned())
+            }
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
     /// Returns whether the peer responds and still has the expected node ID.
     pub(crate) async fn is_reachable(&mut self, limit: Duration) -> bool {
         matches!(self.request(Request::Members, limit).await, Ok(Response::Members(_)))

@@ -93,6 +93,8 @@ pub(super) enum Request {
     /// Notice that the cluster was forcibly recovered without the recipient, which is therefore no longer a
     /// member.
     Fence(Fence),
+    /// Runtime API command of a module, such as `purge cache`, that runs on every node.
+    Command(Vec<String>),
 }
 
 /// Response to a `Request`.
@@ -126,6 +128,8 @@ pub(super) enum Response {
     MembershipChanged(NodeId),
     Eligibility(SelfReport),
     Fenced,
+    /// Result of a `Command`.
+    Executed(Result<(), String>),
 }
 
 /// Returns whether an encoded request carries a snapshot chunk.

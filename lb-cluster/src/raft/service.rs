@@ -16,6 +16,7 @@ use crate::state::{Member, NodeId};
 use crate::store::Writer;
 use crate::table_replication::TableReplicator;
 use crate::transport::{Caller, Handler};
+use lb_core::module::CommandSpec;
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
@@ -111,6 +112,11 @@ impl Service {
             }
             Request::Eligibility => Ok(Response::Eligibility(self.eligibility.handle_query())),
             Request::Fence(fence) => recovery::handle_fence(raft, fence).await.map(|()| Response::Fenced),
+            Request::Command(words) => Ok(Response::Executed(match self.shares.plan() {
+                Some(plan) => CommandSpec::run_broadcast(&plan, &words).await,
+                // A witness, or a node that is still starting, has no proxy and so no state to change.
+                None => Ok(()),
+            })),
             Request::Agree(decision) => handle_proposal(raft, &self.writer, decision).await,
             Request::Members => {
                 let status = Status::of(&raft.metrics().borrow_watched());

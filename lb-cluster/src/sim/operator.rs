@@ -4,7 +4,7 @@
 //! includes every change acknowledged before the barrier.
 
 use super::with;
-use crate::cluster::DriverCommand;
+use crate::control::DriverCommand;
 use crate::raft::Node;
 use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
 use lb_core::admin::{Change, Requester};

@@ -2,7 +2,7 @@
 //! `show cluster events` and `cluster step-down`.
 
 use super::{Observer, Report, config, health, maintenance, membership, push, spread};
-use crate::cluster::DriverCommand;
+use crate::control::DriverCommand;
 use crate::events::Event;
 use lb_core::admin::Level;
 use lb_core::extension::{Command, CommandResult, Run};
@@ -168,7 +168,7 @@ fn text(report: &Report) -> String {
         let _ = writeln!(out, "pair: {mode}, tie-breaker {tie_breaker}");
     }
     if report.removed {
-        let _ = writeln!(out, "removed: {}", crate::cluster::HOW_TO_REJOIN);
+        let _ = writeln!(out, "removed: {}", crate::control::HOW_TO_REJOIN);
     }
     let left = report.lease_left.map_or_else(|| "not held".to_owned(), |left| format!("{left} ms left"));
     let _ = writeln!(out, "lease: {} ms, {left}", report.lease);

@@ -3,7 +3,7 @@
 use super::command::ResponseFuture;
 use super::membership::{need_leader, submit};
 use super::{Observer, send_order};
-use crate::cluster::DriverCommand;
+use crate::control::DriverCommand;
 use lb_core::process::Severity;
 use tokio::sync::oneshot;
 

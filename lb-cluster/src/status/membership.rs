@@ -2,7 +2,7 @@
 
 use super::command::{ResponseFuture, require_leadership};
 use super::{Observer, Report};
-use crate::cluster::{CommandReply, DriverCommand};
+use crate::control::{CommandReply, DriverCommand};
 use crate::state::{Member, NodeId};
 use tokio::sync::oneshot;
 

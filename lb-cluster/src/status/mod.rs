@@ -14,7 +14,7 @@ mod spread;
 
 pub use report::{About, Report};
 
-use crate::cluster::{DriverCommand, DriverFlags, View};
+use crate::control::{DriverCommand, DriverFlags, View};
 use crate::counts::Counts;
 use crate::events::{Event, Events};
 use crate::files::Files;

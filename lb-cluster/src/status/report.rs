@@ -1,7 +1,7 @@
 //! Snapshot of a node's status, from which the text, JSON, metrics and statistics page outputs are
 //! rendered.
 
-use crate::cluster::View;
+use crate::control::View;
 use crate::raft::Role;
 use crate::state::{Member, NodeId};
 use crate::transport::{Counted, Identity};

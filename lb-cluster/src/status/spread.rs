@@ -3,7 +3,7 @@
 
 use super::command::{ResponseFuture, ready, require_leadership};
 use super::{Observer, send_order};
-use crate::cluster::{DriverCommand, View};
+use crate::control::{DriverCommand, View};
 use crate::raft::Role;
 use std::net::IpAddr;
 use tokio::sync::{mpsc, watch};

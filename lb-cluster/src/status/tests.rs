@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::{About, Group, Observer};
-use crate::cluster::{DriverCommand, View};
+use crate::control::{DriverCommand, View};
 use crate::health::Health;
 use crate::raft::{Role, Seat, Status};
 use crate::state::{LeaseTerm, Member, NodeId};

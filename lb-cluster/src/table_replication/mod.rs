@@ -9,9 +9,9 @@
 
 mod outbox;
 
-use crate::cluster::View;
 #[doc(hidden)]
 pub use crate::compat::table_replication::*;
+use crate::control::View;
 use crate::events::Events;
 use crate::files::Files;
 use crate::raft::{Line, Node};
@@ -195,6 +195,11 @@ impl TableReplicator {
             inner.secrets.attach_engine(stage);
             inner.files.attach_engine(stage);
         }
+    }
+
+    /// Returns the configuration of this node's proxy, or `None` if no proxy is running.
+    pub(crate) fn plan(&self) -> Option<Arc<lb_core::compile::Plan>> {
+        lock(&self.0.as_ref()?.stage).as_ref().map(|stage| stage.plan())
     }
 
     /// Applies a peer's updates and acknowledgements. Returns true to request a full sync from it.

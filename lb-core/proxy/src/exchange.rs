@@ -10,11 +10,11 @@ mod tracking;
 pub(crate) use meter::Meter;
 pub use peeked::Peeked;
 
-use crate::cache::Caching;
 use crate::connect::{Attachment, ConnectFailure};
+use crate::filter::Chain;
+use crate::handle::{Caching, Traces};
 use crate::http::{Request, Response, h2};
 use crate::net::{Fault, Marking};
-use crate::otel::Traces;
 use crate::proxy::{Backend, Frontend, Listener, ProxyCounters, latency};
 use crate::proxy_protocol::Header;
 use crate::rule::Room;
@@ -350,9 +350,12 @@ pub struct Exchange {
     pub vars: Box<Vars>,
     /// Stick counters tracked by this exchange's rules; see [`Self::tracker`].
     pub tracked: Tracked,
-    /// Cache lookup and store state.
+    /// Filter states and any suspended operation. `None` for most exchanges.
+    #[doc(hidden)]
+    pub filters: Option<Box<Chain>>,
+    /// Set once a `cache-use` rule has run.
     pub caching: Option<Box<Caching>>,
-    /// Trace state of `filter opentelemetry`.
+    /// Set while a `filter opentelemetry` traces the exchange.
     pub traces: Option<Box<Traces>>,
     /// Stick-table keys under which the chosen server will be stored.
     pub sticky: Vec<(Arc<Table>, Key)>,
@@ -428,21 +431,46 @@ pub struct Exchange {
     pub stand_in: AtomicU32,
 }
 
+/// Reusable allocations of an [`Exchange`]. The large ones are boxed because they are moved for every
+/// exchange.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Parts {
+    pub(crate) request: Box<Request>,
+    pub(crate) response: Box<Response>,
+    pub(crate) request_body: Vec<u8>,
+    pub(crate) response_body: Vec<u8>,
+    pub(crate) vars: Box<Vars>,
+}
+
 impl Exchange {
     /// Creates an exchange with an empty request and response.
     pub fn new(session: Box<Session>, frontend: Arc<Frontend>, times: Times) -> Self {
+        Self::with_parts(session, frontend, times, Parts::default())
+    }
+
+    /// Creates an exchange that reuses the allocations of an earlier one.
+    #[inline(always)]
+    pub(crate) fn with_parts(
+        session: Box<Session>,
+        frontend: Arc<Frontend>,
+        times: Times,
+        parts: Parts,
+    ) -> Self {
+        let Parts { request, response, request_body, response_body, vars } = parts;
         Self {
             session,
-            request: Box::default(),
-            response: Box::default(),
-            request_body: Vec::new(),
-            response_body: Vec::new(),
+            request,
+            response,
+            request_body,
+            response_body,
             frontend,
             backend: None,
             server: None,
             service: None,
-            vars: Box::default(),
+            vars,
             tracked: Tracked::default(),
+            filters: None,
             caching: None,
             traces: None,
             sticky: Vec::new(),
@@ -481,14 +509,8 @@ impl Exchange {
         }
     }
 
-    /// Counts a cache lookup, and a hit if `found`, in the frontend and backend.
-    pub(crate) fn count_cache_lookup(&self, found: bool) {
-        let count = |counters: &ProxyCounters| {
-            counters.cache_lookups.inc();
-            if found {
-                counters.cache_hits.inc();
-            }
-        };
+    /// Applies `count` to this thread's counters of the frontend and of the backend, if one is chosen.
+    pub fn count(&self, count: impl Fn(&ProxyCounters)) {
         count(self.frontend.stats.counters.mine());
         if let Some(backend) = &self.backend {
             count(backend.stats.counters.mine());
@@ -532,7 +554,8 @@ impl Exchange {
     }
 
     /// Returns whether this is a TCP session, or the received data was not an HTTP request.
-    pub(crate) fn has_no_request(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_no_request(&self) -> bool {
         self.peeked.is_some()
     }
 

@@ -9,11 +9,8 @@
 
 pub mod acl;
 #[doc(hidden)]
-pub mod acme;
-#[doc(hidden)]
 pub mod arrival;
 pub mod balance;
-pub mod cache;
 #[doc(hidden)]
 pub mod change;
 pub mod check;
@@ -23,7 +20,10 @@ pub mod connect;
 #[doc(hidden)]
 pub mod discover;
 pub mod exchange;
+pub mod filter;
 pub mod forwarded;
+#[doc(hidden)]
+pub mod handle;
 pub mod http;
 #[doc(hidden)]
 pub mod http_client;
@@ -32,7 +32,7 @@ pub mod lease;
 pub mod log;
 #[doc(hidden)]
 pub mod mail;
-pub mod otel;
+pub mod module;
 pub mod peers;
 #[doc(hidden)]
 pub mod plan;

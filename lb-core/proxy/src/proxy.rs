@@ -15,7 +15,9 @@ pub use crate::clock::whole_millis as millis;
 pub use crate::thread::Rate;
 pub use backends::{Backends, Roster};
 pub use captured::{Capture, Captured};
-pub use compression::{Algorithm, Compression, adapt as compress, hide as hide_encodings};
+pub use compression::{Algorithm, Compression};
+#[doc(hidden)]
+pub use compression::{Coding, MessageSettings};
 pub use counters::{ProxyCounters, ProxyStats};
 pub use latency::Latency;
 pub use listener::{Calls, Listener};
@@ -27,12 +29,12 @@ use crate::balance::Balance;
 use crate::check::{Announcer, CheckSpec};
 use crate::discover::Discovery;
 use crate::exchange::{Exchange, ServerConnection};
+use crate::filter::FilterEntry;
 use crate::forwarded::Forwarded;
 use crate::http::{Cases, HeaderKey};
 use crate::lease::Gate;
 use crate::log::{Format, Logger};
 use crate::net::{Io, Probes};
-use crate::otel::Filter;
 use crate::rdp;
 use crate::rule::{Replies, Ruleset};
 use crate::server::{Server, ServerAddress, ServerList, ServerPool};
@@ -123,8 +125,8 @@ pub struct Frontend {
     pub cases: Option<Arc<Cases>>,
     /// Settings of the `compression` directives.
     pub compression: Option<Compression>,
-    /// Filters declared with `filter opentelemetry`.
-    pub filters: Box<[Arc<Filter>]>,
+    /// The proxy's filters, in the order in which they run.
+    pub filters: Box<[Arc<FilterEntry>]>,
     /// Status codes counted as errors (`http-err-codes`) and failures (`http-fail-codes`).
     pub status_codes: model::StatusCodes,
     /// Statistics counters.
@@ -185,8 +187,8 @@ pub struct Backend {
     pub cases: Option<Arc<Cases>>,
     /// Settings of the `compression` directives.
     pub compression: Option<Compression>,
-    /// Filters declared with `filter opentelemetry`.
-    pub filters: Box<[Arc<Filter>]>,
+    /// The proxy's filters, in the order in which they run.
+    pub filters: Box<[Arc<FilterEntry>]>,
     /// `stick` rules in order.
     pub stick: Vec<Stick>,
     /// Servers in configuration order, followed by those added through the runtime API.

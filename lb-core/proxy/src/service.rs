@@ -7,8 +7,9 @@
 use crate::exchange::Exchange;
 use crate::proxy::Page;
 use crate::rule::Message;
+use std::cell::RefCell;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// Target size of a body chunk in bytes. [`Pieces::next`] should stop soon after reaching it.
 pub const PIECE: usize = 8 * 1024;
@@ -53,25 +54,31 @@ impl std::fmt::Debug for Choice {
     }
 }
 
-/// Function that returns the calling thread's instance of the selected built-in service, such as the
-/// statistics page. Returns `None` outside traffic threads.
-pub(crate) type ServiceResolver = fn(&Choice) -> Option<Arc<dyn Service>>;
-
-static RESOLVER: OnceLock<ServiceResolver> = OnceLock::new();
-
-/// Installs the function that looks up built-in services, such as the statistics page. Only the first call
-/// has an effect.
+/// Supplies the services that need the runtime API's context, which is defined above this crate: the
+/// statistics page and the Prometheus exporter.
 #[doc(hidden)]
-pub fn set_resolver(finder: ServiceResolver) {
-    let _ = RESOLVER.set(finder);
+pub trait BuiltInServices {
+    fn page(&self, page: &Arc<Page>) -> Arc<dyn Service>;
+    fn exporter(&self) -> Arc<dyn Service>;
+}
+
+thread_local! {
+    static BUILT_IN: RefCell<Option<Box<dyn BuiltInServices>>> = const { RefCell::new(None) };
+}
+
+/// Installs the built-in services of the calling traffic thread.
+#[doc(hidden)]
+pub fn attach(services: Box<dyn BuiltInServices>) {
+    BUILT_IN.set(Some(services));
 }
 
 /// Resolves `choice` to a service. Built-in services are only available on traffic threads.
 pub(crate) fn find(choice: &Choice) -> Option<Arc<dyn Service>> {
-    if let Choice::Own(service) = choice {
-        return Some(Arc::clone(service));
-    }
-    RESOLVER.get().and_then(|finder| finder(choice))
+    BUILT_IN.with_borrow(|built_in| match choice {
+        Choice::Own(service) => Some(Arc::clone(service)),
+        Choice::Page(page) => Some(built_in.as_ref()?.page(page)),
+        Choice::Exporter => Some(built_in.as_ref()?.exporter()),
+    })
 }
 
 /// The response of a service.

@@ -6,6 +6,7 @@ use super::command::{self, Action, Call, Command, Outcome, RestrictedMode, RingS
 use super::{Authority, Change, Context, Level, Local, line, suggest};
 use crate::compile::Plan;
 use crate::extension::{self, LONGEST_PAYLOAD};
+use crate::module::{CommandOutput, CommandSpec};
 use crate::service::{PIECE, Pieces};
 use std::io;
 use std::time::{Duration, Instant};
@@ -293,7 +294,16 @@ impl Session<'_> {
         let local = words.first().is_some_and(|word| word == LOCAL_PREFIX);
         let words = if local { words.get(1..).unwrap_or_default() } else { words };
         let extension = &self.context.extension;
-        let Some(command) = command::find(words) else {
+        // A module's command takes precedence over a shorter one that its words begin with.
+        let of_module = CommandSpec::find(words);
+        let is_hidden = |command: &command::Command| {
+            of_module.is_some_and(|(spec, _)| spec.words.len() > command.words.len())
+        };
+        let Some(command) = command::find(words).filter(|command| !is_hidden(command)) else {
+            if let Some((spec, args)) = of_module {
+                let outcome = self.run_module_command(spec, args, words, local).await;
+                return self.print(outcome, out, stream).await;
+            }
             match extension.command(words) {
                 Some(added) => self.execute_extension(added, local, words, payload, out).await,
                 None => self.message(6, &suggest::unknown(words, extension), out),
@@ -327,6 +337,56 @@ impl Session<'_> {
             }
             outcome = self.run_command(command, words, payload, options).await;
         }
+        let is_over = self.print(outcome, out, stream).await?;
+        if let Some(why) = stale.filter(|_| command::warns_if_stale(words)) {
+            out.push_str(&format!("# this output may be stale: {why}\n"));
+        }
+        Ok(is_over)
+    }
+
+    /// Runs the command `words` of a module, and then on the other nodes if it is a broadcast command.
+    async fn run_module_command(
+        &self,
+        spec: &CommandSpec,
+        args: &[String],
+        words: &[String],
+        local: bool,
+    ) -> Outcome {
+        let authority = &self.context.authority;
+        let is_broadcast = spec.is_broadcast && !local && authority.is_shared();
+        if spec.level > self.level {
+            return Outcome::Error(DENIED.into());
+        }
+        if is_broadcast && !self.cluster_write {
+            return Outcome::Error(format!(
+                "{NEEDS_CLUSTER_WRITE} Prefix a command with '{LOCAL_PREFIX}' to change this node only."
+            ));
+        }
+        let output = (spec.run)(&self.context.stage.plan(), args);
+        let outcome = match output {
+            CommandOutput::Dump(text) => Outcome::Dump(text),
+            CommandOutput::Chunks(pieces) => Outcome::Chunks(pieces),
+            CommandOutput::Info(text) => Outcome::Info(text),
+            CommandOutput::Error(text) => Outcome::Error(text),
+            CommandOutput::Deferred(result) => result.await.map(Outcome::Info).into(),
+            _ => Outcome::Dump(String::new()),
+        };
+        if is_broadcast
+            && !matches!(outcome, Outcome::Error(_))
+            && let Err(text) = authority.broadcast(words, Instant::now() + COMMIT_TIMEOUT).await
+        {
+            return Outcome::Error(text);
+        }
+        outcome
+    }
+
+    /// Writes the outcome of a command. Returns true if the session reads no further commands.
+    async fn print(
+        &mut self,
+        outcome: Outcome,
+        out: &mut String,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<bool> {
         match outcome {
             Outcome::Dump(text) => out.push_str(&text),
             Outcome::Info(text) => self.message(6, &text, out),
@@ -351,9 +411,6 @@ impl Session<'_> {
             },
             // Nothing to do here: `run_command` has already applied these state changes.
             Outcome::Change(_) | Outcome::ChangeWithMessage(..) => {}
-        }
-        if let Some(why) = stale.filter(|_| command::warns_if_stale(words)) {
-            out.push_str(&format!("# this output may be stale: {why}\n"));
         }
         Ok(false)
     }

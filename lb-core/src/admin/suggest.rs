@@ -2,6 +2,7 @@
 
 use super::command::{ALWAYS_SHOWN, COMMANDS, Command};
 use crate::extension::Extension;
+use crate::module;
 use std::collections::HashSet;
 
 /// Returns the output of `help` for the given arguments.
@@ -28,17 +29,16 @@ struct HelpEntry {
     doc: &'static str,
 }
 
-/// Returns two lists of help entries: the commands sorted by name, including those added by `extension`,
+/// Returns two lists of help entries: the commands sorted by name, including those of modules and of `extension`,
 /// and the commands that are always shown at the end of the help output.
 fn lines(extension: &Extension) -> (Vec<HelpEntry>, Vec<HelpEntry>) {
     let own = COMMANDS.iter().map(|&Command { words, usage, doc, .. }| HelpEntry { words, usage, doc });
     let mut named: Vec<_> = own.collect();
     let always = named.split_off(COMMANDS.len() - ALWAYS_SHOWN);
-    if !extension.commands.is_empty() {
-        let added = extension.commands.iter().map(|added| (added.words, added.usage, added.doc));
-        named.extend(added.map(|(words, usage, doc)| HelpEntry { words, usage, doc }));
-        named.sort_by_key(|line| line.words);
-    }
+    let of_modules = module::rows(|module| module.commands).map(|spec| (spec.words, spec.usage, spec.doc));
+    let added = extension.commands.iter().map(|added| (added.words, added.usage, added.doc));
+    named.extend(of_modules.chain(added).map(|(words, usage, doc)| HelpEntry { words, usage, doc }));
+    named.sort_by_key(|line| line.words);
     (named, always)
 }
 

@@ -1,38 +1,36 @@
 //! The control thread, which runs background work that must not delay traffic: health checks, email alerts,
-//! DNS resolution and forwarding to ring servers.
+//! DNS resolution, forwarding to ring servers and the tasks of modules.
 //!
 //! The thread has its own runtime and starts with the first configuration that needs it. Across a reload,
 //! the tasks of unchanged servers continue, so that no server is checked twice.
 
-use super::{Mailboxes, Phase, Shared, Yielding, discovered};
-use crate::acme::run::{self as acme, AcmeAction, ApplyAction, IsLeader};
-use crate::admin::{ActivePlan, Authority, COMMIT_TIMEOUT, Change, PatternEdit, Requester};
+use super::host::EngineHost;
+use super::{Mailboxes, Phase, Shared, Yielding};
+use crate::admin::Change;
 use crate::check::ProbePolicy;
 use crate::check::driver::Drivers;
 use crate::compile::Plan;
-use crate::discover::run as discover;
 use crate::listen::{self, ListenerProber};
-use crate::log::{self, deliver::Outlets};
+use crate::log::deliver::Outlets;
 use crate::mail::deliver;
+use crate::module::{self, Task, TaskSpec};
 use crate::ocsp_update;
-use crate::otel::deliver as traces;
 use crate::peers::run as peers;
 use crate::resolve::Resolvers;
-use crate::tls::{Edit, Kind, Secret};
+use crate::tls::Edit;
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 
 /// Interval for polling whether the traffic threads have exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long an exiting process waits for the final span export, which itself times out after one
-/// second.
+/// How long an exiting process waits for the final output of modules, which have one second.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// Handle to the control thread, which is started lazily by the first plan that needs it.
@@ -43,7 +41,7 @@ pub(super) struct Control {
     flush_tx: Mutex<Option<UnboundedSender<FlushRequest>>>,
 }
 
-/// A request to export pending spans. The control thread drops it when the export is done.
+/// A request to export the pending output of modules. The control thread drops it when that is done.
 type FlushRequest = mpsc::Sender<Infallible>;
 
 impl Control {
@@ -51,12 +49,11 @@ impl Control {
         Self { probes, running: AtomicBool::new(false), flush_tx: Mutex::default() }
     }
 
-    /// Exports the spans of finished requests before the process exits. Blocks briefly if tracing
-    /// is configured.
-    pub(super) fn flush(&self, plan: &Plan) {
+    /// Exports the pending output of modules before the process exits.
+    pub(super) fn flush(&self) {
         let calls = self.flush_tx.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (call, done) = mpsc::channel();
-        if traces::is_needed(plan) && calls.is_some_and(|calls| calls.send(call).is_ok()) {
+        if calls.is_some_and(|calls| calls.send(call).is_ok()) {
             let _ = done.recv_timeout(FLUSH_TIMEOUT);
         }
     }
@@ -74,12 +71,10 @@ impl Control {
         let idle = plan.resolvers.is_empty()
             && plan.peers.is_empty()
             && plan.outlets.is_empty()
-            && plan.acmes.is_empty()
             && plan.store.updates.is_empty()
             && !checks
             && !commands
-            && !traces::is_needed(plan)
-            && discovered::lines(plan).is_empty()
+            && !module_tasks().any(|spec| (spec.is_needed)(plan))
             && !probed;
         if idle || self.running.load(Ordering::Relaxed) {
             return Ok(());
@@ -93,8 +88,10 @@ impl Control {
             phase: shared.phase.subscribe(),
             probes: Arc::clone(&self.probes),
             errands: shared.admin.errands.clone(),
-            stage: Arc::clone(&shared.admin.stage),
-            authority: Arc::clone(&shared.admin.authority),
+            host: EngineHost {
+                stage: Arc::clone(&shared.admin.stage),
+                authority: Arc::clone(&shared.admin.authority),
+            },
             shutdown_guard,
             alive: Arc::clone(&shared.alive),
             flush_rx,
@@ -118,8 +115,7 @@ struct ControlThread {
     phase: watch::Receiver<Phase>,
     probes: Arc<dyn ProbePolicy>,
     errands: Mailboxes,
-    stage: Arc<ActivePlan>,
-    authority: Arc<dyn Authority>,
+    host: EngineHost,
     /// Never used to send. The engine's shutdown waits until this sender has been dropped.
     shutdown_guard: mpsc::Sender<Infallible>,
     /// Number of traffic threads still running.
@@ -135,27 +131,14 @@ impl ControlThread {
         let mut checks = Drivers::new(Arc::clone(&self.probes));
         let mut sections = ResolverTasks::default();
         let mut outlets = Outlets::default();
-        let mut traces = traces::Tasks::default();
+        let mut modules: Vec<Box<dyn Task>> =
+            module_tasks().map(|spec| (spec.start)(Rc::new(self.host.clone()))).collect();
         let mut peers = peers::Sections::default();
         let mut watched = None;
-        let mut acme_tasks = acme::Tasks::default();
-        let stage = Arc::clone(&self.stage);
         let mut responses = ocsp_update::OcspUpdater::default();
-        let of_responses = Arc::clone(&self.stage);
+        let of_responses = Arc::clone(&self.host.stage);
         let set_ocsp_response: ocsp_update::InstallResponse =
             Rc::new(move |response| of_responses.with(|plan| Change::Tls(Edit::Vouch(response)).apply(plan)));
-        let authority = Arc::clone(&self.authority);
-        let speaks: IsLeader = {
-            let authority = Arc::clone(&authority);
-            Rc::new(move || authority.speaks())
-        };
-        let mut directories = discover::Tasks::default();
-        let of_directories = Arc::clone(&self.stage);
-        let change: discover::ApplyChanges =
-            Rc::new(move |line, steps| discovered::apply_steps(&of_directories, line, steps));
-        let make: ApplyAction = Rc::new(move |deed| {
-            Box::pin(apply_acme_action(Arc::clone(&stage), Arc::clone(&authority), deed))
-        });
         loop {
             self.reloads.borrow_and_update();
             let yielding = Yielding::begin();
@@ -168,11 +151,9 @@ impl ControlThread {
             crate::http_client::configure(&plan.http_client);
             sections.serve(&plan);
             outlets.serve(&plan);
-            traces.serve(&plan);
             peers.serve(&plan);
             responses.serve(&plan, &set_ocsp_response);
-            acme_tasks.serve(plan.generation, &plan.acmes, &make, &speaks);
-            directories.serve(&discovered::lines(&plan), &change);
+            modules.iter_mut().for_each(|task| task.update(&plan));
             checks.serve(&plan);
             plan.backends
                 .load()
@@ -182,19 +163,26 @@ impl ControlThread {
             drop((plan, yielding));
             tokio::select! {
                 // Handle a pending reload before shutdown: the new configuration may already have served
-                // requests whose OpenTelemetry spans must be exported.
+                // requests whose output must be exported.
                 biased;
                 Ok(()) = self.reloads.changed() => {}
                 Ok(()) = revised.changed() => {}
                 Some(call) = self.flush_rx.recv() => {
-                    std::mem::take(&mut traces).finish().await;
+                    flush(&mut modules).await;
                     drop(call);
                 }
                 // An error means that the engine was dropped, which also ends the loop.
                 _ = self.phase.wait_for(|phase| *phase >= Phase::Draining) => break,
             }
         }
-        drop((checks, peers, acme_tasks, responses, directories));
+        drop((checks, peers, responses));
+        modules.retain(|task| task.has_output());
+        self.finish(modules).await;
+    }
+
+    /// Hands the stick tables to the next process, exports the last output of `modules` and waits for the
+    /// engine to stop.
+    async fn finish(mut self, mut modules: Vec<Box<dyn Task>>) {
         for section in &self.plan.load().peers {
             let (section, held) = (Arc::clone(section), self.shutdown_guard.clone());
             crate::task::spawn_local(async move {
@@ -202,9 +190,9 @@ impl ControlThread {
                 drop(held);
             });
         }
-        if !traces.is_empty() {
-            // Wait for the traffic threads to finish their last requests, so that those OpenTelemetry spans
-            // are exported too, unless a flush is requested first.
+        if !modules.is_empty() {
+            // Wait for the traffic threads to finish their last requests, so that the output of those is
+            // exported too, unless a flush is requested first.
             let mut call = None;
             while call.is_none() && self.alive.load(Ordering::Acquire) > 0 {
                 tokio::select! {
@@ -212,7 +200,7 @@ impl ControlThread {
                     Some(called) = self.flush_rx.recv() => call = Some(called),
                 }
             }
-            traces.finish().await;
+            flush(&mut modules).await;
             drop(call);
         }
         drop(self.flush_rx);
@@ -237,31 +225,16 @@ impl ControlThread {
     }
 }
 
-/// Applies an action requested by an ACME task.
-async fn apply_acme_action(
-    stage: Arc<ActivePlan>,
-    authority: Arc<dyn Authority>,
-    deed: AcmeAction,
-) -> Result<(), String> {
-    let (list, edit) = match deed {
-        // Replicate the challenge response, since the CA may query any node.
-        AcmeAction::AddChallenge(map, token, print) => {
-            (map, PatternEdit::Add { version: None, entries: vec![(token, Some(print))] })
-        }
-        AcmeAction::RemoveChallenge(map, token) => (map, PatternEdit::Delete { key: token }),
-        AcmeAction::Event(text) => {
-            log::publish_event(&stage.plan().rings, &text);
-            return Ok(());
-        }
-        AcmeAction::Certificate(name, text) => {
-            let change = Change::Tls(Edit::Replace(name.clone(), Secret(text)));
-            stage.with(|plan| change.apply(plan))?;
-            authority.spread(stage.plan().store.copies(&Edit::Commit(Kind::Certificate, name)));
-            return Ok(());
-        }
-    };
-    let by = Requester { socket: "acme".into(), ..Requester::default() };
-    authority.propose(&stage, Change::Patterns { list, edit }, &by, Instant::now() + COMMIT_TIMEOUT).await
+fn module_tasks() -> impl Iterator<Item = TaskSpec> {
+    module::all().iter().filter_map(|module| module.task)
+}
+
+/// Exports the pending output of all tasks concurrently.
+async fn flush(modules: &mut [Box<dyn Task>]) {
+    let flushes: Vec<_> = modules.iter_mut().map(|task| crate::task::spawn_local(task.flush())).collect();
+    for flush in flushes {
+        let _ = flush.await;
+    }
 }
 
 /// The `resolvers` sections whose tasks are running.

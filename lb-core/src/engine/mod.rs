@@ -9,7 +9,7 @@
 //! and wake their connections, so that idle ones can close.
 
 mod control;
-mod discovered;
+mod host;
 mod threads;
 mod yielding;
 
@@ -28,7 +28,7 @@ use crate::compile::{self, Plan};
 use crate::extension::Extension;
 use crate::listen::{self, ForwardedSession, Sockets};
 use crate::thread::ThreadJob;
-use crate::{admin, clock, process, service, stats};
+use crate::{admin, clock, process, stats};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use pingora_core::server::configuration::ServerConf;
@@ -106,7 +106,6 @@ pub struct Engine {
 impl Engine {
     /// Starts the traffic threads for `plan` on sockets created by [`crate::listen::bind`].
     pub fn start(plan: Arc<Plan>, sockets: Sockets, hooks: Hooks) -> io::Result<Self> {
-        service::set_resolver(threads::service);
         let threads = plan.threads;
         let Hooks { thread_start, authority, process, probes, admin_timeout: timeout, extension } = hooks;
         let bufsize = plan.bufsize;
@@ -171,10 +170,10 @@ impl Engine {
         });
     }
 
-    /// Exports pending OpenTelemetry spans, for a process that is about to exit without stopping its
-    /// traffic threads. Blocks for up to about a second, or not at all if no tracing filter is configured.
+    /// Exports the pending output of modules, such as OpenTelemetry spans, for a process that is about to exit
+    /// without stopping its traffic threads. Blocks for up to about a second.
     pub fn flush(&self) {
-        self.control.flush(&self.shared.plan.load());
+        self.control.flush();
     }
 
     /// Stops the engine and terminates all connections immediately.

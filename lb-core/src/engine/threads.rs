@@ -11,7 +11,8 @@ use crate::http::work;
 use crate::listen::{self, Acceptors};
 use crate::plan::current;
 use crate::process;
-use crate::service::{Choice, Service};
+use crate::proxy::Page;
+use crate::service::{self, BuiltInServices, Service};
 use crate::sessions;
 use crate::stats::page::PageService;
 use crate::stats::prometheus::Exporter;
@@ -30,14 +31,17 @@ thread_local! {
     static ADMIN: RefCell<Option<Arc<admin::Context>>> = const { RefCell::new(None) };
 }
 
-/// Instantiates the selected statistics service. Returns `None` outside traffic threads.
-pub(super) fn service(choice: &Choice) -> Option<Arc<dyn Service>> {
-    let admin = admin()?;
-    Some(match choice {
-        Choice::Page(page) => Arc::new(PageService { page: Arc::clone(page), admin }),
-        Choice::Exporter => Arc::new(Exporter { admin }),
-        Choice::Own(service) => Arc::clone(service),
-    })
+/// The statistics services, which work on the runtime API's context.
+struct Statistics(Arc<admin::Context>);
+
+impl BuiltInServices for Statistics {
+    fn page(&self, page: &Arc<Page>) -> Arc<dyn Service> {
+        Arc::new(PageService { page: Arc::clone(page), admin: Arc::clone(&self.0) })
+    }
+
+    fn exporter(&self) -> Arc<dyn Service> {
+        Arc::new(Exporter { admin: Arc::clone(&self.0) })
+    }
 }
 
 /// Returns the runtime API context, or `None` outside traffic threads.
@@ -108,6 +112,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>) {
     let mut phases = shared.phase.subscribe();
     set_phase(*phases.borrow_and_update());
     ADMIN.set(Some(Arc::clone(&shared.admin)));
+    service::attach(Box::new(Statistics(Arc::clone(&shared.admin))));
     let mut reloads = shared.reloads.subscribe();
     reloads.mark_unchanged();
     let mut acceptors = Acceptors::default();

@@ -426,7 +426,7 @@ pub static COLUMNS: &[Column] = &[
     column("reqbout", b"MCP", "Request bytes sent"),
     column("resbin", b"MCP", "Response bytes received"),
     column("resbout", b"MCP", "Response bytes sent"),
-    column("cache_hint_hits", b"MCP", "Cache hint hits"),
+    counter!("cache_hint_hits", "Cache hint hits", c => c.cache_hint_hits.get(), hf hb),
     column("-", b"MGP", "Separator between the core columns and the module columns")
         .f(|_| Value::Str("-".into())).b(|_| Value::Str("-".into())).s(|_, _| Value::Str("-".into()))
         .l(|_, _| Value::Str("-".into())),

@@ -64,6 +64,10 @@ fn none(_: &Source<'_>) -> Value {
     Value::None
 }
 
+fn compression_limit(source: &Source<'_>) -> Value {
+    Value::U32(source.plan.config.modules.compression.rate.try_into().unwrap_or(u32::MAX))
+}
+
 /// Reader for fields that are always 0 in lb, such as the number of forwarded logs.
 fn zero(_: &Source<'_>) -> Value {
     Value::U32(0)
@@ -154,7 +158,7 @@ pub static FIELDS: &[Field] = &[
     field("SslCacheMisses", b"MCP", "TLS session cache misses", ssl_cache_lookups),
     field("CompressBpsIn", b"MRP", "Bytes before compression over the last second", |_| sum(&live().threads.compressing)),
     field("CompressBpsOut", b"MRP", "Bytes after compression over the last second", |_| sum(&live().threads.compressed)),
-    field("CompressBpsRateLim", b"CLP", "Limit on CompressBpsOut, 0 for none", zero),
+    field("CompressBpsRateLim", b"CLP", "Limit on compressed bytes per second, 0 for none", compression_limit),
     field("ZlibMemUsage", b"MGP", "Memory used for compression, in bytes", none),
     field("MaxZlibMemUsage", b"CLP", "Limit on memory used for compression, in bytes, 0 for none", none),
     field("Tasks", b"MGP", "Number of tasks, including sleeping ones", |_| sum(&live().threads.tasks)),

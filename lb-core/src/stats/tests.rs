@@ -186,6 +186,7 @@ pub(crate) fn plan() -> Arc<Plan> {
     ];
     Arc::new(Plan {
         http_client: Arc::default(),
+        modules: Default::default(),
         caches: Vec::new(),
         peers: Vec::new(),
         tables: Default::default(),
@@ -309,8 +310,9 @@ fn values_match_haproxy() {
     assert_eq!(skipped, NOT_COUNTED.iter().map(ToString::to_string).collect());
 }
 
-/// Frontend columns that HAProxy 3.2 prints and 2.6 does not.
-const NEWER: [&str; 5] = [
+/// Columns that later versions of HAProxy print and 2.6 does not.
+const NEWER: [&str; 6] = [
+    ".cache_hint_hits.1:MCP:u64:0",
     ".sess_other.1:MCP:u64:0",
     ".h1sess.1:MCP:u64:0",
     ".h1req.1:MCP:u64:0",

@@ -57,11 +57,22 @@ forward! {
     deflateInit2_(
         level: c_int, method: c_int, window: c_int, memory: c_int, strategy: c_int, version: *const c_char, size: c_int
     );
-    deflateParams(level: c_int, strategy: c_int);
     deflateSetDictionary(dictionary: *const u8, length: uInt);
     inflate(flush: c_int);
     inflateEnd();
     inflateInit2_(window: c_int, version: *const c_char, size: c_int);
     inflateReset2(window: c_int);
     inflateSetDictionary(dictionary: *const u8, length: uInt);
+}
+
+/// flate2 calls this function with a null output pointer, and panics on the error that zlib then returns. An
+/// empty buffer is accepted if no output is pending.
+pub unsafe extern "C" fn deflateParams(stream: *mut z_stream, level: c_int, strategy: c_int) -> c_int {
+    // SAFETY: as in `forward`. A dangling pointer is valid for a buffer of length 0.
+    unsafe {
+        if let Some(stream) = stream.as_mut().filter(|stream| stream.next_out.is_null()) {
+            (stream.next_out, stream.avail_out) = (std::ptr::dangling_mut(), 0);
+        }
+        rust::deflateParams(stream.cast(), level, strategy)
+    }
 }

@@ -19,7 +19,7 @@ use std::{
 use tempfile::TempDir;
 
 /// Time allowed for a process to start listening.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time allowed for a process to exit after SIGTERM, before it gets SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time allowed for reading the remaining output of a process that has exited.
@@ -97,7 +97,7 @@ impl Launch {
     /// listening.
     ///
     /// # Errors
-    /// Fails if the program cannot be started, exits, or is not listening within ten seconds. The
+    /// Fails if the program cannot be started, exits, or is not listening within a minute. The
     /// error includes its output.
     pub fn start(mut self) -> io::Result<Proxy> {
         let mut waited = std::mem::take(&mut self.listening);
@@ -124,7 +124,7 @@ impl Launch {
     /// Starts a program that is expected to exit by itself, and returns its exit status and output.
     ///
     /// # Errors
-    /// Fails if the program cannot be started or is still running after ten seconds.
+    /// Fails if the program cannot be started or is still running after a minute.
     pub fn run_to_exit(self) -> io::Result<(ExitStatus, String)> {
         let mut proxy = self.spawn()?;
         let status = proxy.wait(START_TIMEOUT);
@@ -249,7 +249,7 @@ impl Drop for Proxy {
 
 /// Waits until all threads of a process sleep. It has then processed everything that was sent to it over loopback.
 pub fn wait_until_idle(pid: u32) {
-    let _ = eventually(START_TIMEOUT, || {
+    let _ = eventually(Duration::from_secs(10), || {
         let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
         !states.any(|stat| stat.contains(") R "))

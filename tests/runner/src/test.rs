@@ -26,6 +26,7 @@ const CPU_BOUND: &[&str] = &[
 const ALONE: &[&str] = &[
     "process::reload::load::",
     "reloads::no_request_fails",
+    "vip::pair::survivor_serves_alone",
     "vip::takeover::connections_outlive",
     "vip::takeover::no_new_connection",
     "wire::haproxy_matches_the_recording",

@@ -10,6 +10,7 @@ mod text;
 mod time;
 
 use super::Type;
+use crate::extension::{self, Word};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -40,7 +41,7 @@ const fn converter(
 
 /// Returns an iterator over all converters.
 pub fn all() -> impl Iterator<Item = &'static Converter> {
-    let families = [
+    const FAMILIES: [&[Converter]; 8] = [
         arithmetic::CONVERTERS,
         binary::CONVERTERS,
         text::CONVERTERS,
@@ -50,7 +51,18 @@ pub fn all() -> impl Iterator<Item = &'static Converter> {
         map::CONVERTERS,
         table::CONVERTERS,
     ];
-    families.into_iter().flatten()
+    static ADDED: LazyLock<Vec<Converter>> = LazyLock::new(|| {
+        let added = extension::words().filter_map(|word| match word {
+            Word::Converter { name, input, output }
+                if FAMILIES.into_iter().flatten().all(|row| row.name != name) =>
+            {
+                Some(converter(name, extension::ARGUMENTS, input, output, extension::DOC))
+            }
+            _ => None,
+        });
+        added.collect()
+    });
+    FAMILIES.into_iter().flatten().chain(ADDED.iter())
 }
 
 /// Looks up a converter by name.

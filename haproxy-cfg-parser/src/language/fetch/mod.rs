@@ -8,6 +8,7 @@ mod l6;
 mod l7;
 
 use super::Type;
+use crate::extension::{self, Word};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -32,9 +33,18 @@ const fn fetch(name: &'static str, args: &'static str, output: Type, reach: u32,
 
 /// Returns an iterator over all sample fetches.
 pub fn all() -> impl Iterator<Item = &'static Fetch> {
-    [internal::FETCHES, l4::FETCHES, counters::FETCHES, l5::FETCHES, l6::FETCHES, l7::FETCHES]
-        .into_iter()
-        .flatten()
+    const FAMILIES: [&[Fetch]; 6] =
+        [internal::FETCHES, l4::FETCHES, counters::FETCHES, l5::FETCHES, l6::FETCHES, l7::FETCHES];
+    static ADDED: LazyLock<Vec<Fetch>> = LazyLock::new(|| {
+        let added = extension::words().filter_map(|word| match word {
+            Word::Fetch(name, output) if FAMILIES.into_iter().flatten().all(|row| row.name != name) => {
+                Some(fetch(name, extension::ARGUMENTS, output, super::reach::ALWAYS, extension::DOC))
+            }
+            _ => None,
+        });
+        added.collect()
+    });
+    FAMILIES.into_iter().flatten().chain(ADDED.iter())
 }
 
 /// Looks up a sample fetch by name.

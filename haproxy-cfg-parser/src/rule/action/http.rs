@@ -11,7 +11,7 @@ pub(super) const ACTION_SPECS: &[ActionSpec] = &[
     action("allow", HTTP, "", none, "Accepts the message and skips the remaining rules.", "allow"),
     action("auth", REQUEST, "[realm TEXT]", auth, "Responds with an authentication challenge.", "auth realm x"),
     action("cache-store", RESPONSE, "NAME", cache, "Stores the response in a cache.", "cache-store c"),
-    action("cache-use", REQUEST, "NAME", cache, "Serves the request from a cache if possible.", "cache-use c"),
+    action("cache-use", REQUEST, "NAME [no-early-hints]", crate::rule::simple::cache_use, "Serves the request from a cache if possible.", "cache-use c"),
     action("del-acl", HTTP, "(FILE) FORMAT", map_key, "Removes a pattern from an ACL loaded from a file.", "del-acl(f) x"),
     action("del-header", HTTP, "NAME [-m METHOD]", del_header, "Removes all headers with a matching name.", "del-header X-A"),
     action("del-headers-bin", HTTP, "EXPR [prefix TEXT]", bin_headers, "Removes the headers whose names are given in binary form.", "del-headers-bin var(txn.h)"),

@@ -6,59 +6,11 @@ mod http;
 mod shared;
 
 use super::Reader;
+use crate::extension::{self, Word};
+pub use crate::language::Ruleset;
 use crate::model::ActionArg;
 use std::collections::HashMap;
 use std::sync::LazyLock;
-
-/// One of a proxy's lists of TCP or HTTP rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(u8)]
-pub enum Ruleset {
-    /// `tcp-request connection` rules.
-    TcpConnection,
-    /// `tcp-request session` rules.
-    TcpSession,
-    /// `tcp-request content` rules.
-    TcpContent,
-    /// `tcp-response content` rules.
-    TcpResponse,
-    /// `http-request` rules.
-    HttpRequest,
-    /// `http-response` rules.
-    HttpResponse,
-    /// `http-after-response` rules.
-    HttpAfterResponse,
-}
-
-impl Ruleset {
-    /// All rule sets.
-    pub const ALL: [Self; 7] = [
-        Self::TcpConnection,
-        Self::TcpSession,
-        Self::TcpContent,
-        Self::TcpResponse,
-        Self::HttpRequest,
-        Self::HttpResponse,
-        Self::HttpAfterResponse,
-    ];
-
-    /// Returns the keyword that starts a rule of this set, e.g. `http-request`.
-    pub fn keyword(self) -> &'static str {
-        match self {
-            Self::TcpConnection => "tcp-request connection",
-            Self::TcpSession => "tcp-request session",
-            Self::TcpContent => "tcp-request content",
-            Self::TcpResponse => "tcp-response content",
-            Self::HttpRequest => "http-request",
-            Self::HttpResponse => "http-response",
-            Self::HttpAfterResponse => "http-after-response",
-        }
-    }
-
-    const fn bit(self) -> u8 {
-        1 << self as u8
-    }
-}
 
 const CONNECTION: u8 = Ruleset::TcpConnection.bit();
 const SESSION: u8 = Ruleset::TcpSession.bit();
@@ -113,22 +65,30 @@ pub struct Action {
 }
 
 static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
-    let rows = [shared::ACTION_SPECS, http::ACTION_SPECS, connection::ACTION_SPECS].into_iter().flatten();
-    rows.flat_map(|row| {
-        let rulesets = Ruleset::ALL.into_iter().filter(|ruleset| row.rulesets & ruleset.bit() != 0);
-        rulesets.map(|ruleset| Action {
-            // The table is built once per process, so the leak is bounded.
-            full_name: Box::leak(format!("{} {}", ruleset.keyword(), row.name).into_boxed_str()),
-            name: row.name,
-            ruleset,
-            parens: row.usage.starts_with('('),
-            usage: row.usage,
-            doc: row.doc,
-            example: format!("{} {}", ruleset.keyword(), row.example),
-            parse: row.parse,
+    let own = [shared::ACTION_SPECS, http::ACTION_SPECS, connection::ACTION_SPECS].into_iter().flatten();
+    let added = extension::words().filter_map(|word| match word {
+        Word::Action(name, ruleset) if own.clone().all(|row| row.name != name) => {
+            Some(action(name, ruleset.bit(), "[ARG...]", super::simple::words, extension::DOC, name))
+        }
+        _ => None,
+    });
+    let added: Vec<ActionSpec> = added.collect();
+    own.chain(&added)
+        .flat_map(|row| {
+            let rulesets = Ruleset::ALL.into_iter().filter(|ruleset| row.rulesets & ruleset.bit() != 0);
+            rulesets.map(|ruleset| Action {
+                // The table is built once per process, so the leak is bounded.
+                full_name: Box::leak(format!("{} {}", ruleset.keyword(), row.name).into_boxed_str()),
+                name: row.name,
+                ruleset,
+                parens: row.usage.starts_with('('),
+                usage: row.usage,
+                doc: row.doc,
+                example: format!("{} {}", ruleset.keyword(), row.example),
+                parse: row.parse,
+            })
         })
-    })
-    .collect()
+        .collect()
 });
 
 /// Returns an iterator over all actions, with one entry per rule set that allows the action.

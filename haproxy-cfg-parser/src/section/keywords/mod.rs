@@ -81,6 +81,7 @@ pub(crate) fn rows() -> Vec<Row> {
     add(&mut rows, "global", tune::KEYWORDS);
     add(&mut rows, "proxy", proxy::KEYWORDS);
     add(&mut rows, "proxy", timeout::KEYWORDS);
+    add(&mut rows, "proxy", super::proxy::filter::added());
     add(&mut rows, "cluster", cluster::KEYWORDS);
     add(&mut rows, "resolvers", resolvers::KEYWORDS);
     add(&mut rows, "userlist", userlist::KEYWORDS);

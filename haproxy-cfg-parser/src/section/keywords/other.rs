@@ -55,10 +55,16 @@ pub(crate) const SECTIONS: &[Section] = &[
         row("table", peers::table, "Declares a replicated stick table.", "table t type ip size 1k store gpc0"),
     ]},
     Section { name: "cache", doc: "An in-memory cache for small HTTP responses.", missing_name_error: Some(" : 'cache' expects a <name> argument"), unknown_keyword_error: " : unknown keyword '{}' in 'cache' section", open: cache::open, keywords: &[
+        row("collapse-requests", cache::option, "Whether concurrent misses for one URL share a request to the server.", "collapse-requests on timeout 5s"),
+        row("early-hints", cache::option, "Whether Link headers are kept and sent as 103 Early Hints on a miss.", "early-hints on ratio 25"),
         row("max-age", cache::line, "Maximum lifetime of a cache entry, in seconds.", "max-age 60"),
         row("max-object-size", cache::line, "Maximum size of a cached response, in bytes.", "max-object-size 1000"),
         row("max-secondary-entries", cache::line, "Maximum number of Vary variants per resource.", "max-secondary-entries 10"),
         row("process-vary", cache::line, "Whether responses with a Vary header are cached.", "process-vary on"),
+        row("range-requests", cache::option, "Whether byte ranges are served from cached responses.", "range-requests on"),
+        row("revalidate", cache::option, "Whether expired responses are renewed with conditional requests.", "revalidate on"),
+        row("stale-if-error", cache::option, "Time for which an expired response replaces a server error, in seconds.", "stale-if-error 600"),
+        row("stale-while-revalidate", cache::option, "Time for which an expired response is served while it is refreshed, in seconds.", "stale-while-revalidate 30"),
         row("total-max-size", cache::line, "Size of the cache, in megabytes.", "total-max-size 4"),
     ]},
     Section { name: "ring", doc: "A ring buffer for logs and traces.", missing_name_error: Some(" : missing ring name."), unknown_keyword_error: " : unknown statement '{}'.", open: ring::open, keywords: &[

@@ -23,7 +23,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("tune.bufsize.small", plain::integer, "Size of small buffers, in bytes.", "tune.bufsize.small 1024"),
     row("tune.chksize", plain::integer, "Size of health check buffers; has no effect.", "tune.chksize 16384"),
     row("tune.cli.max-payload-size", plain::integer, "Maximum payload size of a runtime API command.", "tune.cli.max-payload-size 1000"),
-    row("tune.comp.maxlevel", plain::integer, "Maximum compression level.", "tune.comp.maxlevel 1"),
+    row("tune.comp.maxlevel", crate::section::proxy::compression::limit, "Maximum compression level.", "tune.comp.maxlevel 1"),
     row("tune.defaults.purge", plain::flag, "Frees `defaults` sections after parsing.", "tune.defaults.purge"),
     row("tune.disable-fast-forward", plain::flag, "Disables fast-forwarding of data.", "tune.disable-fast-forward"),
     row("tune.disable-zero-copy-forwarding", plain::flag, "Disables zero-copy forwarding.", "tune.disable-zero-copy-forwarding"),

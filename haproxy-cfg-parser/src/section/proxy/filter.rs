@@ -2,7 +2,27 @@
 
 use super::verbatim::store_verbatim;
 use crate::context::{Args, Cx};
+use crate::extension::{self, Word};
 use crate::section::draft::Draft;
+use crate::section::keywords::{BOTH, Keyword, proxy};
+use std::sync::LazyLock;
+
+/// Returns the table entries of the filters that modules add.
+pub(crate) fn added() -> &'static [Keyword<Draft>] {
+    static ADDED: LazyLock<Vec<Keyword<Draft>>> = LazyLock::new(|| {
+        let names = extension::words().filter_map(|word| match word {
+            Word::Filter(name) => Some(format!("filter {name}")),
+            _ => None,
+        });
+        // The table is built once per process, so the leak is bounded.
+        let names =
+            names.filter(|name| proxy::KEYWORDS.iter().all(|row| row.name != name)).map(|name| &*name.leak());
+        names
+            .map(|name| Keyword::new(name, BOTH, store_verbatim, extension::DOC, name).not_in_defaults())
+            .collect()
+    });
+    &ADDED
+}
 
 /// Options of a filter, as (name, whether it takes a value).
 type FilterOptions = &'static [(&'static str, bool)];

@@ -2,7 +2,9 @@
 
 pub(crate) mod acl;
 pub(crate) mod balance;
+pub(crate) mod bandwidth;
 pub(crate) mod check;
+pub(crate) mod compression;
 pub(crate) mod cookie;
 pub(crate) mod discover;
 pub(crate) mod email;
@@ -34,8 +36,14 @@ use crate::suggest::Words;
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
-static INDEX: LazyLock<HashMap<&str, &Keyword<Draft>>> =
-    LazyLock::new(|| proxy::KEYWORDS.iter().chain(timeouts::KEYWORDS).map(|row| (row.name, row)).collect());
+static INDEX: LazyLock<HashMap<&str, &Keyword<Draft>>> = LazyLock::new(|| {
+    proxy::KEYWORDS
+        .iter()
+        .chain(timeouts::KEYWORDS)
+        .chain(filter::added())
+        .map(|row| (row.name, row))
+        .collect()
+});
 
 /// Candidates for spelling suggestions in addition to the keywords in the tables.
 const EXTRA_SUGGESTIONS: [&str; 9] =

@@ -73,21 +73,6 @@ pub(crate) fn send_name_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
     store_verbatim(cx, draft, args);
 }
 
-/// Parses `compression algo NAME...`.
-pub(crate) fn compression_algo(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if !args.has(2) {
-        cx.error(args, 1, "'compression' : parameters expected after 'algo'");
-        return;
-    }
-    let known = ["identity", "gzip", "deflate", "raw-deflate"];
-    if let Some((index, word)) = args.rest(2).into_iter().enumerate().find(|(_, word)| !known.contains(word))
-    {
-        cx.error(args, index + 2, format!("'compression' : '{word}' is not a supported algorithm."));
-        return;
-    }
-    store_verbatim(cx, draft, args);
-}
-
 /// Parses `force-persist` and `ignore-persist`, which require a condition.
 pub(crate) fn conditional(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);

@@ -1,7 +1,7 @@
 //! Executes operators' commands on the cluster thread.
 
 use super::Driver;
-use crate::cluster::{CommandReply, DriverCommand};
+use crate::control::{CommandReply, DriverCommand};
 use crate::raft::{Error, Node, Role};
 use crate::runtime::{now, timeout};
 use crate::state::{Decision, State};

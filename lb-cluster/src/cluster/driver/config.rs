@@ -1,8 +1,8 @@
-//! Settings and shared flags of a `Driver`.
+//! Settings of a `Driver`.
 
-use super::super::View;
 use super::super::members::MainNode;
 use crate::command_replication::RequestQueue;
+use crate::control::{DriverFlags, View};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::health::Health;
@@ -12,25 +12,8 @@ use crate::table_replication::TableReplicator;
 use crate::transport::Identity;
 use crate::vip::{Preference, VipBackend};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::watch;
-
-/// State that a driver publishes in addition to its [`View`].
-#[derive(Debug, Default)]
-pub(crate) struct DriverFlags {
-    /// Whether established connections to the VIPs could continue on this node if it handed the VIPs over.
-    pub(crate) keeps_connections: AtomicBool,
-    /// Whether this node must keep serving after a handover, because clients still reach it until the next
-    /// VIP holder's `notify` command has succeeded.
-    pub(crate) lingers: AtomicBool,
-    /// Whether the node has yet to receive the cluster's state after its start.
-    pub(crate) catching_up: AtomicBool,
-    pub(crate) is_pair: AtomicBool,
-    /// Whether the node holds the VIPs without a quorum, in pair mode.
-    pub(crate) holds_alone: AtomicBool,
-    pub(crate) tie_breaker_down: AtomicBool,
-}
 
 /// The main cluster's Raft node and replicated state, for use by the driver of an additional VIP group.
 #[derive(Clone)]

@@ -1,15 +1,12 @@
 //! Logs leader changes and loss of quorum.
 
 use super::Driver;
+use crate::control::HOW_TO_REJOIN;
 use crate::raft::{Role, Status};
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use lb_core::process::Severity;
 use std::time::Instant;
-
-/// Instructions for a node that is no longer a member.
-pub(crate) const HOW_TO_REJOIN: &str = "this node was removed from the cluster, or the cluster was recovered \
-     without it; to rejoin, stop it, empty its data-dir, start it, and run 'cluster add-node' on another node";
 
 /// Number of election timeouts without a quorum after which the loss is logged.
 const QUORUM_LOSS_TIMEOUTS: u32 = 4;

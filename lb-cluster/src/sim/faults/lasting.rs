@@ -1,6 +1,6 @@
 //! Faults that last until they are repaired, and operator commands issued during them.
 
-use crate::cluster::DriverCommand;
+use crate::control::DriverCommand;
 use crate::sim::disk::FlushLatency;
 use crate::sim::machine::{self, Machine};
 use crate::sim::{Sim, with};

@@ -1,7 +1,7 @@
 //! Operator actions injected as faults: step-downs, membership changes and misconfiguration.
 
 use super::{is_exempt, start_later};
-use crate::cluster::DriverCommand;
+use crate::control::DriverCommand;
 use crate::sim::disk::Disk;
 use crate::sim::world::{ELECTION, MS};
 use crate::sim::{Sim, machine, with};

@@ -1,7 +1,7 @@
 //! Process faults: kills, pauses, resets and graceful stops.
 
 use super::{is_exempt, start_later};
-use crate::cluster::DriverCommand;
+use crate::control::DriverCommand;
 use crate::sim::world::MS;
 use crate::sim::{machine, with};
 

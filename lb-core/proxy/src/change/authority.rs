@@ -52,6 +52,15 @@ pub trait Authority: Send + Sync {
     /// changed them on this node.
     fn spread(&self, _copies: Vec<FileCopy>) {}
 
+    /// Runs a module's command, which has succeeded on this node, on all other nodes.
+    ///
+    /// # Errors
+    /// Names the nodes that did not confirm it by `deadline`.
+    #[doc(hidden)]
+    async fn broadcast(&self, _words: &[String], _deadline: Instant) -> Applied {
+        Ok(())
+    }
+
     /// Returns true if this node runs the tasks that only one node of a cluster may run. The only such task
     /// is ordering ACME certificates.
     fn speaks(&self) -> bool {

@@ -32,7 +32,8 @@ pub(super) fn shared_place(config: &Config) -> Place {
 }
 
 /// Applies `default-path` to the path of a file that a non-proxy section writes.
-pub(super) fn rebase(config: &Config, path: &str) -> String {
+#[doc(hidden)]
+pub fn rebase(config: &Config, path: &str) -> String {
     config.global.default_directory(&shared_place(config)).join(path).to_string_lossy().into_owned()
 }
 

@@ -53,6 +53,8 @@ pub(crate) fn add_backend(
     context.store = Arc::clone(&plan.store);
     context.resolvers.clone_from(&plan.resolvers);
     context.rings.clone_from(&plan.rings);
+    context.modules.clone_from(&plan.modules);
+    context.filters = super::modules::filters(&proxy, &mut context);
     let made = backend::backend(&proxy, 0, &options, &mut context);
     let logger = frontend::logger(&proxy, &mut context);
     if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {

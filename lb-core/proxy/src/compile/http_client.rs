@@ -53,7 +53,8 @@ pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &
 ///
 /// # Errors
 /// Fails if the CA certificates cannot be loaded.
-pub(super) fn connector(
+#[doc(hidden)]
+pub fn connector(
     place: &Place,
     ca_file: Option<&str>,
     verify: Option<bool>,

@@ -1,7 +1,6 @@
 //! Compiles the parsed configuration into a runnable plan: resolves names, compiles rules and
 //! collects all errors.
 
-mod acme;
 mod backend;
 mod bind;
 mod check;
@@ -14,7 +13,7 @@ mod grants;
 mod http_client;
 mod http_version;
 mod ids;
-mod otel;
+mod modules;
 mod page;
 mod peers;
 mod registry;
@@ -31,11 +30,15 @@ pub use crate::compat::compile::*;
 #[doc(hidden)]
 pub use check::settings as check_settings;
 #[doc(hidden)]
+pub use default_path::rebase;
+#[doc(hidden)]
 pub use dynamic::{DeleteBlocker, add_discovered, delete_servers, removable};
 pub(crate) use dynamic::{add_server, check_server, delete_server};
 #[doc(hidden)]
 pub use dynamic_backend::backend_removable;
 pub(crate) use dynamic_backend::{add_backend, delete_backend};
+#[doc(hidden)]
+pub use http_client::connector as http_connector;
 pub use registry::succeed;
 pub use sections::sections;
 pub use supported::{Gap, Kind, Support, gaps, supports};
@@ -50,10 +53,11 @@ pub use crate::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variabl
 use ids::IdAllocator;
 
 use crate::acl::{Condition, References};
-use crate::cache::Cache;
+use crate::handle::Cache;
 use crate::http::{Cases, h2};
 use crate::lease::ListenLeases;
 use crate::log::{Outlet, Ring};
+use crate::module;
 use crate::peers::Section;
 use crate::plan::{TrackingPairs, guid, server_address};
 use crate::proxy::{Backend, Backends, Frontend, Listener, SwitchTarget};
@@ -108,7 +112,6 @@ pub fn compile(
         findings: supported::check(config),
         binds: bind::stats_sockets(&config.global, options.previous),
         resolvers: registry::resolvers(config, options.previous),
-        caches: Cache::all(config, options.previous.map_or(&[], |plan| &plan.caches)),
         tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
         rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
         permits: registry::permits(options.previous, config),
@@ -126,7 +129,7 @@ pub fn compile(
     compiler.findings.extend(guid::check(config));
     compiler.findings.extend(default_path::check(config, original.world));
     compiler.store = tls::store(config, options, &mut compiler.findings);
-    let acmes = compiler.acmes(config, options);
+    compiler.modules(config, options);
     let outlets = compiler.outlets(config, options);
     let peers = compiler.peers(config, options);
     compiler.cases = compiler.cases(config, options);
@@ -174,6 +177,7 @@ pub fn compile(
         resolvers,
         rings,
         caches,
+        modules,
         tables,
         references,
         store,
@@ -210,7 +214,8 @@ pub fn compile(
         backends: Arc::new(Backends::new(backends)),
         references: references.finish(),
         store,
-        acmes,
+        modules,
+        acmes: config.acmes.iter().cloned().map(Arc::new).collect(),
         http_client,
         resolvers,
         rings,
@@ -327,6 +332,7 @@ struct Compiler {
     resolvers: Vec<Arc<Resolvers>>,
     rings: Vec<Arc<Ring>>,
     caches: Vec<Arc<Cache>>,
+    modules: module::States,
     tables: Arc<Tables>,
     cases: Option<Arc<Cases>>,
     references: Arc<References>,
@@ -346,14 +352,15 @@ struct Compiler {
 }
 
 impl Compiler {
-    /// Compiles the `acme` sections.
-    fn acmes(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<crate::acme::Section>> {
+    /// Builds the state of each module.
+    fn modules(&mut self, config: &Config, options: &Options<'_>) {
         let mut context = Context::new(config, None);
         context.read = Some(options.world);
         context.store = Arc::clone(&self.store);
-        let sections = acme::sections(config, &self.store, options, &mut context);
+        context.tables = Arc::clone(&self.tables);
+        self.modules = modules::states(options, &mut context);
+        self.caches = context.caches;
         self.findings.append(&mut context.diagnostics);
-        sections
     }
 
     /// Compiles the settings of lb's internal HTTP client.
@@ -444,13 +451,14 @@ impl Compiler {
         context.tables = Arc::clone(&self.tables);
         context.cases.clone_from(&self.cases);
         context.caches.clone_from(&self.caches);
+        context.modules.clone_from(&self.modules);
         context.references = Arc::clone(&self.references);
         let (states, wrong) = state_file::load(config, proxy, &mut self.states, state_files);
         context.states = states.cloned().unwrap_or_default();
         if let Some((severity, message)) = wrong {
             context.diagnostics.push(Diagnostic { severity, place: None, span: None, message, help: None });
         }
-        context.filters = otel::filters(proxy, &mut context);
+        context.filters = modules::filters(proxy, &mut context);
         let mut logger = None;
         let apart = |(name, _): &(&str, _)| *name == "option independent-streams";
         if proxy.mode == model::Mode::Http && proxy.options.others.iter().any(apart) {

@@ -90,7 +90,8 @@ pub(super) fn endpoint(
 ///
 /// # Errors
 /// Returns the reason why the `server` line is invalid.
-pub(super) fn connector(
+#[doc(hidden)]
+pub fn connector(
     line: &ServerLine,
     proxy: &Proxy,
     context: &mut Context<'_>,

@@ -1,6 +1,7 @@
 //! The async task that serves one HTTP client connection. To keep idle connections small, the state of a
 //! request is boxed and exists only while that request runs.
 
+use super::exchange::Skipped;
 use super::exchange::{After, Wake, serve};
 use super::h2::PREFACE;
 use super::private::PrivatePool;
@@ -10,6 +11,7 @@ use crate::arrival::{Arrival, admit_boxed};
 use crate::clock;
 use crate::connect::{Attachment, reversed};
 use crate::exchange::{Exchange, Session};
+use crate::filter::{Chain, FilterId, FilterState};
 use crate::lease::LeaseTerm;
 use crate::net::{Buffer, Deadline, Io, Marking};
 use crate::plan::Plan;
@@ -69,7 +71,8 @@ impl Received {
     }
 }
 
-/// State that the content rules of a TCP session pass to its first HTTP exchange.
+/// State that an HTTP exchange takes over, either from the content rules of a TCP session or from the
+/// request that it is a background copy of.
 pub(crate) struct InheritedState {
     vars: Box<Vars>,
     tracked: Tracked,
@@ -78,12 +81,15 @@ pub(crate) struct InheritedState {
     log_level: Option<Option<u8>>,
     priority: Priority,
     server_marking: Marking,
+    filters: Option<Box<Chain>>,
+    skipped: Skipped,
 }
 
 impl InheritedState {
     /// Splits the `exchange` of a connection that is being upgraded to HTTP into its session and the state
     /// (such as variables and captures) that the first HTTP request inherits.
-    pub(crate) fn of(exchange: Exchange) -> (Box<Session>, Self) {
+    pub(crate) fn of(mut exchange: Exchange) -> (Box<Session>, Self) {
+        exchange.filters.iter_mut().for_each(|chain| chain.upgrade());
         let prelude = Self {
             vars: exchange.vars,
             tracked: exchange.tracked,
@@ -92,12 +98,37 @@ impl InheritedState {
             log_level: exchange.log_level,
             priority: exchange.priority,
             server_marking: exchange.server_marking,
+            filters: exchange.filters,
+            skipped: Skipped::ContentRules,
         };
         (exchange.session, prelude)
     }
 
+    /// Copies the state of `exchange` for a background request whose first filter state is `state`.
+    pub(super) fn of_fork(
+        exchange: &Exchange,
+        (id, state): (FilterId, Box<dyn FilterState>),
+        skipped: Skipped,
+    ) -> Self {
+        let mut filters = Box::<Chain>::default();
+        filters.set(id, state);
+        Self {
+            vars: exchange.vars.clone(),
+            tracked: Tracked::default(),
+            captures: exchange.request_captures.clone(),
+            ends: (exchange.src_override, exchange.dst_override),
+            log_level: exchange.log_level,
+            priority: exchange.priority,
+            server_marking: exchange.server_marking,
+            filters: Some(filters),
+            skipped,
+        }
+    }
+
+    /// Moves the state into `exchange`, and returns the rules that must not run again.
     #[cold]
-    pub(super) fn apply_to(self, exchange: &mut Exchange) {
+    pub(super) fn apply_to(self, exchange: &mut Exchange) -> Skipped {
+        exchange.filters = self.filters;
         exchange.vars = self.vars;
         exchange.tracked = self.tracked;
         exchange.request_captures = self.captures;
@@ -105,6 +136,7 @@ impl InheritedState {
         exchange.log_level = self.log_level;
         exchange.priority = self.priority;
         exchange.server_marking = self.server_marking;
+        self.skipped
     }
 }
 
@@ -161,11 +193,11 @@ impl Client {
         self.keeps_idle = Some(frontend.keeps_idle);
     }
 
-    /// Attaches the state set by TCP content rules, for the first exchange to inherit.
+    /// Attaches the state that the first exchange inherits.
     pub(crate) fn with_inherited_state(mut self, prelude: InheritedState) -> Self {
-        if let Some(received) = &mut self.received {
-            received.prelude = Some(prelude);
-        }
+        let received =
+            self.received.get_or_insert_with(|| Box::new(Received { bytes: Buffer::none(), prelude: None }));
+        received.prelude = Some(prelude);
         self
     }
 

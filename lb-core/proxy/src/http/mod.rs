@@ -2,7 +2,6 @@
 
 mod case;
 pub mod client;
-mod compress;
 mod exchange;
 mod multiplex;
 mod private;

@@ -4,9 +4,12 @@
 //! Short bodies use the exchange's own buffers. A long body borrows a large buffer from the thread's pool,
 //! which reduces the number of reads and writes.
 
+mod filtered;
 mod rewind;
 #[cfg(test)]
 mod tests;
+
+pub(super) use filtered::FilteredBody;
 
 use super::End;
 use super::h1::{Body, Progress, chunk_header, write_trailers};
@@ -31,7 +34,7 @@ pub enum Waiting {
 }
 
 /// Reason why a body transfer (`Pump`) stopped before the end of the body.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub enum PumpError {
     /// The sender closed its side before the end of the body.
     Truncated,
@@ -41,6 +44,8 @@ pub enum PumpError {
     WriteFailed,
     /// The sender's chunked encoding is invalid.
     Malformed,
+    /// A filter aborted the body.
+    Aborted,
 }
 
 /// Copies one body from a sender to a receiver, decoding and re-encoding its framing.
@@ -71,6 +76,8 @@ pub struct Pump {
     /// Whether bytes after the body belong to the sender's next message and must be preserved.
     keeps_surplus: bool,
     finished: bool,
+    /// The filters that the body passes through, if any.
+    pub(super) filters: Option<Box<FilteredBody>>,
     /// Event that this body transfer was waiting for when it last returned `Pending`.
     pub waiting: Waiting,
     /// Time of the last progress, for inactivity timeouts.
@@ -108,6 +115,7 @@ impl Pump {
             copy: None,
             keeps_surplus: false,
             finished: body.is_done(),
+            filters: None,
             waiting: Waiting::Read,
             last_progress: now,
             taken: 0,
@@ -155,11 +163,6 @@ impl Pump {
     /// Returns whether the body has ended and is completely written.
     pub fn is_done(&self) -> bool {
         self.finished && !self.has_output()
-    }
-
-    /// Returns whether the whole body has been read, even if part of it is not written yet.
-    pub fn all_read(&self) -> bool {
-        self.body.is_done()
     }
 
     #[inline]

@@ -1,9 +1,8 @@
 //! Per-thread pools of the buffers and other working memory that an HTTP request needs while it runs. An
 //! idle connection holds none of this memory.
 
-use super::message::{Request, Response};
+pub(crate) use crate::exchange::Parts;
 use crate::net::Buffer;
-use crate::sample::Vars;
 use std::cell::{Cell, RefCell};
 
 /// Buffers and messages of one running exchange, pooled per thread between exchanges.
@@ -17,17 +16,6 @@ pub struct Work {
     pub out: Vec<u8>,
     /// Reusable allocations of the exchange. `None` while a running exchange owns them.
     pub parts: Option<Parts>,
-}
-
-/// Reusable allocations of an [`crate::exchange::Exchange`]. The large ones are boxed because they
-/// are moved for every exchange.
-#[derive(Debug, Default)]
-pub struct Parts {
-    pub request: Box<Request>,
-    pub response: Box<Response>,
-    pub request_body: Vec<u8>,
-    pub response_body: Vec<u8>,
-    pub vars: Box<Vars>,
 }
 
 /// Maximum number of `Work` values, including their buffers, pooled per thread.

@@ -14,8 +14,10 @@ mod stream;
 mod url;
 
 pub(crate) use names::NameSources;
-pub(crate) use response::{Lines, Response};
-pub(crate) use url::{encode_query, is_url};
+#[doc(hidden)]
+pub use response::{Lines, Response};
+#[doc(hidden)]
+pub use url::{encode_query, is_url};
 
 use crate::tls::Connector;
 use pingora_core::protocols::http::v1::client::HttpSession;
@@ -73,7 +75,8 @@ fn settings() -> Arc<Settings> {
 
 /// Resolves a host name with the same sources as outbound HTTP requests. Returns no addresses if the name
 /// is unknown.
-pub(crate) async fn resolve(host: &str) -> Vec<IpAddr> {
+#[doc(hidden)]
+pub async fn resolve(host: &str) -> Vec<IpAddr> {
     let settings = settings();
     settings.names.resolve(host, settings.names.prefer).await
 }
@@ -82,21 +85,21 @@ pub(crate) async fn resolve(host: &str) -> Vec<IpAddr> {
 #[derive(Clone, Copy)]
 #[doc(hidden)]
 pub struct Request<'a> {
-    pub(crate) method: &'a str,
-    pub(crate) url: &'a str,
+    pub method: &'a str,
+    pub url: &'a str,
     /// Extra request headers. They may hold credentials, so all except `Content-Encoding` are dropped after
     /// a redirect to another origin.
-    pub(crate) headers: &'a [(&'a str, &'a str)],
+    pub headers: &'a [(&'a str, &'a str)],
     /// Content type and request body.
-    pub(crate) body: Option<(&'a str, &'a [u8])>,
+    pub body: Option<(&'a str, &'a [u8])>,
     /// TLS configuration for `https` URLs.
-    pub(crate) connector: Option<&'a Connector>,
+    pub connector: Option<&'a Connector>,
     /// Unix socket to connect to instead of the URL's host.
-    pub(crate) socket: Option<&'a str>,
+    pub socket: Option<&'a str>,
 }
 
 impl<'a> Request<'a> {
-    pub(crate) fn get(url: &'a str) -> Self {
+    pub fn get(url: &'a str) -> Self {
         Self { method: "GET", url, headers: &[], body: None, connector: None, socket: None }
     }
 
@@ -120,7 +123,7 @@ impl<'a> Request<'a> {
     ///
     /// # Errors
     /// A description of the failure, or of a status other than 200.
-    pub(crate) async fn stream_lines(self, max_line: usize) -> Result<Lines, String> {
+    pub async fn stream_lines(self, max_line: usize) -> Result<Lines, String> {
         let (head, session) =
             timeout(REQUEST_TIMEOUT, self.follow_redirects()).await.map_err(|_| timed_out())??;
         match head.status {

@@ -25,7 +25,7 @@ impl Head {
     }
 
     /// Returns the delay that `Retry-After` requests, in either of its forms (RFC 9110, 10.2.3).
-    pub(crate) fn retry_after(&self) -> Option<Duration> {
+    pub fn retry_after(&self) -> Option<Duration> {
         let value = self.header("retry-after")?;
         match value.parse() {
             Ok(seconds) => Some(Duration::from_secs(seconds)),
@@ -64,7 +64,8 @@ impl Response {
 }
 
 /// A response body that is read line by line as it arrives.
-pub(crate) struct Lines {
+#[doc(hidden)]
+pub struct Lines {
     session: HttpSession,
     buffer: Vec<u8>,
     /// Length of the prefix of `buffer` that is known to contain no line feed.
@@ -81,7 +82,7 @@ impl Lines {
     ///
     /// # Errors
     /// The connection failed or the line exceeds the limit.
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
         loop {
             let unscanned = self.buffer.get(self.scanned..).unwrap_or_default();
             if let Some(offset) = memchr::memchr(b'\n', unscanned) {

@@ -62,12 +62,14 @@ fn default_port(is_https: bool) -> u16 {
 }
 
 /// Returns whether the client can send requests to `text`.
-pub(crate) fn is_url(text: &str) -> bool {
+#[doc(hidden)]
+pub fn is_url(text: &str) -> bool {
     Url::parse(text).is_some()
 }
 
 /// Percent-encodes `text` for use as a query value.
-pub(crate) fn encode_query(text: &str) -> String {
+#[doc(hidden)]
+pub fn encode_query(text: &str) -> String {
     let encode = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
         _ => format!("%{byte:02X}"),

@@ -46,7 +46,8 @@ pub(crate) const LEVEL_EMERG: u8 = 0;
 pub(crate) const LEVEL_ALERT: u8 = 1;
 #[doc(hidden)]
 pub const LEVEL_ERR: u8 = 3;
-pub(crate) const LEVEL_WARNING: u8 = 4;
+#[doc(hidden)]
+pub const LEVEL_WARNING: u8 = 4;
 #[doc(hidden)]
 pub const LEVEL_NOTICE: u8 = 5;
 pub(crate) const LEVEL_INFO: u8 = 6;

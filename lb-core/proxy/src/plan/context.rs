@@ -2,10 +2,11 @@
 
 use super::{Directory, Saved, States};
 use crate::acl::{Acl, References};
-use crate::cache::Cache;
+use crate::filter::FilterEntry;
+use crate::handle::Cache;
 use crate::http::{Cases, HeaderKey};
 use crate::log::Ring;
-use crate::otel::Filter;
+use crate::module;
 use crate::resolve::Resolvers;
 use crate::sample::Place;
 use crate::server::Server;
@@ -47,8 +48,10 @@ pub struct Context<'a> {
     pub cases: Option<Arc<Cases>>,
     /// The compiled `cache` sections.
     pub caches: Vec<Arc<Cache>>,
-    /// `filter opentelemetry` lines of the section.
-    pub filters: Box<[Arc<Filter>]>,
+    /// The section's filters, which are compiled before its rules.
+    pub filters: Box<[Arc<FilterEntry>]>,
+    /// The state of each module.
+    pub modules: module::States,
     /// The plan's stick tables.
     pub tables: Arc<Tables>,
     /// The plan's maps and ACL pattern lists.
@@ -98,6 +101,7 @@ impl<'a> Context<'a> {
             cases: None,
             caches: Vec::new(),
             filters: Box::default(),
+            modules: module::States::default(),
             tables: Arc::default(),
             references: Arc::default(),
             store: Arc::default(),

@@ -20,12 +20,12 @@ pub use saved::{Saved, States};
 pub use variables::Variables;
 
 use crate::acl::Reference;
-use crate::acme;
-use crate::cache::Cache;
 use crate::check::Settings;
+use crate::handle::Cache;
 use crate::http::h2;
 use crate::lease::{ListenLease, ListenLeases};
 use crate::log::{Outlet, Ring};
+use crate::module;
 use crate::peers::Section;
 use crate::proxy::{Backends, Frontend, Listener};
 use crate::resolve::Resolvers;
@@ -33,7 +33,7 @@ use crate::server::Server;
 use crate::table::Tables;
 use crate::thread::{Limit, RateLimit};
 use crate::tls::Store;
-use haproxy_cfg_parser::model::{Address, BindOptions, Config, Place};
+use haproxy_cfg_parser::model::{Acme, Address, BindOptions, Config, Place};
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -88,8 +88,10 @@ pub struct Plan {
     pub references: Vec<Arc<Reference>>,
     /// The loaded certificates and other TLS files.
     pub store: Arc<Store>,
-    /// The compiled `acme` sections.
-    pub acmes: Vec<Arc<acme::Section>>,
+    /// The state of each module.
+    pub modules: module::States,
+    /// The `acme` sections.
+    pub acmes: Vec<Arc<Acme>>,
     /// The compiled `cache` sections.
     pub caches: Vec<Arc<Cache>>,
     /// The `peers` sections that include this process.

@@ -22,7 +22,8 @@ pub(crate) const MAX_SIZE: u64 = 4 << 20;
 static MONITOR: OnceLock<Mutex<UnixStream>> = OnceLock::new();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Operation {
+#[doc(hidden)]
+pub enum Operation {
     Read,
     /// Writes a file that must not exist yet.
     Create,
@@ -33,7 +34,7 @@ pub(crate) enum Operation {
 /// The file operations, each with its path, that the monitor process may perform for the worker under one
 /// configuration.
 #[derive(Clone, Debug, Default)]
-pub struct Grants(pub(crate) HashSet<(Operation, String)>);
+pub struct Grants(pub HashSet<(Operation, String)>);
 
 /// Routes this process's file operations through the [`Broker`] at the other end of `socket`.
 pub fn connect(socket: UnixStream) {
@@ -41,7 +42,8 @@ pub fn connect(socket: UnixStream) {
 }
 
 /// Reads a file directly, falling back to the monitor process if that fails.
-pub(crate) async fn read(path: &str) -> io::Result<Vec<u8>> {
+#[doc(hidden)]
+pub async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     let read = move || {
         let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
@@ -54,7 +56,8 @@ pub(crate) async fn read(path: &str) -> io::Result<Vec<u8>> {
 }
 
 /// Writes a file atomically and durably, with mode 0600.
-pub(crate) async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Result<()> {
+#[doc(hidden)]
+pub async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Result<()> {
     let path = path.to_owned();
     let write = move || match MONITOR.get() {
         Some(monitor) => call(monitor, operation, &path, &content),

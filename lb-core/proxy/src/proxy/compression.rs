@@ -1,13 +1,12 @@
-//! Selection of the responses to compress and of the algorithm (HAProxy manual 4.2,
-//! `compression algo`).
+//! A proxy's `compression` settings, and the negotiation of a content coding from them (HAProxy manual 4.2,
+//! `compression algo`). The compression module does the rest.
 
 use crate::http::header::list_elements;
-use crate::http::message::{Framing, Method, Response, Version};
 use crate::http::{HeaderId, HeaderKey, Headers};
 use haproxy_cfg_parser::model::Proxy;
 use std::sync::LazyLock;
 
-/// An HTTP compression algorithm.
+/// One of HAProxy's compression algorithms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     /// No compression; the body is unchanged.
@@ -21,13 +20,6 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    const NAMES: [(&'static str, Self); 4] = [
-        ("identity", Self::Identity),
-        ("gzip", Self::Gzip),
-        ("deflate", Self::Deflate),
-        ("raw-deflate", Self::RawDeflate),
-    ];
-
     /// Returns the `Content-Encoding` token, or `None` for `identity`.
     pub fn token(self) -> Option<&'static str> {
         match self {
@@ -38,170 +30,158 @@ impl Algorithm {
     }
 }
 
+/// A content coding that lb can produce.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coding {
+    Classic(Algorithm),
+    /// Brotli (RFC 7932).
+    Brotli,
+    /// Zstandard (RFC 8878).
+    Zstd,
+}
+
+impl Coding {
+    /// All codings, with their names in `compression algo`.
+    pub const ALL: [(&'static str, Self); 6] = [
+        ("identity", Self::Classic(Algorithm::Identity)),
+        ("deflate", Self::Classic(Algorithm::Deflate)),
+        ("raw-deflate", Self::Classic(Algorithm::RawDeflate)),
+        ("gzip", Self::Classic(Algorithm::Gzip)),
+        ("br", Self::Brotli),
+        ("zstd", Self::Zstd),
+    ];
+
+    fn named(word: &str) -> Option<Self> {
+        Self::ALL.iter().find(|(name, _)| *name == word).map(|(_, coding)| *coding)
+    }
+
+    /// Returns the name in `compression algo`.
+    pub fn name(self) -> &'static str {
+        Self::ALL.iter().find(|(_, coding)| *coding == self).map_or("", |(name, _)| name)
+    }
+
+    /// Returns the `Content-Encoding` token, or `None` for `identity`.
+    pub fn token(self) -> Option<&'static str> {
+        match self {
+            Self::Classic(algorithm) => algorithm.token(),
+            Self::Brotli | Self::Zstd => Some(self.name()),
+        }
+    }
+}
+
 /// Settings from a section's `compression` directives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compression {
-    /// Algorithms from `compression algo`, in reverse order of declaration.
-    algorithms: Vec<Algorithm>,
-    /// Lowercased MIME types from `compression type`; empty means all.
-    types: Vec<Vec<u8>>,
-    /// Minimum response size to compress (`compression minsize-res`).
-    min_size: u64,
+    #[doc(hidden)]
+    pub requests: MessageSettings,
+    #[doc(hidden)]
+    pub responses: MessageSettings,
+    /// Whether requests and whether responses are compressed (`compression direction`).
+    direction: Option<(bool, bool)>,
     /// Whether to remove `Accept-Encoding` so that servers do not compress (`compression offload`).
     pub offload: bool,
 }
 
+/// Compression settings for either requests or responses.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MessageSettings {
+    /// The codings, in order of declaration.
+    pub codings: Vec<Coding>,
+    /// Lowercased prefixes of the content types to compress; empty means all.
+    pub types: Vec<Vec<u8>>,
+    /// Minimum body size to compress.
+    pub min_size: u64,
+}
+
 static ACCEPT: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"accept-encoding"));
-static ENCODING: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"content-encoding"));
-static ETAG: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"etag"));
-static VARY: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"vary"));
 
 impl Compression {
     /// Reads a section's `compression` directives. Returns `None` if they set nothing.
     pub fn of(proxy: &Proxy) -> Option<Self> {
         let mut settings = Self::default();
         for (keyword, words, _) in &proxy.others {
-            let words = || words.iter().map(String::as_str);
-            match *keyword {
-                "compression algo" | "compression algo-res" => {
-                    let known = |word: &str| Algorithm::NAMES.iter().find(|(name, _)| *name == word);
-                    for (_, algorithm) in words().filter_map(known) {
-                        if !settings.algorithms.contains(algorithm) {
-                            settings.algorithms.insert(0, *algorithm);
+            let Some(keyword) = keyword.strip_prefix("compression ") else { continue };
+            let first = words.first().map_or("", String::as_str);
+            let message =
+                if keyword.ends_with("-req") { &mut settings.requests } else { &mut settings.responses };
+            match keyword {
+                "algo" | "algo-res" => {
+                    for coding in words.iter().filter_map(|word| Coding::named(word)) {
+                        if !message.codings.contains(&coding) {
+                            message.codings.push(coding);
                         }
                     }
                 }
-                "compression type" | "compression type-res" => {
-                    settings.types.extend(words().map(|word| word.to_ascii_lowercase().into_bytes()));
+                "algo-req" => message.codings = Coding::named(first).into_iter().collect(),
+                "type" | "type-res" | "type-req" => {
+                    message.types.extend(words.iter().map(|word| word.to_ascii_lowercase().into_bytes()));
                 }
-                "compression minsize-res" => {
-                    settings.min_size = words().next().and_then(|word| word.parse().ok()).unwrap_or(0);
+                "minsize-res" | "minsize-req" => {
+                    message.min_size = haproxy_cfg_parser::extension::size(first).unwrap_or(0);
                 }
-                "compression offload" => settings.offload = true,
+                "direction" => settings.direction = Some((first != "response", first != "request")),
+                "offload" => settings.offload = true,
                 _ => {}
             }
         }
         (settings != Self::default()).then_some(settings)
     }
 
-    /// Fills each setting that this section leaves unset from `fallback`.
-    pub(crate) fn or(self, fallback: Self) -> Self {
-        Self {
-            algorithms: if self.algorithms.is_empty() { fallback.algorithms } else { self.algorithms },
-            types: if self.types.is_empty() { fallback.types } else { self.types },
-            min_size: if self.min_size == 0 { fallback.min_size } else { self.min_size },
-            offload: self.offload || fallback.offload,
+    /// Returns whether requests and whether responses are compressed.
+    #[doc(hidden)]
+    pub fn direction(&self) -> (bool, bool) {
+        self.direction.unwrap_or((false, true))
+    }
+
+    /// Returns the configured algorithm, among HAProxy's, that the client prefers according to
+    /// `Accept-Encoding`.
+    pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
+        match self.negotiate(request, |coding| matches!(coding, Coding::Classic(_)))? {
+            Coding::Classic(algorithm) => Some(algorithm),
+            Coding::Brotli | Coding::Zstd => None,
         }
     }
 
-    /// Returns the configured algorithm that the client prefers according to `Accept-Encoding`.
-    pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
+    /// Returns the configured coding with the highest q-value in `Accept-Encoding`, among those that
+    /// `is_allowed` accepts.
+    ///
+    /// HAProxy resolves a tie by the client's order. Browsers list `gzip` first, so `br` and `zstd` would never
+    /// be used; they win ties instead, in their order of declaration.
+    #[doc(hidden)]
+    pub fn negotiate(&self, request: &Headers, is_allowed: fn(Coding) -> bool) -> Option<Coding> {
         if request.first_of(HeaderId::UserAgent).is_some_and(has_broken_compression) {
             return None;
         }
-        let mut best: Option<(u32, Algorithm)> = None;
+        let codings = &self.responses.codings;
+        let mut best: Option<((u32, usize), Coding)> = None;
         for element in request.values(&ACCEPT).flat_map(list_elements) {
             let mut parts = element.split(|byte| *byte == b';');
             let token = parts.next().unwrap_or_default().trim_ascii();
             let quality =
                 parts.find_map(|part| part.trim_ascii().strip_prefix(b"q=")).map_or(1000, thousandths);
-            let named = |algorithm: &&Algorithm| {
-                token == b"*"
-                    || algorithm.token().is_some_and(|name| token.eq_ignore_ascii_case(name.as_bytes()))
+            // `*` only selects HAProxy's algorithms: a client that can decode the others names them.
+            let matches = |(_, coding): &(usize, &Coding)| match coding {
+                Coding::Classic(_) if token == b"*" => true,
+                coding => coding.token().is_some_and(|name| token.eq_ignore_ascii_case(name.as_bytes())),
             };
-            if quality > best.map_or(0, |(quality, _)| quality)
-                && let Some(algorithm) = self.algorithms.iter().find(named)
-            {
-                best = Some((quality, *algorithm));
+            let mut latest_first =
+                codings.iter().rev().enumerate().filter(|(_, coding)| is_allowed(**coding));
+            let Some((age, coding)) = latest_first.find(matches) else { continue };
+            let rank = (quality, if matches!(coding, Coding::Classic(_)) { 0 } else { age + 1 });
+            if quality > 0 && best.is_none_or(|(best, _)| rank > best) {
+                best = Some((rank, *coding));
             }
         }
-        let plain = || self.algorithms.contains(&Algorithm::Identity).then_some(Algorithm::Identity);
-        best.map(|(_, algorithm)| algorithm).or_else(plain)
+        let identity = Coding::Classic(Algorithm::Identity);
+        best.map(|(_, coding)| coding).or_else(|| codings.contains(&identity).then_some(identity))
     }
 
-    /// Returns whether any algorithm is configured.
+    /// Returns whether any algorithm is configured for responses.
     pub fn is_active(&self) -> bool {
-        !self.algorithms.is_empty()
+        !self.responses.codings.is_empty()
     }
-
-    /// Returns whether the response's content type and size qualify for compression.
-    fn is_eligible(&self, response: &Response) -> bool {
-        let kind = response.headers.first_of(HeaderId::ContentType);
-        if kind.is_some_and(|kind| starts_with(kind, b"multipart")) {
-            return false;
-        }
-        let is_large = match response.framing {
-            Framing::Length(length) => length >= self.min_size,
-            _ => true,
-        };
-        is_large
-            && (self.types.is_empty()
-                || kind.is_some_and(|kind| self.types.iter().any(|wanted| starts_with(kind, wanted))))
-    }
-}
-
-/// Rewrites the response head for a compressed body. Returns false, changing nothing, if the
-/// response must not be compressed.
-pub fn adapt(settings: &Compression, algorithm: Algorithm, method: Method, response: &mut Response) -> bool {
-    let headers = &response.headers;
-    let is_no_transform =
-        |value: &[u8]| list_elements(value).any(|word| word.eq_ignore_ascii_case(b"no-transform"));
-    let tags: Vec<&[u8]> = headers.values(&ETAG).collect();
-    let has_frame = matches!(response.framing, Framing::Length(1..) | Framing::Chunked);
-    let must_skip = method == Method::Head
-        || response.version < Version::Http11
-        || !(200..=203).contains(&response.status)
-        || !has_frame
-        || headers.contains(&ENCODING)
-        || headers.values_of(HeaderId::CacheControl).any(is_no_transform)
-        || tags.len() > 1
-        || !tags
-            .iter()
-            .all(|tag| tag.ends_with(b"\"") && (tag.starts_with(b"\"") || tag.starts_with(b"W/\"")));
-    if must_skip || !settings.is_eligible(response) {
-        return false;
-    }
-    // Compression changes the bytes, so a strong `ETag` must become weak.
-    let weak = tags.first().filter(|tag| tag.starts_with(b"\"")).map(|tag| [b"W/", *tag].concat());
-    let headers = &mut response.headers;
-    if let Some(weak) = weak {
-        headers.set(&ETAG, &weak);
-    }
-    headers.remove_of(HeaderId::ContentLength);
-    headers.remove_of(HeaderId::TransferEncoding);
-    headers.append(b"transfer-encoding", b"chunked");
-    response.framing = Framing::Chunked;
-    vary_by_encoding(headers);
-    if let Some(token) = algorithm.token() {
-        headers.append(b"content-encoding", token.as_bytes());
-    }
-    true
-}
-
-/// Appends `Accept-Encoding` to the last `Vary` line unless some line already has it.
-fn vary_by_encoding(headers: &mut Headers) {
-    if headers.values(&VARY).flat_map(list_elements).any(|name| name.eq_ignore_ascii_case(b"accept-encoding"))
-    {
-        return;
-    }
-    let mut remaining = headers.values(&VARY).count();
-    if remaining == 0 {
-        return headers.append_key(&VARY, b"Accept-Encoding");
-    }
-    headers.edit_values(&VARY, |value| {
-        remaining -= 1;
-        let separator: &[u8] = if value.is_empty() { b"" } else { b"," };
-        (remaining == 0).then(|| [value, separator, b"Accept-Encoding"].concat())
-    });
-}
-
-/// Removes `Accept-Encoding` from the request so that the server does not compress.
-pub fn hide(request: &mut Headers) {
-    request.remove(&ACCEPT);
-}
-
-fn starts_with(value: &[u8], start: &[u8]) -> bool {
-    value.get(..start.len()).is_some_and(|value| value.eq_ignore_ascii_case(start))
 }
 
 /// Returns whether the user agent mishandles compressed bodies: any `Mozilla/4` except Internet
@@ -228,14 +208,24 @@ fn thousandths(text: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    fn settings(algorithms: &[Algorithm]) -> Compression {
-        Compression { algorithms: algorithms.iter().rev().copied().collect(), ..Compression::default() }
+    fn settings(names: &str) -> Compression {
+        let codings = names.split(' ').filter_map(Coding::named).collect();
+        Compression {
+            responses: MessageSettings { codings, ..MessageSettings::default() },
+            ..Compression::default()
+        }
+    }
+
+    fn accepting(accept: &str) -> Headers {
+        let mut request = Headers::default();
+        request.append(b"accept-encoding", accept.as_bytes());
+        request
     }
 
     #[test]
     fn accept_encoding_selects_the_algorithm() {
         use Algorithm::*;
-        let both = settings(&[Gzip, Deflate]);
+        let both = settings("gzip deflate");
         for (accept, chosen) in [
             ("gzip", Some(Gzip)),
             ("GZIP", Some(Gzip)),
@@ -247,12 +237,25 @@ mod tests {
             ("identity", None),
             ("x-gzip", None),
         ] {
-            let mut request = Headers::default();
-            request.append(b"accept-encoding", accept.as_bytes());
-            assert_eq!(both.choose(&request), chosen, "{accept}");
+            assert_eq!(both.choose(&accepting(accept)), chosen, "{accept}");
         }
         assert_eq!(both.choose(&Headers::default()), None);
-        assert_eq!(settings(&[Gzip, Identity]).choose(&Headers::default()), Some(Identity));
+        assert_eq!(settings("gzip identity").choose(&Headers::default()), Some(Identity));
+    }
+
+    #[test]
+    fn brotli_and_zstd_win_ties_in_order_of_declaration() {
+        for (names, accept, chosen) in [
+            ("gzip br zstd", "gzip, deflate, br, zstd", "br"),
+            ("zstd br gzip", "gzip, deflate, br, zstd", "zstd"),
+            ("zstd br gzip", "gzip, br;q=0.9, zstd;q=0.8", "gzip"),
+            ("zstd br gzip", "gzip;q=0.1, br;q=0.9, zstd;q=0", "br"),
+            ("gzip br", "*", "gzip"),
+            ("br", "*", ""),
+        ] {
+            let found = settings(names).negotiate(&accepting(accept), |_| true);
+            assert_eq!(found.map_or("", Coding::name), chosen, "{names}: {accept}");
+        }
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub struct ProxyCounters {
     pub intercepted: Counter,
     pub cache_lookups: Counter,
     pub cache_hits: Counter,
+    #[doc(hidden)]
+    pub cache_hint_hits: Counter,
     pub comp_in: Counter,
     pub comp_out: Counter,
     pub comp_byp: Counter,

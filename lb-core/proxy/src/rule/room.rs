@@ -32,7 +32,8 @@ impl Room {
 impl Exchange {
     /// Reserves `more` bytes for a header rewrite in the request or response head, depending on `kind`.
     /// Returns false if the head would exceed its maximum size.
-    pub(crate) fn reserve_rewrite_space(&mut self, kind: Kind, more: usize) -> bool {
+    #[doc(hidden)]
+    pub fn reserve_rewrite_space(&mut self, kind: Kind, more: usize) -> bool {
         let of_response = kind.is_response();
         let room = if of_response { &mut self.response_room } else { &mut self.request_room };
         if more > room.spare {

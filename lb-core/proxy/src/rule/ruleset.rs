@@ -113,7 +113,8 @@ pub enum Verdict {
 /// Event that a suspended ruleset waits for.
 #[derive(Clone, Copy, Debug)]
 pub enum Wait {
-    /// `do-resolve` waits for the DNS response for [`Exchange::lookup`].
+    /// An action waits for an asynchronous result: `do-resolve` for [`Exchange::lookup`], or any action for
+    /// the operation that it passed to [`Exchange::suspend`].
     Lookup,
     /// `pause` waits for this delay to elapse.
     Pause(Duration),
@@ -241,7 +242,13 @@ impl Ruleset {
     /// Like [`Self::run`], but on possibly incomplete data. Returns `None` if a rule needs more
     /// data (HAProxy manual 4.2, `tcp-request content`).
     pub fn inspect(&self, exchange: &mut Exchange) -> Option<Verdict> {
-        for rule in &self.rules {
+        self.inspect_from(&mut 0, exchange)
+    }
+
+    /// Like [`Self::inspect`], starting at index `first`. After [`Verdict::Wait`], `first` is the index of the
+    /// following rule, so that more data does not make the action run again.
+    pub(crate) fn inspect_from(&self, first: &mut usize, exchange: &mut Exchange) -> Option<Verdict> {
+        for (index, rule) in self.rules.iter().enumerate().skip(*first) {
             match rule.condition.as_ref().map_or(Outcome::Holds, |condition| condition.test(exchange)) {
                 Outcome::Holds => {}
                 Outcome::Fails => continue,
@@ -256,6 +263,10 @@ impl Ruleset {
             }
             match verdict {
                 Verdict::Continue => {}
+                Verdict::Wait(_) => {
+                    *first = index + 1;
+                    return Some(verdict);
+                }
                 verdict => {
                     exchange.ended_by(rule.place.as_ref());
                     return Some(verdict);

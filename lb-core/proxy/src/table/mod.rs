@@ -26,9 +26,13 @@ pub use all::Tables;
 pub use cluster::{FullSync, MAX_OTHER_NODES as MOST_NODES};
 pub use column::{Cell, Column, Data, Layout};
 pub use key::Key;
-pub(crate) use key::{of_sample, sample as key_sample, sample_type};
+pub(crate) use key::sample as key_sample;
+#[doc(hidden)]
+pub use key::{of_sample, sample_type};
 #[doc(hidden)]
 pub use key::{parse as parse_key, write as write_key};
+#[doc(hidden)]
+pub use tracker::Hold;
 pub use tracker::{Event, Tracked, Tracker};
 
 use crate::clock;

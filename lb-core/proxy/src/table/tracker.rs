@@ -92,6 +92,28 @@ impl Drop for Tracker {
     }
 }
 
+/// RAII guard that keeps a stick table entry from expiring, without counting a connection.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Hold {
+    pub table: Arc<Table>,
+    pub entry: Arc<Entry>,
+}
+
+impl Hold {
+    /// Holds the entry for a key, creating it if needed. Returns `None` if the table is full.
+    pub fn new(table: &Arc<Table>, key: &[u8]) -> Option<Self> {
+        Some(Self { entry: table.find_or_add(key, Timestamp::now(), true)?, table: Arc::clone(table) })
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.table.touch(&self.entry);
+        self.entry.trackers.fetch_sub(1, Relaxed);
+    }
+}
+
 /// Sticky counters, indexed by their number (`sc0`, `sc1`, ...).
 #[derive(Debug, Default)]
 pub struct Tracked(SmallVec<[Option<Tracker>; 2]>);

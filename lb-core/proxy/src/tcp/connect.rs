@@ -102,7 +102,7 @@ impl Waiter for Stream {
                 return Poll::Ready(Err(NoConnection::Killed));
             }
             self.poll_client(cx);
-            self.exchange.poll_trace_idle(cx, now);
+            self.exchange.poll_filters(cx, now);
             let termination = &mut self.exchange.termination;
             if termination.cause == Cause::Client {
                 termination.phase = Phase::Data;

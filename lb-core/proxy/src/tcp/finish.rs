@@ -45,7 +45,7 @@ impl Stream {
 
     /// Counts the finished session and writes its log line.
     pub(super) fn finish(&mut self) {
-        self.exchange.end_traces();
+        self.exchange.end_filters();
         let now = Instant::now();
         let exchange = &self.exchange;
         let (bytes_in, bytes_out) = (exchange.bytes_in, exchange.bytes_out);

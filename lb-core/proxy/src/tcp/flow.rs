@@ -2,6 +2,8 @@
 
 use super::buffer_pool;
 use super::pipe::{self, Pipe};
+use crate::exchange::Exchange;
+use crate::filter::Pipeline;
 use crate::http::work::{LARGE_BUFFER, give_large, take_large};
 use crate::net::{Buffer, Io};
 use crate::process::live;
@@ -31,6 +33,8 @@ pub(super) enum FlowError {
     Read,
     /// Writing to the receiver.
     Write,
+    /// A filter aborted the session.
+    Aborted,
 }
 
 /// One direction of a session. Holds a buffer only while it contains data.
@@ -46,6 +50,8 @@ pub(super) struct Flow {
     full_reads: u32,
     /// Pipe for splicing, held only while in use.
     pipe: Option<Pipe>,
+    /// The filters that the data passes through after the buffer, if any.
+    filters: Option<Box<Pipeline>>,
     /// Whether forwarding is suspended while rules inspect the data.
     pub(super) held: bool,
     /// Whether reading has ended.
@@ -67,6 +73,7 @@ impl Flow {
             pipes: 0,
             full_reads: 0,
             pipe: None,
+            filters: None,
             held: false,
             ended: false,
             shut: false,
@@ -81,10 +88,24 @@ impl Flow {
         self.pipes = pipes;
     }
 
+    /// Passes the data through `filters`, which rules out splicing.
+    pub(super) fn set_filters(&mut self, filters: Option<Pipeline>) {
+        self.filters = filters.filter(|_| !self.shut).map(Box::new);
+    }
+
     /// Returns whether data is waiting to be written to the receiver.
     #[inline]
     pub(super) fn is_pending(&self) -> bool {
-        self.pipe.is_some() || self.has_buffered_data()
+        let has_data = |filters: &Pipeline| {
+            !filters.output().is_empty() || filters.is_throttled() || (self.ended && !filters.is_finished())
+        };
+        self.pipe.is_some() || self.has_buffered_data() || self.filters.as_deref().is_some_and(has_data)
+    }
+
+    /// Returns whether a filter is delaying the data, in which case neither peer is at fault for the pause.
+    #[inline]
+    pub(super) fn is_throttled(&self) -> bool {
+        self.filters.as_ref().is_some_and(|filters| filters.is_throttled() && filters.output().is_empty())
     }
 
     /// Returns whether the buffer holds data.
@@ -115,7 +136,7 @@ impl Flow {
         if let Some(buffer) = &mut self.buffer {
             buffer.clear();
         }
-        self.pipe = None;
+        (self.pipe, self.filters) = (None, None);
         self.release();
     }
 
@@ -126,7 +147,11 @@ impl Flow {
         cx: &mut Context<'_>,
         from: &mut Io,
         to: &mut Io,
+        exchange: &mut Exchange,
     ) -> Result<FlowProgress, FlowError> {
+        if self.filters.is_some() {
+            return self.poll_filtered(cx, from, to, exchange);
+        }
         let mut moved = FlowProgress::default();
         loop {
             if !self.held {
@@ -171,6 +196,59 @@ impl Flow {
                 }
                 Poll::Ready(Err(_)) => return Err(FlowError::Read),
                 Poll::Pending => break,
+            }
+        }
+        self.release();
+        Ok(moved)
+    }
+
+    /// Transfers as much data as possible through the filters.
+    #[inline(never)]
+    fn poll_filtered(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut Io,
+        to: &mut Io,
+        exchange: &mut Exchange,
+    ) -> Result<FlowProgress, FlowError> {
+        let mut moved = FlowProgress { read: false, wrote: self.is_throttled() };
+        let Some(filters) = &mut self.filters else { return Ok(moved) };
+        let buffer = self.buffer.get_or_insert_with(|| buffer_pool::take(self.size));
+        let mut is_drained = false;
+        loop {
+            if filters.wants_input() {
+                filters.push(buffer.filled());
+                buffer.clear();
+                if self.ended {
+                    filters.end();
+                }
+            }
+            let can_read = !self.ended && !is_drained && !buffer.is_full();
+            filters.advance(cx, exchange, !can_read).map_err(|_| FlowError::Aborted)?;
+            if !filters.output().is_empty() {
+                match to.poll_write(cx, filters.output()) {
+                    Poll::Ready(Ok(0) | Err(_)) => return Err(FlowError::Write),
+                    Poll::Ready(Ok(length)) => {
+                        filters.consume(length);
+                        moved.wrote = true;
+                        continue;
+                    }
+                    Poll::Pending => {}
+                }
+            }
+            if filters.wants_input() && (self.ended || !buffer.is_empty()) {
+                continue;
+            }
+            if !can_read {
+                break;
+            }
+            match from.poll_read(cx, buffer.space()) {
+                Poll::Ready(Ok(length)) => {
+                    buffer.advance(length);
+                    (self.total, self.ended, moved.read) = (self.total + length as u64, length == 0, true);
+                }
+                Poll::Ready(Err(_)) => return Err(FlowError::Read),
+                Poll::Pending => is_drained = true,
             }
         }
         self.release();
@@ -278,6 +356,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
     use super::*;
+    use crate::testing;
     use std::future::poll_fn;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixStream;
@@ -291,8 +370,9 @@ mod tests {
         flow.splice_through(8);
         let before = live().spliced.load(Ordering::Relaxed);
         let sent = vec![b'x'; length];
+        let mut exchange = testing::exchange(testing::http_frontend(""), b"GET / HTTP/1.0\r\n\r\n");
         let relay = poll_fn(|cx| {
-            while !flow.ended && flow.poll(cx, &mut from, &mut to).unwrap().read {}
+            while !flow.ended && flow.poll(cx, &mut from, &mut to, &mut exchange).unwrap().read {}
             if flow.ended && !flow.is_pending() { Poll::Ready(()) } else { Poll::Pending }
         });
         let send = async {

@@ -35,7 +35,7 @@ impl Stream {
         }
         self.try_read_client();
         let delay = delay.filter(|delay| !delay.is_zero());
-        let mut until = None;
+        let (mut until, mut first) = (None, 0);
         let verdict = loop {
             let now = Instant::now();
             let Some(peeked) = &mut self.exchange.peeked else { return Inspected::Passed };
@@ -44,8 +44,14 @@ impl Stream {
             if reads_http {
                 peeked.read_http(self.plan.max_headers, &mut self.exchange.request);
             }
-            if let Some(verdict) = rules.inspect(&mut self.exchange) {
-                break verdict;
+            match rules.inspect_from(&mut first, &mut self.exchange) {
+                Some(Verdict::Wait(wait)) => match Box::pin(self.wait(wait)).await {
+                    Some(Verdict::Continue) => continue,
+                    Some(verdict) => break verdict,
+                    None => return Inspected::Refused,
+                },
+                Some(verdict) => break verdict,
+                None => {}
             }
             // The delay starts when a rule first needs more data.
             until = until.or_else(|| now.checked_add(delay.unwrap_or_default()));
@@ -75,6 +81,7 @@ impl Stream {
         let rules = &backend.rules.tcp_response_content;
         let delay = backend.response_delay.filter(|delay| !delay.is_zero());
         relay.down.flow.held = true;
+        let mut first = 0;
         let verdict = loop {
             let flow = &mut relay.down.flow;
             let now = Instant::now();
@@ -82,7 +89,13 @@ impl Stream {
             let Some(peeked) = &mut self.exchange.peeked else { break Verdict::Continue };
             peeked.response = flow.take_buffer();
             peeked.last = delay.is_none() || flow.ended || peeked.response.is_full() || expired;
-            let verdict = rules.inspect(&mut self.exchange);
+            let mut verdict = rules.inspect_from(&mut first, &mut self.exchange);
+            while let Some(Verdict::Wait(wait)) = verdict {
+                verdict = match self.wait(wait).await {
+                    Some(Verdict::Continue) => rules.inspect_from(&mut first, &mut self.exchange),
+                    verdict => verdict.or(Some(Verdict::Reject)),
+                };
+            }
             if matches!(verdict, Some(Verdict::Continue | Verdict::Accept)) {
                 backend.store_sticky_server(&mut self.exchange);
             }

@@ -13,6 +13,7 @@ mod inspect;
 mod pipe;
 mod relay;
 mod session;
+mod wait;
 
 pub use crate::exchange::Peeked;
 #[doc(hidden)]

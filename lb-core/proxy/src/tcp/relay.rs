@@ -147,10 +147,10 @@ impl Relay {
         exchange: &mut Exchange,
     ) {
         poll_fn(|cx| {
-            let polled = self.poll(cx, client, server, deadline);
+            let polled = self.poll(cx, (client, server), deadline, exchange);
             if polled.is_pending() {
                 self.meter.update(exchange, self.up.flow.total, self.down.flow.total);
-                exchange.poll_trace_idle(cx, self.up.write.since.max(self.down.write.since));
+                exchange.poll_filters(cx, self.up.write.since.max(self.down.write.since));
             }
             polled
         })
@@ -160,12 +160,18 @@ impl Relay {
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        client: &mut Io,
-        server: &mut Io,
+        (client, server): (&mut Io, &mut Io),
         deadline: &mut Deadline,
+        exchange: &mut Exchange,
     ) -> Poll<()> {
         loop {
-            let (up, down) = (self.up.flow.poll(cx, client, server), self.down.flow.poll(cx, server, client));
+            if self.is_throttled() {
+                // Time spent waiting for a filter does not count as inactivity of either peer.
+                let now = clock::now();
+                (self.up.read.since, self.down.read.since) = (now, now);
+            }
+            let up = self.up.flow.poll(cx, client, server, exchange);
+            let down = self.down.flow.poll(cx, server, client, exchange);
             let moved = |result: &Result<_, _>| match result {
                 Ok(moved) => *moved,
                 Err(_) => super::flow::FlowProgress::default(),
@@ -181,6 +187,13 @@ impl Relay {
                     Ok(_) => {}
                     Err(FlowError::Read) => self.on_read_error(reader),
                     Err(FlowError::Write) => self.on_write_error(writer),
+                    Err(FlowError::Aborted) => {
+                        // Reset both connections, so that the truncated stream does not appear complete.
+                        client.reset_on_close();
+                        server.reset_on_close();
+                        self.abort(Cause::Proxy);
+                        return Poll::Ready(());
+                    }
                 }
             }
             let ended = self.down.flow.ended || self.server_failed;
@@ -190,18 +203,21 @@ impl Relay {
                 self.down.flow.ended = true;
                 self.server_failed = false;
             }
+            if (up.is_err() || down.is_err()) && exchange.filters.is_some() {
+                // Let the filters process the end of the data.
+                continue;
+            }
             self.propagate_shutdowns(cx, client, server);
             if self.is_over() || (self.down.flow.held && received.read) {
                 return Poll::Ready(());
             }
-            deadline.set(earlier(self.inspect_deadline, earlier(self.up.at(), self.down.at())));
+            let timeout = if self.is_throttled() { None } else { earlier(self.up.at(), self.down.at()) };
+            deadline.set(earlier(self.inspect_deadline, timeout));
             if !deadline.poll(cx) {
                 return Poll::Pending;
             }
             if deadline.was_cut() {
-                self.incident = Some(Incident { cause: Cause::Killed, failed: None });
-                self.up.kill();
-                self.down.kill();
+                self.abort(Cause::Killed);
                 return Poll::Ready(());
             }
             let now = Instant::now();
@@ -210,6 +226,13 @@ impl Relay {
                 return Poll::Ready(());
             }
         }
+    }
+
+    /// Ends both directions and discards their data.
+    fn abort(&mut self, cause: Cause) {
+        self.incident = Some(Incident { cause, failed: None });
+        self.up.kill();
+        self.down.kill();
     }
 
     /// Restarts the timers of the sides that were active.
@@ -319,6 +342,11 @@ impl Relay {
                 self.incident.get_or_insert(Incident { cause: writer, failed: None });
             }
         }
+    }
+
+    #[inline]
+    fn is_throttled(&self) -> bool {
+        self.up.flow.is_throttled() || self.down.flow.is_throttled()
     }
 
     fn is_over(&self) -> bool {

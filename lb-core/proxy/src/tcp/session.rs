@@ -7,9 +7,9 @@ use super::{Peeked, buffer_pool};
 use crate::arrival::{Arrival, admit_boxed};
 use crate::clock;
 use crate::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
+use crate::filter::{self, Event};
 use crate::http::client::{Client, InheritedState};
 use crate::net::{Buffer, Deadline, Io};
-use crate::otel::Event as Traced;
 use crate::plan::Plan;
 use crate::plan::current::on_plan;
 use crate::process;
@@ -127,15 +127,12 @@ impl Stream {
         }
     }
 
-    /// Serves the TCP session. Returns `true` if it is upgraded to HTTP, in which case no TCP log line or
-    /// trace has been emitted for it.
+    /// Serves the TCP session. Returns `true` if it is upgraded to HTTP, in which case it has not been
+    /// logged and its filters have not ended.
     async fn serve(&mut self) -> bool {
         match self.route().await {
             Routed::Relayed => self.forward().await,
-            Routed::Http => {
-                self.exchange.discard_traces();
-                return true;
-            }
+            Routed::Http => return true,
             Routed::Over => {}
         }
         self.finish();
@@ -154,21 +151,14 @@ impl Stream {
     /// Runs the frontend's rules, selects the backend and runs the backend's rules.
     async fn route(&mut self) -> Routed {
         let frontend = Arc::clone(&self.exchange.frontend);
-        if !frontend.filters.is_empty() {
-            self.exchange.trace(&frontend.filters);
-            self.exchange.trace_events(&[
-                Traced::StreamStart,
-                Traced::ClientSessionStart,
-                Traced::FrontendTcpRequest,
-            ]);
-        }
+        self.exchange.start_filters(&frontend.filters);
         let rules = &frontend.rules.tcp_request_content;
         match self.inspect(rules, frontend.inspect_delay, frontend.reads_http).await {
             Inspected::Passed => {}
             Inspected::Http => return self.upgraded(Cause::Proxy),
             Inspected::Refused => return Routed::Over,
         }
-        self.exchange.trace_events(&[Traced::SwitchingRulesRequest]);
+        self.exchange.fire(&[Event::SwitchingRulesRequest]);
         let Some(backend) = frontend.switch(&self.exchange) else {
             self.try_read_client();
             self.terminate(Cause::Server, Phase::Connect);
@@ -181,7 +171,7 @@ impl Stream {
             return self.upgraded(Cause::Resource);
         }
         self.enter_backend(&backend);
-        self.exchange.trace_backend();
+        self.exchange.start_backend_filters(backend.id, &backend.filters);
         if self.client_lost() {
             return Routed::Over;
         }
@@ -230,22 +220,23 @@ impl Stream {
     /// Connects to a server of the backend and relays the session.
     async fn forward(&mut self) {
         let Some(backend) = self.exchange.backend.clone() else { return };
-        self.exchange.trace_events(&[
-            Traced::ProcessServerRulesRequest,
-            Traced::TcpRdpCookieRequest,
-            Traced::ProcessStickingRulesRequest,
+        self.exchange.fire(&[
+            Event::ProcessServerRulesRequest,
+            Event::TcpRdpCookieRequest,
+            Event::ProcessStickingRulesRequest,
         ]);
         let mut upstream = match Box::pin(self.connect(&backend)).await {
             Ok(connected) => connected,
             Err(reason) => return self.no_connection(reason),
         };
-        self.exchange.trace_server_connected();
+        self.exchange.fire_server_connected();
         self.log_early();
         self.entry.enter(Stage::Data);
         let Some(peeked) = &mut self.exchange.peeked else { return };
         let request = std::mem::replace(&mut peeked.request, Buffer::none());
         let mut up = Flow::new(self.plan.bufsize, Some(request));
         up.ended = self.client.ended;
+        up.set_filters(self.exchange.filter_stream(filter::Side::Request));
         let mut down = Flow::new(self.plan.bufsize, None);
         let on =
             |which: fn(&Options) -> bool| which(&self.exchange.frontend.options) || which(&backend.options);
@@ -262,7 +253,8 @@ impl Stream {
         if !backend.rules.tcp_response_content.is_empty() || backend.has_store_response() {
             Box::pin(self.inspect_response(&backend, &mut relay, &mut upstream.io)).await;
         }
-        self.exchange.trace_events(&[Traced::ProcessStoreRulesResponse]);
+        self.exchange.fire(&[Event::ProcessStoreRulesResponse]);
+        relay.down.flow.set_filters(self.exchange.filter_stream(filter::Side::Response));
         relay.run(&mut self.io, &mut upstream.io, &mut self.deadline, &mut self.exchange).await;
         self.exchange.frontend.log.record_server_info(&upstream.io, &mut self.exchange.server_connection);
         self.record_relay_end(&relay);

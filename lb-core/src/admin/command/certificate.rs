@@ -217,56 +217,6 @@ row!(
     }
 );
 
-row!(
-    ACME_RENEW,
-    ["acme", "renew"],
-    "acme renew <certfile>",
-    "renew a certificate using the ACME protocol",
-    |call| match call.arg(0) {
-        "" => Outcome::Error(": not enough parameters".into()),
-        name if call.plan.acmes.iter().any(|section| section.renew(name)) => Outcome::Dump(String::new()),
-        name => Outcome::Error(format!("Can't find the certificate '{name}' or its 'acme' section.")),
-    }
-);
-row!(
-    ACME_STATUS,
-    ["acme", "status"],
-    "acme status",
-    "show status of certificates configured with ACME",
-    |call| {
-        let head = "# certificate\tsection\tstate\texpiration date (UTC)\texpires in\tscheduled date (UTC)\tscheduled in\n";
-        let lines = call.plan.acmes.iter().map(|section| section.status());
-        Outcome::Dump(head.to_owned() + &lines.collect::<String>())
-    }
-);
-
-row!(
-    ACME_READY,
-    ["acme", "challenge_ready"],
-    "acme challenge_ready <certfile> domain <domain>",
-    "notify HAProxy that the ACME challenge is ready",
-    |call| {
-        let [certificate, word, name, ..] = call.args else {
-            return Outcome::Error(CHALLENGE_READY_USAGE.into());
-        };
-        if word != "domain" {
-            return Outcome::Error(CHALLENGE_READY_USAGE.into());
-        }
-        let said = call.plan.acmes.iter().find_map(|section| section.record_ready(certificate, name));
-        match said {
-            Some(Ok(text)) => Outcome::Info(text),
-            Some(Err(why)) => Outcome::Error(why),
-            None => Outcome::Error(format!(
-                "Couldn't find the ACME task using crt \"{certificate}\" and dns \"{name}\" !"
-            )),
-        }
-    }
-);
-
-/// Usage error of `acme challenge_ready`.
-const CHALLENGE_READY_USAGE: &str =
-    "Not enough parameters: \"acme challenge_ready <certfile> domain <domain>\"";
-
 /// Builds an edit of the file named by the command's first argument. Without that argument, fails with the
 /// error message `missing`.
 fn edit_named_file(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Outcome {

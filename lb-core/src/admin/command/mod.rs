@@ -18,7 +18,6 @@ mod session;
 mod show;
 mod shutdown;
 mod table;
-mod traces;
 mod unsupported;
 mod variable;
 mod wait;
@@ -180,15 +179,12 @@ pub(super) enum Severity {
     Word,
 }
 
-/// All commands that `help` lists, in its order: sorted by name, followed by the commands that act on the
+/// The commands that `help` lists, besides those of modules: sorted by name, followed by the commands that act on the
 /// CLI session itself.
 pub(super) static COMMANDS: &[Command] = &[
     certificate::ABORT_CA_FILE,
     certificate::ABORT,
     certificate::ABORT_CRL_FILE,
-    certificate::ACME_READY,
-    certificate::ACME_RENEW,
-    certificate::ACME_STATUS,
     pattern::ADD_ACL,
     backend::ADD,
     pattern::ADD_MAP,
@@ -223,7 +219,6 @@ pub(super) static COMMANDS: &[Command] = &[
     frontend::ENABLE,
     checks::ENABLE_HEALTH,
     server::ENABLE,
-    traces::STATUS,
     pattern::GET_ACL,
     pattern::GET_MAP,
     variable::GET,
@@ -253,7 +248,6 @@ pub(super) static COMMANDS: &[Command] = &[
     pattern::SHOW_ACL,
     show::threads::ACTIVITY,
     show::backend::BACKEND,
-    show::cache::CACHE,
     show::cli::LEVEL,
     show::cli::SOCKETS,
     show::defaults::DEFAULTS,

@@ -49,7 +49,13 @@ impl Service for Exporter {
             process: Arc::clone(&self.admin.process),
             query,
         });
-        let metrics = self.admin.extension.metrics.as_ref().map(|metrics| metrics()).unwrap_or_default();
+        let mut metrics = self.admin.extension.metrics.as_ref().map(|metrics| metrics()).unwrap_or_default();
+        metrics.extend(
+            crate::module::all()
+                .iter()
+                .filter_map(|module| module.metrics)
+                .flat_map(|read| read(&source.plan)),
+        );
         let added = extension::families(metrics, &source.query);
         Answer::Pieces(
             head,

@@ -89,7 +89,7 @@ impl Slot {
 /// All bytes live in one buffer, the arena, which also holds the start line of the message that owns the
 /// block. Replaced and removed text stays in the arena until [`Headers::clear`], so edits only ever grow
 /// it. `MAX_ARENA` limits that growth.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Headers {
     arena: Arena,
     slots: Vec<Slot>,

@@ -2,6 +2,7 @@
 //! Bodies use the same interface on both; heads are text in HTTP/1 and header fields in HTTP/2.
 
 use super::h2::Stream;
+use super::message::Framing;
 use crate::net::{Buffer, Deadline, Fail, Io, Marking, read_once, write_all_with};
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
@@ -129,6 +130,29 @@ impl Link {
             Self::Own(_) => None,
             Self::Stream(stream) => Some(stream),
         }
+    }
+
+    /// Returns whether the transport carries other exchanges at the same time. It then delimits messages
+    /// itself, takes heads as fields instead of text, and outlives the exchange.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_multiplexed(&self) -> bool {
+        matches!(self, Self::Stream(_))
+    }
+
+    /// Returns whether a body with this `framing` must be written in chunked encoding.
+    #[doc(hidden)]
+    #[inline]
+    pub fn needs_chunks(&self, framing: Framing) -> bool {
+        framing == Framing::Chunked && !self.is_multiplexed()
+    }
+
+    /// Returns the framing with which to read a body whose head declares `framing`. A stream checks the length
+    /// itself and may have trailers after any body, so it is read until it ends.
+    #[doc(hidden)]
+    #[inline]
+    pub fn read_framing(&self, framing: Framing) -> Framing {
+        if self.is_multiplexed() && framing != Framing::None { Framing::UntilClose } else { framing }
     }
 
     /// Calls `act` with the underlying connection. Returns `None` for a stream of a client's HTTP/2

@@ -82,7 +82,7 @@ pub enum Framing {
 }
 
 /// A request head and the framing of its body.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Request {
     /// The request's headers. Their byte storage also holds the request line.
     pub headers: Headers,

@@ -11,11 +11,11 @@ use std::sync::atomic::Ordering::Relaxed;
 /// A compiled request.
 #[derive(Debug)]
 pub(super) struct Request {
-    pub(super) method: Vec<u8>,
+    pub method: Vec<u8>,
     pub(super) uri: Template,
     pub(super) version: Vec<u8>,
-    pub(super) headers: Vec<(Vec<u8>, Format)>,
-    pub(super) body: Template,
+    pub headers: Vec<(Vec<u8>, Format)>,
+    pub body: Template,
     /// `http-check send-state`.
     pub(super) send_state: bool,
 }

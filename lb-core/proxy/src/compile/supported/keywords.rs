@@ -3,29 +3,10 @@
 /// A section name, as in [`haproxy_cfg_parser::tables::Row::section`], with a list of its keywords.
 pub(super) type KeywordList = (&'static str, &'static [&'static str]);
 
-/// Directives that the engine implements.
+/// Directives that the engine implements. Each module lists its own.
 pub(super) const FULL: &[KeywordList] = &[
     ("global", GLOBAL),
     ("proxy", PROXY),
-    ("cache", CACHE),
-    (
-        "acme",
-        &[
-            "account-key",
-            "acme-vars",
-            "bits",
-            "challenge",
-            "contact",
-            "curves",
-            "directory",
-            "eab-key-id",
-            "eab-mac-alg",
-            "eab-mac-key",
-            "keytype",
-            "map",
-            "provider-name",
-        ],
-    ),
     ("cluster", CLUSTER),
     ("crt-store", &["crt-base", "key-base", "load"]),
     ("http-errors", &["errorfile"]),
@@ -196,21 +177,11 @@ const PROXY: &[&str] = &[
     "capture cookie",
     "capture request",
     "capture response",
-    "compression algo",
-    "compression algo-res",
-    "compression minsize-res",
-    "compression offload",
-    "compression type",
-    "compression type-res",
     "cookie",
-    "filter cache",
-    "filter compression",
-    "filter opentelemetry",
     "declare capture",
     "default-server",
     "default_backend",
     "disabled",
-    "discover",
     "dynamic-cookie-key",
     "enabled",
     "error-log-format",
@@ -371,10 +342,6 @@ const PROXY: &[&str] = &[
     "tcp-check unset-var",
     "timeout check",
 ];
-
-/// Implemented directives of the `cache` section.
-const CACHE: &[&str] =
-    &["max-age", "max-object-size", "max-secondary-entries", "process-vary", "total-max-size"];
 
 /// Implemented directives of the `peers` section.
 const PEERS: &[&str] =

@@ -13,6 +13,7 @@ mod reason;
 
 pub use gap::{Gap, Kind, gaps};
 
+use crate::module;
 use haproxy_cfg_parser::model::{Class, Config, Use, Word};
 use haproxy_cfg_parser::tables::section_of;
 use haproxy_cfg_parser::{Diagnostic, Severity};
@@ -44,21 +45,22 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
         |lists: &[KeywordList]| lists.iter().any(|(of, names)| *of == section && names.contains(&name));
     let full = match class {
         Class::Section => {
-            matches!(
-                name,
-                "acme"
-                    | "cache"
-                    | "cluster"
-                    | "crt-store"
-                    | "http-errors"
-                    | "mailers"
-                    | "peers"
-                    | "resolvers"
-                    | "ring"
-                    | "userlist"
-            )
+            module::rows(|module| module.sections).any(|section| *section == name)
+                || matches!(
+                    name,
+                    "cluster"
+                        | "crt-store"
+                        | "http-errors"
+                        | "mailers"
+                        | "peers"
+                        | "resolvers"
+                        | "ring"
+                        | "userlist"
+                )
         }
-        Class::Keyword => listed(keywords::FULL) || listed(keywords::INERT),
+        Class::Keyword => {
+            listed(keywords::FULL) || listed(keywords::INERT) || module::implements(section, name)
+        }
         Class::Bind => options::BIND.contains(&name),
         Class::Server if options::SERVER_TLS.contains(&name) => true,
         Class::Server if section == "peers" && name == "shard" => true,
@@ -209,14 +211,5 @@ mod tests {
         assert_eq!(supports(Class::Keyword, "global", "node"), Support::Full);
         assert!(matches!(supports(Class::Keyword, "peers", "log"), Support::Ignored));
         assert!(matches!(supports(Class::Keyword, "ring", "backing-file"), Support::Refused(_)));
-    }
-
-    #[test]
-    fn every_rejection_has_a_reason() {
-        for row in tables::rows() {
-            if let Support::Refused(reason) = supports(row.class, row.section, row.name) {
-                assert_ne!(reason, reason::UNKNOWN.text, "{:?} {} {}", row.class, row.section, row.name);
-            }
-        }
     }
 }

@@ -75,7 +75,7 @@ impl Run<'_> {
 
     /// Returns whether the whole request body is buffered.
     pub(super) fn is_body_buffered(&self) -> bool {
-        let framing = self.exchange.request.framing;
+        let framing = self.request_framing();
         framing == Framing::None
             || matches!(scan_body(&mut Body::new(framing), &self.work.client), Ok(Some(_)))
     }

@@ -47,7 +47,7 @@ impl Run<'_> {
 
     /// Counts the finished exchange and writes its log line.
     pub(super) fn finish(&mut self) {
-        self.exchange.end_traces();
+        self.exchange.end_filters();
         let now = clock::now();
         let exchange = &self.exchange;
         let (bytes_in, bytes_out) = self.meter.uncounted(exchange.bytes_in, exchange.bytes_out);

@@ -1,6 +1,6 @@
 //! Forwarding a request: server selection, connecting and retries.
 
-use super::{After, Client, Persistence, Run};
+use super::{After, Client, Persistence, RequestBody, Run};
 use crate::clock;
 use crate::connect::pool::{self, Wanted};
 use crate::connect::reuse_key;
@@ -41,14 +41,14 @@ pub(super) enum Attempt {
 impl Run<'_> {
     /// Forwards the request to a server of `backend`, with retries, and relays the response.
     pub(super) async fn forward(&mut self, backend: Arc<Backend>) -> After {
-        if self.client_aborted {
+        if self.body == RequestBody::Aborted {
             self.count_client_abort();
             self.close = true;
             self.terminate(Cause::Client, Phase::Request);
             return self.respond_with_status(400).await;
         }
-        if backend.compression.is_some() || self.exchange.frontend.compression.is_some() {
-            self.choose_compression();
+        if self.exchange.filters.is_some() && !self.filter_request_head() {
+            return Box::pin(self.reject_unfilterable()).await;
         }
         self.capture_cookie();
         let mut direct = self.direct_server(&backend);
@@ -76,7 +76,7 @@ impl Run<'_> {
                 Ok(reached) => reached,
                 Err(reason) => return self.no_connection(reason).await,
             };
-            self.exchange.trace_server_connected();
+            self.exchange.fire_server_connected();
             let log = &self.exchange.frontend.log;
             self.exchange.server_ends =
                 upstream.io.with_io(|io| log.server_addresses(io)).unwrap_or_default();
@@ -155,11 +155,11 @@ impl Run<'_> {
             reason => reason.termination(),
         };
         self.terminate(cause, phase);
-        self.respond_with_status(503).await
+        self.respond_to_failure(503).await
     }
 
     /// Ends an exchange whose client disconnected.
-    fn finish_aborted(&mut self, phase: Phase) -> After {
+    pub(super) fn finish_aborted(&mut self, phase: Phase) -> After {
         self.count_client_abort();
         self.close = true;
         self.terminate(Cause::Client, phase);
@@ -215,7 +215,7 @@ impl Waiter for Run<'_> {
                 return Poll::Ready(Err(NoConnection::Aborted(phase)));
             }
             work.release_idle_buffers(bufsize);
-            exchange.poll_trace_idle(cx, now);
+            exchange.poll_filters(cx, now);
             Poll::Pending
         })
         .await;

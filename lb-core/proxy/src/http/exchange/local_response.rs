@@ -1,13 +1,13 @@
 //! Locally generated responses: errors, replies from rules, and `monitor-uri`.
 
-use super::{After, Run};
+use super::{After, RequestBody, Run};
 use crate::clock;
 use crate::exchange::{Cause, Phase};
+use crate::filter::Event;
 use crate::http::End;
 use crate::http::h1::{Body, ConnectionHeader, FramingHeader, Progress, write_framed, write_response};
 use crate::http::message::{Framing, Method, Version};
 use crate::net::Fail;
-use crate::otel::Event as Traced;
 use crate::rule::{Message, Replies, Reply, error_reply};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ impl Run<'_> {
         self.exchange.response.status = status;
         self.count_bad_request();
         self.work.out.clear();
-        if self.client.link.stream().is_some() {
+        if self.client.link.is_multiplexed() {
             return self.refuse_stream(status).await;
         }
         match self.exchange.frontend.replies.custom(status, &self.exchange) {
@@ -106,22 +106,33 @@ impl Run<'_> {
             return After::Close;
         }
         message.write(&mut self.exchange.response);
-        self.send_written(message).await
+        self.begin_message();
+        self.exchange.bytes_out += close_header_size(message);
+        self.send_whole(&message.body).await
     }
 
-    /// Sends a local response whose head is already in the exchange, possibly modified by rules.
-    pub(super) async fn send_written(&mut self, message: &Message) -> After {
-        self.begin_message();
-        self.exchange.bytes_out += self.exchange.response.counted_size() + close_header_size(message);
-        let body = self.write_response_head();
-        if body != Framing::None {
-            self.work.out.extend_from_slice(&message.body);
-            self.exchange.bytes_out += message.body.len() as u64;
+    /// Sends the response head in the exchange together with its complete `body`, in one write.
+    pub(super) async fn send_whole(&mut self, body: &[u8]) -> After {
+        self.exchange.bytes_out += self.exchange.response.counted_size();
+        let framing = self.write_response_head();
+        if framing != Framing::None {
+            self.work.out.extend_from_slice(body);
+            self.exchange.bytes_out += body.len() as u64;
         }
         if self.send_out().await.is_err() {
-            self.close = true;
+            return self.abort_response(framing);
         }
         self.end_message().await
+    }
+
+    /// Ends an exchange whose response, sent with `framing`, is incomplete, in a way that the client notices.
+    pub(super) fn abort_response(&mut self, framing: Framing) -> After {
+        if framing == Framing::UntilClose {
+            self.client.link.reset_on_close();
+        }
+        self.close = true;
+        self.finish();
+        After::Close
     }
 
     /// Writes the response head for the client and returns the framing of its body.
@@ -139,7 +150,7 @@ impl Run<'_> {
         self.close |= response.headers.take_close();
         // Close the connection if rules changed the final response's status to 1xx, because the client
         // would otherwise wait forever for a final response.
-        self.close |= (body == Framing::UntilClose && self.client.link.stream().is_none())
+        self.close |= (body == Framing::UntilClose && !self.client.link.is_multiplexed())
             || response.status < 200
             || is_leaving;
         // After a 2xx response to CONNECT, the client treats the connection as a tunnel.
@@ -169,32 +180,39 @@ impl Run<'_> {
     pub(super) fn begin_message(&mut self) {
         let exchange = &mut self.exchange;
         if exchange.service.is_none() {
-            exchange.trace_events(&[Traced::HttpReply]);
+            exchange.fire(&[Event::HttpReply]);
         }
         let frontend = Arc::clone(&exchange.frontend);
         if let Some(backend) = exchange.backend.clone() {
             backend.rules.http_after_response.run(exchange);
         }
         frontend.rules.http_after_response.run(exchange);
-        exchange.trace_events(&[Traced::HttpHeadersResponse]);
-        if exchange.request.framing != Framing::None && !self.body_read && !self.discard_buffered_body() {
+        exchange.fire(&[Event::HttpHeadersResponse]);
+        if self.request_framing() == Framing::None || self.body == RequestBody::Read {
+            return;
+        }
+        if self.body == RequestBody::Partial {
+            self.close = true;
+            self.body = RequestBody::MustDrain;
+        } else if !self.discard_buffered_body() {
             // A client that is waiting for `100 Continue` may never send its body, so close the connection
             // instead of waiting for it.
             self.close |= self.connection.expect_continue;
-            self.must_drain_body = true;
+            self.body = RequestBody::MustDrain;
         }
     }
 
     /// Finishes the exchange after the last byte of a local response.
     pub(super) async fn end_message(&mut self) -> After {
         self.finish();
-        if self.client.link.stream().is_some() {
+        if self.client.link.is_multiplexed() {
             self.client.link.finish(b"");
             return After::Close;
         }
         // Drain the request body. Closing with unread data would cause a TCP reset, which could prevent a
         // client that is still sending from reading the response.
-        let read = !self.must_drain_body || (!self.connection.expect_continue && self.skip_body().await);
+        let read = self.body != RequestBody::MustDrain
+            || (!self.connection.expect_continue && self.skip_body().await);
         if self.close || !read {
             self.linger().await;
             return After::Close;
@@ -205,7 +223,7 @@ impl Run<'_> {
     /// Reads and discards the rest of the request body. Returns `false` if its end cannot be
     /// reached.
     async fn skip_body(&mut self) -> bool {
-        let mut body = Body::new(self.exchange.request.framing);
+        let mut body = Body::new(self.request_framing());
         loop {
             match body.step(self.work.client.filled()) {
                 Ok(Progress::Skip(n) | Progress::Data(n)) => self.work.client.consume(n),
@@ -230,7 +248,7 @@ impl Run<'_> {
 
     /// Discards the request body if it is completely buffered, and returns whether it was.
     fn discard_buffered_body(&mut self) -> bool {
-        let mut body = Body::new(self.exchange.request.framing);
+        let mut body = Body::new(self.request_framing());
         super::buffering::drain_buffered(&mut body, &mut self.work.client)
     }
 
@@ -244,7 +262,7 @@ impl Run<'_> {
     /// turn the close into a reset, and the client could lose the response (RFC 9112 9.6).
     pub(super) async fn linger(&mut self) {
         let link = &mut self.client.link;
-        if link.stream().is_some() || std::future::poll_fn(|cx| link.poll_shutdown(cx)).await.is_err() {
+        if link.is_multiplexed() || std::future::poll_fn(|cx| link.poll_shutdown(cx)).await.is_err() {
             return;
         }
         self.client.deadline.set(clock::now().checked_add(Duration::from_millis(200)));

@@ -1,13 +1,15 @@
 //! The exchange loop: one request and its response, from the first byte to the log line.
 //!
 //! `receive` reads the request head, `route` runs the rules and selects a backend, `forward`
-//! connects to a server, `local_response` sends locally generated responses, `service` streams those of
-//! internal services, and `finish` updates counters and logs.
+//! connects to a server, `local_response` sends error pages and the replies of rules, `service` sends the
+//! responses of services and filters, and `finish` updates counters and logs. `filters` holds the calls into
+//! the exchange's filters; the loop has no code for any particular one.
 
 mod buffering;
 mod capture;
-mod compression;
+mod filters;
 mod finish;
+mod fork;
 mod forward;
 mod local_response;
 mod receive;
@@ -16,6 +18,7 @@ mod route;
 mod service;
 mod transfer;
 mod tunnel;
+mod wait;
 mod wait_for_body;
 
 use super::client::{Client, Received};
@@ -23,20 +26,17 @@ use super::h1::{Connection, ConnectionHeader};
 use super::message::{Method, Version};
 use super::work::{Parts, Work};
 use crate::clock;
-use crate::exchange::{Cause, Exchange, Meter, Phase as Stage, Session, Times};
+use crate::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
 use crate::lease::ListenLease;
 use crate::process;
-use crate::proxy::{Algorithm, Frontend, InBackend, Listener};
-use crate::rule::Room;
+use crate::proxy::{Frontend, InBackend, Listener};
 use crate::server::Server;
 use crate::server::persistence::Found;
 use crate::sessions::{self, Entry, KillWatch};
-use crate::thread::{Phase, phase};
+use crate::thread;
 use haproxy_cfg_parser::model::KeepAlive;
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 /// Reason why an idle connection was woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,8 +74,8 @@ struct Run<'a> {
     logged: bool,
     /// Whether to close the client connection after this exchange.
     close: bool,
-    /// Whether the frontend's content rules already ran in the preceding TCP session.
-    content_rules_ran: bool,
+    /// Rules that ran before the exchange was created.
+    skipped: Skipped,
     /// Whether to close the server connection after this exchange.
     server_closes: bool,
     /// Whether the server connection has connection-level authentication, and so is private to this
@@ -86,14 +86,10 @@ struct Run<'a> {
     reuse_key: Option<Box<[u8]>>,
     /// Whether the client has closed its sending side.
     client_ended: bool,
-    /// Whether the whole request body has been read.
-    body_read: bool,
-    /// Whether the rest of the request body must be read and discarded after a local response.
-    must_drain_body: bool,
-    /// Whether the client disconnected while its request body was being buffered.
-    client_aborted: bool,
-    /// Compression algorithm negotiated for the response, if any.
-    compression: Option<Algorithm>,
+    /// Progress of reading the request body.
+    body: RequestBody,
+    /// Filters of the request body, if any requested it.
+    upload: Option<Box<filters::Upload>>,
     /// Result of the persistence cookie lookup.
     persistence: Option<Persistence>,
     /// Guard that counts the exchange in its backend's current sessions.
@@ -102,6 +98,30 @@ struct Run<'a> {
     /// Set once the request head has been received completely.
     entry: Option<Entry>,
     meter: Meter,
+}
+
+/// Rules that an exchange does not run, because it inherits their result.
+pub(super) enum Skipped {
+    Nothing,
+    /// The frontend's content rules, which ran in the TCP session before the upgrade to HTTP.
+    ContentRules,
+    /// The request rules that ran for the request that this one is a copy of.
+    Fork(Box<fork::Resumption>),
+}
+
+/// Progress of reading a request body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestBody {
+    /// No byte has been taken from the client's buffer.
+    Unread,
+    /// The client disconnected while the body was being buffered.
+    Aborted,
+    /// Forwarding stopped within the body. Its end can no longer be found, so the connection must close.
+    Partial,
+    /// The rest must be read and discarded after a local response.
+    MustDrain,
+    /// The whole body has been taken from the client's buffer.
+    Read,
 }
 
 /// Result of the request's persistence cookie lookup, kept for the response.
@@ -144,12 +164,11 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
     }
     let mut run = Run::begin(client, work, session, frontend, times);
     if let Some(prelude) = run.client.received.take().and_then(|received| Received::into_prelude(*received)) {
-        run.content_rules_ran = true;
-        prelude.apply_to(&mut run.exchange);
+        run.skipped = prelude.apply_to(&mut run.exchange);
     }
     let after = run.run(wake).await;
-    // End the OpenTelemetry traces here, because some exit paths skip `finish`, which normally does so.
-    run.exchange.end_traces();
+    // Some exit paths skip `finish`, which normally ends the filters.
+    run.exchange.end_filters();
     // Take `run` apart to clear its buffers for reuse by the next request. Destructure it in place, because
     // moving the large struct would cost more than the clearing itself.
     let Run { client, work, exchange, close, .. } = run;
@@ -186,55 +205,8 @@ impl<'a> Run<'a> {
         times: Times,
     ) -> Self {
         let parts = work.parts.take().unwrap_or_default();
-        let Parts { request, response, request_body, response_body, vars } = parts;
-        let exchange = Exchange {
-            session,
-            request,
-            response,
-            request_body,
-            response_body,
-            frontend,
-            backend: None,
-            server: None,
-            service: None,
-            vars,
-            tracked: Default::default(),
-            caching: None,
-            traces: None,
-            sticky: Vec::new(),
-            request_captures: Vec::new(),
-            response_captures: Vec::new(),
-            request_cookie: None,
-            response_cookie: None,
-            times,
-            termination: Default::default(),
-            bytes_in: 0,
-            bytes_out: 0,
-            retries: 0,
-            redispatched: false,
-            backend_queue: 0,
-            server_queue: 0,
-            log_level: None,
-            retry_forbidden: false,
-            limits: Default::default(),
-            server_ends: (None, None),
-            server_connection: Default::default(),
-            unique_id: Default::default(),
-            priority: Default::default(),
-            lookup: None,
-            src_override: None,
-            dst_override: None,
-            peeked: None,
-            severed: None,
-            request_room: Room::default(),
-            response_room: Room::default(),
-            lenient: false,
-            last_rule: None,
-            marking: Default::default(),
-            server_marking: Default::default(),
-            number: process::live().next_exchange(),
-            stand_in: Default::default(),
-        };
+        let mut exchange = Exchange::with_parts(session, frontend, times, parts);
+        exchange.number = process::live().next_exchange();
         Self {
             client,
             work,
@@ -243,15 +215,13 @@ impl<'a> Run<'a> {
             original_method: Method::default(),
             close: false,
             logged: false,
-            content_rules_ran: false,
+            skipped: Skipped::Nothing,
             server_closes: false,
             has_connection_auth: false,
             reuse_key: None,
             client_ended: false,
-            body_read: false,
-            must_drain_body: false,
-            client_aborted: false,
-            compression: None,
+            body: RequestBody::Unread,
+            upload: None,
             persistence: None,
             in_backend: None,
             entry: None,
@@ -295,7 +265,7 @@ impl Run<'_> {
 
     /// Finishes a killed exchange without a response and closes the connection.
     fn finish_killed(&mut self) -> After {
-        self.terminate(Cause::Killed, Stage::Done);
+        self.terminate(Cause::Killed, Phase::Done);
         self.exchange.response.clear();
         self.exchange.bytes_out = 0;
         self.close = true;
@@ -303,25 +273,13 @@ impl Run<'_> {
         After::Close
     }
 
-    /// Sleeps for `time`. Returns an error if the exchange was killed meanwhile, in which case it
-    /// is already finished.
-    async fn pause(&mut self, time: Duration) -> Result<(), After> {
-        let deadline = &mut self.client.deadline;
-        deadline.after(clock::now(), Some(time));
-        poll_fn(
-            |cx| if deadline.at().is_none() || deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending },
-        )
-        .await;
-        if self.was_killed() { Err(self.finish_killed()) } else { Ok(()) }
-    }
-
     /// Sets the termination state unless it is already set.
-    fn terminate(&mut self, cause: Cause, stage: Stage) {
+    fn terminate(&mut self, cause: Cause, phase: Phase) {
         let cause = if cause == Cause::Server { self.exchange.by_server() } else { cause };
         let termination = &mut self.exchange.termination;
         if termination.cause == Cause::Normal {
             termination.cause = cause;
-            termination.phase = stage;
+            termination.phase = phase;
         }
     }
 
@@ -330,7 +288,7 @@ impl Run<'_> {
     /// can start while a request waits.
     fn is_draining(&self) -> bool {
         let session = &self.exchange.session;
-        phase() >= Phase::Draining
+        thread::phase() >= thread::Phase::Draining
             || session.listener.permit_for(session.ends.1).is_some_and(ListenLease::parts)
     }
 

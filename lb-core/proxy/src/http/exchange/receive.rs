@@ -193,7 +193,7 @@ impl Run<'_> {
         let first = self.exchange.session.requests == 1;
         // Whether the client sent nothing at all. This never applies to an HTTP/2 stream, which only exists
         // once its headers have arrived.
-        let silent = self.work.client.is_empty() && self.client.link.stream().is_none();
+        let silent = self.work.client.is_empty() && !self.client.link.is_multiplexed();
         self.exchange.request.clear();
         self.close = true;
         let options = &self.exchange.frontend.options;

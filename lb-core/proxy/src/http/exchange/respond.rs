@@ -8,13 +8,11 @@ use super::{After, Run};
 use crate::clock;
 use crate::connect::{Private, Upstream, pool, shared};
 use crate::exchange::{Cause, Phase};
+use crate::filter::{Event, Pipeline, ServerOutcome};
 use crate::http::Link;
-use crate::http::compress::{Compressed, Compressor};
 use crate::http::h1::{Body, Connection};
 use crate::http::message::{Framing, Method, Response, Version};
-use crate::http::relay::{Pump, PumpError, Waiting};
-use crate::net::Buffer;
-use crate::otel::Event as Traced;
+use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
 use crate::proxy::Backend;
 use crate::rule::{Room, Verdict};
 use crate::server::persistence;
@@ -58,15 +56,24 @@ impl Run<'_> {
             // A `close` action gives up the server connection, including any data not yet received.
             connection.close |= matches!(verdict, Verdict::Close);
         }
+        if self.exchange.filters.is_some() {
+            let (framing, is_final) = (self.exchange.response.framing, !connection.upgrade);
+            if let Some(response) = self.exchange.filter_outcome(ServerOutcome::Response) {
+                if is_final {
+                    self.release_server(backend, *upstream, upload, connection, framing);
+                }
+                return Box::pin(self.send_local(response)).await;
+            }
+        }
         self.capture_response();
         let (plan, head) =
             (&self.client.plan, usize::try_from(self.exchange.response.weight).unwrap_or(usize::MAX));
         self.exchange.response_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.server.len());
         if upload.is_done() {
-            self.exchange.trace_events(&[Traced::HttpEndRequest]);
+            self.exchange.fire(&[Event::HttpEndRequest]);
         }
-        let events = [Traced::HttpWaitResponse, Traced::ProcessStoreRulesResponse, Traced::HttpResponse];
-        self.exchange.trace_events(&events);
+        let events = [Event::HttpWaitResponse, Event::ProcessStoreRulesResponse, Event::HttpResponse];
+        self.exchange.fire(&events);
         let mut verdict = Ok(Verdict::Continue);
         for rules in [&backend.rules.http_response, &frontend.rules.http_response] {
             // An `allow` action in the backend's rules ends only that ruleset; the frontend's rules still
@@ -83,15 +90,22 @@ impl Run<'_> {
                 return self.respond_to_unusable(cause, status).await;
             }
         };
-        if let Verdict::Reply(reply) | Verdict::Tarpit(reply) = verdict {
-            self.discard_response(backend, *upstream, upload, connection);
-            return self.respond_with_reply(&reply).await;
+        match verdict {
+            Verdict::Reply(reply) | Verdict::Tarpit(reply) => {
+                self.discard_response(backend, *upstream, upload, connection);
+                return self.respond_with_reply(&reply).await;
+            }
+            Verdict::Reject | Verdict::SilentDrop { .. } => {
+                drop(upstream);
+                return self.reject_response(&verdict);
+            }
+            _ => {}
         }
         self.capture_set_cookie();
         self.set_cookie(backend);
         backend.rules.http_after_response.run(&mut self.exchange);
         frontend.rules.http_after_response.run(&mut self.exchange);
-        self.exchange.trace_events(&[Traced::HttpHeadersResponse]);
+        self.exchange.fire(&[Event::HttpHeadersResponse]);
         let (response, max_size) = (&self.exchange.response, self.client.plan.bufsize);
         if response.headers.stored() > max_size && response.counted_size() > max_size as u64 {
             // Rules grew the head beyond the buffer size.
@@ -114,7 +128,7 @@ impl Run<'_> {
 
     /// Closes both connections without sending anything, because a content rule rejected the
     /// response.
-    fn reject_response(&mut self, verdict: &Verdict) -> After {
+    pub(super) fn reject_response(&mut self, verdict: &Verdict) -> After {
         if let Verdict::SilentDrop { ttl } = verdict {
             self.client.link.vanish(*ttl);
         }
@@ -137,13 +151,27 @@ impl Run<'_> {
         upload: &Pump,
         connection: Connection,
     ) {
+        let (framing, head) = (self.exchange.response.framing, self.exchange.response.weight);
+        self.exchange.bytes_out += head + self.release_server(backend, upstream, upload, connection, framing);
+    }
+
+    /// Gives up the server connection without forwarding the response body, whose framing is `framing`.
+    /// Returns the number of body bytes that had arrived.
+    fn release_server(
+        &mut self,
+        backend: &Backend,
+        upstream: Upstream,
+        upload: &Pump,
+        connection: Connection,
+        framing: Framing,
+    ) -> u64 {
         let waiting = self.work.server.len();
-        let whole = drain_buffered(&mut Body::new(self.exchange.response.framing), &mut self.work.server);
-        let body = waiting - if whole { self.work.server.len() } else { 0 };
-        self.exchange.bytes_out += self.exchange.response.weight + body as u64;
-        if whole && upload.is_done() && !connection.close && !self.connection.doubtful {
+        let is_whole = drain_buffered(&mut Body::new(framing), &mut self.work.server);
+        let body = waiting - if is_whole { self.work.server.len() } else { 0 };
+        if is_whole && upload.is_done() && !connection.close && !self.connection.doubtful {
             self.keep_server(backend, upstream);
         }
+        body as u64
     }
 
     /// Applies the persistence cookie to the response.
@@ -171,20 +199,12 @@ impl Run<'_> {
         upload: &mut Pump,
         connection: Connection,
     ) -> After {
-        let mut framing = self.exchange.response.framing;
+        let framing = upstream.io.read_framing(self.exchange.response.framing);
         // Chunked encoding in HTTP/1.0 is unreliable, so do not reuse the connection.
         self.close |= connection.doubtful && self.exchange.response.version == Version::Http10;
-        let compressor = match self.compression.take() {
-            Some(algorithm) => self.compress(algorithm),
-            None => None,
-        };
-        let compressor =
-            if self.exchange.caching.is_some() { self.copy_body(compressor) } else { compressor };
-        if compressor.is_some() {
-            // The compressor signals the end of the body with EOF.
-            framing = Framing::UntilClose;
-        }
+        let pipeline = if self.exchange.filters.is_some() { self.filter_response_head() } else { None };
         let sent = self.write_response_head();
+        let is_rewritten = pipeline.as_ref().is_some_and(Pipeline::rewrites);
         // True if the server sent a body but the client expects none, which happens when rules changed the
         // request method or the response status.
         let is_unexpected_body = sent == Framing::None && framing != Framing::None;
@@ -192,25 +212,20 @@ impl Run<'_> {
         if self.exchange.frontend.options.logasap {
             self.log_early();
         }
-        let chunked = sent == Framing::Chunked && self.client.link.stream().is_none();
-        if upstream.io.stream().is_some() && framing != Framing::None {
-            // An HTTP/2 stream checks the body length itself and may send trailers after any body, so read
-            // until the stream ends.
-            framing = Framing::UntilClose;
+        let mut download = Pump::new(framing, self.client.link.needs_chunks(sent), head, clock::now());
+        if let Some(pipeline) = pipeline {
+            download.set_filters(FilteredBody::new(framing, pipeline, self.client.plan.bufsize));
         }
-        let mut download = Pump::new(framing, chunked, head, clock::now());
         if is_unexpected_body {
             download.skip_data();
         }
         self.set_stage(Stage::Data);
-        let mut compressor = compressor.map(|compressor| (compressor, Buffer::new(self.client.plan.bufsize)));
-        let ended = self.pump_both(backend, &mut upstream, upload, &mut download, compressor.as_mut()).await;
-        if let Some((mut compressor, _)) = compressor {
-            self.store_in_cache(&mut compressor);
-            self.count_compressed(&compressor);
-        }
+        let ended = self.pump_both(backend, &mut upstream, upload, &mut download).await;
         self.exchange.bytes_out += self.exchange.response.weight + download.counted_size;
         let whole = ended.is_ok() && download.is_done();
+        // A normal close would hide an abort by a filter, or a truncation once the length has been removed.
+        let needs_reset =
+            matches!(ended, Err(Abort::Stopped(PumpError::Aborted))) || (is_rewritten && !download.is_done());
         if let Err(stop) = ended {
             self.close = true;
             self.record_abort(stop);
@@ -223,6 +238,9 @@ impl Run<'_> {
             drop(upstream);
         }
         self.work.out = download.into_head();
+        if needs_reset {
+            return self.abort_response(sent);
+        }
         self.finish();
         if self.close {
             if !self.work.client.is_empty() || !request_done {
@@ -244,7 +262,6 @@ impl Run<'_> {
         upstream: &mut Upstream,
         upload: &mut Pump,
         download: &mut Pump,
-        mut compressor: Option<&mut (Box<Compressor>, Buffer)>,
     ) -> Result<(), Abort> {
         let client_timeout = self.exchange.client_timeout();
         let server_timeout = self.exchange.server_timeout(backend);
@@ -256,22 +273,14 @@ impl Run<'_> {
         poll_fn(|cx| {
             work.ensure_buffers(bufsize);
             if !download_over {
-                let moved = match &mut compressor {
-                    None => download.poll(cx, &mut upstream.io, &mut work.server, &mut client.link),
-                    Some((compressor, made)) => {
-                        let (io, buffer) = (&mut upstream.io, &mut work.server);
-                        let mut from = Compressed { compressor, io, buffer };
-                        download.poll(cx, &mut from, made, &mut client.link)
-                    }
-                };
-                match moved {
+                match download.relay(cx, exchange, (&mut upstream.io, &mut work.server), &mut client.link) {
                     Poll::Ready(Ok(())) => download_over = true,
                     Poll::Ready(Err(stop)) => return Poll::Ready(Err(Abort::Stopped(stop))),
                     Poll::Pending => {}
                 }
             }
             while !upload_over {
-                match upload.poll(cx, &mut client.link, &mut work.client, &mut upstream.io) {
+                match upload.relay(cx, exchange, (&mut client.link, &mut work.client), &mut upstream.io) {
                     Poll::Ready(Ok(())) => upload_over = true,
                     // The server stopped reading the request body. Read and discard the rest, so that the
                     // client can finish sending it.
@@ -301,7 +310,8 @@ impl Run<'_> {
                 (false, false) => (download.waiting, download.last_progress.max(upload.last_progress)),
             };
             let timeout = if waiting == Waiting::Read { server_timeout } else { client_timeout };
-            client.deadline.after(since, timeout);
+            let is_throttled = download.is_throttled() || (!upload_over && upload.is_throttled());
+            client.deadline.after(since, timeout.filter(|_| !is_throttled));
             if client.deadline.poll(cx) {
                 let killed = client.deadline.was_cut();
                 return Poll::Ready(Err(if killed { Abort::Killed } else { Abort::TimedOut(waiting) }));
@@ -312,7 +322,7 @@ impl Run<'_> {
                 exchange.bytes_in + upload.taken,
                 exchange.bytes_out + download.counted_size,
             );
-            exchange.poll_trace_idle(cx, download.last_progress.max(upload.last_progress));
+            exchange.poll_filters(cx, download.last_progress.max(upload.last_progress));
             Poll::Pending
         })
         .await
@@ -340,7 +350,7 @@ impl Run<'_> {
         // connections.
         let is_private = server.presents_client()
             && backend.http_reuse != HttpReuse::Always
-            && self.client.link.stream().is_none();
+            && !self.client.link.is_multiplexed();
         let name = self.reuse_key.take();
         if self.has_connection_auth || backend.http_reuse == HttpReuse::Never || is_private {
             let connection = Private { server, io, moves: in_use.moves() };
@@ -372,9 +382,9 @@ impl Run<'_> {
         );
         let cause = match ended {
             Abort::Stopped(PumpError::Truncated | PumpError::ReadFailed) => Cause::Server,
-            Abort::Stopped(PumpError::Malformed) => Cause::Proxy,
+            Abort::Stopped(PumpError::Malformed | PumpError::Aborted) => Cause::Proxy,
             Abort::Stopped(PumpError::WriteFailed) | Abort::ClientClosed => Cause::Client,
-            Abort::Client(PumpError::Malformed) => Cause::Proxy,
+            Abort::Client(PumpError::Malformed | PumpError::Aborted) => Cause::Proxy,
             Abort::Client(_) => Cause::Client,
             Abort::Killed => Cause::Killed,
             Abort::TimedOut(Waiting::Read) => Cause::ServerTimeout,

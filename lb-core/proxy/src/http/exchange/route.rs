@@ -1,19 +1,20 @@
 //! Request routing: the frontend's rules, `use_backend`, then the backend's rules.
 
 use super::buffering::Buffered;
-use super::{After, Run};
-use crate::cache::Hit;
+use super::{After, RequestBody, Run, Skipped};
 use crate::clock;
 use crate::exchange::{Cause, Phase};
-use crate::otel::Event as Traced;
+use crate::filter;
 use crate::proxy::{Backend, ForwardFor, InBackend, Page, Rules};
-use crate::rule::{Kind, Reply, Room, Ruleset, Verdict, Wait, error_reply};
+use crate::rule::{Kind, Reply, Room, Ruleset, Verdict, error_reply};
 use crate::service::Choice;
 use crate::table::Event;
 use haproxy_cfg_parser::model::{Mode, UnusualNames};
+use std::future::poll_fn;
 use std::io::Write;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 /// Result of routing a request.
@@ -32,14 +33,7 @@ impl Run<'_> {
         let head = usize::try_from(self.exchange.bytes_in).unwrap_or(usize::MAX);
         self.set_request_room(head);
         let frontend = Arc::clone(self.frontend());
-        if !frontend.filters.is_empty() {
-            self.exchange.trace(&frontend.filters);
-            self.exchange.trace_events(&[
-                Traced::StreamStart,
-                Traced::ClientSessionStart,
-                Traced::FrontendTcpRequest,
-            ]);
-        }
+        self.exchange.start_filters(&frontend.filters);
         if self.is_monitor() {
             return Route::Done(self.respond_to_monitor().await);
         }
@@ -51,8 +45,12 @@ impl Run<'_> {
         if let Some(after) = self.request_rules(&frontend.rules, frontend.page.as_ref()).await {
             return Route::Done(after);
         }
-        self.exchange.trace_events(&[Traced::SwitchingRulesRequest]);
-        let Some(backend) = frontend.switch(&self.exchange) else {
+        self.exchange.fire(&[filter::Event::SwitchingRulesRequest]);
+        let selected = match &self.skipped {
+            Skipped::Fork(fork) if fork.backend.is_some() => fork.backend.clone(),
+            _ => frontend.switch(&self.exchange),
+        };
+        let Some(backend) = selected else {
             self.exchange.times.request = None;
             self.terminate(Cause::Server, Phase::Connect);
             self.decide_keep_alive();
@@ -72,7 +70,7 @@ impl Run<'_> {
         counters.sess_tot.inc();
         counters.req_tot.inc();
         counters.sess_rate.add(1, clock::at(self.exchange.times.first_byte));
-        self.exchange.trace_backend();
+        self.exchange.start_backend_filters(backend.id, &backend.filters);
         if backend.options.http_buffer_request
             && !frontend.options.http_buffer_request
             && let Some(after) = self.wait_for_body(None, 0).await
@@ -85,12 +83,12 @@ impl Run<'_> {
         self.decide_keep_alive();
         self.add_unique_id();
         self.add_forwarded();
-        self.exchange.trace_events(&[
-            Traced::ProcessServerRulesRequest,
-            Traced::HttpProcessRequest,
-            Traced::TcpRdpCookieRequest,
-            Traced::ProcessStickingRulesRequest,
-            Traced::HttpHeadersRequest,
+        self.exchange.fire(&[
+            filter::Event::ProcessServerRulesRequest,
+            filter::Event::HttpProcessRequest,
+            filter::Event::TcpRdpCookieRequest,
+            filter::Event::ProcessStickingRulesRequest,
+            filter::Event::HttpHeadersRequest,
         ]);
         Route::Backend(backend)
     }
@@ -99,17 +97,26 @@ impl Run<'_> {
     /// after the `http-request` rules. Returns `Some` if the request has been dealt with and must not be
     /// forwarded.
     async fn request_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Option<After> {
-        let already_ran = self.exchange.backend.is_none() && std::mem::take(&mut self.content_rules_ran);
+        let is_frontend = self.exchange.backend.is_none();
+        if let Skipped::Fork(fork) = &self.skipped
+            && (is_frontend || fork.backend.is_some())
+        {
+            self.exchange.limits = fork.limits;
+            // The copy was made before the remaining rules of its last proxy ran.
+            let was_made_here = is_frontend == fork.backend.is_none();
+            return if was_made_here { Box::pin(self.final_rules(rules, page)).await } else { None };
+        }
+        let already_ran = is_frontend && matches!(self.skipped, Skipped::ContentRules);
         if !rules.tcp_request_content.is_empty()
             && !already_ran
             && let Some(after) = self.run_content_rules(&rules.tcp_request_content).await
         {
             return Some(after);
         }
-        if self.exchange.backend.is_none() {
+        if is_frontend {
             self.exchange.count_tracked(&[(Event::Request, 1)]);
         }
-        self.exchange.trace_http_request();
+        self.exchange.fire_http_request();
         if !rules.http_request.is_empty()
             && let Some(after) = self.run_request_rules(&rules.http_request).await
         {
@@ -120,16 +127,22 @@ impl Run<'_> {
         {
             return Some(after);
         }
-        if let Some(caching) = &mut self.exchange.caching
-            && let Some(object) = caching.hit.take()
+        // Filters come after all access rules, so that a response of theirs cannot bypass any.
+        if self.exchange.filters.is_some()
+            && let Some(after) = self.offer_to_filters().await
         {
-            return Some(self.serve(&Choice::Own(Arc::new(Hit(object)))).await);
+            return Some(after);
         }
+        if page.is_none() && rules.redirect.is_empty() {
+            return None;
+        }
+        self.final_rules(rules, page).await
+    }
+
+    /// Runs the rules of a proxy that follow its filters: the statistics page and `redirect` lines.
+    async fn final_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Option<After> {
         if let Some(page) = page.filter(|page| page.is_asked(&self.exchange.request)) {
             return Some(self.show_page(page).await);
-        }
-        if rules.redirect.is_empty() {
-            return None;
         }
         self.run_request_rules(&rules.redirect).await
     }
@@ -168,7 +181,7 @@ impl Run<'_> {
     /// Buffers the request body for `option http-buffer-request` or `wait-for-body`, up to the
     /// buffer size or `at_least` bytes (0 for no such limit). Returns `Some` on timeout or if the
     /// exchange is killed.
-    async fn wait_for_body(&mut self, time: Option<Duration>, at_least: usize) -> Option<After> {
+    pub(super) async fn wait_for_body(&mut self, time: Option<Duration>, at_least: usize) -> Option<After> {
         match self.buffer_body(time, at_least).await {
             Buffered::TimedOut if self.was_killed() => {
                 self.exchange.times.request = None;
@@ -182,7 +195,7 @@ impl Run<'_> {
             }
             // The client has disconnected, but keep running the rules so that the log shows the selected
             // backend.
-            Buffered::Ended => self.client_aborted = true,
+            Buffered::Ended => self.body = RequestBody::Aborted,
             // An invalid body is rejected later, when it is forwarded.
             Buffered::Whole | Buffered::Part | Buffered::Broken => {}
         }
@@ -228,32 +241,21 @@ impl Run<'_> {
     pub(super) async fn run_rules(&mut self, rules: &Ruleset) -> Result<Verdict, After> {
         let mut next = 0;
         loop {
-            match rules.resume(&mut next, &mut self.exchange) {
-                Verdict::Wait(wait) => self.wait(wait).await?,
-                verdict => {
-                    self.client.link.mark(std::mem::take(&mut self.exchange.marking));
-                    return Ok(verdict);
-                }
-            }
-        }
-    }
-
-    pub(super) async fn wait(&mut self, wait: Wait) -> Result<(), After> {
-        match wait {
-            Wait::Lookup => {
-                self.exchange.looked_up().await;
-                Ok(())
-            }
-            Wait::Pause(time) => self.pause(time).await,
-            Wait::Body { time, at_least } => match self.wait_for_body(Some(time), at_least).await {
-                Some(after) => Err(after),
-                None => Ok(()),
-            },
+            let verdict = match rules.resume(&mut next, &mut self.exchange) {
+                // Boxed so that waiting does not enlarge every exchange future.
+                Verdict::Wait(wait) => match Box::pin(self.wait(wait)).await? {
+                    Verdict::Continue => continue,
+                    verdict => verdict,
+                },
+                verdict => verdict,
+            };
+            self.client.link.mark(std::mem::take(&mut self.exchange.marking));
+            return Ok(verdict);
         }
     }
 
     /// Applies the verdict of request rules. Returns `None` if processing continues.
-    async fn apply_verdict(&mut self, verdict: Verdict) -> Option<After> {
+    pub(super) async fn apply_verdict(&mut self, verdict: Verdict) -> Option<After> {
         match verdict {
             Verdict::Continue | Verdict::Accept | Verdict::Wait(_) | Verdict::Close | Verdict::Http => None,
             Verdict::Reply(reply) => {
@@ -262,8 +264,14 @@ impl Run<'_> {
             }
             Verdict::Tarpit(reply) => {
                 let wait = self.exchange.tarpit_timeout().unwrap_or(Duration::ZERO);
-                if let Err(after) = self.pause(wait).await {
-                    return Some(after);
+                let deadline = &mut self.client.deadline;
+                deadline.after(clock::now(), Some(wait));
+                poll_fn(|cx| {
+                    if deadline.at().is_none() || deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending }
+                })
+                .await;
+                if self.was_killed() {
+                    return Some(self.finish_killed());
                 }
                 // Log like HAProxy: no request time, and the tarpit delay as queue time.
                 self.exchange.times.request = None;

@@ -1,33 +1,37 @@
-//! Responses of internal services, such as the statistics page and metrics.
+//! Responses that come from a service, such as the statistics page, or from a filter, such as the cache.
+//! They pass the same rules and filters as a server's response.
 
 use super::buffering::Buffered;
 use super::{After, Run};
 use crate::clock;
 use crate::exchange::{Cause, Phase};
+use crate::filter::{Event, LocalResponse, Pipeline};
 use crate::http::h1::chunk_header;
 use crate::http::message::{Framing, Method, Version};
 use crate::http::{HeaderId, HeaderKey};
-use crate::otel::Event as Traced;
 use crate::rule::Verdict;
 use crate::service::{self, Answer, Choice, PIECE, Pieces};
 use bytes::Bytes;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 
 /// Maximum number of bytes of a stored body that are copied for one client at a time.
 const MAX_SLICE: usize = 128 * 1024;
 
-/// Body of a service's response.
+/// Body of a local response.
 enum Source {
     Whole(Bytes),
     Pieces(Box<dyn Pieces>),
 }
 
 impl Source {
-    /// Returns the next part of the response body, and whether it is the last.
-    fn next(&mut self) -> (Bytes, bool) {
+    /// Returns the next part of the response body, and whether it is the last. `limit` applies to a stored
+    /// body.
+    fn next(&mut self, limit: usize) -> (Bytes, bool) {
         match self {
-            Self::Whole(rest) => (rest.split_to(rest.len().min(MAX_SLICE)), rest.is_empty()),
+            Self::Whole(rest) => (rest.split_to(rest.len().min(limit)), rest.is_empty()),
             Self::Pieces(pieces) => {
                 let mut piece = String::with_capacity(2 * PIECE);
                 let more = pieces.next(&mut piece);
@@ -52,7 +56,7 @@ fn write_piece(piece: &[u8], chunked: bool, is_last: bool, out: &mut Vec<u8>) {
 }
 
 impl Run<'_> {
-    /// Responds to the request with an internal service.
+    /// Responds to the request with a service.
     pub(super) async fn serve(&mut self, choice: &Choice) -> After {
         let Some(service) = service::find(choice) else { return self.respond_with_status(500).await };
         let wants_body = service.reads_body(&self.exchange);
@@ -60,105 +64,146 @@ impl Run<'_> {
         if whole {
             self.expose_request_body();
         }
+        self.intercept(service.name());
+        let body = whole.then_some(&*self.exchange.request_body);
+        let (head, source) = match Arc::clone(&service).answer(&self.exchange, body) {
+            Answer::Message(message) => {
+                let body = Source::Whole(message.body.clone());
+                (message, body)
+            }
+            Answer::Pieces(head, pieces) => (head, Source::Pieces(pieces)),
+            Answer::Later(message) => {
+                let message = message.await;
+                let body = Source::Whole(message.body.clone());
+                (message, body)
+            }
+        };
+        head.write(&mut self.exchange.response);
+        self.send_source(source, service.is_ruled()).await
+    }
+
+    /// Sends a filter's response to a request that goes to no server.
+    pub(super) async fn serve_local(&mut self, response: LocalResponse) -> After {
+        self.intercept(response.name);
+        self.send_local(response).await
+    }
+
+    /// Sends a filter's response, whose head is in the exchange.
+    pub(super) async fn send_local(&mut self, LocalResponse { name, body }: LocalResponse) -> After {
+        self.exchange.service = Some(name);
+        let response = &mut self.exchange.response;
+        response.headers.remove_of(HeaderId::TransferEncoding);
+        response.headers.remove_of(HeaderId::ContentLength);
+        if !matches!(response.status, ..200 | 204 | 304) {
+            response.headers.append(b"content-length", itoa::Buffer::new().format(body.len()).as_bytes());
+        }
+        response.framing = if body.is_empty() { Framing::None } else { Framing::Length(body.len() as u64) };
+        self.send_source(Source::Whole(body), true).await
+    }
+
+    /// Records that the service `name` handles the request instead of a server.
+    fn intercept(&mut self, name: &'static str) {
         let now = clock::now();
         let times = &mut self.exchange.times;
         (times.dequeued, times.connected, times.response) = (Some(now), Some(now), Some(now));
-        self.exchange.service = Some(service.name());
+        self.exchange.service = Some(name);
         self.terminate(Cause::Local, Phase::Request);
         match &self.exchange.backend {
             Some(backend) => backend.stats.last_session.store(clock::at(now), Ordering::Relaxed),
             None => self.exchange.frontend.stats.counters.mine().intercepted.inc(),
         }
         self.decide_keep_alive();
-        self.choose_compression();
-        let body = whole.then_some(&*self.exchange.request_body);
-        let answer = Arc::clone(&service).answer(&self.exchange, body);
-        if let Answer::Message(head) | Answer::Pieces(head, _) = &answer {
-            head.write(&mut self.exchange.response);
-            self.exchange.trace_server_connected();
-            let events = [Traced::HttpWaitResponse, Traced::ProcessStoreRulesResponse, Traced::HttpResponse];
-            self.exchange.trace_events(&events);
-            if service.is_ruled()
-                && let Some(after) = self.run_service_response_rules().await
-            {
-                return after;
-            }
-        }
-        match answer {
-            Answer::Message(message) if self.compression.is_none() && message.body.len() <= MAX_SLICE => {
-                self.send_written(&message).await
-            }
-            Answer::Message(message) => Box::pin(self.stream_response(Source::Whole(message.body))).await,
-            Answer::Pieces(_, pieces) => Box::pin(self.stream_response(Source::Pieces(pieces))).await,
-            Answer::Later(message) => {
-                let message = message.await;
-                self.send_message(&message).await
-            }
+        if self.exchange.filters.is_some() {
+            self.filter_request_head();
         }
     }
 
-    /// Runs `http-response` rules on the response of a built-in service, such as the statistics page.
-    /// Returns `Some` if a rule ended the exchange, in which case that response must not be sent.
+    /// Runs the response rules and filters on the head in the exchange, and sends it with its body.
+    async fn send_source(&mut self, source: Source, is_ruled: bool) -> After {
+        self.exchange.fire_server_connected();
+        self.exchange.fire(&[Event::HttpWaitResponse, Event::ProcessStoreRulesResponse, Event::HttpResponse]);
+        if is_ruled && let Some(after) = self.run_service_response_rules().await {
+            return after;
+        }
+        self.begin_message();
+        if let Source::Pieces(..) = source {
+            self.frame_unknown_length();
+        }
+        let pipeline = if self.exchange.filters.is_some() { self.filter_response_head() } else { None };
+        match source {
+            Source::Whole(body) if pipeline.is_none() && body.len() <= MAX_SLICE => {
+                self.send_whole(&body).await
+            }
+            source => Box::pin(self.stream_response(source, pipeline)).await,
+        }
+    }
+
+    /// Runs the `http-response` rules on a local response. Returns `Some` if a rule ended the exchange, in
+    /// which case that response must not be sent.
     async fn run_service_response_rules(&mut self) -> Option<After> {
-        let frontend = Arc::clone(self.frontend());
-        let backend = self.exchange.backend.clone();
-        let backend = backend.as_ref().map(|backend| &backend.rules.http_response);
-        for rules in backend.into_iter().chain([&frontend.rules.http_response]) {
-            match self.run_rules(rules).await {
-                Ok(Verdict::Reply(reply) | Verdict::Tarpit(reply)) => {
-                    return Some(self.respond_with_reply(&reply).await);
+        let has_backend_rules =
+            self.exchange.backend.as_ref().is_some_and(|one| !one.rules.http_response.is_empty());
+        if has_backend_rules || !self.frontend().rules.http_response.is_empty() {
+            let frontend = Arc::clone(self.frontend());
+            let backend = self.exchange.backend.clone();
+            let backend = backend.as_ref().map(|backend| &backend.rules.http_response);
+            for rules in backend.into_iter().chain([&frontend.rules.http_response]) {
+                match self.run_rules(rules).await {
+                    Ok(Verdict::Reply(reply) | Verdict::Tarpit(reply)) => {
+                        return Some(Box::pin(self.respond_with_reply(&reply)).await);
+                    }
+                    Ok(verdict @ (Verdict::Reject | Verdict::SilentDrop { .. })) => {
+                        return Some(self.reject_response(&verdict));
+                    }
+                    Ok(_) => {}
+                    Err(after) => return Some(after),
                 }
-                Ok(_) => {}
-                Err(after) => return Some(after),
             }
         }
         self.capture_set_cookie();
         None
     }
 
-    /// Sends the response of a service piece by piece, compressed if the client accepts that.
-    async fn stream_response(&mut self, mut source: Source) -> After {
-        self.begin_message();
-        if let Source::Pieces(..) = source {
-            let has_chunks = self.exchange.request.version > Version::Http10;
-            let response = &mut self.exchange.response;
-            response.headers.remove_of(HeaderId::ContentLength);
-            response.framing = if has_chunks { Framing::Chunked } else { Framing::UntilClose };
-            if has_chunks && self.original_method != Method::Head {
-                response.headers.append_key(&HeaderKey::new(b"transfer-encoding"), b"chunked");
-            }
-            self.close |= !has_chunks;
+    /// Sets the framing of a response whose body is generated while it is sent.
+    fn frame_unknown_length(&mut self) {
+        let has_chunks = self.exchange.request.version > Version::Http10;
+        let response = &mut self.exchange.response;
+        response.headers.remove_of(HeaderId::ContentLength);
+        response.framing = if has_chunks { Framing::Chunked } else { Framing::UntilClose };
+        if has_chunks && self.original_method != Method::Head {
+            response.headers.append_key(&HeaderKey::new(b"transfer-encoding"), b"chunked");
         }
-        let mut compressor = self.compression.take().and_then(|algorithm| self.compress(algorithm));
+        self.close |= !has_chunks;
+    }
+
+    /// Sends a local response piece by piece, through the filters that requested its body.
+    async fn stream_response(&mut self, mut source: Source, mut pipeline: Option<Pipeline>) -> After {
         let framing = self.write_response_head();
-        let chunked = framing == Framing::Chunked && self.client.link.stream().is_none();
+        let chunked = self.client.link.needs_chunks(framing);
         self.exchange.bytes_out += self.exchange.response.counted_size();
-        let mut more = framing != Framing::None;
+        let mut is_last = framing == Framing::None;
         loop {
-            if more {
-                let (piece, is_last) = source.next();
-                more = !is_last;
-                let piece = match &mut compressor {
-                    Some(compressor) => compressor.compress(&piece, is_last).map(Bytes::from),
-                    None => Ok(piece),
+            if !is_last {
+                let next = match &mut pipeline {
+                    Some(pipeline) => self.next_filtered(&mut source, pipeline).await,
+                    None => Ok(source.next(MAX_SLICE)),
                 };
-                let Ok(piece) = piece else {
-                    // Compression failed. Abort the exchange, because ending the body normally would make
-                    // the truncated response look complete.
-                    self.terminate(Cause::Internal, Phase::Data);
-                    self.close = true;
-                    self.finish();
-                    return After::Close;
+                let piece;
+                (piece, is_last) = match next {
+                    Ok(next) => next,
+                    Err(cause) => {
+                        self.terminate(cause, Phase::Data);
+                        return self.abort_response(framing);
+                    }
                 };
                 self.exchange.bytes_out += piece.len() as u64;
                 write_piece(&piece, chunked, is_last, &mut self.work.out);
             }
             if self.send_out().await.is_err() {
                 self.terminate(Cause::Client, Phase::Data);
-                self.close = true;
-                break;
+                return self.abort_response(framing);
             }
-            if !more {
+            if is_last {
                 break;
             }
             self.work.out.clear();
@@ -166,9 +211,38 @@ impl Run<'_> {
             // Yield to other connections explicitly, because writes to a fast client never block.
             tokio::task::yield_now().await;
         }
-        if let Some(compressor) = &compressor {
-            self.count_compressed(compressor);
-        }
         self.end_message().await
+    }
+
+    /// Passes the next part of `source` through the filters. Returns their output, which may be empty, and
+    /// whether it is the last.
+    async fn next_filtered(
+        &mut self,
+        source: &mut Source,
+        pipeline: &mut Pipeline,
+    ) -> Result<(Bytes, bool), Cause> {
+        if pipeline.wants_input() {
+            let (piece, is_last) = source.next(self.client.plan.bufsize);
+            pipeline.push(&piece);
+            if is_last {
+                pipeline.end();
+            }
+        }
+        let (exchange, deadline) = (&mut self.exchange, &mut self.client.deadline);
+        deadline.set(None);
+        poll_fn(|cx| {
+            pipeline.advance(cx, exchange, false).map_err(|_| Cause::Proxy)?;
+            if pipeline.is_throttled() {
+                pipeline.advance(cx, exchange, true).map_err(|_| Cause::Proxy)?;
+            }
+            if !pipeline.is_throttled() || !pipeline.output().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            if deadline.poll(cx) { Poll::Ready(Err(Cause::Killed)) } else { Poll::Pending }
+        })
+        .await?;
+        let output = Bytes::copy_from_slice(pipeline.output());
+        pipeline.consume(output.len());
+        Ok((output, pipeline.is_finished()))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::buffering::scan_body;
 use super::forward::{Attempt, ClientState, Retry, aborts_on_close, watch_client};
-use super::{After, Run};
+use super::{After, RequestBody, Run};
 use crate::check::Event;
 use crate::clock;
 use crate::connect::Upstream;
@@ -15,6 +15,7 @@ use crate::http::h2::Unanswered;
 use crate::http::message::Framing;
 use crate::http::relay::{Pump, PumpError, Waiting};
 use crate::http::{End, Link};
+use crate::net::Fail;
 use crate::proxy::{Backend, Capture};
 use crate::sessions::Stage;
 use std::future::poll_fn;
@@ -75,22 +76,28 @@ impl Run<'_> {
         let mut head = std::mem::take(&mut self.work.out);
         let framing = self.exchange.request.framing;
         let may_retry = retry.left && retry.repeatable;
-        if upstream.io.stream().is_some() {
+        let is_multiplexed = upstream.io.is_multiplexed();
+        if is_multiplexed {
             head.clear();
         }
-        let now = clock::now();
-        let chunked =
-            matches!(framing, Framing::Chunked | Framing::UntilClose) && upstream.io.stream().is_none();
-        let mut upload = Pump::new(framing, chunked, head, now).keeping_surplus().already_sent(sent);
+        let chunked = matches!(framing, Framing::Chunked | Framing::UntilClose) && !is_multiplexed;
+        let mut upload = Pump::new(framing, chunked, head, clock::now()).keeping_surplus().already_sent(sent);
         // A request refused by an HTTP/2 server is retried regardless of `retry-on`.
-        if may_retry || (retry.left && upstream.io.stream().is_some()) {
+        let needs_copy = may_retry || (retry.left && is_multiplexed);
+        if let Some(mut filters) = self.upload.as_mut().and_then(|upload| upload.body.take()) {
+            if needs_copy {
+                // Twice the buffer size, because filters may expand a body.
+                filters.keep_copy(2 * self.client.plan.bufsize);
+            }
+            upload.set_filters(filters);
+        } else if needs_copy {
             upload = upload.with_copy(self.work.client.filled(), self.client.plan.bufsize);
         }
         self.work.server.clear();
         self.set_stage(Stage::Answer);
         let got = self.response_head(backend, &mut upstream, &mut upload).await;
         self.exchange.bytes_in += upload.taken;
-        self.body_read = upload.all_read();
+        self.record_upload(&upload);
         // A failure on a reused connection may only mean that the server closed it while it was idle, so
         // the failure does not count against the server's health.
         if got.is_ok() || !upstream.reused {
@@ -108,6 +115,10 @@ impl Run<'_> {
                     Err(_) => false,
                 };
         if should_retry && upload.rewind(&mut self.work.client) {
+            match &mut self.upload {
+                Some(filtered) => filtered.body = upload.filters.take(),
+                None => self.body = RequestBody::Unread,
+            }
             self.work.out = upload.into_head();
             return Attempt::Retry;
         }
@@ -125,6 +136,20 @@ impl Run<'_> {
                 Attempt::Done(self.no_response(reason, reused).await)
             }
         }
+    }
+
+    /// Records how much of the request body `upload` has taken from the client's buffer.
+    #[inline]
+    pub(super) fn record_upload(&mut self, upload: &Pump) {
+        let (has_started, is_complete) = match &upload.filters {
+            Some(filters) => filters.progress(),
+            None => (upload.taken > 0, upload.is_done()),
+        };
+        self.body = match (has_started, is_complete) {
+            (_, true) => RequestBody::Read,
+            (true, false) => RequestBody::Partial,
+            (false, false) => RequestBody::Unread,
+        };
     }
 
     /// Reports the outcome to the server's passive health check (`observe layer7`).
@@ -157,14 +182,14 @@ impl Run<'_> {
         // skips HTTP/1 parsing. Holds the flags derived from that head, such as whether it is a protocol
         // upgrade.
         let mut stream_head = None;
-        let mut is_head_sent = upstream.io.stream().is_none();
+        let mut is_head_sent = !upstream.io.is_multiplexed();
         loop {
             let parsed = match stream_head.take() {
                 None => self.parse_response_head()?,
                 stream_head => stream_head,
             };
             if let Some(connection) = parsed {
-                if connection.upgrade && upstream.io.stream().is_some() {
+                if connection.upgrade && upstream.io.is_multiplexed() {
                     // An HTTP/2 server sends no `Sec-WebSocket-Accept`, so derive it from the
                     // request's key.
                     add_accept(&self.exchange.request, &mut self.exchange.response);
@@ -179,7 +204,7 @@ impl Run<'_> {
                 if self.exchange.response.status >= 200 || connection.upgrade {
                     return Ok(connection);
                 }
-                self.send_informational().await?;
+                self.send_interim().await.map_err(|_| NoResponse::Aborted)?;
                 continue;
             }
             let (client, work) = (&mut *self.client, &mut *self.work);
@@ -199,7 +224,7 @@ impl Run<'_> {
                     }
                 }
                 if is_head_sent && sent_at.is_none() {
-                    match upload.poll(cx, &mut client.link, &mut work.client, server) {
+                    match upload.relay(cx, exchange, (&mut client.link, &mut work.client), server) {
                         Poll::Ready(Ok(())) => sent_at = Some(clock::now()),
                         // Treat a failed write as the end of the request: the server may have sent a
                         // response before it stopped reading.
@@ -231,7 +256,10 @@ impl Run<'_> {
                     }
                 }
                 let by_client = is_head_sent && sent_at.is_none() && upload.waiting == Waiting::Read;
-                let timeout = if by_client { client_timeout } else { server_timeout };
+                let timeout = match by_client {
+                    true => client_timeout.filter(|_| !upload.is_throttled()),
+                    false => server_timeout,
+                };
                 client.deadline.after(sent_at.unwrap_or(upload.last_progress), timeout);
                 if client.deadline.poll(cx) {
                     return Poll::Ready(Err(match client.deadline.was_cut() {
@@ -251,7 +279,7 @@ impl Run<'_> {
                 if sent_at.is_none() {
                     meter.update(exchange, exchange.bytes_in + upload.taken, 0);
                 }
-                exchange.poll_trace_idle(cx, sent_at.unwrap_or(upload.last_progress));
+                exchange.poll_filters(cx, sent_at.unwrap_or(upload.last_progress));
                 Poll::Pending
             })
             .await?;
@@ -263,7 +291,7 @@ impl Run<'_> {
         let Exchange { request, response, .. } = &self.exchange;
         // lb generated the WebSocket key for an HTTP/2 client, so lb must verify the server's
         // accept value.
-        let is_accepted = self.client.link.stream().is_none() || is_accepted(request, response);
+        let is_accepted = !self.client.link.is_multiplexed() || is_accepted(request, response);
         self.connection.upgrade && connection.upgrade && is_accepted
     }
 
@@ -335,11 +363,11 @@ impl Run<'_> {
         backend.stats.unread.put(capture);
     }
 
-    /// Forwards a 1xx response to the client.
-    async fn send_informational(&mut self) -> Result<(), NoResponse> {
+    /// Sends the 1xx response in the exchange to the client.
+    pub(super) async fn send_interim(&mut self) -> Result<(), Fail> {
         self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
         self.exchange.bytes_out += self.exchange.response.weight;
-        self.send_out().await.map_err(|_| NoResponse::Aborted)
+        self.send_out().await
     }
 
     /// Ends an exchange that got no response, usually with an error page. `reused` means that the
@@ -354,10 +382,11 @@ impl Run<'_> {
             let counters = server.counters.mine();
             if reason.is_client_error() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
         }
+        let has_unread_body = self.body != RequestBody::Read && self.request_framing() != Framing::None;
         let (cause, phase, status) = match reason {
             // The exchange was killed before the request body was fully read, so close the connection
             // without a response.
-            NoResponse::Killed if !self.body_read => return self.finish_killed(),
+            NoResponse::Killed if has_unread_body => return self.finish_killed(),
             NoResponse::Empty | NoResponse::Killed if reused => {
                 // The server may have closed the reused connection just as the request was sent. Close the
                 // client connection without a response, so that the client can retry if that is safe. As in
@@ -365,7 +394,9 @@ impl Run<'_> {
                 self.close = true;
                 return After::Close;
             }
-            NoResponse::Client(PumpError::Malformed) => (Cause::Proxy, Phase::Headers, 400),
+            NoResponse::Client(PumpError::Malformed | PumpError::Aborted) => {
+                (Cause::Proxy, Phase::Headers, 400)
+            }
             NoResponse::Client(_) | NoResponse::Aborted => (Cause::Client, Phase::Headers, 400),
             NoResponse::ClientTimedOut => (Cause::ClientTimeout, Phase::Headers, 400),
             NoResponse::Reset => (Cause::Client, Phase::Data, 400),
@@ -374,11 +405,16 @@ impl Run<'_> {
             NoResponse::Killed => (Cause::Killed, Phase::Headers, 502),
             NoResponse::TimedOut => (Cause::ServerTimeout, Phase::Headers, 504),
         };
-        if status >= 500 && cause != Cause::Killed {
+        let is_server_failure = status >= 500 && cause != Cause::Killed;
+        if is_server_failure {
             self.exchange.count_tracked(&[(crate::table::Event::Failure, 1)]);
         }
         self.close |= reason.is_client_error();
         self.terminate(cause, phase);
-        self.respond_with_status(status).await
+        if is_server_failure {
+            self.respond_to_failure(status).await
+        } else {
+            self.respond_with_status(status).await
+        }
     }
 }

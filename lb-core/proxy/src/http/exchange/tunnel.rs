@@ -5,9 +5,10 @@ use super::{After, Run};
 use crate::clock;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Phase};
+use crate::filter::Side;
 use crate::http::h1::{ConnectionHeader, FramingHeader};
 use crate::http::message::Framing;
-use crate::http::relay::{Pump, Waiting};
+use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
 use crate::proxy::Backend;
 use crate::sessions::Stage;
 use std::future::poll_fn;
@@ -24,6 +25,11 @@ impl Run<'_> {
         let now = clock::now();
         let mut up = Pump::new(Framing::UntilClose, false, Vec::new(), now);
         let mut down = Pump::new(Framing::UntilClose, false, head, now);
+        for (pump, side) in [(&mut up, Side::Request), (&mut down, Side::Response)] {
+            if let Some(pipeline) = self.exchange.filter_stream(side) {
+                pump.set_filters(FilteredBody::new(Framing::UntilClose, pipeline, self.client.plan.bufsize));
+            }
+        }
         let tunnel = self.exchange.tunnel_timeout(backend);
         let client_timeout = tunnel.or(self.exchange.client_timeout());
         let server_timeout = tunnel.or(self.exchange.server_timeout(backend));
@@ -33,8 +39,12 @@ impl Run<'_> {
         let ended = poll_fn(|cx| {
             work.ensure_buffers(bufsize);
             if !up_over
-                && let Poll::Ready(result) = up.poll(cx, &mut client.link, &mut work.client, &mut upstream.io)
+                && let Poll::Ready(result) =
+                    up.relay(cx, exchange, (&mut client.link, &mut work.client), &mut upstream.io)
             {
+                if matches!(result, Err(PumpError::Aborted)) {
+                    return Poll::Ready(Some(Cause::Proxy));
+                }
                 let _ = ready!(upstream.io.poll_shutdown(cx));
                 up_over = true;
                 if result.is_err() {
@@ -43,8 +53,11 @@ impl Run<'_> {
             }
             if !down_over
                 && let Poll::Ready(result) =
-                    down.poll(cx, &mut upstream.io, &mut work.server, &mut client.link)
+                    down.relay(cx, exchange, (&mut upstream.io, &mut work.server), &mut client.link)
             {
+                if matches!(result, Err(PumpError::Aborted)) {
+                    return Poll::Ready(Some(Cause::Proxy));
+                }
                 let _ = ready!(client.link.poll_shutdown(cx));
                 down_over = true;
                 if result.is_err() {
@@ -70,6 +83,7 @@ impl Run<'_> {
             let (timeout, cause) = timeouts
                 .min_by_key(|(timeout, _)| *timeout)
                 .map_or((None, Cause::Normal), |(t, cause)| (Some(t), cause));
+            let timeout = timeout.filter(|_| !up.is_throttled() && !down.is_throttled());
             client.deadline.after(up.last_progress.max(down.last_progress), timeout);
             if client.deadline.poll(cx) {
                 if client.deadline.was_cut() {
@@ -79,7 +93,7 @@ impl Run<'_> {
             }
             work.release_idle_buffers(bufsize);
             meter.update(exchange, exchange.bytes_in + up.taken, exchange.bytes_out + down.counted_size);
-            exchange.poll_trace_idle(cx, up.last_progress.max(down.last_progress));
+            exchange.poll_filters(cx, up.last_progress.max(down.last_progress));
             Poll::Pending
         })
         .await;
@@ -88,6 +102,11 @@ impl Run<'_> {
         if let Some(cause) = ended {
             let phase = if cause == Cause::Killed { Phase::Done } else { Phase::Data };
             self.terminate(cause, phase);
+        }
+        if ended == Some(Cause::Proxy) {
+            // A filter aborted the tunnel. Reset both sides, so that the truncated data does not appear complete.
+            self.client.link.reset_on_close();
+            upstream.io.reset_on_close();
         }
         drop(upstream);
         self.work.out = down.into_head();

@@ -35,18 +35,20 @@ impl Run<'_> {
     ) -> Result<Verdict, Interrupted> {
         let mut next = 0;
         loop {
-            match rules.resume(&mut next, &mut self.exchange) {
+            // The waits are boxed so that they do not enlarge every exchange future.
+            let verdict = match rules.resume(&mut next, &mut self.exchange) {
                 Verdict::Wait(Wait::Body { time, at_least }) => {
-                    // Boxed so that this rarely used feature does not enlarge every exchange
-                    // future.
                     Box::pin(self.wait_for_response(upstream, upload, time, at_least)).await?;
+                    continue;
                 }
-                Verdict::Wait(wait) => self.wait(wait).await.map_err(Interrupted::Done)?,
-                verdict => {
-                    self.client.link.mark(std::mem::take(&mut self.exchange.marking));
-                    return Ok(verdict);
-                }
-            }
+                Verdict::Wait(wait) => match Box::pin(self.wait(wait)).await.map_err(Interrupted::Done)? {
+                    Verdict::Continue => continue,
+                    verdict => verdict,
+                },
+                verdict => verdict,
+            };
+            self.client.link.mark(std::mem::take(&mut self.exchange.marking));
+            return Ok(verdict);
         }
     }
 
@@ -59,7 +61,9 @@ impl Run<'_> {
         time: Duration,
         at_least: usize,
     ) -> Result<(), Interrupted> {
-        match self.buffer_response(upstream, upload, time, at_least).await {
+        let buffered = self.buffer_response(upstream, upload, time, at_least).await;
+        self.record_upload(upload);
+        match buffered {
             Buffered::TimedOut if self.was_killed() => return Err(Interrupted::Done(self.finish_killed())),
             Buffered::TimedOut => return Err(Interrupted::Unusable(Cause::ServerTimeout, 504)),
             Buffered::Broken => {
@@ -95,7 +99,7 @@ impl Run<'_> {
             return Buffered::Whole;
         }
         self.set_stage(Stage::Data);
-        let (client, work) = (&mut *self.client, &mut *self.work);
+        let (client, work, exchange) = (&mut *self.client, &mut *self.work, &mut self.exchange);
         client.deadline.after(clock::now(), Some(time));
         let mut upload_over = upload.is_done();
         loop {
@@ -104,7 +108,7 @@ impl Run<'_> {
             }
             let read = poll_fn(|cx| {
                 while !upload_over {
-                    match upload.poll(cx, &mut client.link, &mut work.client, &mut upstream.io) {
+                    match upload.relay(cx, exchange, (&mut client.link, &mut work.client), &mut upstream.io) {
                         Poll::Ready(Err(PumpError::WriteFailed)) => upload.discard(),
                         // An error in sending the request body can be ignored here, because it is detected
                         // again when the response is forwarded.

@@ -14,6 +14,9 @@ impl Pump {
     /// Puts the body bytes consumed so far back into `buffer`, for a retry. Returns `false` if no copy of
     /// them was kept or they do not fit.
     pub fn rewind(&mut self, buffer: &mut Buffer) -> bool {
+        if let Some(filters) = &mut self.filters {
+            return filters.rewind();
+        }
         let (taken, rest) = (self.taken as usize, buffer.len() - self.data);
         let room = self.saved_buffer.as_ref().map_or(buffer.capacity(), Buffer::capacity);
         let copy = self.copy.as_ref().map_or(&[][..], |(read, _)| read);

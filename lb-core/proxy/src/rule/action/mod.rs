@@ -3,7 +3,6 @@
 mod address;
 mod attach;
 mod auth;
-mod cache;
 mod capture;
 mod connection;
 mod counter;
@@ -14,7 +13,6 @@ mod limit;
 mod list;
 mod log;
 mod normalize;
-mod otel;
 mod packet;
 mod payload;
 mod redirect;
@@ -45,7 +43,7 @@ pub trait Action: Send + Sync {
 }
 
 /// Error from compiling an action.
-pub(super) enum Error {
+pub enum Error {
     /// The error has already been recorded.
     Reported,
     /// A message to be recorded with the action's name and location.
@@ -64,7 +62,8 @@ impl From<&str> for Error {
     }
 }
 
-type BuildResult = Result<Box<dyn Action>, Error>;
+/// Result of compiling an action.
+pub type BuildResult = Result<Box<dyn Action>, Error>;
 
 /// Definition of an implemented action.
 pub struct ActionSpec {
@@ -79,7 +78,6 @@ const FAMILIES: &[&[ActionSpec]] = &[
     address::ROWS,
     attach::ROWS,
     auth::ROWS,
-    cache::ROWS,
     capture::ROWS,
     connection::ROWS,
     counter::ROWS,
@@ -90,7 +88,6 @@ const FAMILIES: &[&[ActionSpec]] = &[
     list::ROWS,
     log::ROWS,
     normalize::ROWS,
-    otel::ROWS,
     packet::ROWS,
     redirect::ROWS,
     resolve::ROWS,
@@ -103,7 +100,7 @@ const FAMILIES: &[&[ActionSpec]] = &[
 
 /// Iterates over all implemented actions.
 pub fn rows() -> impl Iterator<Item = &'static ActionSpec> {
-    FAMILIES.iter().copied().flatten()
+    FAMILIES.iter().copied().flatten().chain(crate::module::rows(|module| module.actions))
 }
 
 /// Name prefixes of the actions that modify neither the HTTP message nor the connection's addresses, so
@@ -123,7 +120,8 @@ pub fn row(name: &str, kind: Kind) -> Option<&'static ActionSpec> {
     rows().find(|row| row.name == name && row.kinds.contains(&kind))
 }
 
-const fn action(
+/// Defines an action that is allowed in the rulesets `kinds`. `build` compiles one rule.
+pub const fn action(
     name: &'static str,
     kinds: &'static [Kind],
     build: fn(&mut ActionBuilder<'_, '_>) -> BuildResult,
@@ -138,15 +136,24 @@ const HTTP: &[Kind] = &[Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterRe
 const ALL: &[Kind] = &Kind::ALL;
 
 /// Arguments and context for compiling an action.
-pub(super) struct ActionBuilder<'b, 'c> {
-    pub(super) args: &'b [ActionArg],
-    pub(super) kind: Kind,
-    pub(super) place: Place,
-    pub(super) context: &'b mut Context<'c>,
+#[non_exhaustive]
+pub struct ActionBuilder<'b, 'c> {
+    /// The action's parsed arguments.
+    pub args: &'b [ActionArg],
+    /// The ruleset that contains the rule.
+    pub kind: Kind,
+    /// The processing stage for which to compile expressions.
+    pub place: Place,
+    /// The section being compiled.
+    pub context: &'b mut Context<'c>,
 }
 
 impl<'b> ActionBuilder<'b, '_> {
-    fn text(&self, index: usize) -> Result<&'b str, Error> {
+    /// Returns the argument at `index` as text.
+    ///
+    /// # Errors
+    /// Fails if the argument is missing or is not text.
+    pub fn text(&self, index: usize) -> Result<&'b str, Error> {
         match self.args.get(index) {
             Some(ActionArg::Str(text) | ActionArg::Regex(text)) => Ok(text),
             _ => Err(Error::Text(format!("argument {} must be text", index + 1))),
@@ -196,7 +203,7 @@ impl<'b> ActionBuilder<'b, '_> {
     }
 
     /// Returns the value of a keyword argument.
-    fn keyed(&self, key: &str) -> Option<&'b ActionArg> {
+    pub fn keyed(&self, key: &str) -> Option<&'b ActionArg> {
         self.args.iter().find_map(|arg| arg.keyed(key))
     }
 
@@ -211,13 +218,13 @@ impl<'b> ActionBuilder<'b, '_> {
     }
 
     /// Returns whether the keyword is present among the arguments.
-    fn has(&self, key: &str) -> bool {
+    pub fn has(&self, key: &str) -> bool {
         self.args.iter().any(|arg| matches!(arg, ActionArg::Keyed(name, _) if *name == key))
     }
 }
 
 /// Creates an action from precompiled data and a function that runs it.
-fn act<T, F>(data: T, run: F) -> BuildResult
+pub fn act<T, F>(data: T, run: F) -> BuildResult
 where
     T: Send + Sync + 'static,
     F: Fn(&T, &mut Exchange) -> Verdict + Send + Sync + 'static,

@@ -4,15 +4,11 @@ use super::{ActionBuilder, ActionSpec, Error, act, action};
 use crate::exchange::Lookup;
 use crate::resolve;
 use crate::rule::{Kind, Verdict, Wait};
-use haproxy_cfg_parser::model::Mode;
 use std::sync::Arc;
 
 const REQUESTS: &[Kind] = &[Kind::HttpRequest, Kind::TcpContent];
 
 pub(super) const ROWS: &[ActionSpec] = &[action("do-resolve", REQUESTS, |build| {
-    if build.context.proxy.is_some_and(|proxy| proxy.mode != Mode::Http) {
-        return Err("this action is only supported in 'mode http'".into());
-    }
     let variable = build.var(0)?;
     let section = section(build)?;
     let families = if build.has("ipv4") { resolve::Lookup::Ipv4First } else { resolve::Lookup::Ipv6First };

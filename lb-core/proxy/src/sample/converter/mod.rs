@@ -94,7 +94,7 @@ const FAMILIES: &[&[ConverterSpec]] = &[
 
 /// Iterates over all implemented converters.
 pub fn rows() -> impl Iterator<Item = &'static ConverterSpec> {
-    FAMILIES.iter().copied().flatten()
+    FAMILIES.iter().copied().flatten().chain(crate::module::rows(|module| module.converters))
 }
 
 /// Finds a converter by name. The linear search only runs while loading the configuration.
@@ -103,7 +103,7 @@ pub fn row(name: &str) -> Option<&'static ConverterSpec> {
 }
 
 /// Defines a converter with a fixed output type.
-const fn convert(
+pub const fn convert(
     name: &'static str,
     input: Type,
     output: Type,
@@ -113,7 +113,7 @@ const fn convert(
 }
 
 /// Creates a converter from precompiled arguments and a conversion function.
-fn with<T, F>(data: T, apply: F) -> Built
+pub fn with<T, F>(data: T, apply: F) -> Built
 where
     T: Send + Sync + 'static,
     F: for<'a> Fn(&'a T, Sample<'a>, &'a Exchange) -> Option<Sample<'a>> + Send + Sync + 'static,
@@ -133,7 +133,7 @@ where
 }
 
 /// Creates a converter that takes no arguments.
-fn plain<F>(apply: F) -> Built
+pub fn plain<F>(apply: F) -> Built
 where
     F: for<'a> Fn(Sample<'a>) -> Option<Sample<'a>> + Send + Sync + 'static,
 {

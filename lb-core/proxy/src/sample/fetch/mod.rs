@@ -5,7 +5,6 @@ mod address;
 mod args;
 mod auth;
 mod body;
-mod cached;
 mod capture;
 mod certificate;
 mod client;
@@ -40,7 +39,8 @@ pub(crate) use capture::word;
 pub(crate) use constant::unhex;
 pub use header::HeaderAddress;
 pub(crate) use kernel::needs_tcp_info;
-pub(crate) use random::uuid4;
+#[doc(hidden)]
+pub use random::uuid4;
 
 use super::{Needs, Sample, Type};
 use crate::exchange::Exchange;
@@ -83,7 +83,6 @@ const FAMILIES: &[&[FetchSpec]] = &[
     address::ROWS,
     auth::ROWS,
     body::ROWS,
-    cached::ROWS,
     capture::ROWS,
     certificate::OF_CLIENT,
     certificate::OF_SERVER,
@@ -122,7 +121,7 @@ const FAMILIES: &[&[FetchSpec]] = &[
 
 /// Iterates over all implemented fetches.
 pub fn rows() -> impl Iterator<Item = &'static FetchSpec> {
-    FAMILIES.iter().copied().flatten()
+    FAMILIES.iter().copied().flatten().chain(crate::module::rows(|module| module.fetches))
 }
 
 /// Finds a fetch by name. The linear search only runs while loading the configuration.
@@ -131,7 +130,7 @@ pub fn row(name: &str) -> Option<&'static FetchSpec> {
 }
 
 /// Creates a fetch definition.
-const fn fetch(
+pub const fn fetch(
     name: &'static str,
     output: Type,
     needs: Needs,
@@ -157,7 +156,7 @@ where
 }
 
 /// Creates a fetch that takes no arguments.
-fn plain<F>(eval: F) -> Built
+pub fn plain<F>(eval: F) -> Built
 where
     F: for<'a> Fn(&'a Exchange) -> Option<Sample<'a>> + Send + Sync + 'static,
 {
@@ -175,7 +174,7 @@ where
 }
 
 /// Creates a fetch from precompiled arguments and an evaluation function.
-fn with<T, F>(data: T, eval: F) -> Built
+pub fn with<T, F>(data: T, eval: F) -> Built
 where
     T: Send + Sync + 'static,
     F: for<'a> Fn(&'a T, &'a Exchange) -> Option<Sample<'a>> + Send + Sync + 'static,

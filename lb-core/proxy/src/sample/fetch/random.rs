@@ -23,7 +23,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
 ];
 
 /// Generates a random version 4 UUID (RFC 9562 5.4).
-pub(crate) fn uuid4() -> String {
+#[doc(hidden)]
+pub fn uuid4() -> String {
     uuid(fastrand::u128(..), 4)
 }
 

@@ -1,7 +1,6 @@
 //! The `show` commands.
 
 pub(super) mod backend;
-pub(super) mod cache;
 pub(super) mod certificate;
 pub(super) mod cli;
 pub(super) mod defaults;

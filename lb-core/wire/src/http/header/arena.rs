@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 /// Append-only byte storage that is cleared as a whole.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Arena {
     /// Initialised storage. Bytes after `end` are unspecified.
     bytes: Vec<u8>,

@@ -19,7 +19,8 @@ pub(super) const OUTPUT_LEN: usize = MAX_SCAN_LEN + 2 * BLOCK;
 /// Cursor that copies header lines to an output buffer as it parses them. Each byte keeps its input offset,
 /// and only the output before [`Self::at`] is valid.
 #[derive(Debug)]
-pub(crate) struct Lines<'a> {
+#[doc(hidden)]
+pub struct Lines<'a> {
     text: &'a [u8],
     /// Offset of the next line.
     at: usize,

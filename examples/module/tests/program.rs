@@ -1,0 +1,105 @@
+//! Runs the program with a configuration that uses every keyword of its module.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_lb-example-module");
+
+const CONFIG: &str = "
+global
+    stats socket unix@admin
+defaults
+    mode http
+    timeout connect 30s
+    timeout client 30s
+    timeout server 30s
+listen origin
+    bind unix@origin
+    http-request use-service prometheus-exporter if { path /metrics }
+    http-request use-service greeting
+listen web
+    bind unix@web
+    filter shout ?
+    http-request ask-gate \"${GATE}\"
+    http-request use-service greeting if { path /local }
+    http-response set-header x-count %[shout.count,exclaim]
+    server origin unix@origin
+listen stream
+    mode tcp
+    bind unix@stream
+    filter shout ?
+    tcp-request content ask-gate \"${GATE}\"
+    server origin unix@origin
+";
+
+struct Running(Child, PathBuf);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait(), std::fs::remove_dir_all(&self.1));
+    }
+}
+
+/// Sends `request` to a Unix socket and returns everything received until it closes.
+fn send(socket: &Path, request: &str) -> String {
+    let mut stream = (0..600)
+        .find_map(|_| {
+            UnixStream::connect(socket).map_err(|_| std::thread::sleep(Duration::from_millis(50))).ok()
+        })
+        .expect("the socket is listening");
+    let mut response = String::new();
+    let _ = (stream.write_all(request.as_bytes()), stream.read_to_string(&mut response));
+    let _ = stream.shutdown(Shutdown::Both);
+    response
+}
+
+#[test]
+fn module_keywords_work() {
+    let directory = std::env::temp_dir().join(format!("lb-module-{}", std::process::id()));
+    std::fs::create_dir(&directory).unwrap();
+    std::fs::write(directory.join("lb.cfg"), CONFIG).unwrap();
+    let gate = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut command = Command::new(PROGRAM);
+    command
+        .args(["-db", "-f", "lb.cfg"])
+        .current_dir(&directory)
+        .env("GATE", gate.local_addr().unwrap().to_string());
+    let _running = Running(command.spawn().unwrap(), directory.clone());
+    let get = |socket: &str, target: &str, version: &str| {
+        send(
+            &directory.join(socket),
+            &format!("GET {target} HTTP/{version}\r\nhost: a\r\nconnection: close\r\n\r\n"),
+        )
+    };
+
+    for (target, count) in [("/", 0), ("/local", 1)] {
+        let response = get("web", target, "1.1");
+        assert!(
+            response.contains(&format!("x-count: {count}!")) && !response.contains("content-length"),
+            "{response}"
+        );
+        assert!(response.ends_with("6\r\nHELLO?\r\n0\r\n\r\n"), "{response}");
+    }
+    // HTTP/1.0 has no chunked encoding, so the body ends with the connection.
+    assert!(get("web", "/", "1.0").ends_with("\r\n\r\nHELLO?"));
+    let response = get("stream", "/", "1.1");
+    assert!(response.contains("CONTENT-LENGTH: 5") && response.ends_with("HELLO?"), "{response}");
+    assert_eq!(send(&directory.join("admin"), "show shout\n").trim(), "4");
+    assert!(get("origin", "/metrics", "1.1").contains("shout_bodies_total 4"));
+
+    drop(gate);
+    assert_eq!((get("web", "/", "1.1"), get("stream", "/", "1.1")), (String::new(), String::new()));
+}
+
+#[test]
+fn version_lists_the_module() {
+    let version = String::from_utf8(Command::new(PROGRAM).arg("-vv").output().unwrap().stdout).unwrap();
+    assert!(
+        version.contains("[SHOUT] shout") && version.contains("prometheus-exporter greeting"),
+        "{version}"
+    );
+}

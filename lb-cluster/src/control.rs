@@ -1,0 +1,68 @@
+//! The state that the cluster thread publishes and the commands that it accepts.
+
+use crate::raft::Status;
+use crate::state::{LeaseTerm, Member, NodeId};
+use crate::transport::Counted;
+use std::sync::atomic::AtomicBool;
+use std::time::Instant;
+use tokio::sync::oneshot;
+
+/// Snapshot of the cluster's state as observed by this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct View {
+    /// Raft status of this node.
+    pub status: Status,
+    /// Current VIP holder according to the replicated state.
+    pub holder: Option<LeaseTerm>,
+    /// Expiry of this node's VIP lease, or `None` if it is not the holder.
+    pub until: Option<Instant>,
+    /// Whether this node has recent contact with a leader or, as the leader, with a quorum.
+    pub quorum: bool,
+    /// Time of the last message from a leader.
+    pub leader_heard: Option<Instant>,
+    /// Counters of the cluster's node-to-node transport.
+    pub counted: Counted,
+}
+
+/// Command sent to the cluster thread.
+#[derive(Debug)]
+pub(crate) enum DriverCommand {
+    /// Hands the VIPs and the Raft leadership to another node. This node may acquire them again later.
+    StepDown,
+    /// Hands the VIPs over to another node and stops this node from acquiring them again. This node remains
+    /// a Raft voter.
+    Retire,
+    /// Adds a node to the cluster.
+    Admit(Member, CommandReply),
+    /// Removes a node from the cluster.
+    Remove(NodeId, CommandReply),
+    /// Puts the named node into maintenance (`true`) or takes it out.
+    Maintenance(String, bool, CommandReply),
+    /// Makes this node the only Raft voter, to recover the cluster after the other nodes have been lost.
+    Recover(CommandReply),
+    /// Stops the node.
+    Stop,
+}
+
+/// Channel that receives the result of a command.
+pub(crate) type CommandReply = oneshot::Sender<Result<(), String>>;
+
+/// State that a driver publishes in addition to its [`View`].
+#[derive(Debug, Default)]
+pub(crate) struct DriverFlags {
+    /// Whether established connections to the VIPs could continue on this node if it handed the VIPs over.
+    pub(crate) keeps_connections: AtomicBool,
+    /// Whether this node must keep serving after a handover, because clients still reach it until the next
+    /// VIP holder's `notify` command has succeeded.
+    pub(crate) lingers: AtomicBool,
+    /// Whether the node has yet to receive the cluster's state after its start.
+    pub(crate) catching_up: AtomicBool,
+    pub(crate) is_pair: AtomicBool,
+    /// Whether the node holds the VIPs without a quorum, in pair mode.
+    pub(crate) holds_alone: AtomicBool,
+    pub(crate) tie_breaker_down: AtomicBool,
+}
+
+/// Instructions for a node that is no longer a member.
+pub(crate) const HOW_TO_REJOIN: &str = "this node was removed from the cluster, or the cluster was recovered \
+     without it; to rejoin, stop it, empty its data-dir, start it, and run 'cluster add-node' on another node";

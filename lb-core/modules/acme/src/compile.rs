@@ -1,0 +1,165 @@
+//! Compiles `acme` sections and the `crt-store` certificates that reference them.
+
+use crate::{Binding, Certificate, ChallengeType, Section, lock};
+use haproxy_cfg_parser::model::{Acme, Config};
+use lb_proxy::compile::{Context, http_connector, rebase};
+use lb_proxy::module::Setup;
+use lb_tls::{KeyType, Store, hosts};
+use std::path::Path;
+use std::sync::Arc;
+
+/// Compiles all `acme` sections. On a reload, certificates already obtained from a CA are kept.
+pub(super) fn sections(
+    config: &Config,
+    store: &Arc<Store>,
+    options: &Setup<'_>,
+    context: &mut Context<'_>,
+) -> Vec<Arc<Section>> {
+    let loads =
+        || config.crt_stores.iter().flat_map(|known| known.loads.iter().map(move |load| (known, load)));
+    let option = |load: &haproxy_cfg_parser::model::CrtLoad, wanted: &str| {
+        load.options.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.clone())
+    };
+    for (_, load) in loads() {
+        if let Some(name) =
+            option(load, "acme").filter(|name| !config.acmes.iter().any(|one| one.name == *name))
+        {
+            context.error(&load.place, format!("'load' : there is no section 'acme {name}'."));
+        }
+    }
+    let mut found = Vec::new();
+    for acme in &config.acmes {
+        let of_section = loads().filter(|(_, load)| option(load, "acme").as_ref() == Some(&acme.name));
+        let mut certificates = Vec::new();
+        for (known, load) in of_section {
+            let name = store.name_of(known, load);
+            let mut domains = hosts(&option(load, "domains").unwrap_or_default().to_ascii_lowercase());
+            let mut seen = std::collections::HashSet::new();
+            domains.retain(|domain| seen.insert(domain.clone()));
+            if domains.is_empty() {
+                context.error(&load.place, "'load' : 'acme' requires a 'domains' list.");
+            }
+            let (written_path, key_path) = store.paths_of(known, load);
+            let is_shared = |path: &String| {
+                loads().filter(|(of, line)| store.paths_of(of, line).1.as_ref() == Some(path)).count() > 1
+            };
+            let key_path = key_path.filter(|path| !is_shared(path)).map(|path| rebase(config, &path));
+            let exists = options.world.read(Path::new(&written_path)).is_ok();
+            let on_disk = store.certificate(&name).filter(|_| exists).map(|pair| pair.certificate.clone());
+            if let Some(previous) = options.previous {
+                // On a reload, keep the certificate in memory only if its file is missing or unchanged. A
+                // file that was replaced externally takes precedence.
+                let sections = crate::sections(previous);
+                let mut before = sections.iter().flat_map(|section| &section.certificates);
+                if !exists || before.any(|before| before.name == name && *lock(&before.on_disk) == on_disk) {
+                    store.inherit(&previous.store, &name);
+                }
+            }
+            let path = rebase(config, &written_path);
+            certificates.push(Certificate {
+                name,
+                domains,
+                written_path,
+                path,
+                key_path,
+                on_disk: on_disk.into(),
+            });
+        }
+        match section(acme, certificates, store, options, context) {
+            Ok(section) => found.push(Arc::new(section)),
+            Err(why) => context.error(&acme.place, format!("acme: section '{}' : {why}.", acme.name)),
+        }
+    }
+    found
+}
+
+fn section(
+    acme: &Acme,
+    certificates: Vec<Certificate>,
+    store: &Arc<Store>,
+    options: &Setup<'_>,
+    context: &mut Context<'_>,
+) -> Result<Section, String> {
+    let directory = acme.directory.clone().unwrap_or_default();
+    let proof = match acme.challenge {
+        None | Some("http-01") => ChallengeType::Http {
+            map: acme.texts.iter().rfind(|(name, _)| *name == "map").map(|(_, map)| map.clone()),
+        },
+        Some("dns-01") => {
+            let told = ["provider-name", "acme-vars"].into_iter().filter_map(|word| {
+                acme.texts.iter().rfind(|(name, _)| *name == word).map(|(_, value)| (word, value.clone()))
+            });
+            ChallengeType::Dns { provider_settings: told.collect() }
+        }
+        Some(_) => return Err("lb supports only 'challenge http-01' and 'challenge dns-01'".into()),
+    };
+    let connector = directory.starts_with("https:").then(|| http_connector(&acme.place, None, None, context));
+    let (account_path, account_key) = account(acme, &certificates, store, options, context.config);
+    let previous = options
+        .previous
+        .and_then(|plan| crate::sections(plan).iter().find(|known| known.name == acme.name).cloned());
+    let is_rsa = acme.keytype.is_some_and(|kind| kind.eq_ignore_ascii_case("rsa"));
+    Ok(Section {
+        name: acme.name.clone(),
+        directory,
+        contact: acme.contact.clone(),
+        account_path,
+        account_key,
+        binding: binding(acme, options, context)?,
+        key_type: match is_rsa {
+            true => KeyType::Rsa(acme.bits.unwrap_or(2048)),
+            false => KeyType::Curve(acme.curves.clone().unwrap_or_else(|| "P-384".into())),
+        },
+        proof,
+        connector: connector.transpose()?,
+        certificates,
+        store: Arc::clone(store),
+        progress: previous.map(|known| Arc::clone(&known.progress)).unwrap_or_default(),
+    })
+}
+
+/// Locates the account key and reads it if it exists. A relative path is tried below `crt-base` and
+/// as written. Without `account-key` and `crt-base`, a new key goes next to the first certificate,
+/// because a service's working directory is usually read-only.
+fn account(
+    acme: &Acme,
+    certificates: &[Certificate],
+    store: &Store,
+    options: &Setup<'_>,
+    config: &Config,
+) -> (String, Option<Vec<u8>>) {
+    let name = acme.account_key.clone().unwrap_or_else(|| format!("{}.account.key", acme.name));
+    let below_base = store.defaults.certificate_path(&name);
+    let existing = [&below_base, &name]
+        .into_iter()
+        .find_map(|path| Some((rebase(config, path), Some(options.world.read(Path::new(path)).ok()?))));
+    existing.unwrap_or_else(|| match certificates.first() {
+        Some(first) if acme.account_key.is_none() && below_base == name => {
+            let file = Path::new(&first.written_path).with_file_name(&name);
+            (rebase(config, &file.to_string_lossy()), options.world.read(&file).ok())
+        }
+        _ => (rebase(config, &below_base), None),
+    })
+}
+
+/// Reads the External Account Binding credentials. Returns `None` unless both the key ID and the
+/// MAC key are non-empty.
+fn binding(acme: &Acme, options: &Setup<'_>, context: &mut Context<'_>) -> Result<Option<Binding>, String> {
+    let read = |word: &str| match acme.texts.iter().rfind(|(name, _)| *name == word) {
+        Some((_, path)) => match options.world.read(Path::new(path)) {
+            Ok(text) => Ok(text.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default().to_vec()),
+            Err(error) => Err(format!("'{word}' : cannot read '{path}' : {error}")),
+        },
+        None => Ok(Vec::new()),
+    };
+    let (id, key) = (read("eab-key-id")?, read("eab-mac-key")?);
+    if id.is_empty() != key.is_empty() {
+        let text =
+            "external account binding is disabled because it requires both 'eab-key-id' and 'eab-mac-key'";
+        context.warning(&acme.place, format!("acme: section '{}' : {text}.", acme.name));
+    }
+    match id.is_empty() || key.is_empty() {
+        true => Ok(None),
+        false => Binding::new(&id, &key, acme.eab_mac_alg.unwrap_or("HS256")).map(Some),
+    }
+}

@@ -1,0 +1,231 @@
+//! ACME client that orders and renews certificates (manual 3.13, RFC 8555).
+//!
+//! This crate is internal to lb, and its items may change in any release.
+
+mod binding;
+mod command;
+mod compile;
+mod dns_challenge;
+mod order;
+mod renewal_info;
+pub(crate) mod run;
+mod schedule;
+mod storage;
+
+pub(crate) use binding::Binding;
+use dns_challenge::PendingRecords;
+use lb_proxy::compile::Plan;
+use lb_proxy::module::{Module, TaskSpec};
+use lb_proxy::privileged::{Grants, Operation};
+use lb_tls::{Connector, KeyType, Provenance, Store};
+use lb_wire::clock::unix_seconds;
+use openssl::x509::X509;
+use schedule::{Current, Schedule};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+/// The ACME module.
+pub static MODULE: Module = Module {
+    name: "acme",
+    sections: &["acme"],
+    keywords: &[(
+        "acme",
+        &[
+            "account-key",
+            "acme-vars",
+            "bits",
+            "challenge",
+            "contact",
+            "curves",
+            "directory",
+            "eab-key-id",
+            "eab-mac-alg",
+            "eab-mac-key",
+            "keytype",
+            "map",
+            "provider-name",
+        ],
+    )],
+    compile: Some(|context, setup| {
+        let store = Arc::clone(&context.store);
+        Arc::new(compile::sections(context.config, &store, setup, context))
+    }),
+    commands: command::COMMANDS,
+    grants: Some(grant_files),
+    task: Some(TaskSpec {
+        is_needed: |plan| !sections(plan).is_empty(),
+        start: |host| Box::new(run::Tasks::new(host)),
+    }),
+    ..Module::EMPTY
+};
+
+/// Returns the `acme` sections of a configuration.
+fn sections(plan: &Plan) -> Arc<Vec<Arc<Section>>> {
+    plan.modules.get().unwrap_or_default()
+}
+
+/// Lets the unprivileged worker create account keys and replace certificates.
+fn grant_files(plan: &Plan, grants: &mut Grants) {
+    for section in sections(plan).iter() {
+        grants.0.insert((Operation::Create, section.account_path.clone()));
+        for certificate in &section.certificates {
+            let paths = std::iter::once(&certificate.path).chain(&certificate.key_path);
+            grants.0.extend(paths.map(|path| (Operation::Replace, path.clone())));
+        }
+    }
+}
+
+/// The ACME challenge type used to validate domains.
+#[derive(Debug)]
+pub(crate) enum ChallengeType {
+    /// `http-01` (RFC 8555 8.3). The challenge responses are stored in the HAProxy map named by `map`, from
+    /// which the proxy serves them.
+    Http { map: Option<String> },
+    /// `dns-01` (RFC 8555 8.4). An operator or external program creates the TXT record.
+    Dns {
+        /// Settings passed on to the external program: `provider-name` and `acme-vars`.
+        provider_settings: Vec<(&'static str, String)>,
+    },
+}
+
+/// An `acme` section and the certificates that it manages.
+#[derive(Debug)]
+pub(crate) struct Section {
+    pub(crate) name: String,
+    pub(crate) directory: String,
+    pub(crate) contact: Option<String>,
+    pub(crate) account_path: String,
+    /// Content of the account key's file, if it existed when the configuration was loaded.
+    pub(crate) account_key: Option<Vec<u8>>,
+    pub(crate) binding: Option<Binding>,
+    /// Key type of the ordered certificates.
+    pub(crate) key_type: KeyType,
+    pub(crate) proof: ChallengeType,
+    /// TLS settings for connections to the ACME server.
+    pub(crate) connector: Option<Arc<Connector>>,
+    pub(crate) certificates: Vec<Certificate>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) progress: Arc<Progress>,
+}
+
+/// A certificate that an `acme` section manages.
+#[derive(Debug)]
+pub(crate) struct Certificate {
+    /// Name in the certificate store.
+    pub(crate) name: String,
+    pub(crate) domains: Vec<String>,
+    /// The certificate file's path as written in the configuration, before `default-path` is applied.
+    pub(crate) written_path: String,
+    pub(crate) path: String,
+    /// Path of the separate private key file, if the certificate's `load` line has one that no other `load`
+    /// line uses.
+    pub(crate) key_path: Option<String>,
+    /// The certificate that was last read from the file or written to it.
+    pub(crate) on_disk: Mutex<Option<X509>>,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Renewal state of an `acme` section, which survives reloads.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// The orders in progress, by certificate name.
+    running: Mutex<HashMap<String, (Provenance, AbortHandle)>>,
+    schedules: Mutex<HashMap<String, Schedule>>,
+    /// URL of an ACME directory that returned 503, and the end of its `Retry-After` period.
+    outage: Mutex<Option<(String, i64)>>,
+    /// `dns-01` records that are still being deployed.
+    pending_records: PendingRecords,
+    /// Wakes the renewal tasks when a renewal is forced or an order ends.
+    wakeup: watch::Sender<()>,
+    /// Serialises access to the ACME server, one certificate at a time.
+    server_lock: tokio::sync::Mutex<()>,
+}
+
+impl Section {
+    fn with_schedule<T>(&self, name: &str, action: impl FnOnce(&mut Schedule) -> T) -> T {
+        action(lock(&self.progress.schedules).entry(name.to_owned()).or_default())
+    }
+
+    /// Returns the ACME directory URL and the domains that the configuration specifies for `certificate`.
+    fn configured_order(&self, certificate: &Certificate) -> Provenance {
+        Provenance::new(&self.directory, &certificate.domains)
+    }
+
+    /// Returns the time at which `certificate` is next due to be ordered, in seconds since 1970.
+    fn due(&self, certificate: &Certificate) -> Option<i64> {
+        let pair = self.store.certificate(&certificate.name)?;
+        let current = Current {
+            validity: pair.validity()?,
+            names: &pair.names,
+            provenance: pair.parts.provenance.as_ref(),
+            id: renewal_info::certificate_id(&pair.certificate),
+        };
+        Some(self.with_schedule(&certificate.name, |schedule| {
+            schedule.due(&current, &self.configured_order(certificate))
+        }))
+    }
+
+    /// Forces an immediate renewal of the certificate `name`. Returns `false` if this `acme` section does
+    /// not manage that certificate.
+    pub(crate) fn renew(&self, name: &str) -> bool {
+        let is_known = self.certificates.iter().any(|known| known.name == name);
+        if is_known {
+            self.with_schedule(name, Schedule::force);
+            *lock(&self.progress.outage) = None;
+            self.progress.wakeup.send_replace(());
+        }
+        is_known
+    }
+
+    /// Marks the `dns-01` record for `name` as deployed and returns the CLI response, or `None` if
+    /// no such challenge is pending.
+    pub(crate) fn record_ready(&self, certificate: &str, name: &str) -> Option<Result<String, String>> {
+        self.progress.pending_records.mark_ready(certificate, name)
+    }
+
+    /// Returns the output of `acme status`, one line per certificate.
+    pub(crate) fn status(&self) -> String {
+        let running: HashSet<String> = lock(&self.progress.running).keys().cloned().collect();
+        let line = |certificate: &Certificate| {
+            let name = &certificate.name;
+            let (_, end) = self.store.certificate(name)?.validity()?;
+            let (due, now) = (self.due(certificate)?, unix_seconds());
+            let state = if running.contains(name) { "Running" } else { "Scheduled" };
+            let (section, expires) = (&self.name, date(end));
+            let next = match running.contains(name) {
+                true => "-\t-".to_owned(),
+                false => format!("{}\t{}", date(due.max(now)), format_duration(due - now)),
+            };
+            Some(format!("{name}\t{section}\t{state}\t{expires}\t{}\t{next}\n", format_duration(end - now)))
+        };
+        self.certificates.iter().filter_map(line).collect()
+    }
+}
+
+fn date(seconds: i64) -> String {
+    jiff::Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default()
+}
+
+/// Formats a duration as in `12d 3h04m05s`.
+fn format_duration(seconds: i64) -> String {
+    let seconds = seconds.max(0);
+    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    format!("{days}d {hours}h{minutes:02}m{:02}s", seconds % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_formats_match_haproxy() {
+        assert_eq!(format_duration(2461 * 86_400 + 18 * 3600 + 33 * 60 + 6), "2461d 18h33m06s");
+        assert_eq!(format_duration(-5), "0d 0h00m00s");
+        assert_eq!(date(2_010_586_560), "2033-09-17T16:16:00Z");
+    }
+}

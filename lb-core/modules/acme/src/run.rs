@@ -1,0 +1,405 @@
+//! Background tasks that order certificates when they are due.
+
+use super::order::{Challenge, ChallengeSolver, OrderParams, order};
+use super::{Certificate, ChallengeType, Progress, Section, lock, renewal_info, storage};
+use haproxy_cfg_parser::Severity;
+use lb_proxy::compile::Plan;
+use lb_proxy::module::{Host, LocalFuture, Task};
+use lb_tls::encode;
+use lb_wire::clock::unix_seconds;
+use lb_wire::process;
+use sha2::{Digest, Sha256};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// A change that an ACME task applies to the running configuration.
+pub(crate) enum AcmeAction {
+    /// Adds an `http-01` response: map name, token and account key thumbprint.
+    AddChallenge(String, String, String),
+    /// Removes an `http-01` response: map name and token.
+    RemoveChallenge(String, String),
+    /// Installs a certificate: its name and PEM text.
+    Certificate(String, String),
+    /// Publishes an event to external programs.
+    Event(String),
+}
+
+impl AcmeAction {
+    fn apply(self, host: &dyn Host) -> LocalFuture<Result<(), String>> {
+        let result = match self {
+            // Replicate the challenge response, since the CA may query any node.
+            Self::AddChallenge(map, token, thumbprint) => {
+                return host.edit_map("acme", map, token, Some(thumbprint));
+            }
+            Self::RemoveChallenge(map, token) => return host.edit_map("acme", map, token, None),
+            Self::Certificate(name, pem) => host.replace_certificate(name, pem),
+            Self::Event(text) => {
+                lb_proxy::log::publish_event(&host.plan().rings, &text);
+                Ok(())
+            }
+        };
+        Box::pin(std::future::ready(result))
+    }
+}
+
+/// Callback that applies an ACME task's change, such as a new certificate, to the running configuration.
+pub(crate) type ApplyAction = Rc<dyn Fn(AcmeAction) -> LocalFuture<Result<(), String>>>;
+
+/// Callback that returns whether this node orders certificates on behalf of the cluster.
+pub(crate) type IsLeader = Rc<dyn Fn() -> bool>;
+
+/// Delay before the first order, so that the listeners can serve challenges by then.
+const STARTUP_DELAY: Duration = Duration::from_secs(1);
+/// Maximum interval between checks for a due renewal, in seconds.
+const MAX_CHECK_INTERVAL: u64 = 12 * 3600;
+/// Interval, in seconds, at which a follower checks whether it has become the cluster leader and must
+/// therefore order a certificate that is due.
+const TAKEOVER_CHECK_INTERVAL: u64 = 5;
+/// Seconds until a failed write of a certificate is repeated.
+const WRITE_RETRY: u64 = 60;
+
+/// Certificate renewal tasks for the `acme` sections of the running configuration.
+pub(crate) struct Tasks {
+    host: Rc<dyn Host>,
+    generation: Option<u64>,
+    running: Vec<JoinHandle<()>>,
+    /// Renewal state of each `acme` section in the running configuration.
+    states: Vec<Arc<Progress>>,
+}
+
+impl Task for Tasks {
+    /// Starts the certificate renewal tasks for a newly loaded configuration and aborts those of the
+    /// previous one.
+    fn update(&mut self, plan: &Plan) {
+        let (generation, sections) = (plan.generation, &*crate::sections(plan));
+        if self.generation.replace(generation) == Some(generation) {
+            return;
+        }
+        self.running.drain(..).for_each(|task| task.abort());
+        self.cancel_orders(sections);
+        let (host, leader) = (Rc::clone(&self.host), Rc::clone(&self.host));
+        let apply: ApplyAction = Rc::new(move |action| action.apply(&*host));
+        let is_leader: IsLeader = Rc::new(move || leader.is_leader());
+        self.states = sections.iter().map(|section| Arc::clone(&section.progress)).collect();
+        for section in sections {
+            let is_managed = |name: &String| section.certificates.iter().any(|known| known.name == *name);
+            lock(&section.progress.schedules).retain(|name, _| is_managed(name));
+            let tasks = (0..section.certificates.len()).map(|index| {
+                lb_proxy::task::spawn_local(run_renewals(
+                    Arc::downgrade(section),
+                    index,
+                    if generation == 0 { STARTUP_DELAY } else { Duration::ZERO },
+                    Rc::clone(&apply),
+                    Rc::clone(&is_leader),
+                ))
+            });
+            self.running.extend(tasks);
+        }
+    }
+}
+
+impl Tasks {
+    pub(crate) fn new(host: Rc<dyn Host>) -> Self {
+        Self { host, generation: None, running: Vec::new(), states: Vec::new() }
+    }
+
+    /// On a reload, cancels the running ACME orders that the new configuration no longer requests. All
+    /// other orders continue.
+    fn cancel_orders(&self, sections: &[Arc<Section>]) {
+        for state in &self.states {
+            let section = sections.iter().find(|section| Arc::ptr_eq(&section.progress, state));
+            lock(&state.running).retain(|name, (order, task)| {
+                let is_wanted = section.is_some_and(|section| {
+                    section
+                        .certificates
+                        .iter()
+                        .any(|one| one.name == *name && section.configured_order(one) == *order)
+                });
+                if !is_wanted {
+                    task.abort();
+                    state.pending_records.forget(name);
+                }
+                is_wanted
+            });
+        }
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.cancel_orders(&[]);
+        self.running.iter().for_each(JoinHandle::abort);
+    }
+}
+
+/// Renews one certificate of a section when it is due, and keeps its file up to date.
+async fn run_renewals(
+    section: Weak<Section>,
+    index: usize,
+    delay: Duration,
+    apply: ApplyAction,
+    is_leader: IsLeader,
+) {
+    let mut file = File::default();
+    if let Some(section) = section.upgrade() {
+        // Load or generate the account key early. An error is ignored here because the first order reports
+        // it.
+        let _ = storage::account(&section).await;
+    }
+    tokio::time::sleep(delay).await;
+    while let Some(section) = section.upgrade() {
+        let Some(certificate) = section.certificates.get(index) else { return };
+        let (mut wakeup, mut replaced) =
+            (section.progress.wakeup.subscribe(), section.store.changed.subscribe());
+        file.update(&section, certificate).await;
+        let next_poll = poll_renewal_info(&section, certificate).await;
+        let due = section.due(certificate).unwrap_or(i64::MAX);
+        // In a cluster, only the leader orders certificates, and it replicates them to the other nodes. The
+        // exception is `acme renew`, which orders on the node that receives the command.
+        let may_order =
+            is_leader() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
+        let mut wait = match due <= unix_seconds() {
+            // An ACME order for this certificate is already running and wakes this task when it ends. There
+            // is no need to poll, so sleep for the maximum interval.
+            true if lock(&section.progress.running).contains_key(&certificate.name) => MAX_CHECK_INTERVAL,
+            true if may_order => {
+                let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&apply)));
+                let order = (section.configured_order(certificate), task.abort_handle());
+                lock(&section.progress.running).insert(certificate.name.clone(), order);
+                MAX_CHECK_INTERVAL
+            }
+            true => TAKEOVER_CHECK_INTERVAL,
+            false => {
+                u64::try_from(due.min(next_poll) - unix_seconds()).unwrap_or(0).clamp(1, MAX_CHECK_INTERVAL)
+            }
+        };
+        if file.is_failing {
+            wait = wait.min(WRITE_RETRY);
+        }
+        drop(section);
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(wait)) => {}
+            Ok(()) = wakeup.changed() => {}
+            Ok(()) = replaced.changed() => {}
+        }
+    }
+}
+
+/// Tracks whether the last attempt to write a certificate to disk failed.
+#[derive(Default)]
+struct File {
+    is_failing: bool,
+}
+
+impl File {
+    /// Writes the current certificate to disk if this node or another cluster node obtained it through ACME
+    /// and the file does not contain it yet.
+    async fn update(&mut self, section: &Section, certificate: &Certificate) {
+        let Some(pair) = section.store.certificate(&certificate.name) else { return };
+        if pair.parts.provenance.is_none() || lock(&certificate.on_disk).as_ref() == Some(&pair.certificate) {
+            return;
+        }
+        match storage::write(certificate, &pair).await {
+            Ok(()) => self.is_failing = false,
+            Err(_) if self.is_failing => {}
+            Err(error) => {
+                self.is_failing = true;
+                let path = &certificate.path;
+                let text = format!(
+                    "acme: cannot write '{path}': {error}. The certificate will be ordered again at the next \
+                     start."
+                );
+                process::report(Severity::Warning, &text);
+            }
+        }
+    }
+}
+
+/// Returns the current certificate's identifier for ACME Renewal Information (RFC 9773), if the section's
+/// CA issued the certificate.
+fn renewal_id(section: &Section, certificate: &Certificate) -> Option<String> {
+    let pair = section.store.certificate(&certificate.name)?;
+    pair.parts.provenance.as_ref().filter(|provenance| provenance.directory == section.directory)?;
+    renewal_info::certificate_id(&pair.certificate)
+}
+
+/// Refreshes the CA's renewal suggestion if it is stale. Returns the time of the next poll.
+async fn poll_renewal_info(section: &Section, certificate: &Certificate) -> i64 {
+    let Some(id) = renewal_id(section, certificate) else { return i64::MAX };
+    let known = section.with_schedule(&certificate.name, |schedule| {
+        schedule
+            .suggestion
+            .as_ref()
+            .filter(|known| known.id == id)
+            .map(|known| (known.window, known.next_poll))
+    });
+    let (window, next_poll) = known.unwrap_or_default();
+    if next_poll > unix_seconds() {
+        return next_poll;
+    }
+    let _turn = section.progress.server_lock.lock().await;
+    let suggestion = renewal_info::poll(section, id, window).await;
+    section.with_schedule(&certificate.name, |schedule| schedule.suggestion.insert(suggestion).next_poll)
+}
+
+/// Orders a certificate, then records and logs the result.
+async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction) {
+    let Some(certificate) = section.certificates.get(index) else { return };
+    let (name, wanted, retry_after) =
+        (&certificate.name, section.configured_order(certificate), Cell::default());
+    let result = renew(&section, certificate, &apply, &retry_after).await;
+    lock(&section.progress.running).remove(name);
+    section.progress.wakeup.send_replace(());
+    match result {
+        Ok(()) => {
+            if section.with_schedule(name, |schedule| schedule.succeeded(wanted, unix_seconds())) {
+                let text = format!(
+                    "acme: {name}: the previous certificate was due for renewal as soon as it was issued; \
+                     check the clock."
+                );
+                process::report(Severity::Warning, &text);
+            }
+            process::report(
+                Severity::Notice,
+                &format!("acme: {name}: Successful update of the certificate."),
+            );
+        }
+        Err(why) => {
+            let (status, retry_after) =
+                retry_after.get().map(|(status, delay)| (status, delay.as_secs())).unzip();
+            let delay =
+                section.with_schedule(name, |schedule| schedule.failed(wanted, retry_after, unix_seconds()));
+            if status == Some(503) {
+                *lock(&section.progress.outage) = Some((section.directory.clone(), unix_seconds() + delay));
+            }
+            process::report(Severity::Warning, &format!("acme: {name}: {why}, retrying in {delay}s."));
+        }
+    }
+}
+
+async fn renew(
+    section: &Section,
+    certificate: &Certificate,
+    apply: &ApplyAction,
+    retry_after: &Cell<Option<(u16, Duration)>>,
+) -> Result<(), String> {
+    let (name, hosts) = (certificate.name.as_str(), &certificate.domains);
+    let turn = section.progress.server_lock.lock().await;
+    let outage =
+        lock(&section.progress.outage).clone().filter(|(directory, _)| *directory == section.directory);
+    if let Some(left @ 1..) = outage.map(|(_, end)| end - unix_seconds()) {
+        retry_after.set(Some((0, Duration::from_secs(left.unsigned_abs()))));
+        return Err("the server has announced an outage".into());
+    }
+    let account = storage::account(section).await?;
+    let replaces = renewal_id(section, certificate);
+    let proofs = SectionSolver {
+        section,
+        name,
+        apply,
+        server_lock: RefCell::new(Some(turn)),
+        tokens: RefCell::default(),
+    };
+    let wanted = OrderParams {
+        directory: &section.directory,
+        contact: section.contact.as_deref(),
+        account: &account,
+        binding: section.binding.as_ref(),
+        names: hosts,
+        key_type: &section.key_type,
+        connector: section.connector.as_deref(),
+        challenge: match section.proof {
+            ChallengeType::Http { .. } => "http-01",
+            ChallengeType::Dns { .. } => "dns-01",
+        },
+        replaces: replaces.as_deref(),
+        retry_after,
+    };
+    let text = order(&wanted, &proofs).await;
+    proofs.clean_up().await;
+    apply(AcmeAction::Certificate(name.to_owned(), section.configured_order(certificate).comment() + &text?))
+        .await?;
+    apply(AcmeAction::Event(format!("acme newcert {name}\n"))).await
+}
+
+/// Deploys the challenge responses for one certificate.
+struct SectionSolver<'a> {
+    section: &'a Section,
+    /// Name of the certificate.
+    name: &'a str,
+    apply: &'a ApplyAction,
+    /// Exclusive access to the ACME server; released while waiting for DNS records.
+    server_lock: RefCell<Option<tokio::sync::MutexGuard<'a, ()>>>,
+    /// Tokens added to the `http-01` map, to be removed after the order.
+    tokens: RefCell<Vec<String>>,
+}
+
+impl ChallengeSolver for SectionSolver<'_> {
+    async fn deploy(&self, challenge: &Challenge, thumbprint: &str) -> Result<(), String> {
+        match &self.section.proof {
+            ChallengeType::Http { map: Some(map) } => {
+                let token = challenge.token.clone();
+                self.tokens.borrow_mut().push(token.clone());
+                (self.apply)(AcmeAction::AddChallenge(map.clone(), token, thumbprint.to_owned())).await
+            }
+            ChallengeType::Http { map: None } => {
+                Err("the 'acme' section has no 'map' to store challenge responses in".into())
+            }
+            ChallengeType::Dns { provider_settings: settings } => {
+                self.section.progress.pending_records.add(self.name, &challenge.name);
+                (self.apply)(AcmeAction::Event(announce(self.name, challenge, thumbprint, settings))).await
+            }
+        }
+    }
+
+    async fn wait_ready(&self) {
+        // Release the lock that serialises certificate orders, so that other orders can proceed. Deploying
+        // this challenge's DNS record may have to wait for an operator.
+        drop(self.server_lock.take());
+        self.section.progress.pending_records.wait_all(self.name).await;
+        let next = self.section.progress.server_lock.lock().await;
+        self.server_lock.replace(Some(next));
+    }
+}
+
+impl SectionSolver<'_> {
+    /// Removes the challenge responses once the order has ended.
+    async fn clean_up(self) {
+        self.section.progress.pending_records.forget(self.name);
+        let ChallengeType::Http { map: Some(map) } = &self.section.proof else { return };
+        for token in self.tokens.take() {
+            // Ignore failure: a runtime API command may already have deleted the challenge's map entry.
+            let _ = (self.apply)(AcmeAction::RemoveChallenge(map.clone(), token)).await;
+        }
+    }
+}
+
+/// Logs the TXT record that a `dns-01` challenge requires, and returns the `acme deploy` event for
+/// external programs.
+fn announce(
+    certificate: &str,
+    challenge: &Challenge,
+    thumbprint: &str,
+    settings: &[(&str, String)],
+) -> String {
+    let Challenge { name, token, authorization, .. } = challenge;
+    let record = encode(&Sha256::digest(format!("{token}.{thumbprint}")));
+    process::report(
+        Severity::Notice,
+        &format!(
+            "acme: {certificate}: dns-01 requires to set the \"_acme-challenge.{name}\" TXT record to \"{record}\" and use the \
+             \"acme challenge_ready {certificate} domain {name}\" command over the CLI"
+        ),
+    );
+    let settings = settings.iter().map(|(word, value)| {
+        let value = value.replace('\\', "\\\\").replace('"', "\\\"");
+        format!("{word} \"{value}\"\n")
+    });
+    format!(
+        "acme deploy {certificate} thumbprint {thumbprint}\n{}dns-01-record \"{record}\"\n{authorization}\n",
+        settings.collect::<String>()
+    )
+}

@@ -1,0 +1,186 @@
+//! Decides when a certificate is ordered. Times are seconds since 1970.
+
+use lb_tls::Provenance;
+
+/// Initial and maximum delay, in seconds, of the exponential back-off after a failed order.
+const RETRY_DELAY: (i64, i64) = (10, 3600);
+/// Limit on the delay that `Retry-After` may impose. Rate limits of public CAs span up to a week.
+const MAX_RETRY_AFTER: i64 = 7 * 86_400;
+/// Initial and maximum value, in seconds, of the delay enforced between successful orders. The delay grows
+/// while each new certificate is due for renewal as soon as it is issued, as happens when the local clock
+/// is far ahead.
+const MIN_INTERVAL: (i64, i64) = (60, 86_400);
+
+/// Properties of the current certificate that determine when it is renewed.
+pub(super) struct Current<'a> {
+    pub(super) validity: (i64, i64),
+    pub(super) names: &'a [String],
+    pub(super) provenance: Option<&'a Provenance>,
+    /// Identifier for ACME renewal information (RFC 9773, 4.1).
+    pub(super) id: Option<String>,
+}
+
+/// The renewal time that the CA suggests for one certificate.
+#[derive(Debug)]
+pub(super) struct Suggestion {
+    pub(super) id: String,
+    /// The CA's suggested renewal window (start, end) and the renewal time picked at random within it.
+    /// `None` if the CA suggests no window.
+    pub(super) window: Option<((i64, i64), i64)>,
+    pub(super) next_poll: i64,
+}
+
+/// The order history of one certificate, which survives reloads.
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// For a certificate whose issuing ACME directory was not recorded: the directory URL that was
+    /// configured when lb first checked the certificate. Configuring another URL later triggers a new
+    /// order.
+    first_directory: Option<String>,
+    /// Set by `acme renew` until an order succeeds.
+    is_forced: bool,
+    /// The directory URL and domains of the last order, and the earliest time at which an identical order
+    /// may be placed.
+    back_off: Option<(Provenance, i64)>,
+    failures: u32,
+    /// The delay in seconds enforced after the last successful order, and the time at which that delay
+    /// ends.
+    interval: Option<(i64, i64)>,
+    /// URL of an ACME directory whose CA sent `Retry-After`, and the earliest time for any new order from
+    /// that CA.
+    retry_after: Option<(String, i64)>,
+    pub(super) suggestion: Option<Suggestion>,
+}
+
+impl Schedule {
+    /// Returns the time at which to order a certificate for the `wanted` directory URL and domains, to
+    /// replace `current`.
+    pub(super) fn due(&mut self, current: &Current<'_>, wanted: &Provenance) -> i64 {
+        let is_unchanged = match current.provenance {
+            Some(provenance) => provenance == wanted,
+            None => {
+                *self.first_directory.get_or_insert_with(|| wanted.directory.clone()) == wanted.directory
+                    && wanted.domains.iter().all(|domain| covers(current.names, domain))
+            }
+        };
+        let (start, end) = current.validity;
+        let suggestion = self.suggestion.as_ref().filter(|one| Some(&one.id) == current.id.as_ref());
+        let renewal = match suggestion.and_then(|one| one.window) {
+            _ if self.is_forced || !is_unchanged => 0,
+            Some((_, chosen)) => chosen.min(end - (end - start) / 12),
+            None => end - (end - start) / 3,
+        };
+        let back_off =
+            self.back_off.as_ref().filter(|(order, _)| order == wanted).map_or(0, |(_, time)| *time);
+        let limit = self.retry_after.as_ref().filter(|(directory, _)| *directory == wanted.directory);
+        renewal.max(back_off).max(limit.map_or(0, |(_, time)| *time))
+    }
+
+    /// Makes the certificate due at once, on the operator's command.
+    pub(super) fn force(&mut self) {
+        (self.is_forced, self.back_off, self.retry_after) = (true, None, None);
+    }
+
+    pub(super) fn is_forced(&self) -> bool {
+        self.is_forced
+    }
+
+    /// Records a successful certificate order and sets a minimum delay before the next. Returns true if the
+    /// order was identical to the previous one and came soon after the previous delay ended. That indicates
+    /// a renewal loop, so the delay is lengthened.
+    pub(super) fn succeeded(&mut self, order: Provenance, now: i64) -> bool {
+        let is_repeat =
+            !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| *previous == order);
+        let hasty = self.interval.filter(|(interval, end)| is_repeat && now < end + interval);
+        let interval = hasty.map_or(MIN_INTERVAL.0, |(interval, _)| (interval * 4).min(MIN_INTERVAL.1));
+        *self = Self {
+            back_off: Some((order, now + interval)),
+            interval: Some((interval, now + interval)),
+            ..Self::default()
+        };
+        hasty.is_some()
+    }
+
+    /// Records a failed order and returns the seconds until the next attempt.
+    pub(super) fn failed(&mut self, order: Provenance, retry_after: Option<u64>, now: i64) -> i64 {
+        let back_off = (RETRY_DELAY.0 << self.failures.min(16)).min(RETRY_DELAY.1);
+        let requested =
+            retry_after.map_or(0, |delay| delay.min(MAX_RETRY_AFTER.unsigned_abs()).cast_signed());
+        self.failures = self.failures.saturating_add(1);
+        self.retry_after = Some((order.directory.clone(), now + requested));
+        self.back_off = Some((order, now + back_off));
+        back_off.max(requested)
+    }
+}
+
+/// Returns whether a certificate for `names` is valid for `domain`.
+fn covers(names: &[String], domain: &str) -> bool {
+    let parent = domain.split_once('.').map(|(_, parent)| parent);
+    names.iter().any(|name| name == domain || (parent.is_some() && name.strip_prefix("*.") == parent))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn order(directory: &str, domains: &str) -> Provenance {
+        Provenance::new(directory, &lb_tls::hosts(domains))
+    }
+
+    fn current<'a>(names: &'a [String], provenance: Option<&'a Provenance>) -> Current<'a> {
+        Current { validity: (1000, 10_000), names, provenance, id: Some("id".into()) }
+    }
+
+    #[test]
+    fn orders_at_two_thirds_of_the_lifetime_or_when_the_order_changes() {
+        let issued = order("d", "a,b");
+        let due = |wanted| Schedule::default().due(&current(&[], Some(&issued)), &wanted);
+        assert_eq!(due(order("d", "b,a")), 7000);
+        assert_eq!([due(order("d", "a")), due(order("d", "a,b,c")), due(order("e", "a,b"))], [0; 3]);
+    }
+
+    #[test]
+    fn keeps_a_certificate_of_unknown_origin_while_it_covers_the_domains() {
+        let (names, mut schedule) = (["*.x".to_owned()], Schedule::default());
+        let mut due = |wanted| schedule.due(&current(&names, None), &wanted);
+        assert_eq!([due(order("d", "a.x")), due(order("d", "a.x,x")), due(order("e", "a.x"))], [7000, 0, 0]);
+    }
+
+    #[test]
+    fn follows_the_suggested_window_of_the_same_certificate() {
+        let issued = order("d", "a");
+        for (id, chosen, expected) in [("id", 2000, 2000), ("other", 2000, 7000), ("id", 99_999, 9250)] {
+            let suggestion = Suggestion { id: id.into(), window: Some(((0, 0), chosen)), next_poll: 0 };
+            let mut schedule = Schedule { suggestion: Some(suggestion), ..Schedule::default() };
+            assert_eq!(schedule.due(&current(&[], Some(&issued)), &issued), expected);
+        }
+    }
+
+    #[test]
+    fn certificates_that_are_always_due_are_ordered_ever_more_rarely() {
+        let (current, mut schedule, mut now) = (current(&[], None), Schedule::default(), 0);
+        for _ in 0..8 {
+            schedule.succeeded(order("d", "a"), now);
+            now = schedule.due(&current, &order("d", "a")) + 5;
+        }
+        assert!(now > 2 * 86_400);
+        assert!(!schedule.succeeded(order("d", "a"), now + 60 * 86_400));
+    }
+
+    #[test]
+    fn retry_after_outlasts_a_changed_order_but_back_off_does_not() {
+        let (current, mut schedule) = (current(&[], None), Schedule::default());
+        assert_eq!(schedule.failed(order("d", "a"), None, 100), 10);
+        assert_eq!(
+            [schedule.due(&current, &order("d", "a")), schedule.due(&current, &order("d", "b"))],
+            [110, 100]
+        );
+        assert_eq!(schedule.failed(order("d", "a"), Some(500), 100), 500);
+        assert_eq!(
+            [schedule.due(&current, &order("d", "b")), schedule.due(&current, &order("e", "b"))],
+            [600, 0]
+        );
+        schedule.force();
+        assert_eq!(schedule.due(&current, &order("d", "a")), 0);
+    }
+}

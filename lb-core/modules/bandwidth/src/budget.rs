@@ -1,0 +1,182 @@
+//! Computes how many bytes a stream may forward, and how long it must wait otherwise.
+
+use lb_proxy::table::{Data, Hold};
+use std::time::{Duration, Instant};
+
+/// Time for which a limited stream saves up before it forwards data. Shorter steps would cost more wake-ups
+/// and packets.
+const STEP: Duration = Duration::from_millis(10);
+
+/// The source of a stream's allowance.
+pub(crate) enum Budget {
+    Stream(Bucket),
+    Shared(Shared),
+}
+
+impl Budget {
+    /// Takes up to `wanted` bytes from the budget, at least one. The error is the time to wait before trying
+    /// again.
+    pub(crate) fn take(&mut self, wanted: u64, now: Instant) -> Result<u64, Duration> {
+        match self {
+            Self::Stream(bucket) => bucket.take(wanted, now),
+            Self::Shared(shared) => shared.take(wanted),
+        }
+    }
+}
+
+/// A number of bytes per period.
+#[derive(Clone, Copy)]
+struct Rate {
+    limit: u64,
+    period: Duration,
+    /// Smallest number of bytes to forward at a time, unless fewer are available.
+    quantum: u64,
+}
+
+impl Rate {
+    fn new(limit: u64, period: Duration, min_size: u64) -> Self {
+        let rate = Self { limit: limit.max(1), period: period.max(Duration::from_millis(1)), quantum: 0 };
+        Self { quantum: rate.bytes_in(STEP).max(min_size).clamp(1, rate.limit), ..rate }
+    }
+
+    fn bytes_in(self, time: Duration) -> u64 {
+        u64::try_from(time.as_nanos() * u128::from(self.limit) / self.period.as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    fn time_for(self, bytes: u64) -> Duration {
+        let nanos = (u128::from(bytes) * self.period.as_nanos()).div_ceil(self.limit.into());
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+}
+
+/// The budget of one stream: a token bucket that holds up to one period's bytes.
+///
+/// It starts empty, so that the limit also holds for transfers shorter than a period. Only the first data
+/// is forwarded on credit, which spares small messages any delay.
+pub(crate) struct Bucket {
+    rate: Rate,
+    /// Time at which the bucket was, or will be, empty.
+    empty_at: Instant,
+    has_started: bool,
+}
+
+impl Bucket {
+    pub(crate) fn new(limit: u64, period: Duration, min_size: u64, now: Instant) -> Self {
+        Self { rate: Rate::new(limit, period, min_size), empty_at: now, has_started: false }
+    }
+
+    fn take(&mut self, wanted: u64, now: Instant) -> Result<u64, Duration> {
+        let Rate { limit, period, quantum } = self.rate;
+        let taken = if std::mem::replace(&mut self.has_started, true) {
+            let ready_at = self.empty_at + self.rate.time_for(wanted.min(quantum));
+            if now < ready_at {
+                return Err(ready_at - now);
+            }
+            self.empty_at = self.empty_at.max(now.checked_sub(period).unwrap_or(self.empty_at));
+            wanted.min(self.rate.bytes_in(now - self.empty_at)).max(1)
+        } else {
+            self.empty_at = now;
+            wanted.min(limit)
+        };
+        self.empty_at += self.rate.time_for(taken);
+        Ok(taken)
+    }
+}
+
+/// The budget of all streams with the same key: the limit minus the rate that their stick table entry has
+/// measured. If the table is shared by a cluster, so is the budget.
+pub(crate) struct Shared {
+    hold: Hold,
+    data: Data,
+    rate: Rate,
+    /// Bytes per unit of the table's value (`brates-factor`).
+    factor: u64,
+    /// Forwarded bytes that do not yet add up to a unit.
+    remainder: u64,
+}
+
+impl Shared {
+    /// Returns `None` if the table does not store `data`.
+    pub(crate) fn new(hold: Hold, data: Data, limit: u64, min_size: u64) -> Option<Self> {
+        let period = hold.table.layout.columns().find(|column| column.data == data)?.period;
+        let rate = Rate::new(limit, Duration::from_millis(period.into()), min_size);
+        Some(Self { factor: u64::from(hold.table.spec.brates_factor).max(1), hold, data, rate, remainder: 0 })
+    }
+
+    fn take(&mut self, wanted: u64) -> Result<u64, Duration> {
+        let Hold { table, entry } = &self.hold;
+        let used = table.read(entry, self.data, 0).unwrap_or(0).saturating_mul(self.factor);
+        let (free, streams) = (self.rate.limit.saturating_sub(used), u64::from(entry.trackers()).max(1));
+        let needed = wanted.min(self.rate.quantum);
+        if free < needed {
+            // Wait for this stream's turn. The jitter keeps streams from waking in a fixed order, in which the
+            // last ones would always find the budget spent.
+            let turn = self.rate.time_for(needed.saturating_mul(streams)).min(self.rate.period);
+            return Err(turn.mul_f32(0.5 + fastrand::f32() / 2.0).max(Duration::from_millis(1)));
+        }
+        let taken = wanted.min(needed.max(free / streams));
+        let total = self.remainder + taken;
+        self.remainder = total % self.factor;
+        table.add(entry, self.data, 0, total / self.factor);
+        table.touch(entry);
+        Ok(taken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Simulates a transfer of `total` bytes in reads of 16 KiB. Returns its duration and the size of each write.
+    fn transfer(bucket: &mut Bucket, start: Instant, mut total: u64) -> (Duration, Vec<u64>) {
+        let (mut now, mut writes) = (start, Vec::new());
+        while total > 0 {
+            match bucket.take(total.min(16_384), now) {
+                Ok(taken) => {
+                    total -= taken;
+                    writes.push(taken);
+                }
+                Err(wait) => now += wait,
+            }
+        }
+        (now - start, writes)
+    }
+
+    #[test]
+    fn transfers_take_their_size_divided_by_the_rate() {
+        for (limit, period, total, seconds) in [
+            (100_000, 1, 1_000_000, 10),
+            (10, 1, 100, 10),
+            (1 << 30, 1, 1 << 31, 2),
+            (600_000, 60, 50_000, 5),
+        ] {
+            let start = Instant::now();
+            let mut bucket = Bucket::new(limit, Duration::from_secs(period), 0, start);
+            let (time, _) = transfer(&mut bucket, start, total);
+            assert!(time.abs_diff(Duration::from_secs(seconds)) < STEP, "{limit} per {period} s: {time:?}");
+        }
+    }
+
+    #[test]
+    fn small_message_is_not_delayed() {
+        let start = Instant::now();
+        let mut bucket = Bucket::new(2000, Duration::from_secs(1), 0, start);
+        assert_eq!(transfer(&mut bucket, start, 1500), (Duration::ZERO, vec![1500]));
+    }
+
+    #[test]
+    fn idle_stream_saves_up_one_period_at_most() {
+        let start = Instant::now();
+        let mut bucket = Bucket::new(1000, Duration::from_secs(1), 0, start);
+        transfer(&mut bucket, start, 1);
+        assert_eq!(transfer(&mut bucket, start + Duration::from_secs(60), 3000).0, Duration::from_secs(2));
+    }
+
+    #[test]
+    fn writes_have_min_size_except_the_last() {
+        let start = Instant::now();
+        let (_, writes) =
+            transfer(&mut Bucket::new(10_000, Duration::from_secs(1), 2896, start), start, 20_000);
+        assert_eq!(writes, [10_000, 2896, 2896, 2896, 1312]);
+    }
+}

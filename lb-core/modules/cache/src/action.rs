@@ -1,0 +1,73 @@
+//! The `cache-use` and `cache-store` actions (HAProxy manual 6.2.2), and the `res.cache_*` fetches.
+
+use crate::cache::{Cache, Caches};
+use crate::lookup::{self, Lookup};
+use lb_proxy::exchange::Exchange;
+use lb_proxy::filter::FilterId;
+use lb_proxy::handle::Caching;
+use lb_proxy::module::{ActionBuilder, ActionError, ActionSpec, act, action};
+use lb_proxy::rule::{Kind, Verdict};
+use lb_proxy::sample::fetch::{self, FetchSpec, fetch};
+use lb_proxy::sample::{Needs, Sample, Type};
+use std::sync::Arc;
+
+pub(crate) const ACTIONS: &[ActionSpec] = &[
+    action("cache-use", &[Kind::HttpRequest], |build| act(Rule::compile(build)?, look_up)),
+    action("cache-store", &[Kind::HttpResponse], |build| act(Rule::compile(build)?, store)),
+];
+
+pub(crate) const FETCHES: &[FetchSpec] = &[
+    fetch("res.cache_hit", Type::Bool, Needs::Response, |_, _| {
+        fetch::plain(|exchange| Some(Sample::Bool(is_hit(exchange))))
+    }),
+    fetch("res.cache_name", Type::Str, Needs::Response, |_, _| {
+        fetch::plain(|exchange| {
+            let lookup = exchange.filter_states::<Lookup>().next().filter(|_| is_hit(exchange))?;
+            Some(Sample::str(lookup.cache.settings.name.as_bytes()))
+        })
+    }),
+];
+
+fn is_hit(exchange: &Exchange) -> bool {
+    exchange.service == Some(lookup::SERVICE_NAME)
+}
+
+/// A compiled `cache-use` or `cache-store` rule.
+struct Rule {
+    cache: Arc<Cache>,
+    filter: FilterId,
+    sends_hints: bool,
+}
+
+impl Rule {
+    fn compile(build: &ActionBuilder<'_, '_>) -> Result<Self, ActionError> {
+        let name = build.text(0)?;
+        let found = build
+            .context
+            .modules
+            .get::<Caches>()
+            .and_then(|caches| Some((caches.find(name)?, caches.filter)));
+        let (cache, filter) = found.ok_or_else(|| format!("unable to find the cache '{name}'"))?;
+        let sends_hints = cache.settings.options.hints_percent > 0 && !build.has("no-early-hints");
+        Ok(Self { cache, filter, sends_hints })
+    }
+}
+
+/// Looks up the request. A hit is only served after the proxy's remaining rules, which may still intercept it.
+fn look_up(rule: &Rule, exchange: &mut Exchange) -> Verdict {
+    let repeat = |earlier: &mut Lookup, exchange: &mut Exchange| earlier.repeat(&rule.cache, exchange);
+    if exchange.with_filter_state(rule.filter, repeat) != Some(true)
+        && let Some(lookup) = Lookup::start(&rule.cache, rule.filter, rule.sends_hints, exchange)
+    {
+        exchange.set_filter_state(rule.filter, lookup);
+        exchange.caching = Some(Box::new(Caching));
+    }
+    Verdict::Continue
+}
+
+fn store(rule: &Rule, exchange: &mut Exchange) -> Verdict {
+    exchange.with_filter_state(rule.filter, |lookup: &mut Lookup, exchange| {
+        lookup.store_in(&rule.cache, exchange)
+    });
+    Verdict::Continue
+}

@@ -1,0 +1,224 @@
+//! One `cache` section: its settings and contents.
+
+use crate::collapse::Collapser;
+use crate::hints::Hints;
+use crate::key::Key;
+use crate::metrics::Counters;
+use crate::object::Object;
+use crate::purge::{PurgeLog, Version};
+use crate::store::Store;
+use haproxy_cfg_parser::model::{self, CacheOptions};
+use lb_proxy::compile::Context;
+use lb_proxy::filter::FilterId;
+use lb_proxy::handle;
+use lb_proxy::http::Headers;
+use lb_proxy::module::{Setup, State};
+use lb_wire::thread::PerThread;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// Default `max-age`, in seconds.
+const DEFAULT_MAX_AGE: u64 = 60;
+/// Default `max-secondary-entries`.
+const DEFAULT_MAX_VARIANTS: u64 = 10;
+/// Object sizes are rounded up to blocks of this many bytes, as in HAProxy.
+pub(crate) const BLOCK_SIZE: usize = 1024;
+
+/// The caches of a configuration.
+pub(crate) struct Caches {
+    pub(crate) all: Vec<Arc<Cache>>,
+    /// The ID under which exchanges keep their cache state.
+    pub(crate) filter: FilterId,
+}
+
+impl Caches {
+    /// Creates the caches of a configuration, reusing each previous cache whose settings are unchanged.
+    pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
+        let previous = setup.previous.and_then(|plan| plan.modules.get::<Self>());
+        let config = context.config;
+        let mut all = Vec::new();
+        for (index, section) in config.caches.iter().enumerate() {
+            let settings =
+                Settings::new(section, config.modules.caches.get(index).copied().unwrap_or_default());
+            let known =
+                previous.iter().flat_map(|caches| &caches.all).find(|cache| cache.settings == settings);
+            let cache = known.cloned().unwrap_or_else(|| Arc::new(Cache::new(settings, setup.threads)));
+            let listed = Arc::clone(&cache);
+            let list = Box::new(move || (listed.descriptions(), listed.free_blocks()));
+            context.caches.push(Arc::new(handle::Cache::new(section.clone(), list)));
+            all.push(cache);
+        }
+        Arc::new(Self { all, filter: previous.map_or_else(FilterId::unique, |caches| caches.filter) })
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Option<Arc<Cache>> {
+        self.all.iter().find(|cache| cache.settings.name == name).cloned()
+    }
+}
+
+/// The settings of a `cache` section, with defaults applied.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) name: String,
+    size: usize,
+    pub(crate) max_object_size: usize,
+    pub(crate) max_age: Duration,
+    max_variants: usize,
+    pub(crate) process_vary: bool,
+    pub(crate) options: CacheOptions,
+}
+
+impl Settings {
+    fn new(section: &model::Cache, options: CacheOptions) -> Self {
+        let bytes = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        let size = bytes(section.total_max_size.unwrap_or(0));
+        Self {
+            name: section.name.clone(),
+            size,
+            max_object_size: section.max_object_size.map_or(size / 256, bytes),
+            max_age: Duration::from_secs(section.max_age.unwrap_or(DEFAULT_MAX_AGE).min(u32::MAX.into())),
+            max_variants: bytes(section.max_secondary_entries.unwrap_or(DEFAULT_MAX_VARIANTS)),
+            process_vary: section.process_vary.unwrap_or(false),
+            options,
+        }
+    }
+
+    /// Returns whether expired objects can still be useful.
+    pub(crate) fn uses_expired(&self) -> bool {
+        let options = &self.options;
+        options.revalidate || !options.stale_while_revalidate.is_zero() || !options.stale_if_error.is_zero()
+    }
+}
+
+/// A response cache.
+pub(crate) struct Cache {
+    pub(crate) settings: Settings,
+    pub(crate) objects: Store<Object>,
+    pub(crate) hints: Store<Hints>,
+    pub(crate) collapser: Collapser,
+    pub(crate) purges: PurgeLog,
+    pub(crate) counters: PerThread<Counters>,
+    /// Whether a key was ever stored that cannot be derived from its URL; see [`Key::is_canonical`].
+    pub(crate) has_irregular_keys: AtomicBool,
+    /// Bytes of the bodies that are being received.
+    incoming: AtomicUsize,
+}
+
+impl Cache {
+    fn new(settings: Settings, threads: usize) -> Self {
+        let for_hints = settings.size / 100 * usize::from(settings.options.hints_percent);
+        let for_objects = if settings.options.hints_percent == 100 { 0 } else { settings.size - for_hints };
+        Self {
+            objects: Store::new(for_objects),
+            hints: Store::new(for_hints),
+            collapser: Collapser::new(settings.options.collapse),
+            purges: PurgeLog::default(),
+            counters: PerThread::new(threads),
+            has_irregular_keys: AtomicBool::new(false),
+            incoming: AtomicUsize::new(0),
+            settings,
+        }
+    }
+
+    /// Returns the newest object for `key` that suits a request with these headers, preferring one that is
+    /// fresh at `now`.
+    #[inline]
+    pub(crate) fn find(&self, key: &Key, request: &Headers, now: Instant) -> Option<Arc<Object>> {
+        self.objects.find(key, |object| {
+            object.vary.matches(request).then_some((object.is_fresh(now), object.stored_at))
+        })
+    }
+
+    /// Stores an object that was requested at `version`, replacing any of the same variant. Does nothing if
+    /// its key was purged since, or already has `max-secondary-entries` other variants.
+    pub(crate) fn store(&self, object: Object, version: Version) {
+        self.record_key(&object.key);
+        let (now, max) = (Instant::now(), self.settings.max_variants);
+        self.objects.insert(object, |new, variants| {
+            if self.purges.covers(&new.key, version) {
+                return false;
+            }
+            variants.retain(|other| other.vary != new.vary);
+            if variants.len() >= max || !self.settings.uses_expired() {
+                variants.retain(|other| other.is_fresh(now));
+            }
+            variants.len() < max
+        });
+        self.objects.make_room(self.incoming.load(Relaxed));
+    }
+
+    /// Replaces the early hints for `key` with those in a cacheable response.
+    pub(crate) fn store_hints(&self, key: &Key, response: &Headers, version: Version) {
+        if self.hints.capacity() == 0 {
+            return;
+        }
+        self.record_key(key);
+        match Hints::of(key, response) {
+            Some(hints) => self.hints.insert(hints, |_, previous| {
+                previous.clear();
+                !self.purges.covers(key, version)
+            }),
+            None => self.remove_hints(key),
+        }
+    }
+
+    pub(crate) fn remove_hints(&self, key: &Key) {
+        if self.hints.capacity() > 0 {
+            self.hints.remove(key, |_| true);
+        }
+    }
+
+    fn record_key(&self, key: &Key) {
+        if !key.is_canonical() {
+            self.has_irregular_keys.store(true, std::sync::atomic::Ordering::SeqCst);
+        }
+    }
+
+    pub(crate) fn free_blocks(&self) -> usize {
+        self.objects.capacity().saturating_sub(self.objects.used()) / BLOCK_SIZE
+    }
+
+    fn descriptions(&self) -> Vec<Arc<handle::Object>> {
+        let objects = Store::<Object>::shards().flat_map(|shard| self.objects.list(shard));
+        objects.map(|object| Arc::new(object.describe())).collect()
+    }
+}
+
+/// A body that is being received. Such bodies displace stored objects, up to half of their cache's size.
+pub(crate) struct IncomingBody {
+    cache: Arc<Cache>,
+    bytes: Vec<u8>,
+    reserved: usize,
+}
+
+impl IncomingBody {
+    pub(crate) fn new(cache: Arc<Cache>) -> Self {
+        Self { cache, bytes: Vec::new(), reserved: 0 }
+    }
+
+    /// Appends `data`. Returns `false` if the body is too large to cache, now or ever.
+    pub(crate) fn append(&mut self, data: &[u8]) -> bool {
+        let Cache { settings, incoming, objects, .. } = &*self.cache;
+        self.reserved += data.len();
+        let total = incoming.fetch_add(data.len(), Relaxed) + data.len();
+        let fits =
+            self.reserved <= settings.max_object_size && total <= objects.capacity().min(settings.size / 2);
+        if fits {
+            objects.make_room(total);
+            self.bytes.extend_from_slice(data);
+        }
+        fits
+    }
+
+    /// Returns the body without spare capacity, which the cache's size would not account for.
+    pub(crate) fn finish(self) -> bytes::Bytes {
+        bytes::Bytes::copy_from_slice(&self.bytes)
+    }
+}
+
+impl Drop for IncomingBody {
+    fn drop(&mut self) {
+        self.cache.incoming.fetch_sub(self.reserved, Relaxed);
+    }
+}

@@ -1,0 +1,75 @@
+//! The `show cache` and `purge cache` commands.
+
+use crate::cache::{BLOCK_SIZE, Cache, Caches};
+use crate::object::Object;
+use crate::purge::{self, Pattern};
+use crate::store::Store;
+use haproxy_cfg_parser::model::Level;
+use lb_proxy::compile::Plan;
+use lb_proxy::module::{CommandOutput, CommandSpec};
+use lb_proxy::service::pieces_of;
+use std::sync::Arc;
+
+const PURGE_USAGE: &str = "purge cache <name> url|prefix <url>";
+
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        words: &["purge", "cache"],
+        usage: PURGE_USAGE,
+        doc: "remove responses from a cache, on all nodes",
+        level: Level::Admin,
+        is_broadcast: true,
+        run: purge,
+    },
+    CommandSpec {
+        words: &["show", "cache"],
+        usage: "show cache",
+        doc: "show cache status",
+        level: Level::User,
+        is_broadcast: false,
+        run: show,
+    },
+];
+
+fn purge(plan: &Plan, args: &[String]) -> CommandOutput {
+    let (name, pattern) = match args {
+        [name, mode, url] if mode == "url" || mode == "prefix" => {
+            (name, Pattern::parse(url, mode == "prefix"))
+        }
+        _ => return CommandOutput::Error(format!("Usage: {PURGE_USAGE}")),
+    };
+    let Some(cache) = plan.modules.get::<Caches>().and_then(|caches| caches.find(name)) else {
+        return CommandOutput::Error("No such cache.".into());
+    };
+    let Some(pattern) = pattern else {
+        return CommandOutput::Error(
+            "Invalid URL; expected a form such as example.com/path, or /path for all hosts.".into(),
+        );
+    };
+    CommandOutput::Deferred(Box::pin(async move {
+        Ok(format!("Purged objects: {}", purge::purge(&cache, pattern).await))
+    }))
+}
+
+fn show(plan: &Plan, _: &[String]) -> CommandOutput {
+    let caches = plan.modules.get::<Caches>().map(|caches| caches.all.clone()).unwrap_or_default();
+    CommandOutput::Chunks(pieces_of(caches.into_iter().flat_map(lines), |line, out| out.push_str(&line)))
+}
+
+fn lines(cache: Arc<Cache>) -> impl Iterator<Item = String> + Send {
+    let at = Arc::as_ptr(&cache).addr();
+    let title = format!(
+        "{at:#x}: {} (shctx:{at:#x}, available blocks:{})\n",
+        cache.settings.name,
+        cache.free_blocks()
+    );
+    let objects = Store::<Object>::shards().flat_map(move |shard| cache.objects.list(shard));
+    std::iter::once(title).chain(objects.map(|object| {
+        let (at, description) = (Arc::as_ptr(&object).addr(), object.describe());
+        let (size, blocks, left) =
+            (description.length(), description.size() / BLOCK_SIZE, description.left());
+        // Neither the store's references nor this listing's count as readers.
+        let readers = Arc::strong_count(&object).saturating_sub(Store::<Object>::REFERENCES + 1);
+        format!("{at:#x} size:{size} ({blocks} blocks), refcount:{readers}, expire:{left}\n")
+    }))
+}

@@ -1,0 +1,202 @@
+//! Cached responses, and the response heads that are built from them.
+
+use crate::cache::BLOCK_SIZE;
+use crate::head::StoredHeaders;
+use crate::key::Key;
+use crate::policy::{Lifetime, parse_http_date};
+use crate::range::{self, Selected};
+use crate::store::{ENTRY_OVERHEAD, Entry, allocated};
+use crate::vary::Vary;
+use bytes::Bytes;
+use lb_proxy::handle;
+use lb_proxy::http::header::list_elements;
+use lb_proxy::http::{HeaderKey, Headers, Method, Request, Response, Version};
+use std::sync::LazyLock;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+pub(crate) static NONE_MATCH: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"if-none-match"));
+pub(crate) static MODIFIED_SINCE: LazyLock<HeaderKey> =
+    LazyLock::new(|| HeaderKey::new(b"if-modified-since"));
+
+/// A cacheable response whose body is still being received.
+pub(crate) struct Draft {
+    pub(crate) key: Key,
+    pub(crate) vary: Vary,
+    pub(crate) headers: StoredHeaders,
+    pub(crate) original: Option<StoredHeaders>,
+    pub(crate) lifetime: Lifetime,
+}
+
+/// A response in a cache.
+#[derive(Debug)]
+pub(crate) struct Object {
+    pub(crate) key: Key,
+    pub(crate) vary: Vary,
+    /// The headers as they were when the `cache-store` rule ran.
+    headers: StoredHeaders,
+    /// The headers as the server sent them, without cookies. Only kept for revalidation, whose result passes
+    /// the response rules again.
+    original: Option<StoredHeaders>,
+    pub(crate) body: Bytes,
+    pub(crate) stored_at: Instant,
+    lifetime: Lifetime,
+    /// Whether a background request is renewing the object.
+    pub(crate) is_refreshing: AtomicBool,
+}
+
+impl Draft {
+    pub(crate) fn finish(self, body: Bytes) -> Object {
+        let Self { key, vary, headers, original, lifetime } = self;
+        let is_refreshing = AtomicBool::new(false);
+        Object { key, vary, headers, original, body, stored_at: Instant::now(), lifetime, is_refreshing }
+    }
+}
+
+impl Entry for Object {
+    fn key(&self) -> &Key {
+        &self.key
+    }
+
+    fn size(&self) -> usize {
+        let headers = self.headers.size() + self.original.as_ref().map_or(0, StoredHeaders::size);
+        let fixed = ENTRY_OVERHEAD + allocated(size_of::<Self>() + 16) + allocated(self.key.as_bytes().len());
+        (fixed + self.vary.size() + headers + allocated(self.body.len())).next_multiple_of(BLOCK_SIZE)
+    }
+}
+
+/// Strips the `W/` prefix from an entity tag, because GET uses weak comparison.
+fn opaque(tag: &[u8]) -> &[u8] {
+    tag.strip_prefix(b"W/").unwrap_or(tag)
+}
+
+/// Overwrites `response` with an empty head.
+pub(crate) fn start_response(response: &mut Response, status: u16, reason: &[u8]) {
+    response.clear();
+    response.version = Version::Http11;
+    response.set_status(status, reason);
+}
+
+impl Object {
+    /// Returns whether the object is at most `grace` past its expiry at `now`.
+    #[inline]
+    fn is_within(&self, grace: Duration, now: Instant) -> bool {
+        now.saturating_duration_since(self.stored_at) < self.lifetime.ttl + grace
+    }
+
+    #[inline]
+    pub(crate) fn is_fresh(&self, now: Instant) -> bool {
+        self.is_within(Duration::ZERO, now)
+    }
+
+    /// Returns whether the object may be served while it is being refreshed (RFC 5861 3).
+    pub(crate) fn serves_while_revalidating(&self, now: Instant) -> bool {
+        self.is_within(self.lifetime.stale_while_revalidate, now)
+    }
+
+    /// Returns whether the object may be served instead of a server error (RFC 5861 4).
+    pub(crate) fn serves_on_error(&self, now: Instant) -> bool {
+        self.is_within(self.lifetime.stale_if_error, now)
+    }
+
+    pub(crate) fn describe(&self) -> handle::Object {
+        handle::Object {
+            size: self.size(),
+            length: self.body.len(),
+            generated_at: self.stored_at.checked_sub(self.lifetime.age).unwrap_or(self.stored_at),
+            expires: self.stored_at + self.lifetime.ttl,
+        }
+    }
+
+    /// Writes the head of the response to `request` and returns its body. `ranges` enables partial responses.
+    #[inline]
+    pub(crate) fn respond(
+        &self,
+        request: &Request,
+        response: &mut Response,
+        ranges: bool,
+        now: Instant,
+    ) -> Bytes {
+        let length = self.body.len();
+        let selected = match self.is_not_modified(&request.headers) {
+            true => None,
+            false if ranges && request.method == Method::Get => {
+                Some(range::select(&request.headers, &self.headers, length))
+            }
+            false => Some(Selected::Whole),
+        };
+        let (status, reason, body): (u16, &[u8], Bytes) = match &selected {
+            None => (304, b"Not Modified", Bytes::new()),
+            Some(Selected::Whole) => (200, b"OK", self.body.clone()),
+            Some(Selected::Part(part)) => (206, b"Partial Content", self.body.slice(part.clone())),
+            Some(Selected::Unsatisfiable) => {
+                start_response(response, 416, b"Range Not Satisfiable");
+                response.headers.append(b"content-range", format!("bytes */{length}").as_bytes());
+                return Bytes::new();
+            }
+        };
+        start_response(response, status, reason);
+        let headers = &mut response.headers;
+        self.headers.append_to(headers);
+        let age = self.lifetime.age + now.saturating_duration_since(self.stored_at);
+        headers.append(b"age", itoa::Buffer::new().format(age.as_secs()).as_bytes());
+        if let Some(Selected::Part(part)) = selected {
+            headers.append(
+                b"content-range",
+                format!("bytes {}-{}/{length}", part.start, part.end - 1).as_bytes(),
+            );
+        } else if ranges && self.headers.get(b"accept-ranges").is_none() {
+            headers.append(b"accept-ranges", b"bytes");
+        }
+        body
+    }
+
+    /// Returns whether the request's preconditions call for a 304 response (RFC 9110 13.1).
+    #[inline]
+    fn is_not_modified(&self, request: &Headers) -> bool {
+        if request.contains(&NONE_MATCH) {
+            let own = self.headers.get(b"etag");
+            let is_own = |tag: &[u8]| tag == b"*" || own.is_some_and(|own| opaque(tag) == opaque(own));
+            return request.values(&NONE_MATCH).flat_map(list_elements).any(is_own);
+        }
+        let Some(since) = request.values(&MODIFIED_SINCE).next().and_then(parse_http_date) else {
+            return false;
+        };
+        let modified = self.headers.get(b"last-modified").or_else(|| self.headers.get(b"date"));
+        modified.and_then(parse_http_date).is_some_and(|modified| modified <= since)
+    }
+
+    /// Adds this object's validators to a request (RFC 9111 4.3.1). Returns `false` if it has none.
+    pub(crate) fn add_preconditions(&self, request: &mut Headers) -> bool {
+        let Some(original) = &self.original else { return false };
+        let validators =
+            [(&*NONE_MATCH, original.get(b"etag")), (&*MODIFIED_SINCE, original.get(b"last-modified"))];
+        for (name, value) in validators {
+            value.iter().for_each(|value| request.append_key(name, value));
+        }
+        validators.iter().any(|(_, value)| value.is_some())
+    }
+
+    /// Returns whether a 304 response with these headers refers to this object's version.
+    pub(crate) fn is_confirmed_by(&self, response: &Headers) -> bool {
+        let own = self.original.as_ref().and_then(|original| original.get(b"etag"));
+        let mut tags = response.iter().filter(|(name, _)| *name == b"etag");
+        tags.all(|(_, tag)| own.is_some_and(|own| opaque(tag) == opaque(own)))
+    }
+
+    /// Turns the server's 304 `response` into the 200 response that it stands for: the original head, with the
+    /// headers of the 304 replacing those of the same name (RFC 9111 3.2).
+    pub(crate) fn renew(&self, response: &mut Response) {
+        // These headers describe the stored body, which has not changed.
+        let is_fixed = |name: &[u8]| {
+            matches!(name, b"content-encoding" | b"content-length" | b"content-range" | b"etag")
+        };
+        let updates = StoredHeaders::new(response.headers.iter().filter(|(name, _)| !is_fixed(name)));
+        start_response(response, 200, b"OK");
+        let original = self.original.iter().flat_map(StoredHeaders::iter);
+        for (name, value) in original.filter(|(name, _)| updates.get(name).is_none()) {
+            response.headers.append(name, value);
+        }
+        updates.append_to(&mut response.headers);
+    }
+}

@@ -1,0 +1,229 @@
+//! Rules for which requests may be served from a cache and which responses may be stored (RFC 9111 3).
+
+use crate::cache::Settings;
+use haproxy_cfg_parser::model::CacheOptions;
+use lb_proxy::http::{HeaderId, HeaderKey, Headers, Method, Request, Response, Version};
+use lb_wire::clock::unix_seconds;
+use pingora_cache::cache_control::{CacheControl, DirectiveKey, InterpretCacheControl};
+use pingora_http::HMap;
+use std::sync::LazyLock;
+use std::time::{Duration, UNIX_EPOCH};
+
+static AGE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"age"));
+static DATE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"date"));
+static ETAG: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"etag"));
+static EXPIRES: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"expires"));
+static MODIFIED: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"last-modified"));
+static PRAGMA: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"pragma"));
+
+/// Maximum number of `Cache-Control` directives in a message that the cache takes part in.
+const MAX_DIRECTIVES: usize = 32;
+
+/// Cache operations that a request permits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Permissions {
+    /// Whether the request may be served from the cache.
+    pub(crate) lookup: bool,
+    /// Whether the response may be stored.
+    pub(crate) store: bool,
+}
+
+/// Initial age of a response, its remaining freshness lifetime, and the periods for which it stays usable
+/// afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lifetime {
+    pub(crate) age: Duration,
+    pub(crate) ttl: Duration,
+    pub(crate) stale_while_revalidate: Duration,
+    pub(crate) stale_if_error: Duration,
+}
+
+/// Splits at every comma, semicolon and space, even inside quotes, so that neither a stray quote nor a wrong
+/// separator can hide a directive.
+fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.split(|byte| matches!(byte, b',' | b';' | b' ' | b'\t')).filter(|element| !element.is_empty())
+}
+
+/// The `Cache-Control` directives of a message. Each is parsed separately, because pingora-cache would keep
+/// only the last of repeated directives, while the most restrictive one must apply (RFC 9111 4.2.1).
+struct Directives(Vec<CacheControl>);
+
+impl Directives {
+    /// Returns `None` if there are too many directives, or one has bytes that a header cannot contain.
+    fn of(headers: &Headers) -> Option<Self> {
+        let mut directives = Vec::new();
+        let mut map = HMap::new();
+        for element in headers.values_of(HeaderId::CacheControl).flat_map(elements) {
+            map.insert(
+                "cache-control",
+                element.try_into().ok().filter(|_| directives.len() < MAX_DIRECTIVES)?,
+            );
+            directives.push(CacheControl::from_headers_named("cache-control", &map)?);
+        }
+        Some(Self(directives))
+    }
+
+    /// Returns true if one of the directives is present, with or without an argument.
+    fn has_any(&self, names: &[&str]) -> bool {
+        self.0.iter().any(|directive| names.iter().any(|name| directive.has_key(name)))
+    }
+
+    /// Returns the smallest value of a directive such as `max-age`. An invalid one counts as 0.
+    fn seconds(&self, key: &DirectiveKey) -> Option<u64> {
+        let values = self.0.iter().filter_map(|directive| directive.directives.get(key));
+        values.map(|value| value.as_ref().and_then(|value| delta_seconds(value.as_ref())).unwrap_or(0)).min()
+    }
+
+    /// Returns for how long the response may be served after its expiry: `configured`, unless its directives
+    /// allow less.
+    fn stale_period(&self, configured: Duration, allowed: fn(&CacheControl) -> Option<Duration>) -> Duration {
+        self.0.iter().filter_map(allowed).fold(configured, Duration::min)
+    }
+}
+
+fn has_pragma_no_cache(headers: &Headers) -> bool {
+    headers.values(&PRAGMA).flat_map(elements).any(|word| word.eq_ignore_ascii_case(b"no-cache"))
+}
+
+/// Parses `delta-seconds` (RFC 9111 1.2.2); an overflow saturates.
+fn delta_seconds(text: &[u8]) -> Option<u64> {
+    let digits = std::str::from_utf8(text).ok()?.trim().trim_matches('"');
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| digits.parse().unwrap_or(u64::MAX).min(1 << 31))
+}
+
+/// Parses one of the three date formats of RFC 9110 5.6.7 into seconds since 1970.
+pub(crate) fn parse_http_date(text: &[u8]) -> Option<i64> {
+    let text = std::str::from_utf8(text).ok()?;
+    let since = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    i64::try_from(since.as_secs()).ok()
+}
+
+/// Decides whether the request may be served from a cache and whether its response may be stored.
+#[inline]
+pub(crate) fn permissions(request: &Request) -> Permissions {
+    let headers = &request.headers;
+    let is_shared = headers.first_of(HeaderId::Authorization).is_none() && request.version > Version::Http10;
+    let is_read = matches!(request.method, Method::Get | Method::Head);
+    // As in HAProxy, a request with any freshness directive in `Cache-Control` bypasses the cache lookup.
+    let (bypasses, no_store) = match headers.first_of(HeaderId::CacheControl) {
+        Some(_) => Directives::of(headers).map_or((true, true), |directives| {
+            (
+                directives.has_any(&["no-cache", "max-age", "max-stale", "min-fresh"]),
+                directives.has_any(&["no-store"]),
+            )
+        }),
+        None => (has_pragma_no_cache(headers), false),
+    };
+    Permissions {
+        lookup: is_shared && is_read && !bypasses,
+        store: is_shared && request.method == Method::Get && !no_store,
+    }
+}
+
+/// Returns how long a cache with these `settings` may use `response`, or `None` if it must not be stored.
+pub(crate) fn lifetime_of(response: &Response, settings: &Settings) -> Option<Lifetime> {
+    if response.status != 200 || response.version < Version::Http11 {
+        return None;
+    }
+    lifetime(&response.headers, settings.max_age, &settings.options, unix_seconds())
+}
+
+/// Computes the lifetime of a response from its headers, at the time `now` in seconds since 1970.
+fn lifetime(headers: &Headers, max_age: Duration, options: &CacheOptions, now: i64) -> Option<Lifetime> {
+    let directives = Directives::of(headers)?;
+    // `private="..."` and `no-cache="..."` count like the unqualified forms (RFC 9111 5.2.2.4).
+    if directives.has_any(&["no-store", "no-cache", "private"]) || has_pragma_no_cache(headers) {
+        return None;
+    }
+    let age = headers.values(&AGE).next().map_or(Some(0), delta_seconds)?;
+    let until_expires = || {
+        // An invalid `Expires` date counts as a time in the past (RFC 9111 5.3).
+        let expires = headers.values(&EXPIRES).map(|text| parse_http_date(text).unwrap_or(0)).min()?;
+        let sent = headers.values(&DATE).next().and_then(parse_http_date).unwrap_or(now);
+        let left = (expires - sent - age.cast_signed()).min(expires - now);
+        Some(u64::try_from(left).unwrap_or(0))
+    };
+    let explicit =
+        directives.seconds(&DirectiveKey::SMaxAge).or_else(|| directives.seconds(&DirectiveKey::MaxAge));
+    let has_validator = headers.contains(&ETAG) || headers.contains(&MODIFIED);
+    let ttl = match explicit.map(|fresh| fresh.saturating_sub(age)).or_else(until_expires) {
+        Some(fresh) => Duration::from_secs(fresh).min(max_age),
+        None if has_validator => max_age.saturating_sub(Duration::from_secs(age)),
+        None => return None,
+    };
+    (!ttl.is_zero()).then(|| Lifetime {
+        age: Duration::from_secs(age),
+        ttl,
+        stale_while_revalidate: directives.stale_period(
+            options.stale_while_revalidate,
+            CacheControl::serve_stale_while_revalidate_duration,
+        ),
+        stale_if_error: directives
+            .stale_period(options.stale_if_error, CacheControl::serve_stale_if_error_duration),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: i64 = 784_111_777; // Sun, 06 Nov 1994 08:49:37 GMT
+
+    /// Computes the lifetime of a response whose header lines are separated by `|`.
+    fn lifetime_with(lines: &str, options: &CacheOptions) -> Option<Lifetime> {
+        let mut headers = Headers::default();
+        for (name, value) in lines.split('|').filter_map(|line| line.split_once(": ")) {
+            headers.append(name.as_bytes(), value.as_bytes());
+        }
+        lifetime(&headers, Duration::from_secs(60), options, NOW)
+    }
+
+    #[test]
+    fn lifetime_follows_rfc_9111() {
+        for (lines, expected) in [
+            ("cache-control: max-age=30", Some(30)),
+            ("cache-control: max-age=\"30\"|age: 10", Some(20)),
+            ("cache-control: max-age=99999999999999999999999", Some(60)),
+            ("cache-control: max-age=0, s-maxage=30", Some(30)),
+            ("cache-control: max-age=30, max-age=5", Some(5)),
+            ("cache-control: max-age=5, max-age=30", Some(5)),
+            ("cache-control: max-age=30, private-ext", Some(30)),
+            ("cache-control: max-age=30, Private=\"Set-Cookie\"", None),
+            ("cache-control: max-age=30|cache-control: no-cache=set-cookie", None),
+            ("cache-control: ext=\"a, private, max-age=30", None),
+            ("cache-control: max-age=30, no-store;x", None),
+            ("cache-control: max-age=30; private", None),
+            ("cache-control: max-age=-1|etag: \"1\"", None),
+            ("cache-control: s-maxage=soon, max-age=30", None),
+            ("pragma: x, no-cache|etag: \"1\"", None),
+            ("etag: \"1\"", Some(60)),
+            ("etag: \"1\"|age: 600", None),
+            ("expires: Sun, 06 Nov 1994 08:49:57 GMT", Some(20)),
+            ("expires: Sunday, 06-Nov-94 08:49:57 GMT|age: 5", Some(15)),
+            ("expires: Sun, 06 Nov 1994 08:49:57 GMT|date: Sun, 06 Nov 1994 08:49:27 GMT|age: 31", None),
+            ("expires: Sun, 06 Nov 1994 08:49:57 UTC|etag: \"1\"", None),
+        ] {
+            let ttl = lifetime_with(lines, &CacheOptions::default()).map(|found| found.ttl.as_secs());
+            assert_eq!(ttl, expected, "{lines}");
+        }
+    }
+
+    #[test]
+    fn responses_can_only_shorten_the_stale_periods() {
+        let (stale_while_revalidate, stale_if_error) = (Duration::from_secs(10), Duration::from_secs(20));
+        let options = CacheOptions { stale_while_revalidate, stale_if_error, ..CacheOptions::default() };
+        for (directives, expected) in [
+            ("max-age=1", (10, 20)),
+            ("max-age=1, stale-while-revalidate=5, stale-if-error=99", (5, 20)),
+            ("max-age=1, must-revalidate, stale-if-error=5", (0, 0)),
+            ("max-age=1, proxy-revalidate", (0, 0)),
+            ("s-maxage=1", (0, 0)),
+        ] {
+            let found = lifetime_with(&format!("cache-control: {directives}"), &options);
+            let periods =
+                found.map(|found| (found.stale_while_revalidate.as_secs(), found.stale_if_error.as_secs()));
+            assert_eq!(periods, Some(expected), "{directives}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Removal of objects by URL or URL prefix.
+
+use crate::cache::Cache;
+use crate::key::{Key, SCHEMES};
+use crate::object::Object;
+use crate::store::Store;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Mutex, PoisonError};
+
+/// Number of purges that a cache remembers.
+const MAX_LOGGED: usize = 256;
+
+/// Number of purges in this process, of any cache.
+static PURGES: AtomicU64 = AtomicU64::new(0);
+
+/// A point in the sequence of purges.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Version(u64);
+
+impl Version {
+    pub(crate) fn current() -> Self {
+        Self(PURGES.load(SeqCst))
+    }
+}
+
+/// The keys that a purge selects. Their scheme is irrelevant, because HTTP/1 requests do not state theirs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Pattern {
+    /// The lowercase host with any port, or `None` for all hosts.
+    host: Option<Vec<u8>>,
+    path: Vec<u8>,
+    is_prefix: bool,
+}
+
+impl Pattern {
+    /// Parses `[SCHEME://]HOST[PATH]`, or `PATH` for all hosts.
+    pub(crate) fn parse(url: &str, is_prefix: bool) -> Option<Self> {
+        let rest =
+            url.split_once("://").filter(|(scheme, _)| !scheme.contains('/')).map_or(url, |(_, rest)| rest);
+        let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if rest.is_empty() || host.contains(['?', '#', '*']) {
+            return None;
+        }
+        let host = (!host.is_empty()).then(|| host.to_ascii_lowercase().into_bytes());
+        let path = haproxy_cfg_parser::raw::bytes(if path.is_empty() { "/" } else { path }).to_vec();
+        Some(Self { host, path, is_prefix })
+    }
+
+    fn matches(&self, key: &Key) -> bool {
+        let [_, host, path] = key.parts();
+        (if self.is_prefix { path.starts_with(&self.path) } else { path == self.path })
+            && self.host.as_ref().is_none_or(|own| own.eq_ignore_ascii_case(host))
+    }
+}
+
+/// The most recent purges of a cache. A response that was requested before a purge may be outdated, so it must
+/// not be stored afterwards.
+#[derive(Default)]
+pub(crate) struct PurgeLog(Mutex<Log>);
+
+#[derive(Default)]
+struct Log {
+    purges: VecDeque<(Version, Pattern)>,
+    /// The newest purge that is no longer listed.
+    forgotten: Version,
+}
+
+impl PurgeLog {
+    fn record(&self, pattern: Pattern) {
+        let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        log.purges.push_back((Version(PURGES.fetch_add(1, SeqCst) + 1), pattern));
+        if log.purges.len() > MAX_LOGGED
+            && let Some((version, _)) = log.purges.pop_front()
+        {
+            log.forgotten = version;
+        }
+    }
+
+    /// Returns whether `key` may have been purged after `version`.
+    pub(crate) fn covers(&self, key: &Key, version: Version) -> bool {
+        if version == Version::current() {
+            return false;
+        }
+        let log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut later = log.purges.iter().rev().take_while(|(of, _)| *of > version);
+        log.forgotten > version || later.any(|(_, pattern)| pattern.matches(key))
+    }
+}
+
+/// Removes the objects and hints that match `pattern`, and returns the number of objects.
+pub(crate) async fn purge(cache: &Cache, pattern: Pattern) -> usize {
+    // Record the purge first, so that each concurrent store is either refused or found below.
+    cache.purges.record(pattern.clone());
+    let mut count = 0;
+    if let (Some(host), false, false) =
+        (&pattern.host, pattern.is_prefix, cache.has_irregular_keys.load(SeqCst))
+    {
+        for key in SCHEMES.map(|scheme| Key::new(scheme, host, &pattern.path)) {
+            cache.hints.remove(&key, |_| true);
+            count += cache.objects.remove(&key, |_| true);
+        }
+        return count;
+    }
+    for shard in Store::<Object>::shards() {
+        cache.hints.remove_matching(shard, |key| pattern.matches(key));
+        count += cache.objects.remove_matching(shard, |key| pattern.matches(key));
+        // The command runs on a traffic thread.
+        tokio::task::yield_now().await;
+    }
+    count
+}

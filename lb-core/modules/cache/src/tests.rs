@@ -1,0 +1,108 @@
+//! Tests of a cache's storage: its size limit, variants and purges.
+#![allow(clippy::unwrap_used)]
+
+use crate::cache::{Cache, Caches};
+use crate::head::StoredHeaders;
+use crate::key::Key;
+use crate::object::{Draft, Object};
+use crate::policy::Lifetime;
+use crate::purge::{Pattern, Version, purge};
+use crate::vary::Vary;
+use lb_proxy::http::Headers;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+lb_proxy::register!(crate::MODULE);
+
+fn cache(megabytes: u32) -> Arc<Cache> {
+    let plan = lb_proxy::testing::plan(&format!("cache c\n total-max-size {megabytes}\n"), None).unwrap();
+    plan.modules.get::<Caches>().unwrap().find("c").unwrap()
+}
+
+fn key(url: &str) -> Key {
+    let (host, path) = url.split_at(url.find('/').unwrap());
+    Key::new(b"https", host.as_bytes(), path.as_bytes())
+}
+
+fn object(url: &str) -> Object {
+    let zero = Duration::ZERO;
+    let lifetime = Lifetime {
+        age: zero,
+        ttl: Duration::from_secs(600),
+        stale_while_revalidate: zero,
+        stale_if_error: zero,
+    };
+    let draft = Draft {
+        key: key(url),
+        vary: Vary::default(),
+        headers: StoredHeaders::default(),
+        original: None,
+        lifetime,
+    };
+    draft.finish("body".into())
+}
+
+fn has(cache: &Cache, url: &str) -> bool {
+    cache.find(&key(url), &Headers::default(), Instant::now()).is_some()
+}
+
+#[test]
+fn oldest_objects_are_evicted_at_the_size_limit() {
+    let cache = cache(1);
+    for number in 0..5000 {
+        cache.store(object(&format!("h/{number}")), Version::current());
+        cache.store(object("h/refreshed"), Version::current());
+        assert!(cache.objects.used() <= 1 << 20);
+    }
+    assert_eq!(cache.objects.len(), 1024);
+    assert!(
+        has(&cache, "h/refreshed")
+            && has(&cache, "h/4999")
+            && has(&cache, "h/3977")
+            && !has(&cache, "h/3976")
+    );
+}
+
+#[tokio::test]
+async fn purge_selects_by_host_and_path() {
+    const URLS: [&str; 5] = ["a/x", "a/x?q", "a/y", "b/x", "A/x"];
+    for (url, is_prefix, expected) in [
+        ("https://a/x", false, &["a/x", "A/x"][..]),
+        ("A/x", true, &["a/x", "a/x?q", "A/x"]),
+        ("/x", false, &["a/x", "b/x", "A/x"]),
+        ("b", true, &["b/x"]),
+        ("/", true, &URLS),
+        ("/r?to=http://a/x", false, &[]),
+    ] {
+        // Without the uppercase host, a purge by URL looks up its keys instead of scanning.
+        for stored in [&URLS[..], &URLS[..4]] {
+            let cache = cache(1);
+            stored.iter().for_each(|url| cache.store(object(url), Version::current()));
+            let count = purge(&cache, Pattern::parse(url, is_prefix).unwrap()).await;
+            let purged: Vec<&str> = stored.iter().copied().filter(|url| !has(&cache, url)).collect();
+            assert_eq!(
+                purged,
+                expected.iter().copied().filter(|url| stored.contains(url)).collect::<Vec<_>>(),
+                "{url}"
+            );
+            assert_eq!((count, cache.objects.len()), (purged.len(), stored.len() - purged.len()));
+        }
+    }
+}
+
+#[tokio::test]
+async fn response_requested_before_a_purge_is_not_stored() {
+    let (cache, before) = (cache(1), Version::current());
+    purge(&cache, Pattern::parse("a/x", false).unwrap()).await;
+    cache.store(object("a/x"), before);
+    cache.store(object("a/y"), before);
+    assert!(!has(&cache, "a/x") && has(&cache, "a/y"));
+
+    for _ in 0..300 {
+        purge(&cache, Pattern::parse("a/other", false).unwrap()).await;
+    }
+    cache.store(object("a/x"), before);
+    assert!(!has(&cache, "a/x"));
+    cache.store(object("a/x"), Version::current());
+    assert!(has(&cache, "a/x"));
+}

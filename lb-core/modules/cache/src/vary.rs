@@ -1,0 +1,122 @@
+//! `Vary` handling: the request headers that select among responses for one URI (RFC 9110 12.5.5).
+
+use lb_proxy::http::header::list_elements;
+use lb_proxy::http::{HeaderId, HeaderKey, Headers};
+use std::sync::LazyLock;
+
+static ACCEPT: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"accept-encoding"));
+static ENCODING: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"content-encoding"));
+static ORIGIN: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"origin"));
+static VARY: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"vary"));
+
+/// Recognised content codings. A response that varies by encoding and uses any other is not cached.
+const KNOWN_CODINGS: [&[u8]; 12] = [
+    b"aes128gcm",
+    b"br",
+    b"compress",
+    b"deflate",
+    b"exi",
+    b"gzip",
+    b"identity",
+    b"pack200-gzip",
+    b"x-compress",
+    b"x-gzip",
+    b"zstd",
+    b"dcb",
+];
+
+/// Copies the headers of a request on which a stored response may depend.
+pub(super) fn selectors(request: &Headers) -> Headers {
+    let mut selectors = Headers::default();
+    let is_selector = |name: &[u8]| matches!(name, b"accept-encoding" | b"origin" | b"referer");
+    request
+        .iter()
+        .filter(|(name, _)| is_selector(name))
+        .for_each(|(name, value)| selectors.append(name, value));
+    selectors
+}
+
+/// Conditions that a request must meet to receive a stored response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Vary {
+    /// Content codings that the client must accept, in lowercase.
+    codings: Option<Vec<Vec<u8>>>,
+    /// Required values of `Referer` and `Origin`.
+    referer: Option<Vec<Vec<u8>>>,
+    origin: Option<Vec<Vec<u8>>>,
+}
+
+impl Vary {
+    /// Returns `None` if the response varies by a header that the cache does not track.
+    pub(super) fn of(request: &Headers, response: &Headers) -> Option<Self> {
+        let mut vary = Self::default();
+        for name in response.values(&VARY).flat_map(list_elements) {
+            match &name.to_ascii_lowercase()[..] {
+                b"accept-encoding" => vary.codings = Some(codings(response)?),
+                b"referer" => {
+                    vary.referer = Some(request.values_of(HeaderId::Referer).map(<[u8]>::to_vec).collect())
+                }
+                b"origin" => vary.origin = Some(request.values(&ORIGIN).map(<[u8]>::to_vec).collect()),
+                _ => return None,
+            }
+        }
+        Some(vary)
+    }
+
+    /// Returns whether the response's content, and not only its coding, depends on the request.
+    pub(super) fn depends_on_client(&self) -> bool {
+        self.referer.is_some() || self.origin.is_some()
+    }
+
+    /// Returns the heap memory in use, in bytes.
+    pub(super) fn size(&self) -> usize {
+        let lines = [&self.codings, &self.referer, &self.origin].into_iter().flatten().flatten();
+        lines.map(|line| 4 * size_of_val(line) + crate::store::allocated(line.len())).sum()
+    }
+
+    /// Returns whether the stored response may be served for this request.
+    pub(super) fn matches(&self, request: &Headers) -> bool {
+        self.referer.as_ref().is_none_or(|lines| request.values_of(HeaderId::Referer).eq(lines))
+            && self.origin.as_ref().is_none_or(|lines| request.values(&ORIGIN).eq(lines))
+            && self
+                .codings
+                .as_ref()
+                .is_none_or(|codings| codings.iter().all(|coding| accepts_coding(request, coding)))
+    }
+}
+
+/// Returns the content codings of a response, or `None` if any is unrecognised.
+fn codings(response: &Headers) -> Option<Vec<Vec<u8>>> {
+    let all: Vec<Vec<u8>> =
+        response.values(&ENCODING).flat_map(list_elements).map(<[u8]>::to_ascii_lowercase).collect();
+    let known = all.iter().all(|coding| KNOWN_CODINGS.contains(&&coding[..]));
+    match all.is_empty() {
+        true => Some(vec![b"identity".to_vec()]),
+        false => known.then_some(all),
+    }
+}
+
+/// Returns whether `Accept-Encoding` allows the coding, by name or through `*`. `identity` is
+/// allowed unless explicitly refused.
+fn accepts_coding(request: &Headers, coding: &[u8]) -> bool {
+    // Without `Accept-Encoding`, any coding is acceptable (RFC 9110 12.5.3).
+    if !request.contains(&ACCEPT) {
+        return true;
+    }
+    let mut any = coding == b"identity";
+    for element in request.values(&ACCEPT).flat_map(list_elements) {
+        let mut parts = element.split(|byte| *byte == b';');
+        let name = parts.next().unwrap_or_default().trim_ascii();
+        let refused = parts.any(|part| {
+            let quality = part.trim_ascii().strip_prefix(b"q=");
+            quality.is_some_and(|quality| quality.iter().all(|byte| matches!(byte, b'0' | b'.')))
+        });
+        if name.eq_ignore_ascii_case(coding) {
+            return !refused;
+        }
+        if name == b"*" {
+            any = !refused;
+        }
+    }
+    any
+}

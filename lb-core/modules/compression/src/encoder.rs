@@ -1,0 +1,254 @@
+//! Streaming encoders for each content coding.
+//!
+//! Brotli and Zstandard come from the crates that Pingora's encoders wrap. The wrappers themselves are not
+//! used: they cannot flush before the end of a body, which stalls server-sent events, and the one for Brotli
+//! never writes the final block of its stream.
+
+use brotli::CompressorWriter;
+use flate2::{Compress, Compression, Crc, FlushCompress, Status};
+use lb_proxy::filter::Boundary;
+use lb_proxy::proxy::{Algorithm, Coding};
+use std::cell::RefCell;
+use std::io::{self, Write};
+use zstd::stream::raw::CParameter;
+
+/// Amount by which an output buffer grows, in bytes.
+const CHUNK_SIZE: usize = 16_384;
+/// Base-2 logarithm of the window of Brotli and Zstandard. It bounds the memory of each stream.
+const WINDOW_LOG: u32 = 18;
+/// Maximum number of idle DEFLATE compressors per thread.
+const MAX_POOLED: usize = 4;
+/// gzip header without file name or timestamp, with OS "unknown" (RFC 1952 2.3).
+const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+
+thread_local! {
+    /// Idle DEFLATE compressors with their level and whether they write the zlib format. Allocating one costs
+    /// more than compressing a small body.
+    static POOL: RefCell<Vec<(Compress, u32, bool)>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Compression state of one body.
+pub(crate) enum Encoder {
+    Identity,
+    Deflate(Deflate),
+    /// `None` once the stream has ended.
+    Brotli(Option<Box<CompressorWriter<Vec<u8>>>>),
+    Zstd(std::sync::Mutex<zstd::stream::write::Encoder<'static, Vec<u8>>>),
+}
+
+impl Encoder {
+    pub(crate) fn new(coding: Coding, level: u32) -> io::Result<Self> {
+        Ok(match coding {
+            Coding::Classic(Algorithm::Identity) => Self::Identity,
+            Coding::Classic(algorithm) => Self::Deflate(Deflate::new(algorithm, level)),
+            Coding::Brotli => {
+                Self::Brotli(Some(Box::new(CompressorWriter::new(Vec::new(), 4096, level, WINDOW_LOG))))
+            }
+            Coding::Zstd => {
+                let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), level.cast_signed())?;
+                encoder.set_parameter(CParameter::WindowLog(WINDOW_LOG))?;
+                Self::Zstd(encoder.into())
+            }
+        })
+    }
+
+    /// Encodes `data` and appends the available output to `out`. With `relieve`, the DEFLATE formats store the
+    /// data without compressing it. Returns whether the data was compressed.
+    pub(crate) fn encode(
+        &mut self,
+        data: &[u8],
+        boundary: Boundary,
+        relieve: bool,
+        out: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        match self {
+            Self::Identity => {
+                out.extend_from_slice(data);
+                return Ok(false);
+            }
+            Self::Deflate(deflate) => return deflate.encode(data, boundary, relieve, out),
+            Self::Brotli(slot) => {
+                let writer = slot.as_mut().ok_or(io::ErrorKind::InvalidInput)?;
+                writer.write_all(data)?;
+                if boundary == Boundary::Flush {
+                    writer.flush()?;
+                }
+                out.append(writer.get_mut());
+                if let Some(writer) = slot.take_if(|_| boundary == Boundary::End) {
+                    out.append(&mut writer.into_inner());
+                }
+            }
+            Self::Zstd(writer) => {
+                // The mutex is never locked; it only makes the encoder `Sync`.
+                let writer = writer.get_mut().map_err(|_| io::ErrorKind::Other)?;
+                writer.write_all(data)?;
+                match boundary {
+                    Boundary::More => {}
+                    Boundary::Flush => writer.flush()?,
+                    Boundary::End => writer.do_finish()?,
+                }
+                out.append(writer.get_mut());
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Encoder for gzip, zlib and raw DEFLATE.
+pub(crate) struct Deflate {
+    /// `None` once the stream has ended.
+    compress: Option<Compress>,
+    algorithm: Algorithm,
+    level: u32,
+    /// Whether the level is currently lowered to 0.
+    is_relieved: bool,
+    /// Running CRC for the gzip trailer; `None` until the gzip header is written.
+    crc: Option<Crc>,
+}
+
+impl Deflate {
+    fn new(algorithm: Algorithm, level: u32) -> Self {
+        let is_zlib = algorithm == Algorithm::Deflate;
+        let pooled = POOL.with_borrow_mut(|pool| {
+            let index = pool.iter().position(|(_, of, zlib)| (*of, *zlib) == (level, is_zlib))?;
+            Some(pool.swap_remove(index).0)
+        });
+        let compress = pooled.unwrap_or_else(|| Compress::new(Compression::new(level), is_zlib));
+        Self { compress: Some(compress), algorithm, level, is_relieved: false, crc: None }
+    }
+
+    fn encode(
+        &mut self,
+        data: &[u8],
+        boundary: Boundary,
+        relieve: bool,
+        out: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        let compress = self.compress.as_mut().ok_or(io::ErrorKind::InvalidInput)?;
+        if self.algorithm == Algorithm::Gzip {
+            let crc = self.crc.get_or_insert_with(|| {
+                out.extend(GZIP_HEADER);
+                Crc::new()
+            });
+            crc.update(data);
+        }
+        if relieve != self.is_relieved && !data.is_empty() {
+            // zlib only changes the level when it holds no unflushed data. If it refuses, keep the level.
+            deflate(compress, b"", FlushCompress::Sync, out)?;
+            if compress.set_level(Compression::new(if relieve { 0 } else { self.level })).is_ok() {
+                self.is_relieved = relieve;
+            }
+        }
+        let flush = match boundary {
+            Boundary::More => FlushCompress::None,
+            Boundary::Flush => FlushCompress::Sync,
+            Boundary::End => FlushCompress::Finish,
+        };
+        deflate(compress, data, flush, out)?;
+        if boundary == Boundary::End {
+            if let Some(crc) = &self.crc {
+                out.extend(crc.sum().to_le_bytes());
+                out.extend(crc.amount().to_le_bytes());
+            }
+            self.release();
+        }
+        Ok(!self.is_relieved)
+    }
+
+    /// Returns the compressor to the thread's pool.
+    fn release(&mut self) {
+        let Some(mut compress) = self.compress.take().filter(|_| !self.is_relieved) else { return };
+        compress.reset();
+        POOL.with_borrow_mut(|pool| {
+            if pool.len() == MAX_POOLED {
+                pool.remove(0);
+            }
+            pool.push((compress, self.level, self.algorithm == Algorithm::Deflate));
+        });
+    }
+}
+
+fn deflate(
+    compress: &mut Compress,
+    mut data: &[u8],
+    flush: FlushCompress,
+    out: &mut Vec<u8>,
+) -> io::Result<()> {
+    loop {
+        out.reserve(CHUNK_SIZE);
+        let before = compress.total_in();
+        let status = compress.compress_vec(data, out, flush).map_err(io::Error::other)?;
+        let taken = usize::try_from(compress.total_in() - before).unwrap_or(data.len());
+        data = data.get(taken..).unwrap_or_default();
+        // If the encoder consumed all input without filling `out`, it has no more output to write.
+        if status == Status::StreamEnd || (data.is_empty() && out.len() < out.capacity()) {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use flate2::read::{DeflateDecoder, GzDecoder, ZlibDecoder};
+    use std::io::Read;
+
+    /// Decodes as much of `bytes` as possible. Also returns whether the stream was complete.
+    fn decode(coding: Coding, bytes: &[u8]) -> (Vec<u8>, bool) {
+        let mut decoder: Box<dyn Read> = match coding {
+            Coding::Classic(Algorithm::Identity) => Box::new(bytes),
+            Coding::Classic(Algorithm::Gzip) => Box::new(GzDecoder::new(bytes)),
+            Coding::Classic(Algorithm::Deflate) => Box::new(ZlibDecoder::new(bytes)),
+            Coding::Classic(Algorithm::RawDeflate) => Box::new(DeflateDecoder::new(bytes)),
+            Coding::Brotli => Box::new(brotli::Decompressor::new(bytes, 4096)),
+            Coding::Zstd => Box::new(zstd::Decoder::new(bytes).unwrap()),
+        };
+        let mut decoded = Vec::new();
+        let is_complete = decoder.read_to_end(&mut decoded).is_ok();
+        (decoded, is_complete)
+    }
+
+    fn body() -> Vec<u8> {
+        (0..20_000_u32).flat_map(|number| (number % 97).to_le_bytes()).collect()
+    }
+
+    #[test]
+    fn compressed_bodies_round_trip() {
+        for (name, coding) in Coding::ALL {
+            for (level, piece) in [(1, 33), (1, 16_384), (6, 100_000)] {
+                let (mut encoder, mut out) = (Encoder::new(coding, level).unwrap(), Vec::new());
+                for part in body().chunks(piece) {
+                    encoder.encode(part, Boundary::More, false, &mut out).unwrap();
+                }
+                encoder.encode(b"", Boundary::End, false, &mut out).unwrap();
+                assert!(decode(coding, &out) == (body(), true), "{name} at level {level}");
+                assert!(name == "identity" || out.len() < body().len() / 4, "{name}: {} bytes", out.len());
+            }
+        }
+    }
+
+    #[test]
+    fn flushed_data_can_be_decoded_at_once() {
+        for (name, coding) in Coding::ALL {
+            let (mut encoder, mut out) = (Encoder::new(coding, 1).unwrap(), Vec::new());
+            encoder.encode(b"data: 1\n\n", Boundary::More, false, &mut out).unwrap();
+            encoder.encode(b"", Boundary::Flush, false, &mut out).unwrap();
+            assert_eq!(decode(coding, &out).0, b"data: 1\n\n", "{name}");
+        }
+    }
+
+    #[test]
+    fn deflate_stores_data_while_a_limit_is_reached() {
+        for algorithm in [Algorithm::Gzip, Algorithm::Deflate] {
+            let coding = Coding::Classic(algorithm);
+            let (mut encoder, mut out) = (Encoder::new(coding, 1).unwrap(), Vec::new());
+            for relieve in [false, true, false] {
+                assert_eq!(encoder.encode(&body(), Boundary::More, relieve, &mut out).unwrap(), !relieve);
+            }
+            encoder.encode(b"", Boundary::End, false, &mut out).unwrap();
+            assert!(decode(coding, &out) == (body().repeat(3), true));
+            assert!((body().len()..body().len() * 3 / 2).contains(&out.len()), "{} bytes", out.len());
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Process-wide limits on compression: `maxcomprate`, `maxcompcpuusage` and `tune.comp.maxlevel`.
+
+use haproxy_cfg_parser::model::CompressionLimits;
+use lb_wire::clock;
+use lb_wire::process::live;
+use lb_wire::thread::{PerThread, Rate};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The fastest compression level, which is HAProxy's default.
+const DEFAULT_LEVEL: u8 = 1;
+
+pub(crate) struct Limits {
+    settings: CompressionLimits,
+    threads: u64,
+    /// Bytes compressed per second. Only counted if `maxcomprate` is set.
+    rate: PerThread<Rate>,
+}
+
+impl Limits {
+    pub(crate) fn new(settings: CompressionLimits, threads: usize) -> Self {
+        Self { settings, threads: threads as u64, rate: PerThread::new(threads) }
+    }
+
+    /// Returns the level at which to compress while no limit is reached.
+    pub(crate) fn level(&self) -> u32 {
+        self.settings.level.unwrap_or(DEFAULT_LEVEL).into()
+    }
+
+    /// Counts input that was compressed.
+    pub(crate) fn count(&self, bytes: usize) {
+        if self.settings.rate > 0 {
+            self.rate.mine().add(bytes as u64, clock::millis());
+        }
+    }
+
+    /// Returns whether compression exceeds `maxcomprate`, or the traffic threads exceed `maxcompcpuusage`.
+    pub(crate) fn is_reached(&self) -> bool {
+        let CompressionLimits { rate, cpu_usage, .. } = self.settings;
+        let is_busy =
+            |max: u8| live().threads.idle.load(Relaxed) < u64::from(100 - max.min(100)) * self.threads;
+        (rate > 0 && self.rate.sum(|thread| thread.read(clock::millis())) > rate)
+            || cpu_usage.is_some_and(is_busy)
+    }
+}

@@ -1,0 +1,153 @@
+//! The compression filter's part in one exchange.
+
+use crate::Scope;
+use crate::encoder::Encoder;
+use crate::head::{self, Selection};
+use crate::limits::Limits;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::filter::{Access, Chunk, FilterState, Flow, Side};
+use lb_proxy::http::{Method, Version};
+use lb_proxy::proxy::{Coding, Compression};
+use std::sync::Arc;
+
+pub(crate) struct Compressing {
+    scope: Scope,
+    limits: Arc<Limits>,
+    /// The coding negotiated for the response.
+    coding: Option<Coding>,
+    method: Method,
+    /// Whether the response head has passed the filter.
+    has_response: bool,
+    request: Option<Box<Encoder>>,
+    response: Option<Box<Encoder>>,
+}
+
+/// Returns the `compression` settings of the backend, if one is chosen, and of the frontend.
+fn sections(exchange: &Exchange) -> impl Iterator<Item = &Compression> {
+    let backend = exchange.backend.as_ref().and_then(|backend| backend.compression.as_ref());
+    backend.into_iter().chain(&exchange.frontend.compression)
+}
+
+/// Returns the coding of the response if lb compresses it. For response rules, which run before the filter,
+/// this is a prediction from the current head.
+pub(crate) fn response_coding(exchange: &Exchange) -> Option<Coding> {
+    exchange.filter_states::<Compressing>().find_map(|state| match state.has_response {
+        true => state.coding.filter(|_| state.response.is_some()),
+        false => state.coding.filter(|_| state.includes_response(exchange)),
+    })
+}
+
+impl Compressing {
+    pub(crate) fn new(scope: Scope, limits: Arc<Limits>) -> Self {
+        Self {
+            scope,
+            limits,
+            coding: None,
+            method: Method::Get,
+            has_response: false,
+            request: None,
+            response: None,
+        }
+    }
+
+    /// Returns whether the filter applies to `side`. Of several filters, only the first to act does.
+    fn applies_to(&self, side: Side, exchange: &Exchange) -> bool {
+        let mut others = exchange.filter_states::<Self>();
+        let mut directions = sections(exchange).map(Compression::direction);
+        match (side, self.scope) {
+            (Side::Request, _) if others.clone().any(|other| other.request.is_some()) => false,
+            (Side::Response, _) if others.any(|other| other.coding.is_some()) => false,
+            (Side::Request, Scope::Configured) => directions.any(|(requests, _)| requests),
+            (Side::Response, Scope::Configured) => directions.any(|(_, responses)| responses),
+            (Side::Request, scope) => scope == Scope::Requests,
+            (Side::Response, scope) => scope == Scope::Responses,
+        }
+    }
+
+    /// Selects the coding for the response from the request's `Accept-Encoding`.
+    fn negotiate(&mut self, exchange: &mut Exchange) {
+        let settings = sections(exchange).find(|settings| settings.is_active());
+        let coding = settings.and_then(|settings| settings.negotiate(&exchange.request.headers, |_| true));
+        self.coding = coding.filter(|_| exchange.request.version != Version::Http10);
+        self.method = exchange.request.method;
+        if coding.is_some() && sections(exchange).any(|settings| settings.offload) {
+            head::hide_encodings(&mut exchange.request.headers);
+        }
+    }
+
+    fn start_request(&mut self, exchange: &mut Exchange) -> Option<Box<Encoder>> {
+        let requests = || sections(exchange).map(|settings| &settings.requests);
+        let coding = *requests().find_map(|settings| settings.codings.first())?;
+        if exchange.service.is_some() || !Selection::of(requests()).includes_request(&exchange.request) {
+            return None;
+        }
+        let encoder = self.encoder(coding)?;
+        head::rewrite_request(&mut exchange.request.headers, coding);
+        Some(encoder)
+    }
+
+    fn includes_response(&self, exchange: &Exchange) -> bool {
+        let selection = Selection::of(sections(exchange).map(|settings| &settings.responses));
+        selection.includes_response(self.method, &exchange.response) && !self.limits.is_reached()
+    }
+
+    fn start_response(&mut self, exchange: &mut Exchange) -> Option<Box<Encoder>> {
+        let coding = self.coding.filter(|_| self.includes_response(exchange))?;
+        let encoder = self.encoder(coding)?;
+        head::rewrite_response(&mut exchange.response.headers, coding);
+        exchange.count(|counters| counters.comp_rsp.inc());
+        Some(encoder)
+    }
+
+    fn encoder(&self, coding: Coding) -> Option<Box<Encoder>> {
+        if self.limits.is_reached() {
+            None
+        } else {
+            Encoder::new(coding, self.limits.level()).ok().map(Box::new)
+        }
+    }
+}
+
+impl FilterState for Compressing {
+    fn on_head(&mut self, side: Side, exchange: &mut Exchange) -> Access {
+        let encoder = match side {
+            Side::Request => {
+                if self.applies_to(Side::Response, exchange) {
+                    self.negotiate(exchange);
+                }
+                if self.applies_to(Side::Request, exchange) {
+                    self.request = self.start_request(exchange);
+                }
+                &self.request
+            }
+            Side::Response => {
+                (self.response, self.has_response) = (self.start_response(exchange), true);
+                &self.response
+            }
+        };
+        if encoder.is_some() { Access::Rewrite } else { Access::None }
+    }
+
+    fn on_data(&mut self, chunk: Chunk<'_>, out: &mut Vec<u8>, exchange: &mut Exchange) -> Flow {
+        let encoder = if chunk.side == Side::Request { &mut self.request } else { &mut self.response };
+        let Some(encoder) = encoder else { return Flow::Abort };
+        let Ok(is_compressed) = encoder.encode(chunk.data, chunk.boundary, self.limits.is_reached(), out)
+        else {
+            return Flow::Abort;
+        };
+        if is_compressed {
+            self.limits.count(chunk.data.len());
+        }
+        // As in HAProxy, the statistics only cover responses.
+        if chunk.side == Side::Response {
+            exchange.count(|counters| match is_compressed {
+                true => {
+                    counters.comp_in.add(chunk.data.len() as u64);
+                    counters.comp_out.add(out.len() as u64);
+                }
+                false => counters.comp_byp.add(chunk.data.len() as u64),
+            });
+        }
+        Flow::Replace
+    }
+}

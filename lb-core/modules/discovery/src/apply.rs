@@ -1,0 +1,110 @@
+//! Applies the changes that service discovery reports to the running plan.
+
+use haproxy_cfg_parser::Severity;
+use lb_proxy::change::Change;
+use lb_proxy::compile::{Plan, add_discovered, delete_servers, removable};
+use lb_proxy::discover::{DiscoveredServer, Discovery, ServerChange};
+use lb_proxy::module::Host;
+use lb_proxy::proxy::Backend;
+use lb_proxy::server::Server;
+use lb_proxy::server::ServerState;
+use lb_wire::process;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Maximum number of servers that are logged one by one when a service discovery update removes them. Any
+/// further idle servers are deleted together, with a single log line.
+const MAX_LOGGED_DEPARTURES: usize = 100;
+
+/// Applies the server changes in `steps` on this node only. They are not replicated, because every node of
+/// a cluster queries the discovery source itself.
+pub(super) fn apply_steps(host: &dyn Host, line: &Arc<Discovery>, mut steps: Vec<ServerChange>) {
+    host.with_plan(&mut |plan| {
+        // Do nothing if a reload has meanwhile removed this `discover` line from the backend.
+        let has_line =
+            |backend: &Arc<Backend>| backend.discoveries.iter().any(|known| Arc::ptr_eq(known, line));
+        if let Some(backend) = plan.backends.find(&line.backend).filter(has_line) {
+            apply(plan, &backend, line, std::mem::take(&mut steps));
+        }
+    });
+}
+
+/// Applies the discovered server changes to `backend`. Additions and deletions are made in one batch each,
+/// because every edit copies the server list.
+fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChange>) {
+    let additions: Vec<&DiscoveredServer> = steps
+        .iter()
+        .filter_map(|step| if let ServerChange::Add(found) = step { Some(found) } else { None })
+        .collect();
+    let mut added = add_discovered(plan, backend, line, &additions).into_iter();
+    delete_idle_in_bulk(plan, backend, &steps);
+    let list = backend.servers.load();
+    let servers: HashMap<&str, &Arc<Server>> =
+        list.iter().map(|server| (server.name.as_str(), server)).collect();
+    let mut deletions = Vec::new();
+    for step in steps {
+        let is_done = match &step {
+            ServerChange::Add(found) => match added.next() {
+                Some(Err(why)) => {
+                    let (backend, name) = (&line.backend, &found.name);
+                    let text =
+                        format!("backend '{backend}': discover: server '{name}' cannot be added: {why}");
+                    process::report(Severity::Warning, &text);
+                    false
+                }
+                _ => true,
+            },
+            ServerChange::Restore(found) | ServerChange::Update(found) => {
+                servers.get(found.name.as_str()).is_some_and(|server| {
+                    let is_updated = update(plan, server, found).is_ok();
+                    if is_updated && matches!(step, ServerChange::Restore(_)) {
+                        server.administer(ServerState::Ready);
+                    }
+                    is_updated
+                })
+            }
+            ServerChange::Drain(name) => {
+                servers.get(name.as_str()).map(|server| server.administer(ServerState::Maint)).is_some()
+            }
+            ServerChange::Delete(name) => match servers.get(name.as_str()).filter(|server| server.discovered)
+            {
+                Some(server) => {
+                    let is_removable = removable(plan, server).is_ok();
+                    deletions.extend(is_removable.then(|| Arc::clone(server)));
+                    is_removable
+                }
+                None => true,
+            },
+        };
+        line.record(step, is_done);
+    }
+    delete_servers(plan, backend, &deletions);
+}
+
+/// Deletes idle servers directly when many leave the discovery source at once. The first
+/// [`MAX_LOGGED_DEPARTURES`] are still put into maintenance and logged one by one. Doing that for all would
+/// be slow, because each log line counts all of the backend's servers.
+fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[ServerChange]) {
+    let leaving =
+        steps.iter().filter_map(|step| if let ServerChange::Drain(name) = step { Some(name) } else { None });
+    let leaving: HashSet<&String> = leaving.skip(MAX_LOGGED_DEPARTURES).collect();
+    let is_idle = |server: &Server| server.served.load(Relaxed) == 0 && server.queued.load(Relaxed) == 0;
+    let list = backend.servers.load();
+    let idle =
+        list.iter().filter(|server| server.discovered && leaving.contains(&server.name) && is_idle(server));
+    let idle: Vec<Arc<Server>> = idle.cloned().collect();
+    if !idle.is_empty() {
+        delete_servers(plan, backend, &idle);
+        let text = format!("backend '{}': discover: deleted {} idle servers.", backend.name, idle.len());
+        process::report(Severity::Notice, &text);
+    }
+}
+
+fn update(plan: &Plan, server: &Arc<Server>, found: &DiscoveredServer) -> Result<(), String> {
+    let (ip, port) = (Some(found.address.ip()), Some(found.address.port()));
+    Change::Address { backend: server.backend.to_string(), server: found.name.clone(), ip, port }
+        .apply(plan)?;
+    server.set_weight(found.weight.unwrap_or(server.config.weight));
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! Consul discovery: follows the passing instances of a service with blocking queries (Consul HTTP
+//! API, "List Service Instances for Service" and "Blocking Queries").
+
+use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
+use lb_proxy::http_client::{self, Request};
+use serde::Deserialize;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Maximum wait of a blocking query, in seconds. Consul adds up to 1/16 as jitter.
+const BLOCKING_WAIT_SECS: u32 = 20;
+/// Time allowed for resolving all host names of one response.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limit on concurrent lookups, below the size of the resolver's queue.
+const MAX_LOOKUPS: usize = 256;
+const MAX_WEIGHT: u64 = 256;
+
+/// State of the watch on one Consul service.
+pub(super) struct Service {
+    url: String,
+    token: Option<String>,
+    /// `X-Consul-Index` of the last response; 0 makes the next query return immediately.
+    index: u64,
+    /// The last known address of each host name in the current response.
+    hosts: HashMap<String, IpAddr>,
+    /// Servers to keep in the backend while Consul's ACLs hide them from lb's token. Set to all servers of
+    /// each unfiltered response. A server is removed from this list once it appears in an ACL-filtered
+    /// response, because it is then known not to be hidden.
+    complete: Vec<DiscoveredServer>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Instance {
+    node: Node,
+    service: Entry,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Node {
+    node: String,
+    address: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Entry {
+    #[serde(rename = "ID")]
+    id: String,
+    /// Empty if the instance uses the node's address.
+    #[serde(default)]
+    address: String,
+    /// Zero for a service registered without a port.
+    #[serde(default)]
+    port: u16,
+    weights: Option<Weights>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Weights {
+    passing: u32,
+}
+
+impl Service {
+    pub(super) fn new(url: &str, service: &str, token: Option<&str>) -> Self {
+        let url = format!("{url}/v1/health/service/{service}?passing");
+        Self { url, token: token.map(str::to_owned), index: 0, hosts: HashMap::new(), complete: Vec::new() }
+    }
+
+    /// Returns the service's instances once they change, or after 20 seconds.
+    ///
+    /// # Errors
+    /// Fails if the request fails or the response is unusable.
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
+        let url = match self.index {
+            0 => self.url.clone(),
+            index => format!("{}&index={index}&wait={BLOCKING_WAIT_SECS}s", self.url),
+        };
+        let headers: Vec<_> = self.token.iter().map(|token| ("X-Consul-Token", token.as_str())).collect();
+        let before = std::mem::take(&mut self.index);
+        let connector = discovery.connector.load_full();
+        let request = Request { headers: &headers, connector: connector.as_deref(), ..Request::get(&url) };
+        let answer = request.send(MAX_RESPONSE).await?;
+        if answer.status != 200 {
+            return Err(format!("{}: status {}", self.url, answer.status));
+        }
+        let instances: Vec<Instance> =
+            serde_json::from_slice(&answer.body).map_err(|why| format!("{}: {why}", self.url))?;
+        let is_filtered = answer.header("x-consul-results-filtered-by-acls") == Some("true");
+        if is_filtered && instances.is_empty() {
+            return Err(format!("{}: the token is not allowed to read any instance", self.url));
+        }
+        self.resolve(&instances).await;
+        let (mut found, mut warning) = servers(&instances, &self.hosts);
+        if is_filtered {
+            // Keep the service instances that Consul's ACLs hide from this response: they have not been
+            // deregistered.
+            let visible: HashSet<String> = found.iter().map(|one| one.name.clone()).collect();
+            self.complete.retain(|one| !visible.contains(&one.name));
+            let room = discovery.line.max.saturating_sub(found.len());
+            found.extend(self.complete.iter().take(room).cloned());
+            warning = Some(
+                "the token is not allowed to read all instances; hidden servers are left unchanged".into(),
+            );
+        } else {
+            self.complete.clone_from(&found);
+        }
+        discovery.warn_once(warning);
+        let index = answer.header("x-consul-index").and_then(|text| text.parse().ok()).unwrap_or(0);
+        // An index that goes backwards means that Consul's state was reset, so start over.
+        self.index = if index < before { 0 } else { index };
+        Ok(found)
+    }
+
+    /// Resolves the host names of `instances`. A name that fails keeps its previous address.
+    async fn resolve(&mut self, instances: &[Instance]) {
+        let names: HashSet<&str> =
+            instances.iter().map(Instance::host).filter(|host| host.parse::<IpAddr>().is_err()).collect();
+        self.hosts.retain(|name, _| names.contains(name.as_str()));
+        let (mut names, mut lookups) = (names.into_iter().map(str::to_owned), JoinSet::new());
+        let resolve_all = async {
+            loop {
+                for name in names.by_ref().take(MAX_LOOKUPS - lookups.len()) {
+                    lookups.spawn_local(async move { (http_client::resolve(&name).await, name) });
+                }
+                let Some(Ok((addresses, name))) = lookups.join_next().await else { return };
+                if let Some(first) = addresses
+                    .first()
+                    .filter(|_| self.hosts.get(&name).is_none_or(|ip| !addresses.contains(ip)))
+                {
+                    self.hosts.insert(name, *first);
+                }
+            }
+        };
+        // Ignore a timeout: unfinished DNS lookups are repeated when Consul's next response arrives.
+        let _ = tokio::time::timeout(RESOLVE_TIMEOUT, resolve_all).await;
+    }
+}
+
+impl Instance {
+    fn host(&self) -> &str {
+        if self.service.address.is_empty() { &self.node.address } else { &self.service.address }
+    }
+
+    fn weight(&self) -> Option<u64> {
+        self.service.weights.as_ref().map(|weights| weights.passing.into())
+    }
+}
+
+/// Converts instances to servers. Also returns a warning if any had to be skipped.
+fn servers(
+    instances: &[Instance],
+    hosts: &HashMap<String, IpAddr>,
+) -> (Vec<DiscoveredServer>, Option<String>) {
+    let heaviest = instances.iter().filter_map(Instance::weight).max().unwrap_or(0).max(MAX_WEIGHT);
+    let scale = |weight: u64| ((weight * MAX_WEIGHT + heaviest / 2) / heaviest).max(weight.min(1)) as u32;
+    let (mut found, mut warning) = (Vec::new(), None);
+    for instance in instances {
+        // A service id is only unique on its node.
+        let name = sanitise_name(&format!("{}.{}", instance.node.node, instance.service.id));
+        let ip = instance.host().parse().ok().or_else(|| hosts.get(instance.host()).copied());
+        match (ip, instance.service.port) {
+            (_, 0) => warning = Some(format!("skipping '{name}', which has no port")),
+            (None, _) => {
+                warning =
+                    Some(format!("skipping '{name}': cannot resolve '{}'", sanitise_name(instance.host())))
+            }
+            (Some(ip), port) => found.push(DiscoveredServer {
+                name,
+                address: SocketAddr::new(ip, port),
+                weight: instance.weight().map(scale),
+            }),
+        }
+    }
+    (found, warning)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn converts_instances_to_servers() {
+        let body = br#"[{"Node":{"ID":"x","Node":"n1","Address":"127.0.0.2","Meta":{}},
+            "Service":{"ID":"web/1","Address":"","Port":80,"Weights":{"Passing":9000,"Warning":1}},"Checks":[]},
+            {"Node":{"Node":"n2","Address":"127.0.0.3"},"Service":{"ID":"web","Address":"::1","Port":81}},
+            {"Node":{"Node":"n3","Address":"a.test"},"Service":{"ID":"w","Port":1,"Weights":{"Passing":1000}}},
+            {"Node":{"Node":"n4","Address":"b.test"},"Service":{"ID":"w","Port":1}},
+            {"Node":{"Node":"n5","Address":"127.0.0.5"},"Service":{"ID":"w"}}]"#;
+        let instances: Vec<Instance> = serde_json::from_slice(body).unwrap();
+        let (all, warning) = servers(&instances, &[("a.test".into(), [127, 0, 0, 4].into())].into());
+        let all: Vec<_> =
+            all.iter().map(|one| format!("{} {} {:?}", one.name, one.address, one.weight)).collect();
+        assert_eq!(
+            all,
+            ["n1.web_1 127.0.0.2:80 Some(256)", "n2.web [::1]:81 None", "n3.w 127.0.0.4:1 Some(28)"]
+        );
+        assert!(warning.unwrap().contains("n5.w"));
+    }
+}

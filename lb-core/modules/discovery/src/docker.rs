@@ -1,0 +1,144 @@
+//! Docker discovery: polls the Docker socket every two seconds for running containers with a label
+//! (Docker Engine API, "List containers").
+
+use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
+use haproxy_cfg_parser::model::Docker;
+use lb_proxy::http_client::{Request, encode_query};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Polling state for one `discover docker` directive.
+pub(super) struct Containers {
+    line: Docker,
+    url: String,
+    last: Option<Vec<DiscoveredServer>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Container {
+    id: String,
+    names: Vec<String>,
+    /// Docker's human-readable container status, for example `Up 3 minutes (unhealthy)`.
+    #[serde(default)]
+    status: String,
+    network_settings: Networks,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Networks {
+    networks: BTreeMap<String, Network>,
+}
+
+#[derive(Deserialize)]
+struct Network {
+    #[serde(rename = "IPAddress", default)]
+    address: String,
+}
+
+impl Containers {
+    pub(super) fn new(line: &Docker) -> Self {
+        let filters = serde_json::json!({"label": [line.label], "status": ["running"]}).to_string();
+        let url = format!("http://docker/containers/json?filters={}", encode_query(&filters));
+        Self { line: line.clone(), url, last: None }
+    }
+
+    /// Polls until the set of running containers changes, and returns it.
+    ///
+    /// # Errors
+    /// Fails if a request fails or the response is unusable.
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
+        loop {
+            let socket = &*self.line.socket;
+            let request = Request { socket: Some(socket), ..Request::get(&self.url) };
+            let with_context = |why: String| format!("docker at {socket}: {why}");
+            // Clear the last container list before polling. If this poll fails, the next successful one
+            // then counts as a change and is returned, even if the containers are the same.
+            let previous = self.last.take();
+            let answer = request.send(MAX_RESPONSE).await.map_err(with_context)?;
+            if answer.status != 200 {
+                return Err(with_context(format!("status {}", answer.status)));
+            }
+            let (discovered, warning) = read(&answer.body, &self.line).map_err(with_context)?;
+            discovery.warn_once(warning);
+            self.last = Some(discovered.clone());
+            if self.last != previous {
+                return Ok(discovered);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns the usable containers, and a warning if the choice of network is ambiguous.
+fn read(body: &[u8], line: &Docker) -> Result<(Vec<DiscoveredServer>, Option<String>), String> {
+    let all: Vec<Container> = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    let (mut discovered, mut warning) = (Vec::new(), None);
+    for container in all {
+        if ["(unhealthy)", "(health: starting)"].iter().any(|health| container.status.ends_with(health)) {
+            continue;
+        }
+        let name = container.names.first().map_or(&*container.id, |name| name.trim_start_matches('/'));
+        let networks = container.network_settings.networks;
+        let wanted = |known: &&String| line.network.as_ref().is_none_or(|name| name == *known);
+        let addresses =
+            networks.iter().filter(|(known, _)| wanted(known)).map(|(_, network)| &network.address);
+        let mut addresses = addresses.filter_map(|address| address.parse::<IpAddr>().ok());
+        // A container that is starting has no address yet.
+        let Some(ip) = addresses.next() else { continue };
+        if addresses.next().is_some() {
+            warning = Some(
+                "a container is in several networks, so the first in alphabetical order is used; choose one \
+                 with 'network'"
+                    .into(),
+            );
+        }
+        discovered.push(DiscoveredServer {
+            name: sanitise_name(name),
+            address: SocketAddr::new(ip, line.port),
+            weight: None,
+        });
+    }
+    discovered.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok((discovered, warning))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn containers_are_servers() {
+        let body = br#"[{"Id":"f1","Names":["/web-2"],"Labels":{"app":"web"},"State":"running","NetworkSettings":{"Networks":
+            {"bridge":{"IPAddress":"127.0.0.2"},"inner":{"IPAddress":"127.0.0.9"}}}},
+            {"Id":"f3","Names":["/sick"],"Status":"Up 1 second (unhealthy)","NetworkSettings":{"Networks":{"bridge":{"IPAddress":"127.0.0.3"}}}},
+            {"Id":"f2","Names":["/web-1"],"NetworkSettings":{"Networks":{"bridge":{"IPAddress":""}}}}]"#;
+        let line = |network: Option<&str>| Docker {
+            socket: "s".into(),
+            label: "app=web".into(),
+            port: 80,
+            network: network.map(str::to_owned),
+        };
+        let addresses = |network| {
+            read(body, &line(network))
+                .unwrap()
+                .0
+                .iter()
+                .map(|one| one.address.to_string())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(addresses(None), ["127.0.0.2:80"]);
+        assert_eq!(addresses(Some("inner")), ["127.0.0.9:80"]);
+        assert!(addresses(Some("absent")).is_empty());
+        assert!(
+            read(body, &line(None)).unwrap().1.is_some()
+                && read(body, &line(Some("inner"))).unwrap().1.is_none()
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! File discovery: one `NAME IP:PORT [weight N]` line per server. The file is polled for changes.
+
+use super::DiscoveredServer;
+use lb_proxy::privileged;
+use std::collections::HashSet;
+use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_128;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Polling state for one server list file.
+pub(super) struct FileSource {
+    path: String,
+    /// Hash of the content that was read last.
+    digest: Option<u128>,
+}
+
+impl FileSource {
+    pub(super) fn new(path: &str) -> Self {
+        Self { path: path.to_owned(), digest: None }
+    }
+
+    /// Polls until the file's content changes, and returns its servers.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or is invalid.
+    pub(super) async fn next(&mut self) -> Result<Vec<DiscoveredServer>, String> {
+        loop {
+            let previous = self.digest.take();
+            let content =
+                privileged::read(&self.path).await.map_err(|error| format!("{}: {error}", self.path))?;
+            self.digest = Some(xxh3_128(&content));
+            if self.digest != previous {
+                return decode(&content)
+                    .and_then(|text| parse(&text))
+                    .map_err(|why| format!("{}: {why}", self.path));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Removes a byte order mark and normalises line ends. Comments may be in any 8-bit encoding.
+fn decode(content: &[u8]) -> Result<String, String> {
+    if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") {
+        return Err("the file is encoded in UTF-16; save it as UTF-8".into());
+    }
+    let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
+    Ok(String::from_utf8_lossy(content).replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// Parses a server list.
+///
+/// # Errors
+/// Reports the first invalid line. The whole file is rejected, because it may be half written.
+fn parse(text: &str) -> Result<Vec<DiscoveredServer>, String> {
+    let mut names = HashSet::new();
+    let mut all = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        let wrong = |why: &str| format!("line {number}: {why}");
+        let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
+        let (name, address, weight) = match *words {
+            [] => continue,
+            [name, address] => (name, address, None),
+            [name, address, "weight", weight] => (name, address, Some(weight)),
+            _ => return Err(wrong("expected NAME IP:PORT [weight N]")),
+        };
+        let address = address.parse().map_err(|_| wrong("the address is not IP:PORT"))?;
+        let weight = weight.map(|text| text.parse().ok().filter(|weight| *weight <= 256));
+        if weight == Some(None) {
+            return Err(wrong("the weight must be a number from 0 to 256"));
+        }
+        if !names.insert(name) {
+            return Err(wrong("duplicate server name"));
+        }
+        all.push(DiscoveredServer { name: name.to_owned(), address, weight: weight.flatten() });
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn reads_files_as_editors_save_them() {
+        let all =
+            parse(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3").unwrap());
+        assert_eq!(all.unwrap().iter().map(|found| &*found.name).collect::<Vec<_>>(), ["a", "b", "c"]);
+        assert!(decode(b"\xff\xfea\0").unwrap_err().contains("UTF-16"));
+    }
+
+    #[test]
+    fn lines_are_servers() {
+        let all = parse("# two\n\n a 127.0.0.1:80\nb [::1]:81 weight 7 # here\n").unwrap();
+        let expected = [("a", "127.0.0.1:80", None), ("b", "[::1]:81", Some(7))];
+        assert_eq!(all.len(), 2);
+        for (found, (name, address, weight)) in all.iter().zip(expected) {
+            assert_eq!(
+                (&*found.name, found.address.to_string(), found.weight),
+                (name, address.into(), weight)
+            );
+        }
+        for (text, why) in [
+            ("a 127.0.0.1:80\nb", "line 2: expected NAME"),
+            ("a host:80", "line 1: the address"),
+            ("a 127.0.0.1:80 weight 257", "line 1: the weight"),
+            ("a 127.0.0.1:80\na 127.0.0.1:81", "line 2: duplicate server name"),
+        ] {
+            assert!(parse(text).unwrap_err().starts_with(why), "{text}");
+        }
+    }
+}

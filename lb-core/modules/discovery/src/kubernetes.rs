@@ -1,0 +1,309 @@
+//! Kubernetes discovery: lists and then watches a service's EndpointSlices for ready endpoints
+//! (Kubernetes API concepts, "Efficient detection of changes").
+
+use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
+use haproxy_cfg_parser::model::Kubernetes;
+use lb_proxy::http_client::{Lines, Request, encode_query};
+use lb_proxy::privileged;
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// Duration of one watch in seconds. The next one resumes at the last resource version.
+const WATCH_SECONDS: u64 = 30;
+/// Time without data after which the Kubernetes API server is considered dead. It exceeds `WATCH_SECONDS`,
+/// after which a working server ends each watch request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 10);
+/// Initial and maximum interval between the starts of watches that end early.
+const BACK_OFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// Limits for batching watch events: the pause between events that ends a batch, and the maximum age of a
+/// batch.
+const BATCH: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// EndpointSlices per page of a list.
+const PAGE_SIZE: usize = 100;
+const MAX_SLICES: usize = 10_000;
+
+/// State of the watch on one Kubernetes service.
+pub(super) struct Slices {
+    line: Kubernetes,
+    url: String,
+    /// Last resource version received; `None` forces a full list.
+    version: Option<String>,
+    slices: BTreeMap<String, Slice>,
+    watch: Option<Lines>,
+    /// Start of the last watch, and the minimum interval until the next one.
+    last_watch: Option<(Instant, Duration)>,
+}
+
+#[derive(Deserialize)]
+struct List {
+    metadata: Metadata,
+    #[serde(default)]
+    items: Vec<Slice>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct Metadata {
+    name: String,
+    resource_version: String,
+    /// Token for the next page of a list.
+    r#continue: String,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(rename_all = "camelCase", default)]
+struct Slice {
+    metadata: Metadata,
+    address_type: String,
+    endpoints: Option<Vec<Endpoint>>,
+    ports: Option<Vec<Port>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Endpoint {
+    addresses: Vec<String>,
+    #[serde(default)]
+    conditions: Conditions,
+    target_ref: Option<Target>,
+}
+
+#[derive(Deserialize, Default)]
+struct Conditions {
+    /// An absent value counts as ready.
+    ready: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct Target {
+    #[serde(default)]
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Port {
+    name: Option<String>,
+    port: Option<u16>,
+    protocol: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Event {
+    #[serde(rename = "type")]
+    kind: String,
+    object: serde_json::Value,
+}
+
+impl Slices {
+    pub(super) fn new(line: &Kubernetes) -> Self {
+        let Kubernetes { url, namespace, service, .. } = line;
+        let url = format!(
+            "{url}/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices\
+             ?labelSelector=kubernetes.io%2Fservice-name%3D{service}"
+        );
+        Self {
+            line: line.clone(),
+            url,
+            version: None,
+            slices: BTreeMap::new(),
+            watch: None,
+            last_watch: None,
+        }
+    }
+
+    /// Waits for the next change and returns the ready endpoints.
+    ///
+    /// # Errors
+    /// Fails if a request fails or the response is unusable.
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
+        if let Err(why) = self.await_change(discovery).await {
+            // Events may have been missed, so the next call lists again.
+            (self.version, self.watch) = (None, None);
+            return Err(format!("{}: {why}", self.url));
+        }
+        ready_servers(self.slices.values(), self.line.port.as_deref())
+    }
+
+    /// Updates the EndpointSlices from a full list request or from one batch of watch events.
+    async fn await_change(&mut self, discovery: &Discovery) -> Result<(), String> {
+        let mut batch_start: Option<Instant> = None;
+        while batch_start.is_none_or(|start| start.elapsed() < BATCH.1) {
+            let Some(watch) = &mut self.watch else {
+                match self.version.clone() {
+                    _ if batch_start.is_some() => break,
+                    Some(version) => self.open_watch(&version, discovery).await?,
+                    None => return self.list(discovery).await,
+                }
+                continue;
+            };
+            match timeout(if batch_start.is_some() { BATCH.0 } else { IDLE_TIMEOUT }, watch.next()).await {
+                Ok(line) => match line? {
+                    Some(line) if self.apply(&line)? => drop(batch_start.get_or_insert_with(Instant::now)),
+                    Some(_) => {}
+                    None => self.watch = None,
+                },
+                Err(_) if batch_start.is_some() => break,
+                Err(_) => return Err("the watch timed out".into()),
+            }
+        }
+        Ok(())
+    }
+
+    async fn open_watch(&mut self, version: &str, discovery: &Discovery) -> Result<(), String> {
+        let mut interval = BACK_OFF.0;
+        if let Some((start, previous)) = self.last_watch.filter(|(start, _)| start.elapsed() < BACK_OFF.1) {
+            sleep_until(start + previous).await;
+            interval = (previous * 2).min(BACK_OFF.1);
+        }
+        self.last_watch = Some((Instant::now(), interval));
+        let (url, version) = (&self.url, encode_query(version));
+        let url = format!(
+            "{url}&watch=1&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds={WATCH_SECONDS}"
+        );
+        let (token, connector) = (self.token().await?, discovery.connector.load_full());
+        let request =
+            Request { headers: &headers(&token), connector: connector.as_deref(), ..Request::get(&url) };
+        self.watch = Some(request.stream_lines(MAX_RESPONSE).await?);
+        Ok(())
+    }
+
+    /// Applies one watch event. Returns whether a slice has changed.
+    fn apply(&mut self, line: &[u8]) -> Result<bool, String> {
+        let event: Event = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+        if event.kind == "ERROR" {
+            // The error is usually 410 Gone, meaning that the watched resource version is too old. Start
+            // again with a full list.
+            (self.version, self.watch) = (None, None);
+            return Ok(false);
+        }
+        let slice: Slice = serde_json::from_value(event.object).map_err(|error| error.to_string())?;
+        self.version = Some(slice.metadata.resource_version.clone());
+        match &*event.kind {
+            "ADDED" | "MODIFIED" => self.insert(slice)?,
+            "DELETED" => drop(self.slices.remove(&slice.metadata.name)),
+            // A bookmark only advances the resource version.
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn insert(&mut self, slice: Slice) -> Result<(), String> {
+        self.slices.insert(slice.metadata.name.clone(), slice);
+        if self.slices.len() > MAX_SLICES {
+            Err(format!("more than {MAX_SLICES} EndpointSlices"))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn list(&mut self, discovery: &Discovery) -> Result<(), String> {
+        let (token, connector) = (self.token().await?, discovery.connector.load_full());
+        let mut page = String::new();
+        self.slices.clear();
+        for _ in 0..MAX_SLICES {
+            let url = format!("{}&limit={PAGE_SIZE}{page}", self.url);
+            let request =
+                Request { headers: &headers(&token), connector: connector.as_deref(), ..Request::get(&url) };
+            let response = request.send(MAX_RESPONSE).await?;
+            if response.status != 200 {
+                return Err(format!("status {}", response.status));
+            }
+            let list: List = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
+            list.items.into_iter().try_for_each(|slice| self.insert(slice))?;
+            if list.metadata.r#continue.is_empty() {
+                self.version = Some(list.metadata.resource_version);
+                return Ok(());
+            }
+            page = format!("&continue={}", encode_query(&list.metadata.r#continue));
+        }
+        Err(format!("more than {MAX_SLICES} pages"))
+    }
+
+    /// Reads the bearer token. It is read for every request because Kubernetes rotates the file.
+    async fn token(&self) -> Result<Option<String>, String> {
+        let Some(path) = &self.line.token_file else { return Ok(None) };
+        let content = privileged::read(path).await.map_err(|error| format!("{path}: {error}"))?;
+        let text = String::from_utf8_lossy(&content);
+        let token = text.trim_start_matches('\u{feff}').trim();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("the token file contains no valid token".into());
+        }
+        Ok(Some(format!("Bearer {token}")))
+    }
+}
+
+fn headers(token: &Option<String>) -> Vec<(&'static str, &str)> {
+    token.iter().map(|token| ("Authorization", token.as_str())).collect()
+}
+
+/// Converts the ready endpoints to servers. A dual-stack endpoint appears once, with its IPv4
+/// address.
+fn ready_servers<'a>(
+    slices: impl Iterator<Item = &'a Slice>,
+    port: Option<&str>,
+) -> Result<Vec<DiscoveredServer>, String> {
+    let (mut all, mut port_names) = (BTreeMap::new(), BTreeSet::new());
+    for slice in slices {
+        let ports = slice
+            .ports
+            .iter()
+            .flatten()
+            .filter(|known| known.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
+        let mut ports = ports.filter(|known| port.is_none_or(|name| known.name.as_deref() == Some(name)));
+        port_names
+            .extend(ports.clone().map(|known| sanitise_name(known.name.as_deref().unwrap_or_default())));
+        let Some(port) = ports.find_map(|known| known.port) else { continue };
+        for endpoint in slice.endpoints.iter().flatten().filter(|one| one.conditions.ready != Some(false)) {
+            // An endpoint's addresses are interchangeable, so use the first.
+            let Some(ip) = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok())
+            else {
+                continue;
+            };
+            let name =
+                endpoint.target_ref.as_ref().map(|target| &target.name).filter(|name| !name.is_empty());
+            let name = name.map_or_else(|| sanitise_name(&ip.to_string()), |name| sanitise_name(name));
+            let found =
+                DiscoveredServer { name: name.clone(), address: SocketAddr::new(ip, port), weight: None };
+            if slice.address_type == "IPv4" {
+                all.insert(name, found);
+            } else {
+                all.entry(name).or_insert(found);
+            }
+        }
+    }
+    if port_names.len() > 1 {
+        let names = Vec::from_iter(port_names).join(", ");
+        return Err(format!("the service has several ports ({names}); choose one with 'port'"));
+    }
+    Ok(all.into_values().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn ready_endpoints_are_servers() {
+        let list: List = serde_json::from_str(
+            r#"{"kind":"EndpointSliceList","metadata":{"resourceVersion":"7"},"items":[
+            {"metadata":{"name":"web-6"},"addressType":"IPv6","ports":[{"name":"http","port":80,"protocol":"TCP"}],
+             "endpoints":[{"addresses":["::1"],"conditions":{"ready":true},"targetRef":{"kind":"Pod","name":"web-a"}}]},
+            {"metadata":{"name":"web-4"},"addressType":"IPv4","ports":[{"name":"admin","port":90},{"name":"http","port":80}],
+             "endpoints":[{"addresses":["127.0.0.2"],"conditions":{},"targetRef":{"kind":"Pod","name":"web-a"}},
+             {"addresses":["127.0.0.3"],"conditions":{"ready":false,"terminating":true}},{"addresses":["127.0.0.4"]}]},
+            {"metadata":{"name":"empty"},"addressType":"IPv4","ports":null,"endpoints":null}]}"#,
+        )
+        .unwrap();
+        let all = |port| {
+            let all = ready_servers(list.items.iter(), port).unwrap();
+            all.into_iter().map(|one| format!("{} {}", one.name, one.address)).collect::<Vec<_>>()
+        };
+        assert_eq!(all(Some("http")), ["127.0.0.4 127.0.0.4:80", "web-a 127.0.0.2:80"]);
+        assert!(ready_servers(list.items.iter(), None).unwrap_err().contains("(admin, http)"));
+        assert!(all(Some("absent")).is_empty());
+    }
+}

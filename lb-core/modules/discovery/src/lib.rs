@@ -1,0 +1,58 @@
+//! Service discovery (`discover`): follows a file, Consul, Docker or Kubernetes, and adds and removes a
+//! backend's servers accordingly. The discovered servers belong to the backend, so `lb_proxy::discover` keeps
+//! their state.
+//!
+//! This crate is internal to lb, and its items may change in any release.
+
+mod apply;
+mod consul;
+mod docker;
+mod file;
+mod kubernetes;
+mod run;
+
+use haproxy_cfg_parser::model::Directory;
+use lb_proxy::compile::Plan;
+use lb_proxy::discover::{DiscoveredServer, Discovery, ServerChange};
+use lb_proxy::module::{Module, TaskSpec};
+use lb_proxy::privileged::{Grants, Operation};
+use std::sync::Arc;
+
+/// Limit on the size of a response or of a watch event, in bytes.
+const MAX_RESPONSE: usize = 64 << 20;
+
+/// The service discovery module.
+pub static MODULE: Module = Module {
+    name: "discovery",
+    keywords: &[("proxy", &["discover"])],
+    grants: Some(grant_files),
+    task: Some(TaskSpec {
+        is_needed: |plan| !lines(plan).is_empty(),
+        start: |host| Box::new(run::Tasks::new(host)),
+    }),
+    ..Module::EMPTY
+};
+
+/// Lists the `discover` lines of a configuration.
+fn lines(plan: &Plan) -> Vec<Arc<Discovery>> {
+    plan.backends.load().iter().flat_map(|backend| backend.discoveries.clone()).collect()
+}
+
+/// Lets the unprivileged worker read server lists and tokens.
+fn grant_files(plan: &Plan, grants: &mut Grants) {
+    for discovery in lines(plan) {
+        let path = match &discovery.line.directory {
+            Directory::File(path) => Some(path),
+            Directory::Kubernetes(service) => service.token_file.as_ref(),
+            Directory::Consul { .. } | Directory::Docker(_) => None,
+        };
+        grants.0.extend(path.map(|path| (Operation::Read, path.clone())));
+    }
+}
+
+/// Replaces characters that are invalid in a server name with `_`.
+fn sanitise_name(name: &str) -> String {
+    let plain =
+        |c: char| if c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':') { c } else { '_' };
+    name.chars().map(plain).collect()
+}

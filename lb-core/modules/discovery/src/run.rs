@@ -1,0 +1,159 @@
+//! Runs one task per `discover` directive, which follows the source and updates the backend.
+//! Servers are kept while the source is unreachable.
+
+use super::consul::Service;
+use super::docker::Containers;
+use super::file::FileSource;
+use super::kubernetes::Slices;
+use super::{DiscoveredServer, Discovery, ServerChange};
+use haproxy_cfg_parser::Severity;
+use haproxy_cfg_parser::model::Directory;
+use lb_proxy::compile::Plan;
+use lb_proxy::module::{Host, Task};
+use lb_wire::process;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+/// Callback that applies discovered server changes to the running configuration. Does nothing if a reload
+/// has removed the `discover` directive.
+pub(crate) type ApplyChanges = Rc<dyn Fn(&Arc<Discovery>, Vec<ServerChange>)>;
+
+/// Initial and maximum delay before retrying a failed source.
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+/// Minimum interval between updates, so that rapid changes are batched.
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between attempts to delete draining servers.
+const DELETE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The discovery tasks of the running plan.
+pub(crate) struct Tasks {
+    apply: ApplyChanges,
+    running: Vec<(Arc<Discovery>, JoinHandle<()>)>,
+}
+
+impl Tasks {
+    pub(crate) fn new(host: Rc<dyn Host>) -> Self {
+        Self {
+            apply: Rc::new(move |line, steps| crate::apply::apply_steps(&*host, line, steps)),
+            running: Vec::new(),
+        }
+    }
+}
+
+impl Task for Tasks {
+    /// Starts tasks for new `discover` directives and aborts those of removed ones.
+    fn update(&mut self, plan: &Plan) {
+        let (lines, apply) = (&crate::lines(plan), &self.apply);
+        self.running.retain(|(known, task)| {
+            let stays = lines.iter().any(|line| Arc::ptr_eq(line, known));
+            if !stays {
+                task.abort();
+            }
+            stays
+        });
+        for line in lines {
+            if !self.running.iter().any(|(known, _)| Arc::ptr_eq(line, known)) {
+                let task = lb_proxy::task::spawn_local(follow(Arc::clone(line), Rc::clone(apply)));
+                self.running.push((Arc::clone(line), task));
+            }
+        }
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.running.iter().for_each(|(_, task)| task.abort());
+    }
+}
+
+/// A discovery source, implemented in the module of the same name.
+enum Source {
+    File(FileSource),
+    Consul(Service),
+    Docker(Containers),
+    Kubernetes(Box<Slices>),
+}
+
+impl Source {
+    fn new(line: &Discovery) -> Self {
+        match &line.line.directory {
+            Directory::File(path) => Self::File(FileSource::new(path)),
+            Directory::Consul { url, service, token } => {
+                Self::Consul(Service::new(url, service, token.as_deref()))
+            }
+            Directory::Docker(docker) => Self::Docker(Containers::new(docker)),
+            Directory::Kubernetes(service) => Self::Kubernetes(Box::new(Slices::new(service))),
+        }
+    }
+
+    async fn next(&mut self, line: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
+        match self {
+            Self::File(file) => file.next().await,
+            Self::Consul(service) => service.next(line).await,
+            Self::Docker(containers) => containers.next(line).await,
+            Self::Kubernetes(slices) => slices.next(line).await,
+        }
+    }
+}
+
+async fn follow(line: Arc<Discovery>, apply: ApplyChanges) {
+    let mut source = Source::new(&line);
+    let report = |severity, text: &str| {
+        process::report(severity, &format!("backend '{}': discover: {text}", line.backend))
+    };
+    let (mut pause, mut is_failing, mut is_full) = (RETRY_DELAY.0, false, false);
+    loop {
+        match next_update(&mut source, &line, &apply).await {
+            Ok(discovered) => {
+                if is_failing {
+                    report(Severity::Notice, "the discovery source is available again.");
+                }
+                let max = line.line.max;
+                if discovered.len() > max && !is_full {
+                    report(
+                        Severity::Warning,
+                        &format!(
+                            "{} servers were discovered, but only {max} are used ('max').",
+                            discovered.len()
+                        ),
+                    );
+                }
+                (pause, is_failing, is_full) = (RETRY_DELAY.0, false, discovered.len() > max);
+                apply(&line, line.diff(&discovered));
+                sleep(MIN_UPDATE_INTERVAL).await;
+            }
+            Err(why) => {
+                if !is_failing {
+                    report(Severity::Warning, &format!("{why}. The servers are left unchanged."));
+                }
+                is_failing = true;
+                sleep(pause).await;
+                pause = (pause * 2).min(RETRY_DELAY.1);
+            }
+        }
+    }
+}
+
+/// Waits for the source's next update, meanwhile deleting drained servers.
+async fn next_update(
+    source: &mut Source,
+    line: &Arc<Discovery>,
+    apply: &ApplyChanges,
+) -> Result<Vec<DiscoveredServer>, String> {
+    let mut next = pin!(source.next(line));
+    loop {
+        tokio::select! {
+            answer = &mut next => return answer,
+            () = sleep(DELETE_RETRY_INTERVAL) => {
+                let leaving = line.pending_deletions();
+                if !leaving.is_empty() {
+                    apply(line, leaving);
+                }
+            }
+        }
+    }
+}

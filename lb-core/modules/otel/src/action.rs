@@ -1,0 +1,29 @@
+//! The `otel-group` action, which runs a group of scopes of a `filter opentelemetry`.
+
+use crate::stream::{Tracer, Tracing};
+use lb_proxy::module::{ActionSpec, act, action};
+use lb_proxy::rule::{Kind, Verdict};
+use std::sync::Arc;
+
+const KINDS: &[Kind] =
+    &[Kind::TcpContent, Kind::TcpResponse, Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterResponse];
+
+pub(crate) const GROUP: ActionSpec = action("otel-group", KINDS, |build| {
+    let (id, group) = (build.text(0)?, build.text(1)?);
+    let filters = build.context.filters.iter();
+    let mut tracers =
+        filters.filter_map(|entry| Some((entry.id(), Arc::clone(&entry.downcast::<Tracer>()?.0))));
+    let filter = tracers.find(|(_, filter)| filter.id == id);
+    let line = build.context.proxy.and_then(|proxy| proxy.otel.iter().find(|line| line.id == id));
+    let (Some((entry, filter)), Some(line)) = (filter, line) else {
+        return Err(format!("the section has no 'filter opentelemetry' with the id '{id}'").into());
+    };
+    let scopes = filter.group(line, group, build.context, build.place);
+    let scopes = scopes.ok_or_else(|| format!("the filter '{id}' has no group '{group}'"))?;
+    act((entry, scopes, build.kind), |(entry, scopes, kind), exchange| {
+        exchange.with_filter_state(*entry, |state: &mut Tracing, exchange| {
+            state.run_scopes(scopes, *kind, exchange)
+        });
+        Verdict::Continue
+    })
+});

@@ -1,0 +1,236 @@
+//! Exports spans on the control thread, with one task per filter.
+
+mod file;
+mod http;
+
+use super::export_config::ExportConfig;
+use super::queue::SpanReceiver;
+use super::setup::Exporter;
+use super::span::Span;
+use crate::stream::tracers;
+use file::RotatingFile;
+use haproxy_cfg_parser::Severity;
+use lb_proxy::module::{self, LocalFuture};
+use lb_proxy::plan::Plan;
+use lb_wire::process;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+/// Initial and maximum delay between export retries.
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+/// Time allowed for exporting the remaining spans at shutdown.
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Upper limit on the retry delay that an overloaded OpenTelemetry collector may request.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+/// Reason why an export failed.
+enum Failure {
+    /// The destination is unreachable or temporarily unavailable; the batch is retried.
+    Unavailable(String),
+    /// The collector is overloaded and requests this delay before the next attempt.
+    Throttled(String, Duration),
+    /// The collector rejected the batch permanently.
+    Refused(String),
+}
+
+/// The export tasks of all tracing filters.
+pub(crate) struct Tasks {
+    running: Vec<JoinHandle<()>>,
+    shutdown: watch::Sender<bool>,
+}
+
+impl Default for Tasks {
+    fn default() -> Self {
+        Self { running: Vec::new(), shutdown: watch::Sender::new(false) }
+    }
+}
+
+impl module::Task for Tasks {
+    /// Spawns an export task for each tracing filter of the configuration, on the calling thread's
+    /// `LocalSet`. A task ends once its filter is dropped and its queue is empty.
+    fn update(&mut self, plan: &Plan) {
+        self.running.retain(|task| !task.is_finished());
+        for filter in filters(plan) {
+            if let Some((outlet, end)) = filter.export() {
+                let task = Task::new(outlet, end, self.shutdown.subscribe());
+                self.running.push(lb_proxy::task::spawn_local(task.run()));
+            }
+        }
+    }
+
+    fn flush(&mut self) -> LocalFuture {
+        let Self { running, shutdown } = std::mem::take(self);
+        shutdown.send_replace(true);
+        let all = async {
+            for task in running {
+                let _ = task.await;
+            }
+        };
+        Box::pin(async { drop(timeout(SHUTDOWN_FLUSH_TIMEOUT, all).await) })
+    }
+
+    fn has_output(&self) -> bool {
+        !self.running.is_empty()
+    }
+}
+
+/// Returns the tracing filters of all proxies. A `listen` section is both a frontend and a backend, so its
+/// filters appear twice.
+fn filters(plan: &Plan) -> Vec<Arc<super::Filter>> {
+    let of_frontends = plan.frontends.iter().flat_map(|frontend| tracers(&frontend.filters).cloned());
+    let of_backends = plan.backends.load();
+    let of_backends = of_backends.iter().flat_map(|backend| tracers(&backend.filters).cloned());
+    of_frontends.chain(of_backends).collect()
+}
+
+/// Returns whether the configuration has any OpenTelemetry tracing filter.
+pub(crate) fn is_needed(plan: &Plan) -> bool {
+    !filters(plan).is_empty()
+}
+
+/// Waits for shutdown.
+async fn wait_for_shutdown(ends: &mut watch::Receiver<bool>) {
+    // An error means that the sender was dropped, which also signals shutdown.
+    let _ = ends.wait_for(|ends| *ends).await;
+}
+
+struct Task {
+    outlet: Arc<ExportConfig>,
+    receiver: SpanReceiver,
+    shutdown: watch::Receiver<bool>,
+    files: RotatingFile,
+    /// The spans being exported.
+    batch: Vec<Span>,
+    /// Whether the current export failure has been logged.
+    is_failure_logged: bool,
+    /// Number of dropped spans already reported in the log.
+    reported_drops: u64,
+}
+
+impl Task {
+    fn new(outlet: Arc<ExportConfig>, receiver: SpanReceiver, shutdown: watch::Receiver<bool>) -> Self {
+        Self {
+            outlet,
+            receiver,
+            shutdown,
+            files: RotatingFile::default(),
+            batch: Vec::new(),
+            is_failure_logged: false,
+            reported_drops: 0,
+        }
+    }
+
+    async fn run(mut self) {
+        loop {
+            let is_last = tokio::select! {
+                () = self.receiver.wakeup.notified() => false,
+                () = sleep(self.outlet.pace.delay) => false,
+                () = wait_for_shutdown(&mut self.shutdown) => true,
+            };
+            loop {
+                let is_over = self.fill_batch();
+                let is_idle = self.batch.is_empty();
+                if !is_idle {
+                    self.send().await;
+                }
+                if is_over {
+                    return;
+                }
+                if is_idle {
+                    break;
+                }
+            }
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    /// Fills the batch from the queue. Returns `true` if the filter was dropped and the queue is
+    /// empty.
+    fn fill_batch(&mut self) -> bool {
+        while self.batch.len() < self.outlet.pace.batch {
+            match self.receiver.spans.try_recv() {
+                Ok(span) => self.batch.push(span),
+                Err(TryRecvError::Empty) => return false,
+                Err(TryRecvError::Disconnected) => return true,
+            }
+        }
+        false
+    }
+
+    /// Exports the batch, retrying temporary failures. At shutdown, makes one last attempt.
+    async fn send(&mut self) {
+        let (mut pause, mut is_last) = (RETRY_DELAY.0, false);
+        loop {
+            let sent = match &self.outlet.exporter {
+                Exporter::Http(http) => http::send(&self.outlet, http, &self.batch).await,
+                Exporter::File(file) => self.files.write(&self.outlet, file, &self.batch).map(|()| 0),
+            };
+            let mut delay = pause;
+            match sent {
+                Ok(rejected) => {
+                    let rejected = rejected.min(self.batch.len() as u64);
+                    self.receiver.counts.sent.fetch_add(self.batch.len() as u64 - rejected, Relaxed);
+                    self.receiver.counts.dropped.fetch_add(rejected, Relaxed);
+                    self.log_recovery();
+                    break;
+                }
+                Err(Failure::Refused(why)) => {
+                    self.log_failure(&why);
+                    self.receiver.counts.dropped.fetch_add(self.batch.len() as u64, Relaxed);
+                    break;
+                }
+                Err(Failure::Unavailable(why)) => self.log_failure(&why),
+                Err(Failure::Throttled(why, requested)) => {
+                    self.log_failure(&why);
+                    delay = requested.clamp(pause, MAX_RETRY_AFTER);
+                }
+            }
+            if is_last {
+                break;
+            }
+            is_last = tokio::select! {
+                () = sleep(delay) => false,
+                () = wait_for_shutdown(&mut self.shutdown) => true,
+            };
+            pause = RETRY_DELAY.1.min(pause * 2);
+        }
+        self.batch.clear();
+    }
+
+    /// Logs an export failure, once per outage.
+    fn log_failure(&mut self, why: &str) {
+        if !std::mem::replace(&mut self.is_failure_logged, true) {
+            let ExportConfig { id, pace, .. } = &*self.outlet;
+            let (target, queue) = (self.outlet.target(), pace.queue);
+            let text = format!(
+                "opentelemetry '{id}': cannot export spans to {target}: {why}; up to {queue} are queued and \
+                 the rest are dropped."
+            );
+            process::report(Severity::Warning, &text);
+        }
+    }
+
+    /// Logs a recovery from export failures and the number of spans dropped.
+    fn log_recovery(&mut self) {
+        let dropped = self.receiver.counts.dropped.load(Relaxed);
+        let lost = dropped - self.reported_drops;
+        if std::mem::take(&mut self.is_failure_logged) || lost > 0 {
+            self.reported_drops = dropped;
+            let (id, target) = (&self.outlet.id, self.outlet.target());
+            process::report(
+                Severity::Notice,
+                &format!(
+                    "opentelemetry '{id}': spans are being exported to {target}; {lost} were dropped earlier."
+                ),
+            );
+        }
+    }
+}

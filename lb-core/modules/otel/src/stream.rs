@@ -1,0 +1,133 @@
+//! The tracing filter's part in one request or TCP session: runs its `otel-scope` sections as the exchange
+//! reaches each processing event.
+
+use super::span::now;
+use super::trace::{EventPoint, Trace};
+use super::{Event, Filter, Scope};
+use haproxy_cfg_parser::model::OtelSide;
+use lb_proxy::exchange::{Cause, Exchange};
+use lb_proxy::filter::{self, FilterEntry, FilterState};
+use lb_proxy::handle::Traces;
+use lb_proxy::rule::Kind;
+use lb_proxy::sample::{Sample, uuid4};
+use lb_wire::net::Deadline;
+use std::sync::Arc;
+use std::task;
+use std::time::Instant;
+
+/// A tracing filter as an entry of a proxy's filter chain.
+pub(crate) struct Tracer(pub(crate) Arc<Filter>);
+
+/// Returns the tracing filters among a proxy's filters.
+pub(crate) fn tracers(filters: &[Arc<FilterEntry>]) -> impl Iterator<Item = &Arc<Filter>> {
+    filters.iter().filter_map(|entry| Some(&entry.downcast::<Tracer>()?.0))
+}
+
+impl filter::Filter for Tracer {
+    /// Starts tracing the exchange if `rate-limit` admits it.
+    fn attach(&self, exchange: &mut Exchange) -> Option<Box<dyn FilterState>> {
+        let filter = Some(&self.0).filter(|filter| filter.should_trace())?;
+        if let Some(uuid) = filter.uuid {
+            exchange.set_var(uuid, Some(Sample::owned(uuid4().into_bytes())));
+        }
+        exchange.traces = Some(Box::new(Traces));
+        let mut state = Tracing {
+            trace: Some(Trace::new(filter)),
+            fired: 0,
+            last_idle: Instant::now(),
+            idle: Deadline::default(),
+        };
+        // A backend's filter is attached after the client session has started.
+        if exchange.backend.is_some() {
+            state.on_event(Event::ClientSessionStart, exchange);
+        }
+        Some(Box::new(state))
+    }
+}
+
+/// One filter's tracing of an exchange.
+pub(crate) struct Tracing {
+    /// `None` once the exchange has ended.
+    trace: Option<Trace>,
+    /// Bit set of the events fired so far.
+    fired: u32,
+    /// Time of the last idle timeout event.
+    last_idle: Instant,
+    idle: Deadline,
+}
+
+impl Tracing {
+    fn has_fired(&self, event: Event) -> bool {
+        self.fired >> event as u32 & 1 == 1
+    }
+
+    /// Runs the `otel-scope` sections of an `otel-group` rule in the ruleset `kind`.
+    pub(crate) fn run_scopes(&mut self, scopes: &[Scope], kind: Kind, exchange: &mut Exchange) {
+        let side = if kind.is_response() { OtelSide::Response } else { OtelSide::Request };
+        if let Some(trace) = &mut self.trace {
+            trace.run(scopes, EventPoint { side, has_headers: true, at: now() }, exchange);
+        }
+    }
+}
+
+impl FilterState for Tracing {
+    fn observes_events(&self) -> bool {
+        true
+    }
+
+    fn on_event(&mut self, event: Event, exchange: &mut Exchange) {
+        self.fired |= 1 << event as u32;
+        if let Some(trace) = &mut self.trace {
+            trace.on_event(
+                event,
+                EventPoint { side: event.side(), has_headers: event.has_headers(), at: now() },
+                exchange,
+            );
+        }
+    }
+
+    /// Polls the `idle-timeout` timer.
+    fn poll_idle(&mut self, cx: &mut task::Context<'_>, last_activity: Instant, exchange: &mut Exchange) {
+        let Some(every) = self.trace.as_ref().and_then(|trace| trace.filter.idle) else { return };
+        // Loop at most twice: if the timer has fired, the second pass rearms it and registers the waker.
+        for _ in 0..2 {
+            self.idle.after(self.last_idle.max(last_activity), Some(every));
+            if !self.idle.poll(cx) {
+                return;
+            }
+            self.last_idle = Instant::now();
+            self.on_event(Event::IdleTimeout, exchange);
+        }
+    }
+
+    /// Discards the spans of the TCP session. Each HTTP request then gets its own trace.
+    fn survives_upgrade(&mut self) -> bool {
+        self.trace.iter_mut().for_each(Trace::discard);
+        false
+    }
+
+    /// Fires the final events and ends all open spans.
+    fn on_end(&mut self, exchange: &mut Exchange) {
+        let answered = self.has_fired(Event::ServerSessionStart);
+        let is_complete = answered
+            && !exchange.has_no_request()
+            && matches!(exchange.termination.cause, Cause::Normal | Cause::Local);
+        // Determine whether the request failed because no server was available. A request that lb denied or
+        // answered itself does not count.
+        let unserved = !answered
+            && (self.has_fired(Event::ProcessServerRulesRequest)
+                || exchange.backend.is_none() && exchange.status() == 503);
+        let last = [
+            (Event::HttpEndRequest, is_complete && !self.has_fired(Event::HttpEndRequest)),
+            (Event::HttpEndResponse, is_complete),
+            (Event::ClientSessionEnd, true),
+            (Event::ServerUnavailable, unserved),
+            (Event::ServerSessionEnd, answered),
+            (Event::StreamStop, true),
+        ];
+        for (event, _) in last.into_iter().filter(|(_, happens)| *happens) {
+            self.on_event(event, exchange);
+        }
+        (self.trace, exchange.traces) = (None, None);
+    }
+}

@@ -1,0 +1,238 @@
+//! Executes `otel-scope` sections, which start, annotate and finish the spans of one filter's trace.
+
+use super::names::Name;
+use super::propagation::{Carrier, Context, put_baggage};
+use super::scope::{Finish, SpanSpec};
+use super::span::{Span, now};
+use super::{Event, Filter, Scope};
+use haproxy_cfg_parser::model::OtelSide;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::log::LEVEL_WARNING;
+use lb_proxy::rule::Kind;
+use std::sync::Arc;
+
+/// One filter's trace of an exchange.
+#[derive(Debug)]
+pub(super) struct Trace {
+    pub(super) filter: Arc<Filter>,
+    state: State,
+}
+
+/// The open spans of a trace, and the span contexts extracted from incoming messages.
+#[derive(Debug, Default)]
+struct State {
+    /// Set once tracing is disabled for the rest of the exchange.
+    is_off: bool,
+    spans: Vec<Span>,
+    contexts: Vec<(Name, Context, OtelSide, Arc<Carrier>)>,
+}
+
+/// Describes the event that triggers an `otel-scope`: its time, and whether it is on the request or the
+/// response side.
+#[derive(Clone, Copy)]
+pub(super) struct EventPoint {
+    pub(super) side: OtelSide,
+    /// Whether the HTTP headers of `side` are available to read and modify.
+    pub(super) has_headers: bool,
+    /// Time in nanoseconds since 1970.
+    pub(super) at: u64,
+}
+
+impl Trace {
+    pub(super) fn new(filter: &Arc<Filter>) -> Self {
+        Self { filter: Arc::clone(filter), state: State::default() }
+    }
+
+    /// Runs the `otel-scope` sections that the filter attaches to `event`.
+    pub(super) fn on_event(&mut self, event: Event, point: EventPoint, exchange: &mut Exchange) {
+        self.state.run(&self.filter, self.filter.scopes(event), point, exchange);
+    }
+
+    /// Runs the given scopes, for an `otel-group` rule.
+    pub(super) fn run(&mut self, scopes: &[Scope], point: EventPoint, exchange: &mut Exchange) {
+        self.state.run(&self.filter, scopes, point, exchange);
+    }
+
+    /// Discards all open spans without exporting them.
+    pub(super) fn discard(&mut self) {
+        self.state.spans.clear();
+    }
+}
+
+impl State {
+    /// Runs each of the `otel-scope` sections in `scopes` whose ACL condition is true or absent.
+    fn run(&mut self, filter: &Filter, scopes: &[Scope], point: EventPoint, exchange: &mut Exchange) {
+        let mut rootless = false;
+        for scope in scopes {
+            if self.is_off {
+                return;
+            }
+            if scope.condition.as_ref().is_none_or(|condition| condition.holds(exchange)) {
+                self.run_one(filter, scope, point, exchange);
+            } else {
+                rootless |= scope.has_root;
+            }
+        }
+        // If the root span's condition fails, the whole trace is skipped.
+        self.is_off |= rootless && self.spans.is_empty();
+    }
+
+    fn run_one(&mut self, filter: &Filter, scope: &Scope, point: EventPoint, exchange: &mut Exchange) {
+        for (name, carrier) in &scope.contexts {
+            if self.contexts.iter().any(|(known, ..)| known == name) {
+                continue;
+            }
+            let headers = match point.side {
+                OtelSide::Response => &exchange.response.headers,
+                _ => &exchange.request.headers,
+            };
+            match carrier.extract(headers) {
+                Some(context) => self.contexts.push((*name, context, point.side, Arc::clone(carrier))),
+                None => self.fail(filter, || {
+                    format!("no context '{}' in the headers", filter.names.snapshot().text(*name))
+                }),
+            }
+        }
+        for line in &scope.spans {
+            if self.is_off {
+                return;
+            }
+            self.apply_span_spec(filter, line, point, exchange);
+        }
+        for finish in &scope.finish {
+            self.finish(filter, *finish, point, exchange);
+        }
+    }
+
+    /// Returns the span context called `name`, which belongs to an open span or was extracted from an
+    /// incoming message.
+    fn context(&self, name: Name) -> Option<&Context> {
+        let span = self.spans.iter().find(|span| span.name == name).map(|span| &span.context);
+        span.or_else(|| {
+            self.contexts.iter().find(|(known, ..)| *known == name).map(|(_, context, ..)| context)
+        })
+    }
+
+    /// Returns the index of the named span, starting it if it is not open.
+    fn open(&mut self, filter: &Filter, line: &SpanSpec, point: EventPoint) -> Option<usize> {
+        if let Some(at) = self.spans.iter().position(|span| span.name == line.name) {
+            return Some(at);
+        }
+        let parent = line.parent.map(|name| (name, self.context(name)));
+        if let Some((name, None)) = parent {
+            self.fail(filter, || {
+                let names = filter.names.snapshot();
+                format!("span '{}' has no parent '{}'", names.text(line.name), names.text(name))
+            });
+            return None;
+        }
+        let parent = parent.and_then(|(_, parent)| parent);
+        let trace = parent.map_or_else(|| fastrand::u128(1..), |parent| parent.trace);
+        let sampled = filter.sampler.should_sample(trace, parent.map(|parent| parent.sampled));
+        let parent_id = parent.map_or(0, |parent| parent.span);
+        let context =
+            Context { trace, span: fastrand::u64(1..), sampled, ..parent.cloned().unwrap_or_default() };
+        self.spans.push(Span::new(line.name, context, parent_id, point.side, point.at));
+        Some(self.spans.len() - 1)
+    }
+
+    /// Executes one `span` line of an `otel-scope`: starts the span if necessary, adds its baggage, links,
+    /// attributes, events and status, and injects its context where configured.
+    fn apply_span_spec(
+        &mut self,
+        filter: &Filter,
+        line: &SpanSpec,
+        point: EventPoint,
+        exchange: &mut Exchange,
+    ) {
+        let Some(at) = self.open(filter, line, point) else { return };
+        let links: Vec<(u128, u64)> =
+            line.links.iter().filter_map(|name| self.context(*name)).map(|to| (to.trace, to.span)).collect();
+        let Some(span) = self.spans.get_mut(at) else { return };
+        for (key, text) in &line.baggage {
+            if let Some(value) = text.text(exchange) {
+                put_baggage(&mut span.context.baggage, key, &value);
+            }
+        }
+        // An unsampled span is never exported and only propagates its context, so skip its links,
+        // attributes and events.
+        if span.context.sampled {
+            links.into_iter().for_each(|to| span.link(to));
+            for (key, text) in &line.attributes {
+                if let Some(value) = text.value(exchange) {
+                    span.attribute(*key, value);
+                }
+            }
+            for (name, key, text) in &line.events {
+                if let Some(value) = text.text(exchange) {
+                    span.event(*name, *key, value, point.at);
+                }
+            }
+            if let Some((status, text)) = &line.status {
+                let description = text.as_ref().and_then(|text| text.text(exchange));
+                span.set_status(*status, description.unwrap_or_default());
+            }
+        }
+        let mut full = false;
+        for carrier in line.inject.iter().filter(|_| point.has_headers) {
+            let kind = if point.side == OtelSide::Response { Kind::HttpResponse } else { Kind::HttpRequest };
+            if exchange.reserve_rewrite_space(kind, carrier.size(&span.context)) {
+                let headers = match point.side {
+                    OtelSide::Response => &mut exchange.response.headers,
+                    _ => &mut exchange.request.headers,
+                };
+                carrier.inject(&span.context, headers);
+            } else {
+                full = true;
+            }
+        }
+        if full {
+            self.fail(filter, || "no room in the message for the span's context headers".into());
+        }
+    }
+
+    fn finish(&mut self, filter: &Filter, finish: Finish, point: EventPoint, exchange: &mut Exchange) {
+        let is_meant = |name: Name, side: OtelSide| match finish {
+            Finish::All => true,
+            Finish::Of(wanted) => side == wanted,
+            Finish::Named(wanted) => name == wanted,
+        };
+        for span in self.spans.extract_if(.., |span| is_meant(span.name, span.side)) {
+            send(filter, span, point.at);
+        }
+        for (_, _, side, carrier) in self.contexts.extract_if(.., |(name, _, side, _)| is_meant(*name, *side))
+        {
+            match side {
+                OtelSide::Response => carrier.remove(&mut exchange.response.headers),
+                _ => carrier.remove(&mut exchange.request.headers),
+            }
+        }
+    }
+
+    /// Logs a tracing error. With `option hard-errors`, also stops tracing this exchange.
+    #[cold]
+    fn fail(&mut self, filter: &Filter, text: impl FnOnce() -> String) {
+        self.is_off |= filter.hard_errors;
+        if let Some(logger) = &filter.logger {
+            logger.send(LEVEL_WARNING, format!("opentelemetry '{}': {}", filter.id, text()).as_bytes());
+        }
+    }
+}
+
+impl Drop for Trace {
+    /// Ends any open spans, regardless of how the exchange ended.
+    fn drop(&mut self) {
+        if !self.state.spans.is_empty() {
+            let at = now();
+            self.state.spans.drain(..).for_each(|span| send(&self.filter, span, at));
+        }
+    }
+}
+
+/// Ends a span and queues it for export if it is sampled.
+fn send(filter: &Filter, mut span: Span, at: u64) {
+    if span.context.sampled {
+        span.ended = at.max(span.began);
+        filter.queue.push(span);
+    }
+}

@@ -1,0 +1,37 @@
+//! Compiles the state of the registered modules and the filters of each proxy.
+
+use super::{Context, Options};
+use crate::filter::FilterEntry;
+use crate::module::{self, FilterLine, FilterSpec, Setup, States};
+use haproxy_cfg_parser::model::{Place, Proxy};
+use std::sync::Arc;
+
+/// Builds the state of every module that has one.
+pub(super) fn states(options: &Options<'_>, context: &mut Context<'_>) -> States {
+    let setup = Setup { previous: options.previous, world: options.world, threads: options.threads.max(1) };
+    States(module::all().iter().filter_map(|module| Some(module.compile?(context, &setup))).collect())
+}
+
+/// Compiles the `filter` lines of `proxy` in order, followed by the filters that its other lines imply.
+pub(super) fn filters(proxy: &Proxy, context: &mut Context<'_>) -> Box<[Arc<FilterEntry>]> {
+    let specs = || module::rows(|module| module.filters);
+    let mut filters = Vec::new();
+    let mut build = |spec: &FilterSpec, args: &[String], place: &Place| {
+        context.here = place.clone();
+        let filter = (spec.build)(&FilterLine { args, place }, context);
+        filters.extend(filter.map(|filter| Arc::new(FilterEntry::new(spec.name, filter))));
+    };
+    let lines = proxy.filter_lines();
+    for (name, args, place) in &lines {
+        // `supported::check` reports the filters that no module implements.
+        if let Some(spec) = specs().find(|spec| spec.name == *name) {
+            build(spec, args, place);
+        }
+    }
+    for spec in specs().filter(|spec| lines.iter().all(|(name, ..)| *name != spec.name)) {
+        if spec.is_implied.is_some_and(|is_implied| is_implied(proxy)) {
+            build(spec, &[], &proxy.place);
+        }
+    }
+    filters.into()
+}

@@ -1,0 +1,273 @@
+//! The filter states of one exchange, and the methods through which the proxy loops call them.
+//!
+//! An exchange without filters has no chain, so each call site costs it one test of a null pointer.
+
+use super::suspend::Pending;
+use super::{
+    Access, Event, FilterEntry, FilterId, FilterState, Fork, LocalResponse, Pipeline, Routing, ServerOutcome,
+    Side,
+};
+use crate::exchange::Exchange;
+use smallvec::SmallVec;
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+use std::task::Context;
+use std::time::Instant;
+
+/// The filters of one exchange, in the order in which they run.
+#[derive(Default)]
+pub struct Chain {
+    slots: SmallVec<[Slot; 3]>,
+    /// Whether any state has requested events.
+    has_observers: bool,
+    /// Whether the server connection events have fired. A retry does not repeat them.
+    is_connected: bool,
+    has_ended: bool,
+    pub(super) pending: Option<Pending>,
+    fork: Option<Box<Fork>>,
+}
+
+struct Slot {
+    id: FilterId,
+    /// Whether the state was set by an action, without a `filter` line.
+    is_implicit: bool,
+    /// `None` if the filter takes no part, and while one of the state's callbacks is running.
+    state: Option<Box<dyn FilterState>>,
+}
+
+impl fmt::Debug for Chain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.slots.iter().map(|slot| slot.id)).finish()
+    }
+}
+
+impl Chain {
+    fn slot(&mut self, id: FilterId) -> Option<&mut Slot> {
+        self.slots.iter_mut().find(|slot| slot.id == id)
+    }
+
+    pub(crate) fn set(&mut self, id: FilterId, state: Box<dyn FilterState>) {
+        self.has_observers |= state.observes_events();
+        match self.slot(id) {
+            Some(slot) => slot.state = Some(state),
+            None => self.slots.insert(0, Slot { id, is_implicit: true, state: Some(state) }),
+        }
+    }
+
+    /// Keeps only the states that carry over when a TCP session switches to HTTP.
+    pub(crate) fn upgrade(&mut self) {
+        for slot in &mut self.slots {
+            slot.state = slot.state.take().and_then(|mut state| state.survives_upgrade().then_some(state));
+        }
+    }
+}
+
+impl Exchange {
+    /// Returns the filter states of type `T`, except one whose callback is running.
+    pub fn filter_states<T: FilterState>(&self) -> impl Iterator<Item = &T> + Clone {
+        let slots = self.filters.iter().flat_map(|chain| &chain.slots);
+        slots.filter_map(|slot| (slot.state.as_deref()? as &dyn Any).downcast_ref())
+    }
+
+    /// Calls `call` with the state of the filter `id`. Returns `None` if there is no state of type `T`.
+    pub fn with_filter_state<T: FilterState, R>(
+        &mut self,
+        id: FilterId,
+        call: impl FnOnce(&mut T, &mut Self) -> R,
+    ) -> Option<R> {
+        self.call_filter(id, |state, exchange| Some(call((state as &mut dyn Any).downcast_mut()?, exchange)))?
+    }
+
+    /// Sets or replaces the state of the filter `id`. If the ID belongs to no `filter` line of the exchange's
+    /// proxies, the state is placed first, where it sees bodies before any other filter changes them. Its
+    /// [`FilterState::on_request`] runs last, so that it cannot respond before another filter has denied access.
+    pub fn set_filter_state(&mut self, id: FilterId, state: Box<dyn FilterState>) {
+        self.filters.get_or_insert_default().set(id, state);
+    }
+
+    /// Starts a copy of this request that continues after the `http-request` rules that have just run. Its
+    /// response passes the response rules and filters, is logged, and is then discarded. Only effective in
+    /// [`FilterState::on_request`]. If the copy cannot start, its state is dropped.
+    pub fn fork(&mut self, fork: Fork) {
+        self.filters.get_or_insert_default().fork = Some(Box::new(fork));
+    }
+
+    pub(crate) fn take_fork(&mut self) -> Option<Box<Fork>> {
+        self.filters.as_mut()?.fork.take()
+    }
+
+    /// Runs a callback of the filter `id`, if it has a state. The state is moved out of the chain meanwhile,
+    /// so that the callback can borrow the whole exchange.
+    pub(super) fn call_filter<R>(
+        &mut self,
+        id: FilterId,
+        call: impl FnOnce(&mut dyn FilterState, &mut Self) -> R,
+    ) -> Option<R> {
+        let mut state = self.filters.as_mut()?.slot(id)?.state.take()?;
+        let result = call(&mut *state, self);
+        self.filters.as_mut()?.slot(id)?.state.get_or_insert(state);
+        Some(result)
+    }
+
+    /// Returns the IDs of the filters that have a state.
+    pub(crate) fn active_filters(&self) -> SmallVec<[FilterId; 4]> {
+        let slots = self.filters.iter().flat_map(|chain| &chain.slots);
+        slots.filter(|slot| slot.state.is_some()).map(|slot| slot.id).collect()
+    }
+
+    /// Returns the IDs of the filters that have a state, in the order in which they decide about a request.
+    pub(crate) fn deciding_filters(&self) -> SmallVec<[FilterId; 4]> {
+        let slots = self.filters.iter().flat_map(|chain| &chain.slots).filter(|slot| slot.state.is_some());
+        let declared = slots.clone().filter(|slot| !slot.is_implicit);
+        declared.chain(slots.filter(|slot| slot.is_implicit)).map(|slot| slot.id).collect()
+    }
+
+    #[inline(never)]
+    fn call_filters(&mut self, call: &mut dyn FnMut(FilterId, &mut dyn FilterState, &mut Self)) {
+        for id in self.active_filters() {
+            self.call_filter(id, |state, exchange| call(id, state, exchange));
+        }
+    }
+
+    /// Appends the filters of a proxy to the chain. States inherited from a TCP session are kept.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn attach_filters(&mut self, filters: &[Arc<FilterEntry>]) {
+        for FilterEntry { id, filter, .. } in filters.iter().map(Arc::as_ref) {
+            let chain = self.filters.get_or_insert_default();
+            match chain.slot(*id) {
+                Some(Slot { state: Some(_), .. }) => continue,
+                Some(_) => {}
+                None => chain.slots.push(Slot { id: *id, is_implicit: false, state: None }),
+            }
+            if let Some(state) = filter.attach(self) {
+                self.set_filter_state(*id, state);
+            }
+        }
+    }
+
+    /// Attaches the frontend's filters and fires the first events.
+    #[inline]
+    pub(crate) fn start_filters(&mut self, filters: &[Arc<FilterEntry>]) {
+        if !filters.is_empty() {
+            self.attach_filters(filters);
+            self.fire(&[Event::StreamStart, Event::ClientSessionStart, Event::FrontendTcpRequest]);
+        }
+    }
+
+    /// Attaches the filters of the selected backend, unless it is the same `listen` section as the frontend.
+    #[inline]
+    pub(crate) fn start_backend_filters(&mut self, id: u32, filters: &[Arc<FilterEntry>]) {
+        if self.filters.is_none() && filters.is_empty() {
+            return;
+        }
+        if id != self.frontend.id {
+            self.fire(&[Event::BackendSet]);
+            self.attach_filters(filters);
+        }
+        self.fire(&[Event::BackendTcpRequest]);
+    }
+
+    #[inline]
+    fn has_observers(&self) -> bool {
+        self.filters.as_ref().is_some_and(|chain| chain.has_observers)
+    }
+
+    /// Reports processing stages to the filters that observe them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn fire(&mut self, events: &[Event]) {
+        if self.has_observers() {
+            self.fire_events(events);
+        }
+    }
+
+    #[inline(never)]
+    fn fire_events(&mut self, events: &[Event]) {
+        for event in events {
+            self.call_filters(&mut |_, state, exchange| {
+                if state.observes_events() {
+                    state.on_event(*event, exchange);
+                }
+            });
+        }
+    }
+
+    /// Fires the events that precede the frontend's or backend's `http-request` rules.
+    #[doc(hidden)]
+    #[inline]
+    pub fn fire_http_request(&mut self) {
+        if self.has_observers() {
+            self.fire_events(match self.backend {
+                Some(_) => &[Event::BackendHttpRequest],
+                None => &[Event::HttpWaitRequest, Event::HttpBodyRequest, Event::FrontendHttpRequest],
+            });
+        }
+    }
+
+    /// Fires the server connection events, once per exchange even if it reconnects.
+    #[doc(hidden)]
+    #[inline]
+    pub fn fire_server_connected(&mut self) {
+        if self.filters.as_mut().is_some_and(|chain| !std::mem::replace(&mut chain.is_connected, true)) {
+            self.fire(&[Event::ServerSessionStart, Event::TcpResponse]);
+        }
+    }
+
+    /// Lets the filters poll their timers while the exchange waits.
+    #[inline]
+    pub(crate) fn poll_filters(&mut self, cx: &mut Context<'_>, last_activity: Instant) {
+        if self.has_observers() {
+            self.call_filters(&mut |_, state, exchange| {
+                if state.observes_events() {
+                    state.poll_idle(cx, last_activity, exchange);
+                }
+            });
+        }
+    }
+
+    pub(crate) fn filter_request(&mut self, id: FilterId) -> Routing {
+        self.call_filter(id, |state, exchange| state.on_request(exchange)).unwrap_or(Routing::Continue)
+    }
+
+    /// Reports the outcome of forwarding. Returns the first response that a filter substitutes.
+    pub(crate) fn filter_outcome(&mut self, outcome: ServerOutcome) -> Option<LocalResponse> {
+        let mut filters = self.active_filters().into_iter();
+        filters.find_map(|id| self.call_filter(id, |state, exchange| state.on_server(outcome, exchange))?)
+    }
+
+    /// Passes a message head to the filters. Returns the pipeline of those that requested the body.
+    pub(crate) fn filter_head(&mut self, side: Side) -> Option<Pipeline> {
+        self.pipeline(side, &|state, exchange| state.on_head(side, exchange))
+    }
+
+    /// Returns the pipeline of the filters that process one direction of a TCP session or tunnel.
+    #[inline]
+    pub(crate) fn filter_stream(&mut self, side: Side) -> Option<Pipeline> {
+        self.filters.as_ref()?;
+        self.pipeline(side, &|state, exchange| state.on_stream(side, exchange))
+    }
+
+    fn pipeline(
+        &mut self,
+        side: Side,
+        request: &dyn Fn(&mut dyn FilterState, &mut Self) -> Access,
+    ) -> Option<Pipeline> {
+        let mut pipeline = None;
+        self.call_filters(&mut |id, state, exchange| match request(state, exchange) {
+            Access::None => {}
+            access => pipeline.get_or_insert_with(|| Pipeline::new(side)).add(id, access),
+        });
+        pipeline
+    }
+
+    /// Reports the end of the exchange to the filters. Further calls do nothing.
+    #[doc(hidden)]
+    #[inline]
+    pub fn end_filters(&mut self) {
+        if self.filters.as_mut().is_some_and(|chain| !std::mem::replace(&mut chain.has_ended, true)) {
+            self.call_filters(&mut |_, state, exchange| state.on_end(exchange));
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Suspension of rules: delays, asynchronous actions and waiting for the request body.
+
+use super::forward::{ClientState, watch_client};
+use super::{After, Run};
+use crate::clock;
+use crate::exchange::Phase;
+use crate::rule::{Verdict, Wait};
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+impl Run<'_> {
+    /// Waits as a rule requested, and returns the rule's verdict, which is never another wait. Returns an
+    /// error if the exchange ended meanwhile.
+    pub(super) async fn wait(&mut self, mut wait: Wait) -> Result<Verdict, After> {
+        loop {
+            let verdict = match wait {
+                Wait::Lookup => self.wait_watching(None).await?,
+                Wait::Pause(time) => self.wait_watching(Some(time)).await?,
+                Wait::Body { time, at_least } => match self.wait_for_body(Some(time), at_least).await {
+                    Some(after) => return Err(after),
+                    None => Verdict::Continue,
+                },
+            };
+            match verdict {
+                Verdict::Wait(next) => wait = next,
+                verdict => return Ok(verdict),
+            }
+        }
+    }
+
+    /// Waits for `delay`, or else for the exchange's suspended operation, unless the client disconnects.
+    async fn wait_watching(&mut self, delay: Option<Duration>) -> Result<Verdict, After> {
+        let (client, work, exchange) = (&mut *self.client, &mut *self.work, &mut self.exchange);
+        // A client that only closes its sending side may still read the response. HAProxy's own waiting
+        // actions treat that as a disconnect only with an explicit `option abortonclose`.
+        let is_builtin = delay.is_some() || exchange.lookup.is_some();
+        let options =
+            exchange.backend.as_ref().map_or(&exchange.frontend.options, |backend| &backend.options);
+        let aborts_on_close = options.abortonclose.unwrap_or(!is_builtin) || client.link.is_multiplexed();
+        let (ended, since) = (&mut self.client_ended, clock::now());
+        client.deadline.after(since, delay);
+        if delay.is_some() && client.deadline.at().is_none() {
+            return Ok(Verdict::Continue);
+        }
+        let verdict = poll_fn(|cx| {
+            if client.deadline.poll(cx) {
+                return Poll::Ready(Some(Verdict::Continue));
+            }
+            if delay.is_none()
+                && let Poll::Ready(verdict) = exchange.poll_suspended(cx)
+            {
+                return Poll::Ready(Some(verdict));
+            }
+            // Read from the client only if that cannot disturb a request body that is being forwarded.
+            if exchange.server.is_none() {
+                match watch_client(&mut client.link, &mut work.client, ended, cx) {
+                    ClientState::Failed => return Poll::Ready(None),
+                    ClientState::Ended if aborts_on_close => return Poll::Ready(None),
+                    ClientState::Ended | ClientState::Connected => {}
+                }
+            }
+            exchange.poll_filters(cx, since);
+            Poll::Pending
+        })
+        .await;
+        match verdict {
+            _ if self.was_killed() => Err(self.finish_killed()),
+            Some(verdict) => Ok(verdict),
+            None => Err(self.finish_aborted(Phase::Request)),
+        }
+    }
+}

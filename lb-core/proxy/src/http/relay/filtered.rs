@@ -1,0 +1,259 @@
+//! Bodies that pass through filters. The pump reads the filters' output as if from a socket, and gets EOF
+//! at the end of the body.
+
+use super::{Pump, PumpError};
+use crate::clock;
+use crate::exchange::Exchange;
+use crate::filter::Pipeline;
+use crate::http::h1::{Body, Progress, write_trailers};
+use crate::http::message::Framing;
+use crate::http::{End, Link};
+use crate::net::Buffer;
+use std::io::{self, IoSlice};
+use std::task::{Context, Poll};
+
+/// A body on its way through filters.
+#[derive(Debug)]
+pub struct FilteredBody {
+    decoder: Decoder,
+    /// The filters' output that the pump has read and not yet written.
+    buffer: Buffer,
+}
+
+/// Removes the framing from the sender's bytes and feeds the payload to the filters.
+#[derive(Debug)]
+struct Decoder {
+    body: Body,
+    pipeline: Pipeline,
+    trailers: Vec<u8>,
+    /// Bytes taken from the sender's buffer since the last rewind.
+    taken: u64,
+    /// Whether any bytes were ever taken from the sender's buffer.
+    has_started: bool,
+    /// Copy of the output for a retry, and its maximum size. Filters cannot process the data twice.
+    copy: Option<(Vec<u8>, usize)>,
+    /// A failure of the sender, which is reported once the data before it has passed the filters.
+    deferred: Option<PumpError>,
+    /// Cause of the last failed read.
+    error: Option<PumpError>,
+}
+
+impl FilteredBody {
+    /// Prepares to filter a body that arrives with the given `framing`.
+    pub(crate) fn new(framing: Framing, mut pipeline: Pipeline, bufsize: usize) -> Box<Self> {
+        let body = Body::new(framing);
+        if body.is_done() {
+            pipeline.end();
+        }
+        let decoder = Decoder {
+            body,
+            pipeline,
+            trailers: Vec::new(),
+            taken: 0,
+            has_started: false,
+            copy: None,
+            deferred: None,
+            error: None,
+        };
+        Box::new(Self { decoder, buffer: Buffer::new(bufsize) })
+    }
+
+    /// Starts keeping up to `max_len` bytes of output for [`Self::rewind`].
+    pub(crate) fn keep_copy(&mut self, max_len: usize) {
+        self.decoder.copy = Some((Vec::new(), max_len));
+    }
+
+    /// Arranges for the output to be read again from the start. Returns `false` if no copy was kept.
+    pub(super) fn rewind(&mut self) -> bool {
+        let Some((copy, _)) = self.decoder.copy.take() else { return false };
+        self.decoder.pipeline.unread(&copy);
+        self.decoder.taken = 0;
+        self.buffer.clear();
+        true
+    }
+
+    /// Returns whether any part, and whether all, of the body was taken from the sender.
+    pub(crate) fn progress(&self) -> (bool, bool) {
+        (self.decoder.has_started, self.decoder.pipeline.has_ended())
+    }
+
+    pub(super) fn is_throttled(&self) -> bool {
+        self.decoder.pipeline.is_throttled()
+    }
+}
+
+impl Decoder {
+    /// Decodes the bytes in `buffer`. Returns `false` if it holds nothing to decode.
+    fn decode(&mut self, buffer: &mut Buffer) -> Result<bool, PumpError> {
+        let before = self.taken;
+        while self.pipeline.wants_input() {
+            let step = self.body.step(buffer.filled()).map_err(|_| PumpError::Malformed)?;
+            let length = match step {
+                Progress::Skip(length) => length,
+                Progress::Data(length) => {
+                    self.pipeline.push(buffer.slice(0..length));
+                    length
+                }
+                Progress::End(lines, blank) => {
+                    write_trailers(buffer.slice(0..lines), &mut self.trailers)
+                        .map_err(|_| PumpError::Malformed)?;
+                    self.pipeline.end();
+                    lines + blank
+                }
+                Progress::More if buffer.is_full() => return Err(PumpError::Malformed),
+                Progress::More => break,
+            };
+            buffer.consume(length);
+            (self.taken, self.has_started) = (self.taken + length as u64, true);
+            if self.body.is_done() {
+                self.pipeline.end();
+            }
+        }
+        Ok(self.taken > before || self.pipeline.has_ended())
+    }
+
+    fn read_output(&mut self, space: &mut [u8]) -> usize {
+        let output = self.pipeline.output();
+        let output = output.get(..space.len()).unwrap_or(output);
+        let length = output.len();
+        space[..length].copy_from_slice(output);
+        self.copy = self.copy.take().filter(|(copy, max_len)| copy.len() + length <= *max_len);
+        if let Some((copy, _)) = &mut self.copy {
+            copy.extend_from_slice(output);
+        }
+        self.pipeline.consume(length);
+        length
+    }
+}
+
+/// The sender of a filtered body, as the pump sees it.
+struct Source<'a> {
+    decoder: &'a mut Decoder,
+    link: &'a mut Link,
+    /// Bytes from the sender that are not decoded yet.
+    buffer: &'a mut Buffer,
+    exchange: &'a mut Exchange,
+}
+
+impl Source<'_> {
+    fn poll_output(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<Result<usize, PumpError>> {
+        let Self { decoder, link, buffer, exchange } = self;
+        loop {
+            decoder.pipeline.advance(cx, exchange, false).map_err(|_| PumpError::Aborted)?;
+            // Hold back small amounts of output and combine them with later output, unless that has to wait.
+            if decoder.pipeline.is_finished() || decoder.pipeline.has_full_output() {
+                return Poll::Ready(Ok(decoder.read_output(space)));
+            }
+            if !decoder.pipeline.wants_input() || decoder.deferred.is_some() {
+                break;
+            }
+            if decoder.decode(buffer)? {
+                continue;
+            }
+            match link.poll_read(cx, buffer.space()) {
+                Poll::Ready(Ok(0)) if decoder.body.ends_at_close() => {
+                    decoder.trailers = link.take_trailers();
+                    decoder.pipeline.end();
+                }
+                Poll::Ready(Ok(0)) => decoder.deferred = Some(PumpError::Truncated),
+                Poll::Ready(Ok(length)) => buffer.advance(length),
+                Poll::Ready(Err(_)) => decoder.deferred = Some(PumpError::ReadFailed),
+                Poll::Pending => break,
+            }
+        }
+        decoder.pipeline.advance(cx, exchange, true).map_err(|_| PumpError::Aborted)?;
+        match decoder.read_output(space) {
+            0 if decoder.pipeline.is_throttled() => Poll::Pending,
+            0 if !decoder.pipeline.is_finished() => {
+                decoder.deferred.map_or(Poll::Pending, |error| Poll::Ready(Err(error)))
+            }
+            length => Poll::Ready(Ok(length)),
+        }
+    }
+}
+
+impl End for Source<'_> {
+    fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.poll_output(cx, space).map_err(|error| {
+            self.decoder.error = Some(error);
+            io::ErrorKind::InvalidData.into()
+        })
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.link.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.link.poll_write_vectored(cx, parts)
+    }
+
+    fn acknowledge(&self) {
+        self.link.acknowledge();
+    }
+
+    fn take_trailers(&mut self) -> Vec<u8> {
+        self.decoder.trailers.clone()
+    }
+}
+
+impl Pump {
+    /// Sends the output of `filters` instead of the sender's bytes.
+    pub(crate) fn set_filters(&mut self, filters: Box<FilteredBody>) {
+        (self.body, self.finished) = (Body::new(Framing::UntilClose), false);
+        self.filters = Some(filters);
+    }
+
+    /// Returns whether a filter is delaying the body, in which case neither peer is at fault for the pause.
+    #[inline]
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.filters
+            .as_ref()
+            .is_some_and(|filters| self.waiting == super::Waiting::Read && filters.is_throttled())
+    }
+
+    /// Copies as much as possible without blocking, through the filters if there are any. Returns `Ready`
+    /// when the body is complete or has failed.
+    #[inline]
+    pub(crate) fn relay(
+        &mut self,
+        cx: &mut Context<'_>,
+        exchange: &mut Exchange,
+        (from, buffer): (&mut Link, &mut Buffer),
+        to: &mut Link,
+    ) -> Poll<Result<(), PumpError>> {
+        match self.filters {
+            None => self.poll(cx, from, buffer, to),
+            Some(_) => self.poll_filtered(cx, exchange, (from, buffer), to),
+        }
+    }
+
+    #[inline(never)]
+    fn poll_filtered(
+        &mut self,
+        cx: &mut Context<'_>,
+        exchange: &mut Exchange,
+        (link, buffer): (&mut Link, &mut Buffer),
+        to: &mut Link,
+    ) -> Poll<Result<(), PumpError>> {
+        let was_throttled = self.is_throttled();
+        let Some(mut filters) = self.filters.take() else { return Poll::Pending };
+        let FilteredBody { decoder, buffer: output } = &mut *filters;
+        let before = decoder.taken;
+        let polled = match decoder.error {
+            Some(error) => Poll::Ready(Err(error)),
+            None => self.poll(cx, &mut Source { decoder, link, buffer, exchange }, output, to),
+        };
+        if was_throttled || decoder.taken > before {
+            self.last_progress = clock::now();
+        }
+        self.taken = decoder.taken;
+        let polled = polled.map_err(|error| decoder.error.unwrap_or(error));
+        self.filters = Some(filters);
+        polled
+    }
+}

@@ -1,0 +1,174 @@
+//! Modules: features that are built outside the request path and registered in tables.
+//!
+//! A module is a [`Module`] value that lists its filters, actions, fetches, converters, services, runtime
+//! API commands, metrics and background task. [`register!`](crate::register) adds it to the program at link
+//! time. The parser, the compiler, `lb -vv`, `lb -dK` and the runtime API's `help` all read these tables.
+//! docs/modules.md has a complete example.
+
+mod command;
+mod metric;
+mod syntax;
+mod task;
+
+pub use crate::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error as ActionError, act, action};
+pub use command::{CommandOutput, CommandSpec};
+#[doc(hidden)]
+pub use inventory;
+pub use metric::{Metric, Reading};
+pub use task::{Host, LocalFuture, Task, TaskSpec};
+
+use crate::filter::Filter;
+use crate::plan::{Context, Plan};
+use crate::privileged::Grants;
+use crate::sample::converter::ConverterSpec;
+use crate::sample::fetch::FetchSpec;
+use crate::service::Service;
+use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::model::{Place, Proxy};
+use std::any::Any;
+use std::sync::{Arc, LazyLock};
+
+/// The tables of one module. Complete the value with `..Module::EMPTY`, because later versions add fields.
+pub struct Module {
+    /// Name of the module, as `lb -vv` lists it.
+    pub name: &'static str,
+    /// Filters, for `filter NAME` lines.
+    pub filters: &'static [FilterSpec],
+    /// Rule actions. One that is not part of HAProxy's language receives its arguments as text.
+    pub actions: &'static [ActionSpec],
+    /// Sample fetches. One that is not part of HAProxy's language takes up to five text arguments.
+    pub fetches: &'static [FetchSpec],
+    /// Converters, with the same arguments as fetches.
+    pub converters: &'static [ConverterSpec],
+    /// Services, for `http-request use-service NAME`.
+    pub services: &'static [ServiceSpec],
+    /// Runtime API commands.
+    pub commands: &'static [CommandSpec],
+    /// Builds the module's state for a configuration, before any proxy is compiled. A reload may still fail
+    /// afterwards, so this must not modify the previous state. Errors are recorded in the context.
+    pub compile: Option<fn(&mut Context<'_>, &Setup<'_>) -> State>,
+    /// Returns the module's Prometheus metrics.
+    pub metrics: Option<fn(&Plan) -> Vec<Metric>>,
+    /// Work that runs on the control thread.
+    pub task: Option<TaskSpec>,
+    /// Sections of the parser's language that the module implements.
+    #[doc(hidden)]
+    pub sections: &'static [&'static str],
+    /// Keywords of the parser's language that the module implements, by section.
+    #[doc(hidden)]
+    pub keywords: &'static [(&'static str, &'static [&'static str])],
+    /// Adds the files that the module accesses after privileges are dropped.
+    #[doc(hidden)]
+    pub grants: Option<fn(&Plan, &mut Grants)>,
+}
+
+impl Module {
+    /// A module with empty tables.
+    pub const EMPTY: Self = Self {
+        name: "",
+        filters: &[],
+        actions: &[],
+        fetches: &[],
+        converters: &[],
+        services: &[],
+        commands: &[],
+        compile: None,
+        metrics: None,
+        task: None,
+        sections: &[],
+        keywords: &[],
+        grants: None,
+    };
+}
+
+/// Definition of a filter.
+pub struct FilterSpec {
+    /// The word after `filter`.
+    pub name: &'static str,
+    /// Label under which `lb -vv` lists the filter, such as `COMP`.
+    pub label: &'static str,
+    /// Compiles a line. Returns `None` if the line needs no filter or an error was recorded in the context.
+    pub build: fn(&FilterLine<'_>, &mut Context<'_>) -> Option<Box<dyn Filter>>,
+    /// Returns whether a proxy needs the filter without a `filter` line. It then runs last.
+    pub is_implied: Option<fn(&Proxy) -> bool>,
+}
+
+/// A `filter` line.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct FilterLine<'a> {
+    /// The words after the filter's name.
+    pub args: &'a [String],
+    /// Location of the line, or of the section if the filter is implied.
+    pub place: &'a Place,
+}
+
+/// Definition of a service.
+pub struct ServiceSpec {
+    /// The word after `use-service`.
+    pub name: &'static str,
+    /// Creates the service for one rule, or returns an error message.
+    pub build: fn(&mut Context<'_>) -> Result<Arc<dyn Service>, String>,
+}
+
+/// Inputs for compiling a module's state.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Setup<'a> {
+    /// During a reload, the running configuration, from whose [`Plan::modules`] state can be carried over.
+    pub previous: Option<&'a Plan>,
+    /// Access to the files that the configuration names, which also works after `chroot`.
+    pub world: &'a dyn World,
+    /// Number of traffic threads.
+    pub threads: usize,
+}
+
+/// A module's state for one configuration.
+pub type State = Arc<dyn Any + Send + Sync>;
+
+/// The states of all modules for one configuration. Each module finds its own by type.
+#[derive(Clone, Debug, Default)]
+pub struct States(pub(crate) Vec<State>);
+
+impl States {
+    /// Returns the state of type `T`.
+    pub fn get<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.0.iter().find_map(|state| Arc::clone(state).downcast().ok())
+    }
+}
+
+/// Link-time record of a module; see [`register!`](crate::register).
+#[doc(hidden)]
+pub struct Registration(pub &'static Module);
+
+inventory::collect!(Registration);
+
+/// Adds the given `static` [`Module`]s to the program.
+#[macro_export]
+macro_rules! register {
+    ($($module:path),+ $(,)?) => {
+        $($crate::module::inventory::submit! { $crate::module::Registration(&$module) })+
+    };
+}
+
+/// Returns the registered modules, sorted by name.
+pub fn all() -> &'static [&'static Module] {
+    static ALL: LazyLock<Vec<&Module>> = LazyLock::new(|| {
+        let mut all: Vec<&Module> = inventory::iter::<Registration>().map(|entry| entry.0).collect();
+        all.sort_by_key(|module| module.name);
+        all
+    });
+    &ALL
+}
+
+/// Returns the entries of one table of all modules.
+pub fn rows<T: 'static>(table: fn(&Module) -> &'static [T]) -> impl Iterator<Item = &'static T> {
+    all().iter().flat_map(move |module| table(module))
+}
+
+/// Returns whether a module implements the keyword `name` of `section`.
+pub(crate) fn implements(section: &str, name: &str) -> bool {
+    let filter = name.strip_prefix("filter ").filter(|_| section == "proxy");
+    rows(|module| module.keywords).any(|(of, names)| *of == section && names.contains(&name))
+        || filter.is_some_and(|name| rows(|module| module.filters).any(|spec| spec.name == name))
+}

@@ -1,0 +1,42 @@
+//! Declares the modules' keywords to the parser, which adds those that HAProxy's language lacks.
+
+use super::rows;
+use crate::sample::Type;
+use crate::sample::converter::Output;
+use haproxy_cfg_parser::extension::{Provider, Word};
+use haproxy_cfg_parser::tables::{self, Ruleset};
+
+inventory::submit! { Provider(words) }
+
+fn words() -> Vec<Word> {
+    let mut words: Vec<Word> = rows(|module| module.filters).map(|spec| Word::Filter(spec.name)).collect();
+    for spec in rows(|module| module.actions) {
+        let is_allowed =
+            |ruleset: &Ruleset| spec.kinds.iter().any(|kind| kind.keyword() == ruleset.keyword());
+        words.extend(
+            Ruleset::ALL.into_iter().filter(is_allowed).map(|ruleset| Word::Action(spec.name, ruleset)),
+        );
+    }
+    words.extend(
+        rows(|module| module.fetches).map(|spec| Word::Fetch(spec.name, signature_type(spec.output))),
+    );
+    words.extend(rows(|module| module.converters).map(|spec| Word::Converter {
+        name: spec.name,
+        input: signature_type(spec.input),
+        output: match spec.output {
+            Output::Is(output) => signature_type(output),
+            Output::Same => tables::Type::Any,
+        },
+    }));
+    words
+}
+
+fn signature_type(kind: Type) -> tables::Type {
+    match kind {
+        Type::Bool => tables::Type::Bool,
+        Type::Int => tables::Type::Sint,
+        Type::Str => tables::Type::Str,
+        Type::Bin => tables::Type::Bin,
+        _ => tables::Type::Any,
+    }
+}

@@ -1,0 +1,55 @@
+//! The interface through which the background tasks of modules change the running proxy.
+
+use crate::admin::{ActivePlan, Authority, COMMIT_TIMEOUT, Change, PatternEdit, Requester};
+use crate::compile::Plan;
+use crate::module::{Host, LocalFuture};
+use crate::tls::{Edit, Kind, Secret};
+use std::sync::Arc;
+use std::time::Instant;
+
+#[derive(Clone)]
+pub(super) struct EngineHost {
+    pub(super) stage: Arc<ActivePlan>,
+    pub(super) authority: Arc<dyn Authority>,
+}
+
+impl Host for EngineHost {
+    fn plan(&self) -> Arc<Plan> {
+        self.stage.plan()
+    }
+
+    fn with_plan(&self, change: &mut dyn FnMut(&Plan)) {
+        self.stage.with(change);
+    }
+
+    fn is_leader(&self) -> bool {
+        self.authority.speaks()
+    }
+
+    fn edit_map(
+        &self,
+        requester: &str,
+        map: String,
+        key: String,
+        value: Option<String>,
+    ) -> LocalFuture<Result<(), String>> {
+        let edit = match value {
+            Some(value) => PatternEdit::Add { version: None, entries: vec![(key, Some(value))] },
+            None => PatternEdit::Delete { key },
+        };
+        let (Self { stage, authority }, by) =
+            (self.clone(), Requester { socket: requester.into(), ..Requester::default() });
+        Box::pin(async move {
+            authority
+                .propose(&stage, Change::Patterns { list: map, edit }, &by, Instant::now() + COMMIT_TIMEOUT)
+                .await
+        })
+    }
+
+    fn replace_certificate(&self, name: String, pem: String) -> Result<(), String> {
+        let change = Change::Tls(Edit::Replace(name.clone(), Secret(pem)));
+        self.stage.with(|plan| change.apply(plan))?;
+        self.authority.spread(self.stage.plan().store.copies(&Edit::Commit(Kind::Certificate, name)));
+        Ok(())
+    }
+}

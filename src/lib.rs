@@ -1,0 +1,160 @@
+//! `lb`, a HAProxy-compatible load balancer: command line, process management and wiring. The proxy
+//! itself is in `lb-core`.
+//!
+//! This is a library so that a program can link further modules and then call [`main`]; see docs/modules.md.
+
+mod check;
+mod cli;
+mod cluster;
+mod condition;
+mod keywords;
+mod load;
+mod manual;
+mod message;
+mod modernise;
+mod objects;
+mod process;
+mod report;
+mod sys;
+mod trace;
+mod version;
+
+use cli::{Action, CliError, Options};
+use cluster::push::PushOutcome;
+use load::{Failure, HostWorld};
+use message::Messages;
+use std::io::Write;
+use std::process::ExitCode;
+use std::sync::Arc;
+use trace::Trace;
+
+#[global_allocator]
+static ALLOCATOR: sys::memory::Allocator = sys::memory::Allocator;
+
+/// Runs lb with the arguments of this process, and returns its exit code. Must be called before any thread is
+/// started, because lb may fork.
+pub fn main() -> ExitCode {
+    lb_core::clock::start();
+    let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    if let [first, rest @ ..] = words.as_slice()
+        && first == "cluster"
+    {
+        return ExitCode::from(cluster_command(rest));
+    }
+    let code = match cli::parse(words) {
+        Ok(options) => run_action(&Arc::new(options)),
+        Err(CliError::Usage) => show_usage(),
+        Err(CliError::Invalid(text)) => {
+            Messages::default().alert(&text);
+            1
+        }
+    };
+    ExitCode::from(code)
+}
+
+/// Runs an `lb cluster` subcommand, which needs no configuration to be loaded. Returns the exit
+/// code.
+fn cluster_command(words: &[String]) -> u8 {
+    if words.iter().any(|word| matches!(word.as_str(), "--help" | "-h")) || words == ["help"] {
+        show(if words.first().is_some_and(|verb| verb == "push") {
+            cluster::push::USAGE
+        } else {
+            cluster::keygen::USAGE
+        });
+        return 0;
+    }
+    if let [verb, words @ ..] = words
+        && verb == "push"
+    {
+        return push(words);
+    }
+    match cluster::keygen::command(words) {
+        Ok(text) => {
+            show(&text);
+            0
+        }
+        Err(text) => {
+            Messages::default().alert(&text);
+            1
+        }
+    }
+}
+
+/// Runs `lb cluster push`. Returns exit code 0 on success, 1 if the push was refused and 2 if its
+/// outcome is unknown.
+fn push(words: &[String]) -> u8 {
+    let (code, text) = match cluster::push::command(words) {
+        PushOutcome::Done(text) => {
+            show(&text);
+            return 0;
+        }
+        PushOutcome::Refused(text) => (1, text),
+        PushOutcome::Unknown(text) => (2, text),
+    };
+    Messages::default().write_raw(|| text.trim_end().to_owned() + "\n");
+    code
+}
+
+fn run_action(options: &Arc<Options>) -> u8 {
+    let messages = Arc::new(Messages::new(options.is_quiet(), options.diagnostic));
+    match &options.action {
+        Action::Version(form) => show(&version::text(*form)),
+        Action::MemoryHelp => show(
+            "-dM and its options control HAProxy's memory pools. lb has no such pools and ignores them.\n",
+        ),
+        Action::Print(page) => show(&page.text()),
+        Action::Condition(text) => return condition::evaluate(text, &HostWorld::new(options), &messages),
+        Action::Modernise => return modernise::print(options, &messages),
+        Action::Check | Action::Run => return load_and_run(options, &messages),
+    }
+    0
+}
+
+fn load_and_run(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
+    if options.memory_mib.is_some() {
+        process::limits::start_without_reserve();
+    }
+    let all = (options.debug || options.verbose).then_some(Trace::ALL);
+    if let Some(trace) = options.trace.or(all) {
+        trace.start();
+    }
+    let loaded = match load::load(options, messages) {
+        Ok(loaded) => loaded,
+        Err(Failure::NoFiles) => return show_usage(),
+        Err(failure) if options.action == Action::Check => {
+            return check::report_failure(&failure, options, messages);
+        }
+        Err(failure) => {
+            messages.alert(failure.text());
+            return 1;
+        }
+    };
+    if let Some(classes) = &options.keywords {
+        show(&keywords::list(classes));
+    }
+    if options.list_objects {
+        show(&objects::list());
+    }
+    match options.action {
+        Action::Check => {
+            let code = check::report_loaded(&loaded, options, messages);
+            // Skip the destructors: the process is about to exit, and freeing a large compiled
+            // configuration would add noticeably to its run time.
+            std::mem::forget(loaded);
+            code
+        }
+        _ => process::run(options, loaded, messages),
+    }
+}
+
+fn show_usage() -> u8 {
+    show(&version::text(cli::VersionForm::Plain));
+    let name = std::env::args().next().unwrap_or_else(|| "lb".to_owned());
+    let _ = std::io::stderr().lock().write_all(cli::usage(&name).as_bytes()); // a write error cannot be reported anywhere
+    1
+}
+
+/// Writes to standard output.
+fn show(text: &str) {
+    let _ = std::io::stdout().lock().write_all(text.as_bytes()); // a write error cannot be reported anywhere
+}

@@ -1,0 +1,47 @@
+//! Request bodies that were only partly forwarded must never be read as further requests.
+
+use super::{connect, round_trip};
+use crate::support::message::{Message, response};
+use crate::support::origin::Origin;
+use crate::support::site::Site;
+use lb_harness::loopback;
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+const SMUGGLED: &str = "GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n";
+
+#[test]
+fn connection_closes_after_an_error_within_the_body() {
+    let listener = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n http-request return status 200 if METH_GET\n server s {}",
+        listener.local_addr().unwrap()
+    ));
+    let mut client = connect(site.at[0]);
+    client.get_mut().write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 8\r\n\r\nabcd").unwrap();
+    let (mut server, mut received) = (listener.accept().unwrap().0, Vec::new());
+    while !received.ends_with(b"abcd") {
+        let mut byte = [0];
+        server.read_exact(&mut byte).unwrap();
+        received.extend(byte);
+    }
+    drop(server);
+    assert_eq!(Message::read(&mut client, false).unwrap().status, 502);
+    // Draining the whole declared length again would end four bytes into the next request.
+    assert_eq!(round_trip(&mut client, format!("efghPOST{SMUGGLED}").as_bytes()), None);
+}
+
+#[test]
+fn body_is_discarded_when_a_retry_finds_no_server() {
+    let origin = Origin::start(|_| response(503, "", ""));
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n option http-buffer-request\n retries 1\n retry-on 503\n option redispatch 1\n \
+         balance roundrobin\n http-request return status 200 if METH_GET\n server a {}\n server dead <1>",
+        origin.address
+    ));
+    let mut client = connect(site.at[0]);
+    assert_eq!(round_trip(&mut client, &super::post("/", SMUGGLED)).unwrap().status, 503);
+    assert_eq!(origin.requests("/").len(), 1);
+    let next = round_trip(&mut client, b"DELETE / HTTP/1.1\r\nhost: a\r\n\r\n");
+    assert_eq!(next.map(|response| response.status), Some(503));
+}

@@ -1,0 +1,37 @@
+//! Actions that suspend the rules.
+
+use super::connect;
+use crate::support::client::Connection;
+use crate::support::message::response;
+use crate::support::origin::Origin;
+use crate::support::site::Site;
+use crate::support::wait_until;
+use std::io::Write;
+
+#[test]
+fn disconnect_ends_a_pause() {
+    let site = Site::running(
+        "frontend f\n bind <0>\n option abortonclose\n http-request pause 1h\n http-request return",
+    );
+    let mut client = connect(site.at[0]);
+    client.get_mut().write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    wait_until("the request", || site.stat("f", "FRONTEND", "req_tot") == "1");
+    drop(client);
+    wait_until("the end of the session", || site.stat("f", "FRONTEND", "scur") == "0");
+}
+
+#[test]
+fn do_resolve_suspends_content_rules_in_tcp_mode() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    // The name server never answers. Its lookup fails, and the rules after it must still run.
+    let site = Site::running(&format!(
+        "resolvers dns\n nameserver a <3>\n timeout retry 100ms\n resolve_retries 1\n\
+         listen open\n mode tcp\n bind <0>\n tcp-request content do-resolve(txn.ip,dns) str(a.test)\n server s {0}\n\
+         listen closed\n mode tcp\n bind <1>\n tcp-request content do-resolve(txn.ip,dns) str(a.test)\n \
+         tcp-request content reject unless {{ var(txn.ip) -m found }}\n server s {0}",
+        origin.address
+    ));
+    let status =
+        |to| Connection::open(to, false, None).unwrap().get("/", &[]).map(|response| response.status);
+    assert_eq!((status(site.at[0]), status(site.at[1])), (Some(200), None));
+}
