@@ -44,7 +44,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "listen stats::page stats::prometheus",
             "admin extension",
             "compile modules",
-            "stats activity ocsp_update",
+            "stats activity ocsp_update tasks",
             "sys",
         ],
     ),
@@ -54,8 +54,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "testing change",
             "compile",
             // Layer of the modules that run as tasks and perform network I/O.
-            "http::client http::exchange http::multiplex http::private http::relay tcp arrival \
-             check::driver check::script::run resolve::run log::deliver mail::deliver peers::run",
+            "http::client http::exchange http::multiplex http::private http::relay tcp arrival",
             // These modules implement the configuration's directives, rules and sample fetches. They depend
             // on each other, so they share one layer.
             "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail plan table peers http http_client filter module",

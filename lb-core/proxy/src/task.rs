@@ -9,14 +9,14 @@ use std::pin::Pin;
 use tokio::task::JoinHandle;
 
 /// Boxes a future for [`tokio::spawn`] or a `JoinSet`.
-pub(crate) fn boxed(
-    future: impl Future<Output = ()> + Send + 'static,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+#[doc(hidden)]
+pub fn boxed(future: impl Future<Output = ()> + Send + 'static) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(future)
 }
 
 /// Boxes a future for `spawn_local`.
-pub(crate) fn boxed_local(future: impl Future<Output = ()> + 'static) -> Pin<Box<dyn Future<Output = ()>>> {
+#[doc(hidden)]
+pub fn boxed_local(future: impl Future<Output = ()> + 'static) -> Pin<Box<dyn Future<Output = ()>>> {
     Box::pin(future)
 }
 

@@ -8,15 +8,14 @@ use super::host::EngineHost;
 use super::{Mailboxes, Phase, Shared, Yielding};
 use crate::admin::Change;
 use crate::check::ProbePolicy;
-use crate::check::driver::Drivers;
 use crate::compile::Plan;
 use crate::listen::{self, ListenerProber};
-use crate::log::deliver::Outlets;
-use crate::mail::deliver;
 use crate::module::{self, Task, TaskSpec};
 use crate::ocsp_update;
-use crate::peers::run as peers;
 use crate::resolve::Resolvers;
+use crate::tasks::checks::Drivers;
+use crate::tasks::rings::Outlets;
+use crate::tasks::{dns, mail, peers};
 use crate::tls::Edit;
 use std::convert::Infallible;
 use std::io;
@@ -159,7 +158,7 @@ impl ControlThread {
                 .load()
                 .iter()
                 .filter_map(|backend| backend.announcer.mailbox.as_ref())
-                .for_each(deliver::drive);
+                .for_each(mail::drive);
             drop((plan, yielding));
             tokio::select! {
                 // Handle a pending reload before shutdown: the new configuration may already have served
@@ -253,7 +252,7 @@ impl ResolverTasks {
         self.0 = plan.resolvers.iter().map(Arc::downgrade).collect();
         for section in &plan.resolvers {
             section.serve(plan.backends.load().to_vec());
-            if let Some(task) = section.task() {
+            if let Some(task) = dns::task(section) {
                 crate::task::spawn_local(task);
             }
         }

@@ -34,7 +34,8 @@ pub struct External {
 
 impl External {
     /// Runs the program once. Exit code 0 means that the server is healthy.
-    pub(super) async fn run(&self, server: &Arc<Server>, backend: &Backend, inter: Duration) -> Report {
+    #[doc(hidden)]
+    pub async fn run(&self, server: &Arc<Server>, backend: &Backend, inter: Duration) -> Report {
         let started = Instant::now();
         let timeouts = &backend.timeouts;
         let limit = match (timeouts.check, timeouts.connect) {

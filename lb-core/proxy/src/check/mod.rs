@@ -1,24 +1,23 @@
 //! Health checks and agent checks, and their effect on server state.
 //!
 //! The rise/fall counter ([`Health`]), the check intervals ([`Pace`]), the reactions to traffic errors
-//! ([`observe`]) and response parsing perform no I/O. The `driver` module runs the checks on the control
+//! ([`observe`]) and response parsing perform no I/O. lb-core runs the checks on the control
 //! thread, a background thread that carries no client traffic.
 //!
 //! Each result passes through the `ProbePolicy` trait, which lets a cluster decide which node runs a check
 //! and whether its result counts. `Server::turn` then changes the server's state, reports the change and
 //! redistributes queued requests.
 
-mod agent;
 mod announce;
-#[doc(hidden)]
-pub mod driver;
 mod external;
 mod health;
 pub mod observe;
-mod pace;
+#[doc(hidden)]
+pub mod pace;
 mod policy;
 mod probe;
-mod script;
+#[doc(hidden)]
+pub mod script;
 mod status;
 #[doc(hidden)]
 pub mod status_text;
@@ -121,7 +120,8 @@ pub struct Settings {
 
 impl Settings {
     /// Creates a dummy exchange for evaluating expressions without a client.
-    pub(crate) fn exchange(&self) -> Box<Exchange> {
+    #[doc(hidden)]
+    pub fn exchange(&self) -> Box<Exchange> {
         let (frontend, listener) = &self.side;
         let (now, wall) = (Instant::now(), SystemTime::now());
         let session = Session {

@@ -41,7 +41,8 @@ pub struct Probe {
     /// Failure detected in live traffic (`observe`) that the check task has not processed yet.
     observed: Mutex<Option<Report>>,
     /// Wakes the check task.
-    pub(crate) wakeup: Notify,
+    #[doc(hidden)]
+    pub wakeup: Notify,
     /// Due time of the next check, once scheduled.
     due: Mutex<Option<Instant>>,
     last: Mutex<Last>,
@@ -137,17 +138,20 @@ impl Probe {
     }
 
     /// Clears a pending `wake` request and returns whether it was set.
-    pub(crate) fn take_wake_request(&self, wake: Wake) -> bool {
+    #[doc(hidden)]
+    pub fn take_wake_request(&self, wake: Wake) -> bool {
         self.wake_requests.fetch_and(!(wake as u8), Relaxed) & wake as u8 != 0
     }
 
     /// Sets whether results are shared with other nodes.
-    pub(crate) fn set_shared(&self, shared: bool) {
+    #[doc(hidden)]
+    pub fn set_shared(&self, shared: bool) {
         self.shared.store(shared, Relaxed);
     }
 
     /// Takes the failure detected in live traffic (`observe`), if one is waiting to be processed.
-    pub(crate) fn take_observed(&self) -> Option<Report> {
+    #[doc(hidden)]
+    pub fn take_observed(&self) -> Option<Report> {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
@@ -164,11 +168,13 @@ impl Probe {
     }
 
     /// Returns when the next check is due.
-    pub(crate) fn due(&self) -> Option<Instant> {
+    #[doc(hidden)]
+    pub fn due(&self) -> Option<Instant> {
         *self.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn set_due(&self, due: Instant) {
+    #[doc(hidden)]
+    pub fn set_due(&self, due: Instant) {
         *self.due.lock().unwrap_or_else(PoisonError::into_inner) = Some(due);
     }
 

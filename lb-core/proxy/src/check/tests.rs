@@ -1,17 +1,11 @@
 #![allow(clippy::unwrap_used)]
 
-use super::driver::Drivers;
-use super::{CheckContext, Event, ProbePolicy, Report, Status, Wake};
+use super::{Event, Report, Status, Wake};
 use crate::clock;
-use crate::compile::Plan;
 use crate::server::testing::servers;
 use crate::server::{Operational, Server};
-use crate::testing::plan;
 use haproxy_cfg_parser::model::{Observe, OnError};
-use std::io::{Read, Write};
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -78,82 +72,4 @@ fn agreed_state_is_adopted_with_its_report() {
     assert!(!server.adopt(probe, Operational::Stopped, &Report::default()), "the state is unchanged");
     assert!(server.adopt(probe, Operational::Running, &Report::new(Status::L4Ok, "")));
     assert!(server.state() == Operational::Running && probe.last().health.is_full());
-}
-
-/// Policy that requests another check as soon as one ends, until `checks` have run.
-struct BackToBackPolicy {
-    checks: AtomicUsize,
-    /// For each health check: whether it counted towards `rise` or `fall`, and the server's health counter
-    /// afterwards.
-    found: Mutex<Vec<(bool, u32)>>,
-    done: tokio::sync::Notify,
-}
-
-impl ProbePolicy for BackToBackPolicy {
-    fn found(&self, asked: CheckContext<'_>, report: &Report) {
-        asked.server.checked(asked.probe, report);
-        self.found.lock().unwrap().push((!report.early, asked.probe.last().health.value()));
-        if self.checks.fetch_sub(1, Relaxed) > 1 {
-            asked.probe.ask(Wake::Now);
-        } else {
-            self.done.notify_one();
-        }
-    }
-}
-
-/// Runs `checks` back-to-back checks on one server whose counter starts at `health`.
-fn run_back_to_back(port: u16, health: u32, checks: usize) -> (Arc<Server>, Vec<(bool, u32)>) {
-    let text = format!("backend b\n server s 127.0.0.1:{port} check inter 1h rise 2 fall 3\n");
-    let plan = Arc::new(plan(&text, None).unwrap());
-    let server = Arc::clone(&plan.backends.load()[0].servers.load()[0]);
-    server.check.as_deref().unwrap().set_health(|counter| counter.set(health));
-    (server, run_checks(&plan, checks))
-}
-
-/// Runs `checks` checks on a plan's servers and returns the recorded results.
-fn run_checks(plan: &Arc<Plan>, checks: usize) -> Vec<(bool, u32)> {
-    let policy = Arc::new(BackToBackPolicy {
-        checks: AtomicUsize::new(checks),
-        found: Mutex::default(),
-        done: tokio::sync::Notify::new(),
-    });
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
-        let mut drivers = Drivers::new(Arc::clone(&policy) as Arc<dyn ProbePolicy>);
-        drivers.serve(plan);
-        policy.done.notified().await;
-    });
-    std::mem::take(&mut *policy.found.lock().unwrap())
-}
-
-#[test]
-fn agent_reply_is_applied_before_the_connection_closes() {
-    let agent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = agent.local_addr().unwrap().port();
-    let words = format!("weight 100 agent-check agent-port {port} agent-inter 1h");
-    let text = format!("backend b\n balance roundrobin\n server s 127.0.0.1:1 {words}\n");
-    let plan = Arc::new(plan(&text, None).unwrap());
-    let server = Arc::clone(&plan.backends.load()[0].servers.load()[0]);
-    let weight_at_the_end = std::thread::spawn(move || {
-        let (mut wire, _) = agent.accept().unwrap();
-        wire.write_all(b"75%\n").unwrap();
-        let _ = wire.read(&mut [0]);
-        server.weight.load(Relaxed)
-    });
-    run_checks(&plan, 1);
-    assert_eq!(weight_at_the_end.join().unwrap(), 75);
-}
-
-#[test]
-fn early_checks_do_not_count_towards_rise_or_fall() {
-    // A bound socket that is not listening reserves the port and refuses connections.
-    let refuses = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
-    refuses.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
-    let port = refuses.local_addr().unwrap().as_socket_ipv4().unwrap().port();
-    let (server, found) = run_back_to_back(port, 4, 5);
-    assert_eq!(found, [(true, 3), (false, 3), (false, 3), (false, 3), (false, 3)]);
-    assert_eq!(server.state(), Operational::Running, "only scheduled checks count towards `fall`");
-    refuses.listen(9).unwrap();
-    let (_, found) = run_back_to_back(port, 0, 3);
-    assert_eq!(found, [(true, 1), (false, 1), (false, 1)], "extra checks do not count towards `rise`");
 }

@@ -14,8 +14,9 @@ thread_local! {
 
 /// An HTTP/2 server connection with its I/O state.
 #[derive(Debug)]
-pub(crate) struct H2Io {
-    pub(crate) connection: Shared,
+#[doc(hidden)]
+pub struct H2Io {
+    pub connection: Shared,
     /// Bytes of an incomplete frame.
     partial: Vec<u8>,
     /// Whether writing has failed. The server may still have sent data to read.
@@ -23,12 +24,12 @@ pub(crate) struct H2Io {
 }
 
 impl H2Io {
-    pub(crate) fn new(connection: Shared) -> Self {
+    pub fn new(connection: Shared) -> Self {
         Self { connection, partial: Vec::new(), write_failed: false }
     }
 
     /// Writes the pending output to the socket.
-    pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut io) = self.connection.io() else { return Poll::Ready(()) };
         let mut connection = self.connection.lock();
         while !connection.pending().is_empty() {
@@ -51,7 +52,7 @@ impl H2Io {
     }
 
     /// Reads once and processes the complete frames. Returns `false` on EOF or error.
-    pub(crate) fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+    pub fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         READ_BUFFER.with_borrow_mut(|bytes| {
             bytes.resize(READ_SIZE, 0);
             let held = self.partial.len();

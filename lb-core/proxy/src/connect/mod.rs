@@ -15,13 +15,15 @@ mod transport;
 #[doc(hidden)]
 pub use crate::compat::connect::*;
 pub use failure::ConnectFailure;
-pub(crate) use h2_io::H2Io;
+#[doc(hidden)]
+pub use h2_io::H2Io;
 pub use http_version::HttpVersions;
 pub use lb_wire::connect::{ConnectError, Route, SocksFailure, dial, dial_briefly};
 pub use opening::open;
 #[doc(hidden)]
 pub use opening::{ConnectParams, Header};
-pub(crate) use opening::{OpenError, TlsParams};
+#[doc(hidden)]
+pub use opening::{OpenError, TlsParams};
 pub use proxy_header::proxy_header;
 pub(crate) use proxy_header::reuse_key;
 pub use reversed::{Attachment, ReverseConnections};

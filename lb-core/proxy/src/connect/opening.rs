@@ -28,13 +28,13 @@ pub enum Header {
 /// Parameters of the TLS handshake with a server.
 #[doc(hidden)]
 pub struct TlsParams<'a> {
-    pub(crate) connector: &'a Connector,
+    pub connector: &'a Connector,
     /// Server name for SNI.
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// ALPN protocols that override those of the `server` line.
-    pub(crate) protocols: Option<&'a Protocols>,
+    pub protocols: Option<&'a Protocols>,
     /// Whether the initial data may be sent as TLS early data.
-    pub(crate) allow_early_data: bool,
+    pub allow_early_data: bool,
 }
 
 /// Parameters for opening a server connection.
@@ -70,7 +70,7 @@ impl From<OpenError> for ConnectError {
 
 impl<'a> ConnectParams<'a> {
     /// Describes a connection without a PROXY header or TLS.
-    pub(crate) fn plain(route: Route<'a>) -> Self {
+    pub fn plain(route: Route<'a>) -> Self {
         Self { route, header: Header::None, tls: None, brief: None }
     }
 

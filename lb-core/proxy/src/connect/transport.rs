@@ -63,7 +63,8 @@ impl TransportOptions {
     }
 
     /// Builds the route to `to` for a health check, via the SOCKS4 proxy if `through` is set.
-    pub(crate) fn check_route(&self, to: ServerAddress, through: bool) -> Route<'_> {
+    #[doc(hidden)]
+    pub fn check_route(&self, to: ServerAddress, through: bool) -> Route<'_> {
         let via = self.socks.as_ref().filter(|_| through);
         // Health checks do not use TCP Fast Open.
         Route { via, fast_open: false, ..self.plain(to) }

@@ -4,8 +4,6 @@ mod alias;
 mod builtin;
 mod captures;
 pub mod date;
-#[doc(hidden)]
-pub mod deliver;
 mod emit;
 mod encode;
 mod format;

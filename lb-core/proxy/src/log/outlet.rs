@@ -15,20 +15,29 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Outlet {
     /// Qualified name, as `<ring>/<server>`.
-    pub(super) name: String,
-    pub(super) ring: Arc<Ring>,
-    pub(super) address: ServerAddress,
-    pub(super) way: TransportOptions,
+    #[doc(hidden)]
+    pub name: String,
+    #[doc(hidden)]
+    pub ring: Arc<Ring>,
+    #[doc(hidden)]
+    pub address: ServerAddress,
+    #[doc(hidden)]
+    pub way: TransportOptions,
     /// TLS server name (`sni`).
-    pub(super) sni: Option<String>,
+    #[doc(hidden)]
+    pub sni: Option<String>,
     /// Fingerprint of the `server` line's connection options.
     options_fingerprint: u64,
     /// Whether to use `log-proto octet-count` (RFC 6587 3.4.1) instead of newline framing (3.4.2).
-    pub(super) octet_count: bool,
-    pub(super) connect_timeout: Option<Duration>,
-    pub(super) server_timeout: Option<Duration>,
+    #[doc(hidden)]
+    pub octet_count: bool,
+    #[doc(hidden)]
+    pub connect_timeout: Option<Duration>,
+    #[doc(hidden)]
+    pub server_timeout: Option<Duration>,
     /// Ring offset of the first byte not yet sent to this server.
-    pub(super) offset: Arc<AtomicU64>,
+    #[doc(hidden)]
+    pub offset: Arc<AtomicU64>,
 }
 
 /// Callback that compiles a ring server's transport options and SNI name.

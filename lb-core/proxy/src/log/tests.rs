@@ -88,7 +88,7 @@ fn timers_add_up() {
     assert_eq!(text, "1/1/2/5/0 70 70");
 }
 
-/// Benchmark, too noisy for shared machines. Run it with `./tests/run --release -p lb-core --lib
+/// Benchmark, too noisy for shared machines. Run it with `./tests/run --release -p lb-proxy --lib
 /// --ignored --nocapture httplog_cost`.
 #[test]
 #[ignore = "prints a measurement"]

@@ -4,7 +4,8 @@ use haproxy_cfg_parser::model::Global;
 use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Families {
+#[doc(hidden)]
+pub enum Families {
     Both,
     Ipv4,
     Ipv6,
@@ -20,7 +21,7 @@ impl Families {
         }
     }
 
-    pub(crate) fn accepts(self, ip: IpAddr) -> bool {
+    pub fn accepts(self, ip: IpAddr) -> bool {
         self != if ip.is_ipv4() { Self::Ipv6 } else { Self::Ipv4 }
     }
 }

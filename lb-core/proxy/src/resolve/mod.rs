@@ -1,30 +1,17 @@
 //! Runtime DNS resolution of server names (manual 5.3).
 //!
-//! [`resolution`] schedules queries and retries, [`cache`] merges each response with earlier ones, and
-//! [`assign`] assigns records to servers. These three use no sockets or clocks. [`run`] is the task
-//! that sends the queries, one per `resolvers` section, and [`follow`] applies the results to
-//! servers.
-//!
-//! hickory-proto encodes and decodes the messages. hickory-resolver is not used, because its cache
-//! and retries would hide the timers and counters that HAProxy exposes to operators. Against
-//! spoofing, each name server has a connected socket, query IDs are unpredictable, and a response
-//! must repeat the question.
+//! This module holds the sections and their counters. lb-core runs the task that sends the queries.
 
-mod assign;
-mod cache;
 mod families;
-mod follow;
 mod init_addr;
-mod message;
-mod resolution;
-mod run;
 
-pub(crate) use families::Families;
+#[doc(hidden)]
+pub use families::Families;
 pub use init_addr::METHODS;
 pub(crate) use init_addr::{InitialAddress, initial_address, is_service};
-pub use message::Question;
 
 use crate::proxy::Backend;
+use crate::server::{Server, admin};
 use haproxy_cfg_parser::model;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::AtomicU64;
@@ -76,11 +63,14 @@ pub struct Resolvers {
     pub config: Arc<model::Resolvers>,
     /// The section's name servers and their counters.
     pub nameservers: Arc<[Nameserver]>,
-    pub(crate) families: Families,
+    #[doc(hidden)]
+    pub families: Families,
     requests: mpsc::Sender<Request>,
-    incoming: Mutex<Option<mpsc::Receiver<Request>>>,
+    #[doc(hidden)]
+    pub incoming: Mutex<Option<mpsc::Receiver<Request>>>,
     /// Backends whose servers may use this section.
-    backends: watch::Sender<Vec<Arc<Backend>>>,
+    #[doc(hidden)]
+    pub backends: watch::Sender<Vec<Arc<Backend>>>,
 }
 
 /// Maximum number of pending requests from rules and runtime API commands.
@@ -146,10 +136,10 @@ impl Resolvers {
 
     /// Changes the host name that is resolved for a server, like [`Self::follow`], but stores the new host
     /// name before returning, so that the next runtime API command sees it.
-    pub(crate) fn rename(&self, backend: String, server: &Arc<crate::server::Server>, name: &str) -> bool {
+    pub(crate) fn rename(&self, backend: String, server: &Arc<Server>, name: &str) -> bool {
         let Ok(permit) = self.requests.try_reserve() else { return false };
-        let name = message::canonical(name);
-        follow::rename(server, Some(&name));
+        let name = canonical(name);
+        set_hostname(server, Some(&name));
         permit.send(Request::Follow { backend, server: server.name.clone(), name, is_renamed: true });
         true
     }
@@ -157,7 +147,8 @@ impl Resolvers {
 
 /// A request to a section's resolver task.
 #[derive(Debug)]
-pub(crate) enum Request {
+#[doc(hidden)]
+pub enum Request {
     LookUp { name: String, lookup: Lookup, reply: oneshot::Sender<IpAddr> },
     Addresses { name: String, lookup: Lookup, reply: oneshot::Sender<Vec<IpAddr>> },
     Follow { backend: String, server: String, name: String, is_renamed: bool },
@@ -216,6 +207,34 @@ impl Counters {
             ("outdated", &self.outdated),
         ]
     }
+}
+
+/// DNS query type. The discriminants are the record type numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Question {
+    /// IPv4 addresses.
+    A = 1,
+    /// IPv6 addresses.
+    Aaaa = 28,
+    /// Service locations.
+    Srv = 33,
+}
+
+/// Normalises a name for queries and comparisons: lower case, without a trailing dot.
+#[doc(hidden)]
+pub fn canonical(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+/// Sets a server's host name and returns whether it changed.
+#[doc(hidden)]
+pub fn set_hostname(server: &Arc<Server>, name: Option<&str>) -> bool {
+    if server.hostname().as_deref().map(String::as_str) == name {
+        return false;
+    }
+    server.set_hostname(name.map(str::to_owned));
+    server.set_admin(admin::HOSTNAME, 0);
+    true
 }
 
 #[cfg(test)]

@@ -67,7 +67,8 @@ impl Server {
     }
 
     /// Sets the host name that the address is resolved from.
-    pub(crate) fn set_hostname(&self, name: Option<String>) {
+    #[doc(hidden)]
+    pub fn set_hostname(&self, name: Option<String>) {
         self.hostname.store(name.map(Arc::new));
     }
 

@@ -10,7 +10,8 @@ mod list;
 pub mod persistence;
 mod pool_state;
 pub mod queue;
-pub(crate) mod report;
+#[doc(hidden)]
+pub mod report;
 pub mod slowstart;
 mod state;
 #[doc(hidden)]

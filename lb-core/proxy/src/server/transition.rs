@@ -79,7 +79,8 @@ impl Server {
 
     /// Like [`Server::set_admin`], with a `cause` to log on entering maintenance, such as
     /// `" (DNS NX status)"`.
-    pub(crate) fn set_admin_for(self: &Arc<Self>, set: u8, clear: u8, cause: &str) -> bool {
+    #[doc(hidden)]
+    pub fn set_admin_for(self: &Arc<Self>, set: u8, clear: u8, cause: &str) -> bool {
         let turning = self.lock_state();
         let from = self.admin.load(Relaxed);
         let to = from & !clear | set;

@@ -40,7 +40,8 @@ impl Journal {
 
 impl Table {
     /// Returns the entries changed locally since the previous call.
-    pub(crate) fn changes(&self) -> Vec<Arc<Entry>> {
+    #[doc(hidden)]
+    pub fn changes(&self) -> Vec<Arc<Entry>> {
         let Some(journal) = &self.journal else { return Vec::new() };
         let changed = std::mem::take(&mut *journal.changed.lock().unwrap_or_else(PoisonError::into_inner));
         // Clear each entry's `is_journaled` flag, so that a later change queues the entry again.

@@ -17,7 +17,8 @@ mod shard;
 mod tests;
 mod tracker;
 mod values;
-pub(crate) mod wire;
+#[doc(hidden)]
+pub mod wire;
 
 #[doc(hidden)]
 pub use crate::compat::table::*;
@@ -119,7 +120,8 @@ impl Entry {
     }
 
     /// Returns whether the entry has been removed from the table.
-    pub(crate) fn is_removed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_removed(&self) -> bool {
         self.removed.load(Relaxed)
     }
 

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Writes `value` as a variable-length integer of HAProxy's peers protocol. A value below 240 takes one
 /// byte. For larger values, the first byte carries 4 bits and each following byte 7.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+#[doc(hidden)]
+pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     if value < 0xf0 {
         out.push(value as u8);
         return;
@@ -23,7 +24,8 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
 }
 
 /// Reads a varint and advances `bytes`. Returns `None` if it is truncated or too long.
-pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+#[doc(hidden)]
+pub fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let (first, mut rest) = bytes.split_first()?;
     let mut value = u64::from(*first);
     if value >= 0xf0 {
@@ -53,7 +55,8 @@ pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a 
 }
 
 /// Reads a big-endian `u32` and advances `bytes`.
-pub(crate) fn take_u32(bytes: &mut &[u8]) -> Option<u32> {
+#[doc(hidden)]
+pub fn take_u32(bytes: &mut &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(take_bytes(bytes, 4)?.try_into().ok()?))
 }
 
@@ -62,7 +65,8 @@ const KEY_TYPES: [(u64, KeyType); 5] =
     [(2, KeyType::Integer), (4, KeyType::Ip), (5, KeyType::Ipv6), (6, KeyType::String), (7, KeyType::Binary)];
 
 /// Size of the dictionary of strings that a peer can refer to by ID.
-pub(crate) const DICTIONARY_SIZE: usize = 128;
+#[doc(hidden)]
+pub const DICTIONARY_SIZE: usize = 128;
 
 /// A data type in a peer's table, with its array length and rate period.
 #[derive(Clone, Copy, Debug)]
@@ -74,11 +78,12 @@ pub(super) struct RemoteColumn {
 
 /// A table definition received from a peer.
 #[derive(Debug)]
-pub(crate) struct Definition {
+#[doc(hidden)]
+pub struct Definition {
     /// The peer's ID for the table.
-    pub(crate) id: u64,
+    pub id: u64,
     /// Table name as used in the peers protocol.
-    pub(crate) name: String,
+    pub name: String,
     key: KeyType,
     length: usize,
     columns: Vec<RemoteColumn>,
@@ -86,7 +91,7 @@ pub(crate) struct Definition {
 
 impl Definition {
     /// Parses a table definition. Returns `None` if it is malformed or uses unknown data types.
-    pub(crate) fn parse(mut bytes: &[u8]) -> Option<Self> {
+    pub fn parse(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
         let id = take_varint(bytes)?;
         let length = usize::try_from(take_varint(bytes)?).ok()?;
@@ -150,12 +155,14 @@ impl RemoteColumn {
 impl Table {
     /// Returns the table's name in the peers protocol. It starts with a slash if the table is
     /// declared in a `peers` section.
-    pub(crate) fn wire_name(&self) -> &str {
+    #[doc(hidden)]
+    pub fn wire_name(&self) -> &str {
         self.spec.name.find('/').and_then(|at| self.spec.name.get(at..)).unwrap_or(&self.spec.name)
     }
 
     /// Encodes the table's definition under the local ID `id`.
-    pub(crate) fn encode_definition(&self, id: u64, out: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn encode_definition(&self, id: u64, out: &mut Vec<u8>) {
         let name = self.wire_name();
         put_varint(out, id);
         put_varint(out, name.len() as u64);
@@ -181,7 +188,8 @@ impl Table {
     }
 
     /// Encodes an entry's key and values.
-    pub(crate) fn encode_entry(&self, entry: &Entry, out: &mut Vec<u8>) {
+    #[doc(hidden)]
+    pub fn encode_entry(&self, entry: &Entry, out: &mut Vec<u8>) {
         self.encode_locked_entry(entry, &entry.words(), out);
     }
 
@@ -223,7 +231,8 @@ impl Table {
 
     /// Applies a peer's entry update. `left` is the entry's remaining lifetime in milliseconds, and
     /// `strings` the peer's string dictionary. Returns `None` if the update is malformed.
-    pub(crate) fn apply_peer_update(
+    #[doc(hidden)]
+    pub fn apply_peer_update(
         self: &Arc<Self>,
         theirs: &Definition,
         left: Option<u32>,

@@ -11,7 +11,8 @@ use memchr::memmem;
 
 /// Result of evaluating an `expect` step.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+#[doc(hidden)]
+pub enum Verdict {
     /// More bytes are needed.
     Wait,
     /// The expectation holds; continue with the next step.
@@ -21,15 +22,16 @@ pub(super) enum Verdict {
 }
 
 /// The received data and the context for evaluating an `expect` step.
-pub(super) struct ExpectInput<'a> {
+#[doc(hidden)]
+pub struct ExpectInput<'a> {
     /// The bytes received so far.
-    pub(super) input: &'a [u8],
+    pub input: &'a [u8],
     /// Whether the response is complete, so that no more bytes will arrive.
-    pub(super) is_complete: bool,
+    pub is_complete: bool,
     /// Status code, for an HTTP response.
-    pub(super) code: i32,
+    pub code: i32,
     /// Context for formats and expressions; `None` if the script has none.
-    pub(super) exchange: Option<&'a Exchange>,
+    pub exchange: Option<&'a Exchange>,
 }
 
 /// Details of a failed expectation.
@@ -48,7 +50,8 @@ impl Mismatch {
 
 impl Script {
     /// Evaluates an `expect` step against raw response bytes.
-    pub(super) fn evaluate(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
+    #[doc(hidden)]
+    pub fn evaluate(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
         if let ExpectPattern::Protocol(read) = &expect.pattern {
             if !view.is_complete && view.input.len() < expect.min_recv.unwrap_or(1) {
                 return Verdict::Wait;
@@ -120,7 +123,8 @@ impl Script {
 
     /// Evaluates an `expect` step against an HTTP response. `disable-on-404` applies only if the
     /// server `was_up`.
-    pub(super) fn evaluate_http(
+    #[doc(hidden)]
+    pub fn evaluate_http(
         &self,
         step: &Step,
         expect: &Expect,
@@ -200,7 +204,8 @@ impl Script {
     }
 
     /// Returns the failure for an HTTP response with a malformed body.
-    pub(super) fn bad_body(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
+    #[doc(hidden)]
+    pub fn bad_body(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
         self.fail(step, expect, view, Mismatch { status: Status::L7Response, info: None, matched: false })
     }
 
@@ -253,7 +258,8 @@ impl Script {
     }
 
     /// Builds the success report for a script that ends with an `expect` step.
-    pub(super) fn passed(&self, expect: &Expect, view: &ExpectInput<'_>) -> Report {
+    #[doc(hidden)]
+    pub fn passed(&self, expect: &Expect, view: &ExpectInput<'_>) -> Report {
         let info = match &expect.on_success {
             Some(text) => text.of(view),
             None if self.is_tcp_check => b"(tcp-check)".to_vec(),
@@ -390,6 +396,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 }
 
 /// Decodes hexadecimal digits into bytes.
-pub(super) fn unhex(digits: &[u8]) -> Result<Vec<u8>, ()> {
+#[doc(hidden)]
+pub fn unhex(digits: &[u8]) -> Result<Vec<u8>, ()> {
     crate::sample::unhex(digits).ok_or(())
 }

@@ -10,7 +10,8 @@ use std::io;
 impl Script {
     /// Returns the failure report for an empty response from the server, or `None` if the `expect` rule
     /// should be matched against the empty data like any other response.
-    pub(super) fn empty_response(&self, step: &Step, expect: &Expect) -> Option<Report> {
+    #[doc(hidden)]
+    pub fn empty_response(&self, step: &Step, expect: &Expect) -> Option<Report> {
         match &expect.pattern {
             _ if self.http => Some(Report::new(Status::SocketError, "")),
             ExpectPattern::Protocol(_) => {
@@ -22,7 +23,8 @@ impl Script {
     }
 
     /// Returns the report for a failed connection attempt.
-    pub(super) fn not_connected(&self, step: &Step, error: ConnectError) -> Report {
+    #[doc(hidden)]
+    pub fn not_connected(&self, step: &Step, error: ConnectError) -> Report {
         let (status, mut text) = match error {
             ConnectError::Timeout => (Status::L4Timeout, Vec::new()),
             ConnectError::Refused(error) => (Status::L4Connect, refused(&error)),
@@ -35,7 +37,8 @@ impl Script {
     }
 
     /// Returns the report for a failed TLS handshake.
-    pub(super) fn handshake_failed(&self, step: &Step, failure: &Failure) -> Report {
+    #[doc(hidden)]
+    pub fn handshake_failed(&self, step: &Step, failure: &Failure) -> Report {
         let (status, mut text) = match failure {
             Failure::Timeout => (Status::L6Timeout, Vec::new()),
             failure => (Status::L6Response, failure.to_string().into_bytes()),
@@ -45,13 +48,15 @@ impl Script {
     }
 
     /// Returns the report for a timeout.
-    pub(super) fn timed_out(&self, step: &Step, expect: Option<&Expect>) -> Report {
+    #[doc(hidden)]
+    pub fn timed_out(&self, step: &Step, expect: Option<&Expect>) -> Report {
         let status = expect.and_then(|expect| expect.timeout).unwrap_or(Status::L7Timeout);
         Report::new(status, self.at_step(step))
     }
 
     /// Returns the report for an I/O error on an established connection.
-    pub(super) fn io_failed(&self, step: &Step, error: &io::Error) -> Report {
+    #[doc(hidden)]
+    pub fn io_failed(&self, step: &Step, error: &io::Error) -> Report {
         let name = error.raw_os_error().map(|code| format!("{:?} returned by OS ", Errno::from_raw(code)));
         let mut text = match name {
             Some(name) => format!("{name}({})", describe(error)).into_bytes(),

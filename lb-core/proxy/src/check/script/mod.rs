@@ -1,15 +1,13 @@
 //! Check scripts made of connect, send and expect steps (manual 4.2 "tcp-check", "http-check").
 //! Built-in protocol checks are scripts too.
 
-mod builtin;
+pub mod builtin;
 mod compile;
-mod expect;
+pub mod expect;
 mod failure;
-mod h2;
 mod protocol;
 mod request;
-mod response;
-pub(super) mod run;
+pub mod response;
 
 pub(crate) use compile::{agent, checks};
 
@@ -25,40 +23,47 @@ use request::Request;
 /// A compiled check script.
 #[derive(Debug)]
 pub struct Script {
-    steps: Vec<Step>,
+    #[doc(hidden)]
+    pub steps: Vec<Step>,
     /// Whether responses are parsed as HTTP.
-    http: bool,
+    #[doc(hidden)]
+    pub http: bool,
     /// Whether this is a configured `tcp-check`, whose messages include step numbers.
     is_tcp_check: bool,
     /// Whether the script has expressions or formats to evaluate on each run.
     is_dynamic: bool,
     /// `http-check disable-on-404`.
-    disable_on_404: bool,
+    #[doc(hidden)]
+    pub disable_on_404: bool,
 }
 
 impl Script {
     /// Returns whether the script has expressions or formats to evaluate on each run.
-    pub(super) fn is_dynamic(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_dynamic(&self) -> bool {
         self.is_dynamic
     }
 
     /// Returns whether the step after `index` is a send, or the script ends there.
-    fn sends_or_ends_after(&self, index: usize) -> bool {
+    #[doc(hidden)]
+    pub fn sends_or_ends_after(&self, index: usize) -> bool {
         let next = self.steps.iter().skip(index + 1).find(|step| !matches!(step.action, Action::Variable(_)));
         next.is_none_or(|next| matches!(next.action, Action::Send(_) | Action::Request(_)))
     }
 }
 
 #[derive(Debug)]
-struct Step {
-    action: Action,
+#[doc(hidden)]
+pub struct Step {
+    pub action: Action,
     comment: Option<String>,
     /// One-based step number for messages; 0 for the implicit initial connection.
-    number: usize,
+    pub number: usize,
 }
 
 #[derive(Debug)]
-enum Action {
+#[doc(hidden)]
+pub enum Action {
     Connect(Connect),
     Send(Send),
     Request(Box<Request>),
@@ -67,32 +72,34 @@ enum Action {
 }
 
 #[derive(Debug, Default)]
-struct Connect {
-    address: Option<ServerAddress>,
-    port: Option<u16>,
-    port_expr: Option<Expr>,
+#[doc(hidden)]
+pub struct Connect {
+    pub address: Option<ServerAddress>,
+    pub port: Option<u16>,
+    pub port_expr: Option<Expr>,
     /// Close gracefully instead of with a reset.
-    linger: bool,
+    pub linger: bool,
     /// Set for the initial connection added when the script has no leading `connect`.
-    implicit: bool,
+    pub implicit: bool,
     /// `default`: use the check settings of the `server` line.
-    default: bool,
+    pub default: bool,
     /// Send a PROXY protocol header first.
-    send_proxy: bool,
+    pub send_proxy: bool,
     /// The check goes through the server's SOCKS4 proxy.
-    via_socks4: bool,
+    pub via_socks4: bool,
     /// Use TLS.
-    ssl: bool,
+    pub ssl: bool,
     /// Server name to send in SNI.
-    sni: Option<String>,
+    pub sni: Option<String>,
     /// Protocols to offer in ALPN.
-    protocols: Option<Protocols>,
+    pub protocols: Option<Protocols>,
     /// `proto`: `true` for HTTP/2, `false` for HTTP/1.
-    h2: Option<bool>,
+    pub h2: Option<bool>,
 }
 
 #[derive(Debug)]
-enum Send {
+#[doc(hidden)]
+pub enum Send {
     Bytes(Vec<u8>),
     Format(Format),
     /// A log format that yields hexadecimal digits.
@@ -102,7 +109,8 @@ enum Send {
 }
 
 #[derive(Debug)]
-struct Expect {
+#[doc(hidden)]
+pub struct Expect {
     inverse: bool,
     pattern: ExpectPattern,
     /// `min-recv`: bytes to wait for. Without it, reading continues until the pattern matches.
@@ -115,7 +123,7 @@ struct Expect {
     code: Option<Code>,
     /// Index of the step at which matching restarts when more data arrives: the first inverted (`!`)
     /// `expect` among the consecutive ones before this step, or else this step.
-    restart_at: usize,
+    pub restart_at: usize,
 }
 
 /// Source of a check result's description.
@@ -169,7 +177,8 @@ enum Match {
 
 /// Data of a check step: either literal bytes or a log-format string evaluated on each run.
 #[derive(Debug)]
-enum Template {
+#[doc(hidden)]
+pub enum Template {
     Bytes(Vec<u8>),
     Format(Format),
 }

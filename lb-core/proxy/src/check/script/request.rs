@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// A compiled request.
 #[derive(Debug)]
-pub(super) struct Request {
+#[doc(hidden)]
+pub struct Request {
     pub method: Vec<u8>,
     pub(super) uri: Template,
     pub(super) version: Vec<u8>,
@@ -22,12 +23,12 @@ pub(super) struct Request {
 
 impl Request {
     /// Returns the method, which determines whether the response has a body.
-    pub(super) fn method(&self) -> Method {
+    pub fn method(&self) -> Method {
         Method::of(&self.method)
     }
 
     /// Serialises the request.
-    pub(super) fn write(&self, server: &Server, exchange: Option<&Exchange>) -> Vec<u8> {
+    pub fn write(&self, server: &Server, exchange: Option<&Exchange>) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         let uri = self.uri.text(exchange);
         out.extend_from_slice(&self.method);

@@ -4,27 +4,30 @@ use crate::http::h1::{Body, Connection, Parsed, Progress, parse_response};
 use crate::http::{Method, Response};
 
 /// Borrowed view of a response, for evaluating `expect` steps.
-pub(super) struct Answer<'a> {
-    pub(super) head: &'a Response,
+#[doc(hidden)]
+pub struct Answer<'a> {
+    pub head: &'a Response,
     /// Body data received so far.
-    pub(super) body: &'a [u8],
+    pub body: &'a [u8],
     /// Whether the body is complete.
-    pub(super) done: bool,
+    pub done: bool,
 }
 
 /// A parsed response.
 #[derive(Debug, Default)]
-pub(super) struct Received {
-    pub(super) response: Response,
+#[doc(hidden)]
+pub struct Received {
+    pub response: Response,
     /// Body data received so far.
-    pub(super) body: Vec<u8>,
+    pub body: Vec<u8>,
     /// Whether the body is complete.
-    pub(super) done: bool,
+    pub done: bool,
 }
 
 /// Result of parsing the received bytes.
 #[derive(Debug)]
-pub(super) enum ParseOutcome {
+#[doc(hidden)]
+pub enum ParseOutcome {
     /// A complete head and the body received so far.
     Answer(Box<Received>),
     /// More bytes are needed.
@@ -36,7 +39,8 @@ pub(super) enum ParseOutcome {
 }
 
 /// Parses the response to a `method` request. `last` means that the input is complete.
-pub(super) fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> ParseOutcome {
+#[doc(hidden)]
+pub fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> ParseOutcome {
     let mut answer = Box::new(Received::default());
     let mut connection = Connection::default();
     let head = match parse_response(input, max_headers, method, &mut answer.response, &mut connection) {

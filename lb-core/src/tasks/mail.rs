@@ -1,7 +1,7 @@
 //! SMTP client (RFC 5321) for email alerts. As in HAProxy, a rejected mail is not retried.
 
-use super::{Mail, Mailbox, Mailer};
 use crate::connect::{self, ConnectParams};
+use crate::mail::{Mail, Mailbox, Mailer};
 use crate::net::{Buffer, Deadline};
 use std::sync::PoisonError;
 use std::time::Instant;
@@ -10,8 +10,7 @@ use std::time::Instant;
 const MAX_REPLY_LEN: usize = 4096;
 
 /// Spawns one delivery task per mail server on the calling thread's `LocalSet`.
-#[doc(hidden)]
-pub fn drive(mailbox: &Mailbox) {
+pub(crate) fn drive(mailbox: &Mailbox) {
     let routes = std::mem::take(&mut *mailbox.mailers.lock().unwrap_or_else(PoisonError::into_inner));
     for mut route in routes {
         crate::task::spawn_local(async move {

@@ -1,6 +1,6 @@
 //! Encodes DNS queries and decodes responses (RFC 1035, 2782, 6891), using hickory-proto.
 
-use super::{Record, Service};
+use crate::resolve::{Question, Record, Service, canonical};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use std::net::IpAddr;
@@ -8,30 +8,17 @@ use std::net::IpAddr;
 /// Maximum number of additional-section addresses accepted per SRV target.
 const MAX_ADDITIONAL_ADDRESSES: usize = 16;
 
-/// DNS query type. The discriminants are the record type numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Question {
-    /// IPv4 addresses.
-    A = 1,
-    /// IPv6 addresses.
-    Aaaa = 28,
-    /// Service locations.
-    Srv = 33,
-}
-
-impl Question {
-    fn record_type(self) -> RecordType {
-        match self {
-            Self::A => RecordType::A,
-            Self::Aaaa => RecordType::AAAA,
-            Self::Srv => RecordType::SRV,
-        }
+fn record_type(question: Question) -> RecordType {
+    match question {
+        Question::A => RecordType::A,
+        Question::Aaaa => RecordType::AAAA,
+        Question::Srv => RecordType::SRV,
     }
 }
 
 /// Classification of a DNS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub(crate) enum Reply {
     /// Records of the queried type, possibly reached through a CNAME.
     Records {
         /// The matching records; never empty.
@@ -55,18 +42,13 @@ pub enum Reply {
     Invalid,
 }
 
-/// Normalises a name for queries and comparisons: lower case, without a trailing dot.
-pub(super) fn canonical(name: &str) -> String {
-    name.trim_end_matches('.').to_ascii_lowercase()
-}
-
 /// Encodes a query, or returns `None` if `name` is invalid. `payload` is the advertised EDNS
 /// response size.
 pub(super) fn query(id: u16, name: &str, question: Question, payload: u16) -> Option<Vec<u8>> {
     let name = Name::from_ascii(format!("{}.", canonical(name))).ok()?;
     let mut message = Message::new(id, MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
-    message.add_query(Query::query(name, question.record_type()));
+    message.add_query(Query::query(name, record_type(question)));
     let mut edns = Edns::new();
     edns.set_max_payload(payload);
     message.set_edns(edns);
@@ -87,7 +69,7 @@ pub(super) fn reply(bytes: &[u8], name: &str, question: Question) -> Reply {
     let Ok(message) = Message::from_vec(bytes) else { return Reply::Invalid };
     let asked = message.queries.as_slice();
     let fits = matches!(asked, [query] if canonical(&query.name().to_ascii()) == canonical(name)
-        && query.query_type() == question.record_type() && query.query_class() == DNSClass::IN);
+        && query.query_type() == record_type(question) && query.query_class() == DNSClass::IN);
     if message.metadata.message_type != MessageType::Response || !fits {
         return Reply::Invalid;
     }

@@ -4,7 +4,7 @@
 //! spread over its addresses. As in HAProxy, records are ordered by their hash, regardless of their
 //! order in the response.
 
-use super::{Question, Record};
+use crate::resolve::{Question, Record};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh32::xxh32;
@@ -98,8 +98,8 @@ fn same(one: &Record, other: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Service;
     use super::*;
+    use crate::resolve::Service;
 
     fn address(last: u8) -> Record {
         Record::Address([127, 0, 0, last].into())

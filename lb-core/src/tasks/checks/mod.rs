@@ -1,11 +1,17 @@
 //! Schedules checks: one task per server and check kind, all on the control thread.
 
-use super::agent::{self, Administrative};
-use super::script::run::{self, CheckTarget};
-use super::{CheckContext, CheckSpec, Method, Probe, ProbePolicy, Report, Status, Wake, pace};
+mod agent;
+mod h2;
+mod script;
+#[cfg(test)]
+mod tests;
+
+use crate::check::{CheckContext, CheckSpec, Method, Probe, ProbePolicy, Report, Status, Wake, pace};
 use crate::plan::Plan;
 use crate::proxy::Backend;
 use crate::server::{Operational, Server, ServerState};
+use agent::Administrative;
+use script::CheckTarget;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -15,8 +21,7 @@ use std::time::{Duration, Instant};
 use tokio::task::{AbortHandle, JoinSet};
 
 /// All check tasks, spawned on the calling thread's `LocalSet`. Dropping this aborts them.
-#[doc(hidden)]
-pub struct Drivers {
+pub(crate) struct Drivers {
     policy: Arc<dyn ProbePolicy>,
     /// Reference time for aligning check schedules.
     started: Instant,
@@ -40,13 +45,13 @@ struct TaskConfig {
 }
 
 impl Drivers {
-    pub fn new(policy: Arc<dyn ProbePolicy>) -> Self {
+    pub(crate) fn new(policy: Arc<dyn ProbePolicy>) -> Self {
         Self { policy, started: Instant::now(), tasks: JoinSet::new(), running: HashMap::new() }
     }
 
     /// Switches to a newly loaded configuration: keeps the check tasks of servers that remain, aborts those
     /// of removed servers and starts tasks for new ones.
-    pub fn serve(&mut self, plan: &Arc<Plan>) {
+    pub(crate) fn serve(&mut self, plan: &Arc<Plan>) {
         let mut before = std::mem::take(&mut self.running);
         let mut new = Vec::new();
         for backend in plan.backends.load().iter() {
@@ -248,7 +253,7 @@ impl Driver<'_> {
             max_headers: plan.max_headers,
             exchange,
         };
-        run::run(script, subject, on_report).await
+        script::run(script, subject, on_report).await
     }
 
     /// Applies an agent's reply to the server and returns the report to log.

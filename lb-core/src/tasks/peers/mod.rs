@@ -4,8 +4,8 @@
 mod handshake;
 mod session;
 
-use super::{Peer, Section};
 use crate::net::Io;
+use crate::peers::{Peer, Section};
 use crate::plan::Plan;
 use crate::table::{Entry, Table};
 use session::Session;
@@ -322,8 +322,7 @@ async fn serve(section: Arc<Section>) {
 
 /// Pushes the table contents to the successor process, which listens on this process's former peer
 /// address. Returns early if the connection fails, because there is then no successor.
-#[doc(hidden)]
-pub async fn push_to_successor(section: Arc<Section>) {
+pub(crate) async fn push_to_successor(section: Arc<Section>) {
     let Some(index) = section.peers.iter().position(|peer| peer.name == section.local) else { return };
     let hub = SectionState::new(Arc::clone(&section));
     hub.resync.set(Resync::Done);
@@ -350,13 +349,12 @@ pub async fn push_to_successor(section: Arc<Section>) {
 
 /// Tasks that run the `peers` sections of a plan.
 #[derive(Default)]
-#[doc(hidden)]
-pub struct Sections(Vec<(Arc<Section>, JoinHandle<()>)>);
+pub(crate) struct Sections(Vec<(Arc<Section>, JoinHandle<()>)>);
 
 impl Sections {
     /// Spawns a task on the calling thread's `LocalSet` for each new `peers` section in `plan`, and aborts
     /// the tasks of removed sections.
-    pub fn serve(&mut self, plan: &Plan) {
+    pub(crate) fn serve(&mut self, plan: &Plan) {
         self.0.retain(|(known, task)| {
             let stays = plan.peers.iter().any(|one| Arc::ptr_eq(one, known));
             if !stays {

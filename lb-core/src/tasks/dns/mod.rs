@@ -1,14 +1,31 @@
 //! The resolver task of one `resolvers` section, with its sockets, timers and tracked names.
+//!
+//! [`resolution`] schedules queries and retries, [`cache`] merges each response with earlier ones, and
+//! [`assign`] assigns records to servers. These three use no sockets or clocks. [`follow`] applies the
+//! results to servers.
+//!
+//! hickory-proto encodes and decodes the messages. hickory-resolver is not used, because its cache
+//! and retries would hide the timers and counters that HAProxy exposes to operators. Against
+//! spoofing, each name server has a connected socket, query IDs are unpredictable, and a response
+//! must repeat the question.
 
-use super::cache::RecordCache;
-use super::follow::{self, ResolvedServer, TargetChange};
-use super::message::{self, Reply};
-use super::resolution::{Failure, QueryKind, Resolution, Step, Timing};
-use super::{Families, Nameserver, Record, Request, Resolvers, Service};
+mod assign;
+mod cache;
+mod follow;
+mod message;
+mod resolution;
+
 use crate::process;
 use crate::proxy::Backend;
+use crate::resolve::{
+    Families, Nameserver, Question, Record, Request, Resolvers, Service, canonical, set_hostname,
+};
 use crate::server::Server;
+use cache::RecordCache;
+use follow::{ResolvedServer, TargetChange};
 use haproxy_cfg_parser::model;
+use message::Reply;
+use resolution::{Failure, QueryKind, Resolution, Step, Timing};
 use slab::Slab;
 use socket2::SockRef;
 use std::collections::hash_map::{Entry, HashMap};
@@ -28,15 +45,12 @@ const MAX_NAMES: usize = 65_536;
 /// Maximum number of received datagrams waiting to be processed.
 const MAX_QUEUED_RESPONSES: usize = 4096;
 
-impl Resolvers {
-    /// Returns the task that runs this `resolvers` section, on the first call only. The task ends when the
-    /// section is dropped.
-    #[doc(hidden)]
-    pub fn task(&self) -> Option<impl Future<Output = ()> + 'static> {
-        let incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-        let section = (Arc::clone(&self.config), Arc::clone(&self.nameservers), self.families);
-        Some(run(section, incoming, self.backends.subscribe()))
-    }
+/// Returns the task that runs a `resolvers` section, on the first call only. The task ends when the section is
+/// dropped.
+pub(crate) fn task(section: &Resolvers) -> Option<impl Future<Output = ()> + 'static> {
+    let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+    let settings = (Arc::clone(&section.config), Arc::clone(&section.nameservers), section.families);
+    Some(run(settings, incoming, section.backends.subscribe()))
 }
 
 /// Runs one `resolvers` section until it is dropped. Resolves the host names of the servers in `backends`
@@ -270,7 +284,7 @@ impl Task {
     fn request(&mut self, request: Request, now: Instant) {
         match request {
             Request::Addresses { name, lookup, reply } => {
-                let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
+                let Some(key) = self.name(canonical(&name), lookup.into(), now) else { return };
                 let hold = self.config.hold.valid;
                 let Some(name) = self.names.get_mut(key) else { return };
                 if name.found && now.saturating_duration_since(name.last_valid) < hold {
@@ -283,7 +297,7 @@ impl Task {
                 }
             }
             Request::LookUp { name, lookup, reply: sender } => {
-                let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
+                let Some(key) = self.name(canonical(&name), lookup.into(), now) else { return };
                 let hold = self.config.hold.valid;
                 let Some(name) = self.names.get_mut(key) else { return };
                 if name.found && now.saturating_duration_since(name.last_valid) < hold {
@@ -302,9 +316,9 @@ impl Task {
                     name.followers
                         .retain(|follower| name.kind == QueryKind::Service || !follower.is(&server));
                 }
-                let name = message::canonical(&name);
+                let name = canonical(&name);
                 if !is_renamed {
-                    follow::rename(&server, Some(&name));
+                    set_hostname(&server, Some(&name));
                 }
                 let follower = ResolvedServer::new(&backend, &server);
                 self.follow(name, family(&follower), follower, now);
@@ -343,7 +357,7 @@ impl Task {
     }
 
     fn follow(&mut self, name: String, wanted: QueryKind, follower: ResolvedServer, now: Instant) {
-        let Some(key) = self.name(message::canonical(&name), wanted, now) else { return };
+        let Some(key) = self.name(canonical(&name), wanted, now) else { return };
         let Some(name) = self.names.get_mut(key) else { return };
         name.followers.push(follower);
         if name.found {
@@ -478,7 +492,7 @@ impl Task {
     }
 
     /// Sends a query to all name servers and returns the number of successful sends.
-    fn send_query(&mut self, key: usize, question: super::Question) -> usize {
+    fn send_query(&mut self, key: usize, question: Question) -> usize {
         let Some(id) = self.fresh_id() else { return 0 };
         self.open_sockets();
         let Some(name) = self.names.get_mut(key) else { return 0 };

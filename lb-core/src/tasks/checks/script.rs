@@ -1,9 +1,9 @@
 //! Runs a check script against a server until it produces a result or times out.
 
-use super::expect::{ExpectInput, Verdict, unhex};
 use super::h2::{H2Check, uses_h2};
-use super::response::{Answer, ParseOutcome, read};
-use super::{Action, Connect, Expect, Script, Send, Step, builtin};
+use crate::check::script::expect::{ExpectInput, Verdict, unhex};
+use crate::check::script::response::{Answer, ParseOutcome, read};
+use crate::check::script::{Action, Connect, Expect, Script, Send, Step, builtin};
 use crate::check::{Report, Status};
 use crate::connect::{ConnectParams, Header, OpenError, TlsParams};
 use crate::exchange::Exchange;

@@ -7,8 +7,8 @@
 //! preferred family again. The next resolution starts `timeout resolve` after the previous one
 //! ends.
 
-use super::message::{Question, Reply};
-use super::{Families, Lookup, Record};
+use super::message::Reply;
+use crate::resolve::{Families, Lookup, Question, Record};
 use haproxy_cfg_parser::model::Resolvers;
 use std::time::{Duration, Instant};
 
@@ -47,8 +47,7 @@ impl QueryKind {
 
 /// Reason why a resolution failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum Failure {
+pub(crate) enum Failure {
     Nx,
     Refused,
     Timeout,

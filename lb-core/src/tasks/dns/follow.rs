@@ -1,9 +1,9 @@
 //! Applies DNS results and failures to the servers that use a name.
 
-use super::Service;
 use super::assign::{self, Assignment, SrvSlot};
 use super::cache::RecordCache;
 use crate::proxy::Backend;
+use crate::resolve::{Service, set_hostname};
 use crate::server::{Server, ServerAddress, admin, report};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -171,7 +171,7 @@ pub(super) fn assign_srv_records(followers: &mut [ResolvedServer], records: &[Se
                     if let Some(follower) = group.get_mut(index) {
                         apply_srv_weight(&follower.server, &service);
                         let before = follower.server.hostname();
-                        if rename(&follower.server, Some(&service.target)) {
+                        if set_hostname(&follower.server, Some(&service.target)) {
                             let before = before.as_deref().map_or("(null)", String::as_str);
                             report::renamed(
                                 &backend,
@@ -208,21 +208,11 @@ fn apply_srv_weight(server: &Arc<Server>, service: &Service) {
     }
 }
 
-/// Sets a server's host name and returns whether it changed.
-pub(super) fn rename(server: &Arc<Server>, name: Option<&str>) -> bool {
-    if server.hostname().as_deref().map(String::as_str) == name {
-        return false;
-    }
-    server.set_hostname(name.map(str::to_owned));
-    server.set_admin(admin::HOSTNAME, 0);
-    true
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::super::Record;
     use super::*;
+    use crate::resolve::Record;
     use std::time::Duration;
 
     fn ip(last: u8) -> IpAddr {

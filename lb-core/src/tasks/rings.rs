@@ -1,7 +1,7 @@
 //! Forwards the lines of ring buffers to their servers, reconnecting as needed.
 
-use super::Outlet;
 use crate::connect::ConnectError;
+use crate::log::Outlet;
 use crate::net::{Buffer, Deadline, Fail, Io};
 use crate::plan::Plan;
 use std::sync::Arc;
@@ -17,63 +17,61 @@ const MAX_CHUNK_SIZE: usize = 16_384;
 /// Size of the buffer used to discard data received from the server.
 const DISCARD_BUFFER_SIZE: usize = 1024;
 
-impl Outlet {
-    /// Forwards lines forever, reconnecting whenever the connection ends.
-    async fn run(self: Arc<Self>) {
-        let mut failure_logged = false;
-        loop {
-            let begun = Instant::now();
-            let mut deadline = Deadline::default();
-            deadline.after(begun, self.connect_timeout);
-            let opening = self.way.internal_connection(self.address.clone(), self.sni.as_ref());
-            let reason = match opening.connect(b"", &mut deadline).await {
-                Ok((io, _)) => {
-                    if std::mem::take(&mut failure_logged) {
-                        tracing::info!(server = self.name, "ring server is reachable again");
-                    }
-                    let fail = self.serve(io).await;
-                    tracing::debug!(server = self.name, ?fail, "connection to ring server closed");
-                    None
+/// Forwards lines forever, reconnecting whenever the connection ends.
+async fn run(outlet: Arc<Outlet>) {
+    let mut failure_logged = false;
+    loop {
+        let begun = Instant::now();
+        let mut deadline = Deadline::default();
+        deadline.after(begun, outlet.connect_timeout);
+        let opening = outlet.way.internal_connection(outlet.address.clone(), outlet.sni.as_ref());
+        let reason = match opening.connect(b"", &mut deadline).await {
+            Ok((io, _)) => {
+                if std::mem::take(&mut failure_logged) {
+                    tracing::info!(server = outlet.name, "ring server is reachable again");
                 }
-                Err(reason) => Some(reason),
-            };
-            if let Some(reason) = reason.filter(|_| !std::mem::replace(&mut failure_logged, true)) {
-                let reason = ConnectError::from(reason);
-                tracing::warn!(server = self.name, %reason, "cannot connect to ring server");
+                let fail = serve(&outlet, io).await;
+                tracing::debug!(server = outlet.name, ?fail, "connection to ring server closed");
+                None
             }
-            tokio::time::sleep_until((begun + RECONNECT_INTERVAL).into()).await;
+            Err(reason) => Some(reason),
+        };
+        if let Some(reason) = reason.filter(|_| !std::mem::replace(&mut failure_logged, true)) {
+            let reason = ConnectError::from(reason);
+            tracing::warn!(server = outlet.name, %reason, "cannot connect to ring server");
         }
+        tokio::time::sleep_until((begun + RECONNECT_INTERVAL).into()).await;
     }
+}
 
-    /// Forwards lines until the connection ends. Returns `None` if the server closed it.
-    async fn serve(&self, mut io: Io) -> Option<Fail> {
-        let mut discard = Buffer::new(DISCARD_BUFFER_SIZE);
-        let (mut never, mut deadline) = (Deadline::default(), Deadline::default());
-        loop {
-            let (lines, end) = tokio::select! {
-                read = io.read(&mut discard, &mut never) => match read {
-                    Ok(0) => return None,
-                    Ok(_) => {
-                        discard.clear();
-                        continue;
-                    }
-                    Err(fail) => return Some(fail),
-                },
-                next = self.ring.next(self.offset.load(Relaxed)) => next,
-            };
-            let mut offset = end - lines.len() as u64;
-            for chunk in chunks(&lines) {
-                deadline.after(Instant::now(), self.server_timeout);
-                let sent = match self.octet_count {
-                    true => io.write_all(&octet_counted(chunk), &mut deadline).await,
-                    false => io.write_all(chunk, &mut deadline).await,
-                };
-                if let Err(fail) = sent {
-                    return Some(fail);
+/// Forwards lines until the connection ends. Returns `None` if the server closed it.
+async fn serve(outlet: &Outlet, mut io: Io) -> Option<Fail> {
+    let mut discard = Buffer::new(DISCARD_BUFFER_SIZE);
+    let (mut never, mut deadline) = (Deadline::default(), Deadline::default());
+    loop {
+        let (lines, end) = tokio::select! {
+            read = io.read(&mut discard, &mut never) => match read {
+                Ok(0) => return None,
+                Ok(_) => {
+                    discard.clear();
+                    continue;
                 }
-                offset += chunk.len() as u64;
-                self.offset.store(offset, Relaxed);
+                Err(fail) => return Some(fail),
+            },
+            next = outlet.ring.next(outlet.offset.load(Relaxed)) => next,
+        };
+        let mut offset = end - lines.len() as u64;
+        for chunk in chunks(&lines) {
+            deadline.after(Instant::now(), outlet.server_timeout);
+            let sent = match outlet.octet_count {
+                true => io.write_all(&octet_counted(chunk), &mut deadline).await,
+                false => io.write_all(chunk, &mut deadline).await,
+            };
+            if let Err(fail) = sent {
+                return Some(fail);
             }
+            offset += chunk.len() as u64;
+            outlet.offset.store(offset, Relaxed);
         }
     }
 }
@@ -106,13 +104,12 @@ fn octet_counted(lines: &[u8]) -> Vec<u8> {
 
 /// The tasks that forward log lines to the servers of `ring` sections, one per server.
 #[derive(Debug, Default)]
-#[doc(hidden)]
-pub struct Outlets(Vec<(Arc<Outlet>, JoinHandle<()>)>);
+pub(crate) struct Outlets(Vec<(Arc<Outlet>, JoinHandle<()>)>);
 
 impl Outlets {
     /// Spawns a log forwarding task on the calling thread's `LocalSet` for each new `server` of a `ring`
     /// section, and aborts the tasks of removed servers.
-    pub fn serve(&mut self, plan: &Plan) {
+    pub(crate) fn serve(&mut self, plan: &Plan) {
         let is = |one: &Arc<Outlet>, other: &Arc<Outlet>| Arc::ptr_eq(one, other);
         self.0.retain(|(known, task)| {
             let stays = plan.outlets.iter().any(|one| is(one, known));
@@ -123,7 +120,7 @@ impl Outlets {
         });
         for outlet in &plan.outlets {
             if !self.0.iter().any(|(known, _)| is(known, outlet)) {
-                let task = crate::task::spawn_local(Arc::clone(outlet).run());
+                let task = crate::task::spawn_local(run(Arc::clone(outlet)));
                 self.0.push((Arc::clone(outlet), task));
             }
         }

@@ -1,9 +1,6 @@
 //! Email alerts for server state changes (manual 3.6 "mailers", 4.2 "email-alert"), sent by the
 //! control thread.
 
-#[doc(hidden)]
-pub mod deliver;
-
 use crate::plan::{Context, server_address};
 use crate::server::ServerAddress;
 use haproxy_cfg_parser::Severity;
@@ -28,24 +25,27 @@ pub struct Mailbox {
     to: String,
     hostname: String,
     queues: Vec<Sender<Mail>>,
-    mailers: Mutex<Vec<Mailer>>,
+    #[doc(hidden)]
+    pub mailers: Mutex<Vec<Mailer>>,
 }
 
 /// A mail server and its queue of pending mails.
 #[derive(Debug)]
-pub(crate) struct Mailer {
-    address: ServerAddress,
-    timeout: Duration,
-    mails: Receiver<Mail>,
+#[doc(hidden)]
+pub struct Mailer {
+    pub address: ServerAddress,
+    pub timeout: Duration,
+    pub mails: Receiver<Mail>,
 }
 
 /// An email alert: HELO name, envelope addresses and text.
 #[derive(Clone, Debug)]
-pub(crate) struct Mail {
-    hello: String,
-    from: String,
-    to: String,
-    text: String,
+#[doc(hidden)]
+pub struct Mail {
+    pub hello: String,
+    pub from: String,
+    pub to: String,
+    pub text: String,
 }
 
 impl Mailbox {

@@ -1,8 +1,5 @@
 //! Stick table replication between processes over HAProxy's peers protocol (HAProxy manual 3.5).
 
-#[doc(hidden)]
-pub mod run;
-
 use crate::connect::TransportOptions;
 use crate::process;
 use crate::server::ServerAddress;
@@ -29,13 +26,16 @@ pub struct Section {
     /// Stick tables replicated among the peers.
     pub tables: Vec<Arc<Table>>,
     /// TLS settings for incoming connections.
-    pub(crate) endpoint: Option<Arc<Endpoint>>,
+    #[doc(hidden)]
+    pub endpoint: Option<Arc<Endpoint>>,
     /// Hash of the `peers` section's settings, used to detect whether a reload changed them.
     pub(crate) fingerprint: u64,
     /// Signalled when a table has changed.
-    table_changed: watch::Receiver<()>,
+    #[doc(hidden)]
+    pub table_changed: watch::Receiver<()>,
     incoming_tx: mpsc::Sender<OwnedFd>,
-    incoming: Mutex<Option<mpsc::Receiver<OwnedFd>>>,
+    #[doc(hidden)]
+    pub incoming: Mutex<Option<mpsc::Receiver<OwnedFd>>>,
 }
 
 /// A member of a `peers` section.
@@ -44,12 +44,16 @@ pub struct Peer {
     /// Peer name, as sent in the handshake.
     pub name: String,
     /// Address to connect to.
-    pub(crate) address: Option<ServerAddress>,
-    pub(crate) way: TransportOptions,
+    #[doc(hidden)]
+    pub address: Option<ServerAddress>,
+    #[doc(hidden)]
+    pub way: TransportOptions,
     /// TLS server name (SNI) to send.
-    pub(crate) sni: Option<String>,
+    #[doc(hidden)]
+    pub sni: Option<String>,
     /// Table shard that the peer holds and receives; 0 means all entries.
-    pub(crate) shard: i32,
+    #[doc(hidden)]
+    pub shard: i32,
     state: Mutex<State>,
 }
 
@@ -93,7 +97,8 @@ impl Peer {
         self.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string)
     }
 
-    fn update_state(&self, change: impl FnOnce(&mut State)) {
+    #[doc(hidden)]
+    pub fn update_state(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }

@@ -1,6 +1,7 @@
 //! Assigns DNS records to servers.
 
-use super::{Service, cache};
+use super::cache;
+use crate::resolve::Service;
 use haproxy_cfg_parser::model::ResolveOptions;
 use std::collections::VecDeque;
 use std::net::IpAddr;
