@@ -294,11 +294,9 @@ impl Session<'_> {
         let local = words.first().is_some_and(|word| word == LOCAL_PREFIX);
         let words = if local { words.get(1..).unwrap_or_default() } else { words };
         let extension = &self.context.extension;
-        // A module's command takes precedence over a shorter one that its words begin with.
-        let of_module = CommandSpec::find(words);
-        let is_hidden = |command: &command::Command| {
-            of_module.is_some_and(|(spec, _)| spec.words.len() > command.words.len())
-        };
+        // A module cannot replace a working command, only the explanation of an unsupported one.
+        let of_module = CommandSpec::find(words).filter(|_| extension.command(words).is_none());
+        let is_hidden = |command: &command::Command| of_module.is_some() && command::is_unsupported(command);
         let Some(command) = command::find(words).filter(|command| !is_hidden(command)) else {
             if let Some((spec, args)) = of_module {
                 let outcome = self.run_module_command(spec, args, words, local).await;

@@ -36,6 +36,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 pub(super) struct Control {
     probes: Arc<dyn ProbePolicy>,
     running: AtomicBool,
+    /// Whether any plan has needed a module's task. Otherwise there is nothing to flush.
+    has_module_tasks: AtomicBool,
     /// Sends flush requests to the control thread once it is running.
     flush_tx: Mutex<Option<UnboundedSender<FlushRequest>>>,
 }
@@ -45,11 +47,15 @@ type FlushRequest = mpsc::Sender<Infallible>;
 
 impl Control {
     pub(super) fn new(probes: Arc<dyn ProbePolicy>) -> Self {
-        Self { probes, running: AtomicBool::new(false), flush_tx: Mutex::default() }
+        let (running, has_module_tasks) = (AtomicBool::new(false), AtomicBool::new(false));
+        Self { probes, running, has_module_tasks, flush_tx: Mutex::default() }
     }
 
     /// Exports the pending output of modules before the process exits.
     pub(super) fn flush(&self) {
+        if !self.has_module_tasks.load(Ordering::Relaxed) {
+            return;
+        }
         let calls = self.flush_tx.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (call, done) = mpsc::channel();
         if calls.is_some_and(|calls| calls.send(call).is_ok()) {
@@ -67,13 +73,15 @@ impl Control {
         // added through it later.
         let commands = plan.binds.iter().any(|bind| bind.listener.level.is_some());
         let probed = !listen::probe_targets(plan).is_empty();
+        let has_module_tasks = module_tasks().any(|spec| (spec.is_needed)(plan));
+        self.has_module_tasks.fetch_or(has_module_tasks, Ordering::Relaxed);
         let idle = plan.resolvers.is_empty()
             && plan.peers.is_empty()
             && plan.outlets.is_empty()
             && plan.store.updates.is_empty()
             && !checks
             && !commands
-            && !module_tasks().any(|spec| (spec.is_needed)(plan))
+            && !has_module_tasks
             && !probed;
         if idle || self.running.load(Ordering::Relaxed) {
             return Ok(());

@@ -423,14 +423,15 @@ impl FilterState for Lookup {
             }
             304 if was_revalidating => {
                 let stale = miss.stale.as_ref()?;
-                if !stale.is_confirmed_by(&exchange.response.headers) {
+                if stale.is_confirmed_by(&exchange.response.headers) {
+                    miss.stage = Stage::Revalidated;
+                } else {
                     // The server has a different version, so the next request must fetch it (RFC 9111 4.3.4).
                     self.cache.objects.remove(&self.key, |object| std::ptr::eq(object, &**stale));
                     self.permissions.store = false;
                 }
                 stale.renew(&mut exchange.response);
                 renewed = Some(LocalResponse { name: SERVICE_NAME, body: stale.body.clone() });
-                miss.stage = Stage::Revalidated;
                 self.cache.counters.mine().revalidated.inc();
             }
             // These statuses depend on the request, or on the state of the server.

@@ -313,6 +313,11 @@ pub(super) fn find(words: &[String]) -> Option<&'static Command> {
         .find(|command| matches_command(command.words, words))
 }
 
+/// Returns true if the command only explains why it is not supported.
+pub(super) fn is_unsupported(command: &Command) -> bool {
+    unsupported::UNSUPPORTED.as_ptr_range().contains(&std::ptr::from_ref(command))
+}
+
 /// Commands that require `expert-mode`. `help` omits them.
 static EXPERT: &[Command] = &[debug::LOG];
 

@@ -224,8 +224,9 @@ impl Run<'_> {
         self.exchange.bytes_out += self.exchange.response.weight + download.counted_size;
         let whole = ended.is_ok() && download.is_done();
         // A normal close would hide an abort by a filter, or a truncation once the length has been removed.
-        let needs_reset =
-            matches!(ended, Err(Abort::Stopped(PumpError::Aborted))) || (is_rewritten && !download.is_done());
+        let was_aborted =
+            matches!(ended, Err(Abort::Stopped(PumpError::Aborted) | Abort::Client(PumpError::Aborted)));
+        let needs_reset = (was_aborted || is_rewritten) && !download.is_done();
         if let Err(stop) = ended {
             self.close = true;
             self.record_abort(stop);
@@ -285,7 +286,9 @@ impl Run<'_> {
                     // The server stopped reading the request body. Read and discard the rest, so that the
                     // client can finish sending it.
                     Poll::Ready(Err(PumpError::WriteFailed)) => upload.discard(),
-                    Poll::Ready(Err(stop)) if download_over => return Poll::Ready(Err(Abort::Client(stop))),
+                    Poll::Ready(Err(stop)) if download_over || matches!(stop, PumpError::Aborted) => {
+                        return Poll::Ready(Err(Abort::Client(stop)));
+                    }
                     // Keep relaying the response even if the upload failed.
                     Poll::Ready(Err(_)) => upload_over = true,
                     Poll::Pending => break,
