@@ -20,9 +20,9 @@ mod vars;
 pub(crate) use conditions::Conditions;
 pub use expr::Expr;
 pub use fetch::HeaderAddress;
+pub(crate) use fetch::basic_credentials;
 #[doc(hidden)]
-pub use fetch::uuid4;
-pub(crate) use fetch::{basic_credentials, unhex};
+pub use fetch::{unhex, uuid4};
 pub use number::{parse_address, parse_int};
 pub use place::{Needs, Place};
 pub use value::{Sample, Type};

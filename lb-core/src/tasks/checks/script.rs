@@ -1,7 +1,7 @@
 //! Runs a check script against a server until it produces a result or times out.
 
 use super::h2::{H2Check, uses_h2};
-use crate::check::script::expect::{ExpectInput, Verdict, unhex};
+use crate::check::script::expect::{ExpectInput, Verdict};
 use crate::check::script::response::{Answer, ParseOutcome, read};
 use crate::check::script::{Action, Connect, Expect, Script, Send, Step, builtin};
 use crate::check::{Report, Status};
@@ -11,7 +11,7 @@ use crate::exchange::Peeked;
 use crate::http::Method;
 use crate::net::{Buffer, Deadline, Fail, Io};
 use crate::proxy_protocol::Style;
-use crate::sample::{Sample, Type};
+use crate::sample::{Sample, Type, unhex};
 use crate::server::{Operational, Server, ServerAddress};
 use crate::tls::Connector;
 use haproxy_cfg_parser::model::Timeouts;
@@ -290,7 +290,7 @@ impl Run<'_> {
         match send {
             Send::Bytes(bytes) => Ok(bytes.clone()),
             Send::Format(format) => Ok(text(format)),
-            Send::Binary(format) => unhex(&text(format)).map_err(|()| {
+            Send::Binary(format) => unhex(&text(format)).ok_or_else(|| {
                 let text =
                     format!("tcp-check send : failed to build log-format string at step {}", step.number);
                 Report::new(Status::L7Response, text)

@@ -6,7 +6,7 @@ use super::{Code, Expect, ExpectPattern, Match, Script, Step, Text};
 use crate::acl::Pattern;
 use crate::check::{Report, Status};
 use crate::exchange::Exchange;
-use crate::sample::Type;
+use crate::sample::{Type, unhex};
 use memchr::memmem;
 
 /// Result of evaluating an `expect` step.
@@ -96,7 +96,7 @@ impl Script {
                 let mut text =
                     view.exchange.map(|exchange| format.text(exchange)).or_else(|| format.constant());
                 if matches!(expect.pattern, ExpectPattern::BinaryFormat(_)) {
-                    text = text.map(|digits| unhex(&digits)).transpose().map_err(|()| {
+                    text = text.map(|digits| unhex(&digits).ok_or(())).transpose().map_err(|()| {
                         Mismatch::new(
                             Status::L7Response,
                             "Failed to parse hexastring resulting of eval of a log-format string",
@@ -393,10 +393,4 @@ impl Prepared<'_> {
 
 fn contains(text: &[u8], part: &[u8]) -> bool {
     memmem::find(text, part).is_some()
-}
-
-/// Decodes hexadecimal digits into bytes.
-#[doc(hidden)]
-pub fn unhex(digits: &[u8]) -> Result<Vec<u8>, ()> {
-    crate::sample::unhex(digits).ok_or(())
 }

@@ -66,7 +66,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
 ];
 
 /// Decodes pairs of hexadecimal digits into bytes.
-pub(crate) fn unhex(text: &[u8]) -> Option<Vec<u8>> {
+#[doc(hidden)]
+pub fn unhex(text: &[u8]) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let (pairs, rest) = text.as_chunks::<2>();
     if !rest.is_empty() {

@@ -36,7 +36,8 @@ pub use crate::compat::sample_fetch::*;
 pub use args::Args;
 pub(crate) use auth::basic as basic_credentials;
 pub(crate) use capture::word;
-pub(crate) use constant::unhex;
+#[doc(hidden)]
+pub use constant::unhex;
 pub use header::HeaderAddress;
 pub(crate) use kernel::needs_tcp_info;
 #[doc(hidden)]
