@@ -16,6 +16,8 @@ use zstd::stream::raw::CParameter;
 const CHUNK_SIZE: usize = 16_384;
 /// Base-2 logarithm of the window of Brotli and Zstandard. It bounds the memory of each stream.
 const WINDOW_LOG: u32 = 18;
+/// Lower qualities compress each write separately, which gains nothing for a body that arrives in small parts.
+const MIN_BROTLI_QUALITY: u32 = 2;
 /// Maximum number of idle DEFLATE compressors per thread.
 const MAX_POOLED: usize = 4;
 /// gzip header without file name or timestamp, with OS "unknown" (RFC 1952 2.3).
@@ -42,7 +44,8 @@ impl Encoder {
             Coding::Classic(Algorithm::Identity) => Self::Identity,
             Coding::Classic(algorithm) => Self::Deflate(Deflate::new(algorithm, level)),
             Coding::Brotli => {
-                Self::Brotli(Some(Box::new(CompressorWriter::new(Vec::new(), 4096, level, WINDOW_LOG))))
+                let quality = level.max(MIN_BROTLI_QUALITY);
+                Self::Brotli(Some(Box::new(CompressorWriter::new(Vec::new(), 4096, quality, WINDOW_LOG))))
             }
             Coding::Zstd => {
                 let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), level.cast_signed())?;
