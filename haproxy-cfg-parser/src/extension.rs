@@ -1,7 +1,7 @@
 //! Keywords that a program's modules add to the language.
 //!
-//! The tables of filters, actions, fetches and converters include these words unless HAProxy's language
-//! already has them. Their arguments are plain text, which the module validates.
+//! The tables of filters, services, actions, fetches and converters include these words unless HAProxy's
+//! language already has them. Their arguments are plain text, which the module validates.
 
 use crate::language::{Ruleset, Type};
 use std::sync::LazyLock;
@@ -16,6 +16,7 @@ pub(crate) const ARGUMENTS: &str = "[string,string,string,string,string]";
 #[derive(Clone, Copy, Debug)]
 pub enum Word {
     Filter(&'static str),
+    Service(&'static str),
     Action(&'static str, Ruleset),
     Fetch(&'static str, Type),
     Converter { name: &'static str, input: Type, output: Type },

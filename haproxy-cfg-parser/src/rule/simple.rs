@@ -2,6 +2,7 @@
 
 use super::Reader;
 use super::reader::Parsed;
+use crate::extension::{self, Word};
 use crate::model::{ActionArg, VarName};
 use crate::value;
 
@@ -64,7 +65,8 @@ pub(crate) fn nice(r: &mut Reader<'_, '_, '_>) -> Parsed {
 /// Parses `use-service NAME`.
 pub(crate) fn service(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("'use-service' expects a service name.")?;
-    if name != "prometheus-exporter" && !(r.cx.lua && name.starts_with("lua.")) {
+    let is_of_module = || extension::words().any(|word| matches!(word, Word::Service(own) if own == name));
+    if name != "prometheus-exporter" && !(r.cx.lua && name.starts_with("lua.")) && !is_of_module() {
         return Err(format!("'{name}' unknown service name."));
     }
     Ok(vec![ActionArg::Str(name.into())])

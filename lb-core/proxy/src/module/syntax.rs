@@ -10,6 +10,7 @@ inventory::submit! { Provider(words) }
 
 fn words() -> Vec<Word> {
     let mut words: Vec<Word> = rows(|module| module.filters).map(|spec| Word::Filter(spec.name)).collect();
+    words.extend(rows(|module| module.services).map(|spec| Word::Service(spec.name)));
     for spec in rows(|module| module.actions) {
         let is_allowed =
             |ruleset: &Ruleset| spec.kinds.iter().any(|kind| kind.keyword() == ruleset.keyword());
