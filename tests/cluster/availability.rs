@@ -62,6 +62,24 @@ fn step_down_right_after_an_election_is_not_undone() {
     }
 }
 
+#[test]
+fn followers_report_a_holder_whose_lease_expired_briefly() {
+    let mut site = Site::start();
+    for _ in 0..3 {
+        let holder = site.holder();
+        let followers = [(holder + 1) % 3, (holder + 2) % 3];
+        let expiries = |site: &mut Site| site.node(holder).stderr().matches("the lease expired").count();
+        let before = expiries(&mut site);
+        followers.iter().for_each(|index| site.signal(*index, Signal::SIGSTOP));
+        assert!(eventually(TIMEOUT, || expiries(&mut site) > before), "{}", site.all_stderr());
+        followers.iter().for_each(|index| site.signal(*index, Signal::SIGCONT));
+        // The command is replicated, so every earlier log entry is committed when it returns.
+        let commit = || site.command(site.holder(), "set maxconn frontend site 77") == "\n";
+        assert!(eventually(TIMEOUT, commit), "{}", site.command(site.holder(), "set maxconn frontend site 77"));
+        site.wait_for_agreement();
+    }
+}
+
 /// A file system on a loop device, which can be frozen to stall all writes.
 struct Disk(PathBuf);
 

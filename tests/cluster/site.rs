@@ -88,6 +88,11 @@ impl Site {
     /// of them can form a quorum.
     pub(crate) fn start_all(&mut self) {
         (0..3).for_each(|index| self.start_node(index));
+        self.wait_for_agreement();
+    }
+
+    /// Waits until all three nodes report the same VIP holder.
+    pub(crate) fn wait_for_agreement(&self) {
         let holder = |index| {
             let status = self.command(index, "show cluster");
             (0..3).find(|holder| status.contains(&format!("\nholder: {}\n", Self::name(*holder))))

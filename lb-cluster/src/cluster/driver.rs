@@ -277,7 +277,15 @@ impl Driver {
                 Action::Acquired(term) => self.on_acquired(LeaseTerm { node: status.node, term }),
                 Action::Released(term, reason) => {
                     let cause = ready.map(|ready| ready.request.cause).filter(|_| leaves);
-                    self.on_released(LeaseTerm { node: status.node, term }, reason, cause);
+                    let lease = LeaseTerm { node: status.node, term };
+                    self.on_released(lease, reason, cause);
+                    // The replicated state accepts one acquisition per term, so a recorded release is
+                    // final. Do not record one that this node may still reverse in the same term.
+                    let is_temporary = matches!(reason, Reason::Lapsed | Reason::Unguarded)
+                        && (status.role, status.term) == (Role::Leader, term);
+                    if !is_temporary {
+                        self.propose_in_background(Decision::Released(lease));
+                    }
                     if leaves {
                         self.start_drain(term, drains);
                     }
@@ -307,11 +315,10 @@ impl Driver {
         self.config.flags.lingers.store(lingers, Ordering::Relaxed);
         let quorum = self.has_quorum(status);
         self.report(status, quorum);
-        // If this node holds the VIPs, report it as the holder regardless of the replicated state. That
-        // state may not name this node if there is no quorum, or if the node has released and reacquired
-        // the VIPs.
+        // Use the replicated state only for other nodes. It misses this node's acquisitions without a
+        // quorum, and its temporary releases.
         let own = self.holder.held_term().map(|term| LeaseTerm { node: status.node, term });
-        let holder = own.or_else(|| self.node.holder());
+        let holder = own.or_else(|| self.node.holder().filter(|holder| holder.node != status.node));
         let until = self.holder.held_until().map(|until| self.origin + until);
         let (leader_heard, counted) = (self.node.leader_heard(), self.node.counters().read());
         self.config.view_tx.send_modify(|view| {
@@ -364,7 +371,6 @@ impl Driver {
         }
         self.config.events.tell(severity, text);
         self.notify(false, term);
-        self.propose_in_background(Decision::Released(lease));
     }
 
     fn notify(&mut self, acquired: bool, term: u64) {

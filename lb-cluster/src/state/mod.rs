@@ -144,6 +144,11 @@ impl State {
         self.holder
     }
 
+    /// Returns whether any node has acquired the VIPs since the cluster was created.
+    pub(crate) fn has_had_holder(&self) -> bool {
+        self.last.is_some()
+    }
+
     /// Returns the number of VIP handovers to a preferred node.
     pub fn yields(&self) -> u32 {
         self.yields

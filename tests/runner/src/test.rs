@@ -26,7 +26,6 @@ const CPU_BOUND: &[&str] = &[
 const ALONE: &[&str] = &[
     "process::reload::load::",
     "reloads::no_request_fails",
-    "vip::migration::migration_from_keepalived",
     "vip::pair::survivor_serves_alone",
     "vip::takeover::connections_outlive",
     "vip::takeover::no_new_connection",

@@ -27,6 +27,9 @@ const SEARCH_TIME: Duration = Duration::from_millis(300);
 /// Time for which a new leader that is in maintenance looks for a better node before it acquires the VIPs.
 /// Longer than `SEARCH_TIME`, so that other nodes can finish starting.
 const MAINTENANCE_SEARCH_TIME: Duration = Duration::from_secs(3);
+/// Time for which an unhealthy leader of a new cluster searches for a healthier node. Longer than
+/// `CATCH_UP_TIMEOUT`, because nodes that have just started report themselves as degraded until then.
+const FIRST_SEARCH_TIME: Duration = Duration::from_secs(5);
 /// Maximum time for which a started node waits for its peers' certificates and stick tables.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time for which a step-down waits for a suitable successor.
@@ -178,10 +181,16 @@ impl Driver {
         let search_time = match self.standing.rank {
             Rank::Unable => return false,
             Rank::Healthy if !self.is_catching_up() => return true,
+            Rank::Healthy => SEARCH_TIME,
             Rank::Maintenance => MAINTENANCE_SEARCH_TIME,
+            _ if self.is_new_cluster() => FIRST_SEARCH_TIME,
             _ => SEARCH_TIME,
         };
         self.holds() || self.standing.leadership.is_some_and(|(_, begun)| since(begun) >= search_time)
+    }
+
+    fn is_new_cluster(&self) -> bool {
+        !self.standing.replica.look(|state, _| state.has_had_holder())
     }
 
     /// Returns the other voters, except witnesses, that acknowledged this leader recently, each with its
