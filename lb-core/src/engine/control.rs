@@ -1,11 +1,12 @@
 //! The control thread, which runs background work that must not delay traffic: health checks, email alerts,
 //! DNS resolution, forwarding to ring servers and the tasks of modules.
 //!
-//! The thread has its own runtime and starts with the first configuration that needs it. Across a reload,
+//! The thread is a Pingora background service that sleeps until a configuration needs it. Across a reload,
 //! the tasks of unchanged servers continue, so that no server is checked twice.
 
 use super::host::EngineHost;
-use super::{Mailboxes, Phase, Shared, Yielding};
+use super::server::Running;
+use super::{Mailboxes, Phase, Shared, Yielding, local};
 use crate::admin::Change;
 use crate::check::ProbePolicy;
 use crate::compile::Plan;
@@ -17,25 +18,27 @@ use crate::tasks::checks::Drivers;
 use crate::tasks::rings::Outlets;
 use crate::tasks::{dns, mail, peers};
 use crate::tls::Edit;
+use async_trait::async_trait;
+use pingora_core::server::ShutdownWatch;
+use pingora_core::services::background::BackgroundService;
 use std::convert::Infallible;
-use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::watch;
-use tokio::task::LocalSet;
+use tokio::sync::{oneshot, watch};
 
 /// Interval for polling whether the traffic threads have exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long an exiting process waits for the final output of modules, which have one second.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// Handle to the control thread, which is started lazily by the first plan that needs it.
+/// Handle to the control thread.
 pub(super) struct Control {
     probes: Arc<dyn ProbePolicy>,
-    running: AtomicBool,
+    /// Sender that wakes the control service. `None` once a configuration has needed it.
+    start_tx: Mutex<Option<oneshot::Sender<ControlThread>>>,
     /// Whether any plan has needed a module's task. Otherwise there is nothing to flush.
     has_module_tasks: AtomicBool,
     /// Sends flush requests to the control thread once it is running.
@@ -45,10 +48,31 @@ pub(super) struct Control {
 /// A request to export the pending output of modules. The control thread drops it when that is done.
 type FlushRequest = mpsc::Sender<Infallible>;
 
+/// The Pingora service that runs the control thread.
+pub(super) struct ControlService(Mutex<Option<oneshot::Receiver<ControlThread>>>);
+
+#[async_trait]
+impl BackgroundService for ControlService {
+    async fn start(&self, _shutdown: ShutdownWatch) {
+        let start_rx = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(start_rx) = start_rx
+            && let Ok(thread) = start_rx.await
+        {
+            local::run(move || thread.run()).await;
+        }
+    }
+}
+
 impl Control {
-    pub(super) fn new(probes: Arc<dyn ProbePolicy>) -> Self {
-        let (running, has_module_tasks) = (AtomicBool::new(false), AtomicBool::new(false));
-        Self { probes, running, has_module_tasks, flush_tx: Mutex::default() }
+    pub(super) fn new(probes: Arc<dyn ProbePolicy>) -> (Self, ControlService) {
+        let (start_tx, start_rx) = oneshot::channel();
+        let control = Self {
+            probes,
+            start_tx: Mutex::new(Some(start_tx)),
+            has_module_tasks: AtomicBool::new(false),
+            flush_tx: Mutex::default(),
+        };
+        (control, ControlService(Mutex::new(Some(start_rx))))
     }
 
     /// Exports the pending output of modules before the process exits.
@@ -63,11 +87,8 @@ impl Control {
         }
     }
 
-    /// Starts the control thread if it is not running and the upcoming `plan` needs it.
-    ///
-    /// # Errors
-    /// Fails if the runtime or the thread cannot be created.
-    pub(super) fn start(&self, shared: &Shared, plan: &Plan) -> io::Result<()> {
+    /// Starts the background tasks if they are not running and the upcoming `plan` needs them.
+    pub(super) fn start(&self, shared: &Shared, plan: &Plan) {
         let checks = plan.backends.load().iter().any(|backend| !backend.watches.load().is_empty());
         // A runtime API socket also requires the control thread, because servers with health checks may be
         // added through it later.
@@ -83,12 +104,10 @@ impl Control {
             && !commands
             && !has_module_tasks
             && !probed;
-        if idle || self.running.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
+        let start_tx = self.start_tx.lock().unwrap_or_else(PoisonError::into_inner).take_if(|_| !idle);
+        let Some(start_tx) = start_tx else { return };
         let (calls, flush_rx) = unbounded_channel();
-        let (shutdown_guard, handover) = mpsc::channel();
+        let (shutdown_guard, handover) = tokio::sync::mpsc::channel(1);
         let thread = ControlThread {
             plan: Arc::clone(&shared.plan),
             reloads: shared.reloads.subscribe(),
@@ -103,16 +122,10 @@ impl Control {
             alive: Arc::clone(&shared.alive),
             flush_rx,
         };
-        let started = std::thread::Builder::new().name("lb-control".into()).spawn(move || {
-            LocalSet::new().block_on(&runtime, thread.run());
-        });
-        let with_context =
-            |error: io::Error| io::Error::new(error.kind(), format!("cannot start a thread: {error}"));
-        started.map_err(with_context)?;
         *shared.handover.lock().unwrap_or_else(PoisonError::into_inner) = Some(handover);
         *self.flush_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(calls);
-        self.running.store(true, Ordering::Relaxed);
-        Ok(())
+        // Sending fails only if the server has already stopped.
+        let _ = start_tx.send(thread);
     }
 }
 
@@ -123,8 +136,7 @@ struct ControlThread {
     probes: Arc<dyn ProbePolicy>,
     errands: Mailboxes,
     host: EngineHost,
-    /// Never used to send. The engine's shutdown waits until this sender has been dropped.
-    shutdown_guard: mpsc::Sender<Infallible>,
+    shutdown_guard: Running,
     /// Number of traffic threads still running.
     alive: Arc<AtomicU32>,
     flush_rx: UnboundedReceiver<FlushRequest>,
@@ -236,7 +248,7 @@ fn module_tasks() -> impl Iterator<Item = TaskSpec> {
     module::all().iter().filter_map(|module| module.task)
 }
 
-/// Exports the pending output of all tasks concurrently.
+/// Makes all modules send their buffered data, such as OpenTelemetry spans, and waits for them.
 async fn flush(modules: &mut [Box<dyn Task>]) {
     let flushes: Vec<_> = modules.iter_mut().map(|task| crate::task::spawn_local(task.flush())).collect();
     for flush in flushes {

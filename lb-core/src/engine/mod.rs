@@ -1,15 +1,15 @@
 //! The handle through which the binary starts, reloads, drains and stops the traffic threads.
 //!
-//! Pingora provides only the life cycle: its `Server` runs, on a thread of its own, one `Service`
-//! that starts the traffic threads. Its proxy layer, signal handling, daemon mode and
-//! `process::exit` paths are not used; `ARCHITECTURE.md` explains why lb forwards traffic with its
-//! own code.
+//! The threads are services of a Pingora server; see `server`. `ARCHITECTURE.md` explains why lb forwards
+//! traffic with its own code.
 //!
 //! Traffic threads receive the phase (running, paused, draining or stopped) through a watch channel
 //! and wake their connections, so that idle ones can close.
 
 mod control;
 mod host;
+mod local;
+mod server;
 mod threads;
 mod yielding;
 
@@ -30,10 +30,6 @@ use crate::listen::{self, ForwardedSession, Sockets};
 use crate::thread::ThreadJob;
 use crate::{admin, clock, process, stats};
 use arc_swap::ArcSwap;
-use async_trait::async_trait;
-use pingora_core::server::configuration::ServerConf;
-use pingora_core::server::{ListenFds, RunArgs, Server, ShutdownSignal, ShutdownSignalWatch, ShutdownWatch};
-use pingora_core::services::Service;
 use std::convert::Infallible;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -88,9 +84,9 @@ pub(crate) struct Shared {
     retired_plans: Arc<Mutex<Vec<Arc<Plan>>>>,
     /// For each thread, the listening sockets that it has not picked up yet.
     pub(crate) sockets: Vec<Mutex<Sockets>>,
-    /// Channel that closes once the control thread, which runs background tasks such as health checks, has
-    /// pushed the stick tables to the process that replaces this one. `None` if there is no control thread.
-    handover: Mutex<Option<std::sync::mpsc::Receiver<Infallible>>>,
+    /// Channel that closes once the control thread has pushed the stick tables to the process that replaces
+    /// this one. `None` if no configuration has needed the control thread.
+    handover: Mutex<Option<mpsc::Receiver<Infallible>>>,
 }
 
 /// Maximum number of runtime API sessions queued for a traffic thread.
@@ -148,12 +144,9 @@ impl Engine {
             plan,
         });
         shared.admin.authority.begin(&shared.stage);
-        let control = Control::new(probes);
-        control.start(&shared, &shared.plan.load())?;
-        let server = std::thread::Builder::new().name("lb-server".into()).spawn({
-            let shared = Arc::clone(&shared);
-            move || serve(shared)
-        })?;
+        let (control, service) = Control::new(probes);
+        control.start(&shared, &shared.plan.load());
+        let server = server::start(&shared, service)?;
         // Record the process's start time only if it is still unset, so that neither a reload nor starting
         // another `Engine` in the same process changes it.
         let _ =
@@ -215,13 +208,12 @@ impl Engine {
     /// one has its accept queue drained first.
     ///
     /// # Errors
-    /// Fails if a file descriptor cannot be duplicated or a thread cannot be started. The active
-    /// configuration then stays in place.
+    /// Fails if a file descriptor cannot be duplicated. The active configuration then stays in place.
     pub fn reload(&self, plan: Arc<Plan>, sockets: Sockets, hard: bool) -> io::Result<()> {
         let _yielding = Yielding::begin();
         let shared = &self.shared;
         let sets = sockets.split(shared.threads)?;
-        self.control.start(shared, &plan)?;
+        self.control.start(shared, &plan);
         // The rest of the reload cannot fail, so it is never left half applied.
         for (slot, set) in shared.sockets.iter().zip(sets) {
             slot.lock().unwrap_or_else(PoisonError::into_inner).extend(set);
@@ -269,58 +261,5 @@ impl Engine {
         if let Some(server) = server {
             let _ = server.join();
         }
-    }
-}
-
-/// Runs a Pingora server with a single service that owns the traffic threads, until they exit.
-fn serve(shared: Arc<Shared>) {
-    let conf = ServerConf { threads: 1, grace_period_seconds: Some(0), ..ServerConf::default() };
-    let mut server = Server::new_with_opt_and_conf(None, conf);
-    server.bootstrap();
-    let (done, ended) = watch::channel(false);
-    server.add_service(Traffic { shared, done: Some(done) });
-    server.run(RunArgs { shutdown_signal: Box::new(ThreadsExited(ended)) });
-}
-
-/// The Pingora service that starts the traffic threads and waits for them to exit.
-struct Traffic {
-    shared: Arc<Shared>,
-    done: Option<watch::Sender<bool>>,
-}
-
-#[async_trait]
-impl Service for Traffic {
-    async fn start_service(&mut self, _fds: Option<ListenFds>, _shutdown: ShutdownWatch, _listeners: usize) {
-        let shared = Arc::clone(&self.shared);
-        // Joining threads blocks, so run it on the blocking pool of Pingora's runtime.
-        let joined = tokio::task::spawn_blocking(move || threads::run_all(&shared)).await;
-        if joined.is_err() {
-            tracing::error!("a traffic thread could not be joined");
-        }
-        if let Some(done) = self.done.take() {
-            done.send_replace(true);
-        }
-    }
-
-    fn name(&self) -> &str {
-        "traffic"
-    }
-
-    fn threads(&self) -> Option<usize> {
-        Some(1)
-    }
-}
-
-/// Shuts Pingora down once the traffic threads have exited. The binary handles signals itself.
-struct ThreadsExited(watch::Receiver<bool>);
-
-#[async_trait]
-impl ShutdownSignalWatch for ThreadsExited {
-    async fn recv(&self) -> ShutdownSignal {
-        let mut ended = self.0.clone();
-        // An error means that the Pingora service that runs the traffic threads was dropped, which also
-        // calls for shutdown.
-        let _ = ended.wait_for(|ended| *ended).await;
-        ShutdownSignal::FastShutdown
     }
 }

@@ -1,9 +1,7 @@
 //! The traffic threads, each with its own runtime and thread-local state.
-//!
-//! The runtimes are single-threaded. A work-stealing runtime would require every buffer and pool to
-//! be shared, and would add cross-thread wake-ups.
 
 use super::Shared;
+use super::server::Running;
 use crate::activity::ActivityReporter;
 use crate::admin;
 use crate::connect::{pool, shared};
@@ -18,10 +16,12 @@ use crate::stats::page::PageService;
 use crate::stats::prometheus::Exporter;
 use crate::tcp;
 use crate::thread::{self, Phase, phase, phase_watchers, wake_all};
+use async_trait::async_trait;
+use pingora_core::server::{ListenFds, ShutdownWatch};
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Time allowed for connections to finish after a hard stop.
@@ -54,56 +54,42 @@ fn set_phase(phase: Phase) {
     thread::set_phase(phase);
 }
 
-/// Starts all traffic threads and waits for them to exit.
-pub(super) fn run_all(shared: &Arc<Shared>) {
-    let threads: Vec<_> = (0..shared.threads)
-        .filter_map(|index| {
-            let started = std::thread::Builder::new().name(format!("lb/{}", index + 1)).spawn({
-                let shared = Arc::clone(shared);
-                move || {
-                    run(index, &shared);
-                    shared.alive.fetch_sub(1, Ordering::AcqRel);
-                }
-            });
-            if let Err(error) = &started {
-                tracing::error!(index, %error, "cannot start a traffic thread");
-                // Stop the engine: no thread would accept connections on this thread's sockets.
-                shared.phase.send_replace(Phase::Stopped);
-                shared.alive.fetch_sub(1, Ordering::AcqRel);
-            }
-            started.ok()
-        })
-        .collect();
-    for thread in threads {
-        if thread.join().is_err() {
-            tracing::error!("a traffic thread panicked");
-        }
-    }
-    // Reset the count of running threads, because a thread that panicked has not decremented it.
-    shared.alive.store(0, Ordering::Release);
-    let handover = shared.handover.lock().unwrap_or_else(PoisonError::into_inner).take();
-    if let Some(handover) = handover.filter(|_| *shared.phase.borrow() >= Phase::Draining) {
-        // Wait until the control thread has pushed the stick tables to the next process. It signals
-        // completion by closing the channel, without sending a message.
-        let _ = handover.recv();
+/// The Pingora service that runs one traffic thread.
+pub(super) struct TrafficThread {
+    index: usize,
+    name: String,
+    shared: Arc<Shared>,
+    _running: Running,
+}
+
+impl TrafficThread {
+    pub(super) fn new(index: usize, shared: &Arc<Shared>, running: Running) -> Self {
+        Self { index, name: format!("lb/{}", index + 1), shared: Arc::clone(shared), _running: running }
     }
 }
 
-fn run(index: usize, shared: &Arc<Shared>) {
-    thread::set_index(index);
-    (shared.thread_start)(index);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
-    let runtime = match runtime {
-        Ok(runtime) => runtime,
-        Err(error) => return tracing::error!(%error, "cannot start a runtime"),
-    };
-    runtime.block_on(event_loop(index, shared));
-    // Dropping the runtime will cancel all remaining tasks. Clear the server connection pools before that,
-    // because their sockets are registered with the runtime.
-    runtime.block_on(async {
+#[async_trait]
+impl pingora_core::services::Service for TrafficThread {
+    async fn start_service(&mut self, _fds: Option<ListenFds>, _shutdown: ShutdownWatch, _listeners: usize) {
+        thread::set_index(self.index);
+        (self.shared.thread_start)(self.index);
+        event_loop(self.index, &self.shared).await;
+        // Clear the server connection pools while the runtime, with which their sockets are registered, exists.
         shared::clear();
         pool::clear();
-    });
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl Drop for TrafficThread {
+    /// Marks the thread as finished. Pingora drops a service when it returns or panics.
+    fn drop(&mut self) {
+        let _ =
+            self.shared.alive.fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| count.checked_sub(1));
+    }
 }
 
 /// Main loop of a traffic thread. Runs until lb stops or, during a soft stop, until the thread has no
