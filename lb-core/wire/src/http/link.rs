@@ -206,6 +206,35 @@ impl Link {
         write_all_with(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
     }
 
+    /// Writes all of `head` and then all of `body`, without joining them in a buffer first.
+    #[doc(hidden)]
+    #[inline]
+    pub async fn write_both(
+        &mut self,
+        head: &[u8],
+        body: &[u8],
+        deadline: &mut Deadline,
+    ) -> Result<(), Fail> {
+        let mut parts = [IoSlice::new(head), IoSlice::new(body)];
+        let mut rest = &mut parts[..];
+        IoSlice::advance_slices(&mut rest, 0);
+        std::future::poll_fn(|cx| {
+            while !rest.is_empty() {
+                match self.poll_write_vectored(cx, rest) {
+                    Poll::Ready(Ok(0)) => {
+                        return Poll::Ready(Err(io::Error::from(io::ErrorKind::WriteZero).into()));
+                    }
+                    Poll::Ready(Ok(written)) => IoSlice::advance_slices(&mut rest, written),
+                    Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
+                    Poll::Pending if deadline.poll(cx) => return Poll::Ready(Err(Fail::Timeout)),
+                    Poll::Pending => return Poll::Pending,
+                }
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await
+    }
+
     /// Makes an HTTP/1 connection close with a TCP reset. Does nothing for an HTTP/2 stream, which is
     /// always reset if it is dropped unfinished.
     pub fn reset_on_close(&self) {

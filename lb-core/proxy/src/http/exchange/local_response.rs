@@ -115,11 +115,17 @@ impl Run<'_> {
     pub(super) async fn send_whole(&mut self, body: &[u8]) -> After {
         self.exchange.bytes_out += self.exchange.response.counted_size();
         let framing = self.write_response_head();
-        if framing != Framing::None {
+        let body = if framing == Framing::None { &[] } else { body };
+        self.exchange.bytes_out += body.len() as u64;
+        // Copying a small body is cheaper than a vectored write.
+        let sent = if body.len() < 2048 {
             self.work.out.extend_from_slice(body);
-            self.exchange.bytes_out += body.len() as u64;
-        }
-        if self.send_out().await.is_err() {
+            self.send_out().await
+        } else {
+            self.client.deadline.after(clock::now(), self.exchange.client_timeout());
+            self.client.link.write_both(&self.work.out, body, &mut self.client.deadline).await
+        };
+        if sent.is_err() {
             return self.abort_response(framing);
         }
         self.end_message().await
