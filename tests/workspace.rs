@@ -50,3 +50,18 @@ fn every_suite_is_compiled() {
         }
     }
 }
+
+/// Cargo applies `[patch]` only in the root workspace, so programs that embed lb must repeat the section.
+#[test]
+fn example_module_and_manual_repeat_the_patches() {
+    let patches = |text: &'static str| -> Vec<&'static str> {
+        let section = text.split_once("[patch.crates-io]\n").unwrap().1.lines();
+        section.take_while(|line| line.contains(' ')).filter(|line| !line.starts_with('#')).collect()
+    };
+    let own = patches(include_str!("../Cargo.toml"));
+    let example = patches(include_str!("../examples/module/Cargo.toml"));
+    assert!(!own.is_empty());
+    assert_eq!(example.iter().map(|line| line.replace("../../", "")).collect::<Vec<_>>(), own);
+    let names = |lines: &[&'static str]| lines.iter().map(|line| line.split(' ').next()).collect::<Vec<_>>();
+    assert_eq!(names(&patches(include_str!("../docs/modules.md"))), names(&own));
+}

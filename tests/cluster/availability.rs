@@ -75,7 +75,11 @@ fn followers_report_a_holder_whose_lease_expired_briefly() {
         followers.iter().for_each(|index| site.signal(*index, Signal::SIGCONT));
         // The command is replicated, so every earlier log entry is committed when it returns.
         let commit = || site.command(site.holder(), "set maxconn frontend site 77") == "\n";
-        assert!(eventually(TIMEOUT, commit), "{}", site.command(site.holder(), "set maxconn frontend site 77"));
+        assert!(
+            eventually(TIMEOUT, commit),
+            "{}",
+            site.command(site.holder(), "set maxconn frontend site 77")
+        );
         site.wait_for_agreement();
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_lb-example-module");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_lb-with-module");
 
 const CONFIG: &str = "
 global
