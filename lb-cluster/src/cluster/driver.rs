@@ -23,7 +23,7 @@ use crate::raft::{Node, Rank, Role, Status};
 use crate::runtime::{self, Tasks, now, since};
 use crate::state::{Decision, LeaseTerm};
 use crate::vip::handover::Cause;
-use crate::vip::{Action, Holder, Inputs, Lease, Reason, VipStatus};
+use crate::vip::{Action, Holder, Inputs, Lease, Reason, VipCommand, VipStatus};
 use crate::{command_replication, files, health, secret_replication, table_replication};
 use handover::Outgoing;
 use lb_core::process::Severity;
@@ -226,8 +226,8 @@ impl Driver {
         let ready = self.outgoing.machine.ready();
         if let Some(begun) = self.retiring_since.filter(|_| !self.ineligible) {
             let drains = self.drains_on_release();
-            self.ineligible =
-                !self.holds() || ready.is_some() && (drains || self.config.backend.may_leave(since(begun)));
+            self.ineligible = !self.holds()
+                || ready.is_some() && (drains || self.config.backend.advance_retirement(since(begun)));
         }
         let hands_over = ready.is_some_and(|ready| ready.request.cause != Cause::Retirement);
         let reachable = status.acked.values().filter(|acked| since(**acked) < self.config.election).count();
@@ -263,17 +263,17 @@ impl Driver {
         }
         for action in actions {
             match action {
-                Action::Rebuild => self.config.backend.rebuild(),
+                Action::Rebuild => self.config.backend.execute(VipCommand::RebuildGuard),
                 Action::Guard(until) => {
                     before.inspect(|before| self.count_renewal(before.saturating_sub(inputs.now)));
-                    self.config.backend.guard(self.origin + until);
+                    self.config.backend.execute(VipCommand::OpenGuard { until: self.origin + until });
                 }
                 Action::Close if drains => self.extend_drain(),
-                Action::Close => self.config.backend.close(),
-                Action::Address => self.config.backend.address(),
+                Action::Close => self.config.backend.execute(VipCommand::CloseGuard),
+                Action::Address => self.config.backend.execute(VipCommand::AddAddresses),
                 Action::Remove if drains => {}
-                Action::Remove => self.config.backend.remove(),
-                Action::Announce => self.config.backend.announce(),
+                Action::Remove => self.config.backend.execute(VipCommand::RemoveAddresses),
+                Action::Announce => self.config.backend.execute(VipCommand::Announce),
                 Action::Acquired(term) => self.on_acquired(LeaseTerm { node: status.node, term }),
                 Action::Released(term, reason) => {
                     let cause = ready.map(|ready| ready.request.cause).filter(|_| leaves);
@@ -309,7 +309,8 @@ impl Driver {
     /// local status readers.
     fn publish(&mut self, status: &Status) {
         self.publish_standing();
-        let can_drain = (self.holds() || self.outgoing.machine.is_draining()) && self.config.backend.spares();
+        let can_drain =
+            (self.holds() || self.outgoing.machine.is_draining()) && self.config.backend.can_drain();
         self.config.flags.keeps_connections.store(can_drain, Ordering::Relaxed);
         let lingers = self.config.lingers && (self.holds() || self.outgoing.machine.is_accepting());
         self.config.flags.lingers.store(lingers, Ordering::Relaxed);
@@ -333,7 +334,7 @@ impl Driver {
     /// Polls the VIP backend's status. Counts each lease renewal that came too late (a fence) and logs
     /// address conflicts.
     fn poll_backend(&mut self) -> VipStatus {
-        let backend = self.config.backend.sense();
+        let backend = self.config.backend.status();
         let (fenced, claims) =
             std::mem::replace(&mut self.backend_counters, (backend.fenced, backend.claims));
         (fenced..backend.fenced).for_each(|_| self.config.counts.fenced.inc());

@@ -5,6 +5,7 @@ use crate::control::{CommandReply, DriverCommand};
 use crate::raft::{Error, Node, Role};
 use crate::runtime::{now, timeout};
 use crate::state::{Decision, State};
+use crate::vip::VipCommand;
 use lb_core::process::Severity;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,7 @@ impl Driver {
     fn retire(&mut self) {
         if self.retiring_since.is_none() {
             self.retiring_since = Some(now());
-            self.config.backend.part();
+            self.config.backend.execute(VipCommand::DisableKeepAlive);
         }
     }
 

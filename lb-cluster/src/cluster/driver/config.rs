@@ -10,7 +10,7 @@ use crate::notify::Sender;
 use crate::raft::{Replica, Settings};
 use crate::table_replication::TableReplicator;
 use crate::transport::Identity;
-use crate::vip::{Preference, VipBackend};
+use crate::vip::{BackendHandle, Preference, VipBackend, VipCommand};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -38,7 +38,7 @@ pub(crate) struct DriverConfig {
     /// after its lease has expired.
     pub(super) succession: Duration,
     pub(super) identity: Identity,
-    pub(super) backend: Box<dyn VipBackend>,
+    pub(super) backend: BackendHandle,
     pub(super) notify: Option<Sender>,
     /// Whether the node keeps serving after a handover even if no node relays packets to it. Clients reach
     /// it until the next holder's `notify` command has moved the address.
@@ -62,7 +62,7 @@ impl DriverConfig {
     /// Creates a driver configuration from the node's settings and its VIP backend.
     pub(crate) fn new(
         settings: &Settings,
-        mut backend: Box<dyn VipBackend>,
+        backend: Box<dyn VipBackend>,
         notify: Option<Sender>,
         view_tx: watch::Sender<Option<View>>,
     ) -> Self {
@@ -71,6 +71,7 @@ impl DriverConfig {
         // first wins. The `prefer` setting is not used as the tie-breaker, because the nodes can have
         // different values for it during a configuration change.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
+        let mut backend = BackendHandle::new(backend);
         let is_pair = backend.prober().is_some().into();
         Self {
             witness: settings.me.witness,
@@ -124,10 +125,10 @@ impl DriverConfig {
     /// Removes packet relay rules and VIPs left over from a previous run, and reinstalls the VIP packet
     /// filter (the guard) in its blocking state.
     pub(in crate::cluster) fn clean_up(&mut self) {
-        self.backend.relay_no_more(&[]);
-        self.backend.rebuild();
-        self.backend.close();
-        self.backend.remove();
+        self.backend.execute(VipCommand::StopRelay(&[]));
+        self.backend.execute(VipCommand::RebuildGuard);
+        self.backend.execute(VipCommand::CloseGuard);
+        self.backend.execute(VipCommand::RemoveAddresses);
     }
 
     pub(in crate::cluster) fn events(&self) -> Events {

@@ -6,6 +6,7 @@ use super::{Driver, is_warning_due};
 use crate::raft::{HandoverMessage, Line, Node, Status};
 use crate::runtime::{self, now, since, sleep, timeout};
 use crate::state::NodeId;
+use crate::vip::VipCommand;
 use crate::vip::handover::{Action, Cause, Handover, Inputs, Preparation, Takeover};
 use crate::vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_core::process::Severity;
@@ -71,7 +72,7 @@ impl Driver {
                 Action::Prepare(successor) => self.prepare(status, successor),
                 Action::Abandon(cause, successor) => self.abandon(cause, &status.name(successor)),
                 Action::ExtendDrain => self.extend_drain(),
-                Action::Refuse => self.config.backend.refuse(true),
+                Action::Refuse => self.config.backend.execute(VipCommand::StopAccepting),
                 Action::List => self.start_listing(),
                 Action::EndDrain(reason) => self.end_drain(reason),
             }
@@ -80,18 +81,11 @@ impl Driver {
 
     fn prepare(&mut self, status: &Status, successor: NodeId) {
         let Some(seat) = status.seats.iter().find(|seat| seat.node == successor) else { return };
-        let places = if self.holds() { self.relay_places() } else { Vec::new() };
+        let places = if self.holds() { self.config.backend.relay_places() } else { Vec::new() };
         let (node, line) = (Arc::clone(&self.node), self.node.line(successor, seat.member.clone()));
         let (result, receiver) = oneshot::channel();
         self.outgoing.preparation = Some(receiver);
         self.tasks.spawn(prepare(node, line, places, result));
-    }
-
-    /// Returns this node's VIPs with the MAC addresses of their interfaces. After a handover, the new VIP
-    /// holder forwards the packets of this node's established connections to those MAC addresses. The list
-    /// is empty if connections cannot survive a handover.
-    fn relay_places(&mut self) -> Vec<VipLocation> {
-        if self.config.backend.spares() { self.config.backend.places() } else { Vec::new() }
     }
 
     fn abandon(&mut self, cause: Cause, successor: &str) {
@@ -134,27 +128,27 @@ impl Driver {
     }
 
     pub(super) fn extend_drain(&mut self) {
-        self.config.backend.drain(now() + DRAIN_EXTENSION);
+        self.config.backend.execute(VipCommand::Drain { until: now() + DRAIN_EXTENSION });
     }
 
     /// Cancels any drain because this node has reacquired the VIPs.
     pub(super) fn cancel_drain(&mut self) {
         self.outgoing.machine.acquired(since(self.origin));
         self.outgoing.release = None;
-        self.config.backend.refuse(false);
+        self.config.backend.execute(VipCommand::ResumeAccepting);
     }
 
     /// Ends the drain and cuts off any remaining connections.
     fn end_drain(&mut self, reason: &str) {
-        let left = self.config.backend.running();
+        let left = self.config.backend.open_connections();
         if left > 0 {
             let text = format!("closed {left} connections to {}: {reason}.", self.config.addresses);
             self.config.events.tell(Severity::Warning, text);
         }
         self.outgoing.release = None;
-        self.config.backend.close();
-        self.config.backend.remove();
-        self.config.backend.refuse(false);
+        self.config.backend.execute(VipCommand::CloseGuard);
+        self.config.backend.execute(VipCommand::RemoveAddresses);
+        self.config.backend.execute(VipCommand::ResumeAccepting);
     }
 
     fn observe_takeover(&mut self) -> Takeover {
@@ -176,12 +170,12 @@ impl Driver {
     /// proxy sessions, because the kernel may still be sending a response after its session has ended.
     fn remaining_connections(&self) -> Option<usize> {
         let release = self.outgoing.release.as_ref().filter(|release| release.listing.is_none())?;
-        Some(release.list.as_ref()?.borrow().len().max(self.config.backend.running()))
+        Some(release.list.as_ref()?.borrow().len().max(self.config.backend.open_connections()))
     }
 
     fn start_listing(&mut self) {
         let Some(release) = &mut self.outgoing.release else { return };
-        let (list, (result, receiver)) = (self.config.backend.lister(), oneshot::channel());
+        let (list, (result, receiver)) = (self.config.backend.connection_lister(), oneshot::channel());
         release.listing = Some(receiver);
         self.tasks.spawn(async move { drop(result.send(runtime::run_blocking(list).await)) });
     }
@@ -193,7 +187,7 @@ impl Driver {
         let Some(local) = listing.and_then(|listing| listing.try_recv().ok()) else { return };
         let list: HashSet<Connection> =
             local.into_iter().chain(self.passed_on()).take(MAX_RELAYED_CONNECTIONS).collect();
-        let (places, running) = (self.relay_places(), self.config.backend.running());
+        let (places, running) = (self.config.backend.relay_places(), self.config.backend.open_connections());
         let Some(release) = &mut self.outgoing.release else { return };
         release.listing = None;
         if release.list.is_none() && running > 0 {

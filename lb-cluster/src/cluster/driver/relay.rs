@@ -4,6 +4,7 @@
 use super::Driver;
 use crate::raft::HandoverMessage;
 use crate::runtime::{now, since};
+use crate::vip::VipCommand;
 use crate::vip::kernel::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 use lb_core::process::Severity;
 use std::collections::HashSet;
@@ -73,7 +74,8 @@ impl Driver {
         // Refuse a new request to relay packets while earlier relay updates are still queued. It would wait
         // behind them, so this node could acquire the VIPs before it is able to relay the previous holder's
         // connections.
-        let ready = !self.holds() && self.config.backend.spares() && !self.config.backend.has_relay_backlog();
+        let ready =
+            !self.holds() && self.config.backend.can_drain() && !self.config.backend.has_relay_backlog();
         self.node.relay_inbox().set_ready(ready, self.predecessor());
     }
 
@@ -83,23 +85,27 @@ impl Driver {
         relay.last_message = now();
         match message {
             HandoverMessage::Leaves(places) => {
-                backend.relay(&places);
+                backend.execute(VipCommand::StartRelay(&places));
                 (relay.places, relay.awaits_list, relay.listed) = (places, true, 0);
             }
             HandoverMessage::Update(update) => {
-                backend.route(&update.places, &update.added, &update.ended);
+                backend.execute(VipCommand::UpdateRelayed {
+                    places: &update.places,
+                    added: &update.added,
+                    ended: &update.ended,
+                });
                 (relay.places, relay.listed) =
                     (update.places, relay.listed.saturating_add(update.added.len()));
             }
             HandoverMessage::Runs(connections) => {
                 if relay.passed_on.len() + connections.len() <= MAX_RELAYED_CONNECTIONS {
-                    backend.name(&connections);
+                    backend.execute(VipCommand::AddRelayed(&connections));
                     relay.listed += connections.len();
                     relay.passed_on.extend(connections);
                 }
             }
             HandoverMessage::Stays if std::mem::take(&mut relay.awaits_list) => {
-                backend.settle();
+                backend.execute(VipCommand::CompleteRelayList);
                 if relay.listed > 0 {
                     let text =
                         format!("relaying {} connections to {from}, which is draining them.", relay.listed);
@@ -112,13 +118,13 @@ impl Driver {
     }
 
     fn stop_relay(&mut self, name: &str) {
-        // Skip a relay without VIP locations: `relay_no_more` treats an empty list as "stop relaying to all
+        // Skip a relay without VIP locations: `StopRelay` treats an empty list as "stop relaying to all
         // nodes".
         if let Some(relay) = self.relays.remove(name).filter(|relay| !relay.places.is_empty()) {
             if relay.awaits_list {
-                self.config.backend.settle();
+                self.config.backend.execute(VipCommand::CompleteRelayList);
             }
-            self.config.backend.relay_no_more(&relay.places);
+            self.config.backend.execute(VipCommand::StopRelay(&relay.places));
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::Driver;
 use crate::raft::{Role, Status};
 use crate::runtime::{Interval, now};
+use crate::vip::VipCommand;
 use std::time::{Duration, Instant};
 
 /// Tick interval while a VIP transition may be in progress.
@@ -57,7 +58,7 @@ impl Driver {
     /// machine only on some ticks; for the next `HEALTH_QUERY_WINDOW` it does so on every tick, to read
     /// that status promptly.
     pub(super) fn on_health_query(&mut self) {
-        self.config.backend.look();
+        self.config.backend.execute(VipCommand::CheckHealth);
         self.full_step_times.1 = now() + HEALTH_QUERY_WINDOW;
     }
 

@@ -1,0 +1,137 @@
+//! The cluster driver's interface to its VIP backend. It adapts the public [`VipBackend`] trait, which has
+//! one method per operation, to a command enum.
+
+use super::kernel::{Connection, VipLocation};
+use super::pair::Prober;
+use super::{VipBackend, VipStatus};
+use std::time::{Duration, Instant};
+
+/// Operation that a VIP backend performs without blocking. Commands have no result; a later
+/// [`BackendHandle::status`] reports their effect.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum VipCommand<'a> {
+    /// Installs the guard (the VIP packet filter) in its blocking state.
+    RebuildGuard,
+    /// Lets VIP traffic through the guard until the deadline.
+    OpenGuard { until: Instant },
+    /// Makes the guard block VIP traffic.
+    CloseGuard,
+    /// Adds the VIPs to their interfaces or refreshes their lifetime.
+    AddAddresses,
+    /// Removes the VIPs from their interfaces and closes their connections.
+    RemoveAddresses,
+    /// Announces the VIPs by gratuitous ARP or neighbour advertisement.
+    Announce,
+    /// Starts a check of whether this node can serve traffic.
+    CheckHealth,
+
+    /// Releases the VIPs but keeps their established connections until the deadline. Repeat the command to
+    /// extend the deadline.
+    Drain { until: Instant },
+    /// Makes each client connection to the VIPs close after its next response.
+    DisableKeepAlive,
+    /// Stops accepting new connections on the VIPs. Established ones continue.
+    StopAccepting,
+    /// Accepts new connections on the VIPs again.
+    ResumeAccepting,
+
+    /// Starts forwarding packets that belong to no local connection to the previous holder at these
+    /// locations.
+    StartRelay(&'a [VipLocation]),
+    /// Registers connections that the previous holder still serves, so that their packets are relayed to it.
+    AddRelayed(&'a [Connection]),
+    /// Starts relaying the connections in `added` to the node at `places`, and stops relaying those in
+    /// `ended`.
+    UpdateRelayed { places: &'a [VipLocation], added: &'a [Connection], ended: &'a [Connection] },
+    /// Marks the list of relayed connections as complete. All other packets are then delivered locally.
+    CompleteRelayList,
+    /// Stops relaying to the previous holder at these locations, or to all previous holders if the list is
+    /// empty.
+    StopRelay(&'a [VipLocation]),
+}
+
+/// Owner of a VIP backend. The driver sends commands with [`Self::execute`] and polls [`Self::status`] once
+/// per step.
+///
+/// The remaining queries are separate from the status because they are needed between polls, or only during
+/// a handover or in pair mode. An extra poll would read the VIP agent's socket and consume one-time events.
+pub(crate) struct BackendHandle(Box<dyn VipBackend>);
+
+impl BackendHandle {
+    pub(crate) fn new(backend: Box<dyn VipBackend>) -> Self {
+        Self(backend)
+    }
+
+    /// Passes `command` to the backend. Commands take effect in order.
+    #[inline]
+    pub(crate) fn execute(&mut self, command: VipCommand<'_>) {
+        let backend = &mut self.0;
+        match command {
+            VipCommand::RebuildGuard => backend.rebuild(),
+            VipCommand::OpenGuard { until } => backend.guard(until),
+            VipCommand::CloseGuard => backend.close(),
+            VipCommand::AddAddresses => backend.address(),
+            VipCommand::RemoveAddresses => backend.remove(),
+            VipCommand::Announce => backend.announce(),
+            VipCommand::CheckHealth => backend.look(),
+            VipCommand::Drain { until } => backend.drain(until),
+            VipCommand::DisableKeepAlive => backend.part(),
+            VipCommand::StopAccepting => backend.refuse(true),
+            VipCommand::ResumeAccepting => backend.refuse(false),
+            VipCommand::StartRelay(places) => backend.relay(places),
+            VipCommand::AddRelayed(connections) => backend.name(connections),
+            VipCommand::UpdateRelayed { places, added, ended } => backend.route(places, added, ended),
+            VipCommand::CompleteRelayList => backend.settle(),
+            VipCommand::StopRelay(places) => backend.relay_no_more(places),
+        }
+    }
+
+    /// Polls the backend's status. Each network event is reported only once ([`VipStatus::stirred`]).
+    pub(crate) fn status(&mut self) -> VipStatus {
+        self.0.sense()
+    }
+
+    /// Returns whether this node, even if unhealthy, could hold the VIPs when no healthy node is available.
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.0.is_degraded()
+    }
+
+    /// Returns whether relay commands are still queued. Each [`Self::status`] call sends more of them.
+    pub(crate) fn has_relay_backlog(&self) -> bool {
+        self.0.has_relay_backlog()
+    }
+
+    /// Returns whether established connections can continue on this node after another node has taken over
+    /// the VIPs.
+    pub(crate) fn can_drain(&self) -> bool {
+        self.0.spares()
+    }
+
+    /// Returns the VIPs with the MAC addresses of their interfaces. After a handover, the new holder
+    /// forwards the packets of this node's established connections to those MAC addresses. The list is
+    /// empty if connections cannot survive a handover.
+    pub(crate) fn relay_places(&mut self) -> Vec<VipLocation> {
+        if self.can_drain() { self.0.places() } else { Vec::new() }
+    }
+
+    /// Returns the number of open connections to the VIPs.
+    pub(crate) fn open_connections(&self) -> usize {
+        self.0.running()
+    }
+
+    /// Returns a closure that lists the VIP connections, to be run on another thread.
+    pub(crate) fn connection_lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
+        self.0.lister()
+    }
+
+    /// Advances the graceful drain of a node that began to retire `elapsed` ago. Returns true once the VIPs
+    /// may be released.
+    pub(crate) fn advance_retirement(&mut self, elapsed: Duration) -> bool {
+        self.0.may_leave(elapsed)
+    }
+
+    /// Returns the prober of the tie-breaker address and the VIPs, which exists only in pair mode.
+    pub(crate) fn prober(&mut self) -> Option<&mut dyn Prober> {
+        self.0.prober()
+    }
+}
