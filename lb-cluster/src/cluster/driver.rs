@@ -4,6 +4,7 @@
 mod commands;
 mod config;
 mod handover;
+mod holder;
 mod pair;
 mod ranking;
 mod registration;
@@ -18,12 +19,10 @@ pub(super) use config::Parent;
 use super::expiry::Expiry;
 use super::members;
 use crate::control::{DriverCommand, View};
-use crate::notify::Notice;
-use crate::raft::{Node, Rank, Role, Status};
+use crate::raft::{Node, Role, Status};
 use crate::runtime::{self, Tasks, now, since};
 use crate::state::{Decision, LeaseTerm};
-use crate::vip::handover::Cause;
-use crate::vip::{Action, Holder, Inputs, Lease, Reason, VipCommand, VipStatus};
+use crate::vip::{Holder, Lease, VipStatus};
 use crate::{command_replication, files, health, secret_replication, table_replication};
 use handover::Outgoing;
 use lb_core::process::Severity;
@@ -222,89 +221,6 @@ impl Driver {
         self.publish(status);
     }
 
-    fn holder_inputs(&mut self, status: &Status, leads: Option<u64>, backend: &VipStatus) -> Inputs {
-        let ready = self.outgoing.machine.ready();
-        if let Some(begun) = self.retiring_since.filter(|_| !self.ineligible) {
-            let drains = self.drains_on_release();
-            self.ineligible = !self.holds()
-                || ready.is_some() && (drains || self.config.backend.advance_retirement(since(begun)));
-        }
-        let hands_over = ready.is_some_and(|ready| ready.request.cause != Cause::Retirement);
-        let reachable = status.acked.values().filter(|acked| since(**acked) < self.config.election).count();
-        let returned = reachable > std::mem::replace(&mut self.reachable_followers, reachable);
-        let fit = self.may_hold();
-        let other_fit = match self.standing.rank {
-            Rank::Unable => self.better_peer(status).is_some(),
-            own => fit && self.best_peer(status, |peer| peer.report.rank >= own).is_some(),
-        };
-        Inputs {
-            leads,
-            acked: status.quorum_acked.and_then(|acked| acked.checked_duration_since(self.origin)),
-            fit,
-            other_fit: leads.is_some() && other_fit,
-            guarded: backend.guarded,
-            leaving: self.stopping.is_some() || self.ineligible || hands_over,
-            stirred: backend.stirred || returned,
-            now: since(self.origin),
-        }
-    }
-
-    /// Steps the VIP state machine and executes its actions.
-    fn step_holder(&mut self, status: &Status, inputs: &Inputs) {
-        let before = self.holder.held_until();
-        let actions = self.holder.step(inputs);
-        let ready = self.outgoing.machine.ready();
-        let leaves = actions.iter().any(|action| matches!(action, Action::Released(_, Reason::Leaving)));
-        let drains = leaves && self.drains_on_release();
-        if actions.iter().any(|action| matches!(action, Action::Acquired(_))) {
-            // This node has reacquired the VIPs. Cancel any drain first, so that it accepts connections
-            // before VIP traffic arrives again: a client whose SYN is dropped retries only after a second.
-            self.cancel_drain();
-        }
-        for action in actions {
-            match action {
-                Action::Rebuild => self.config.backend.execute(VipCommand::RebuildGuard),
-                Action::Guard(until) => {
-                    before.inspect(|before| self.count_renewal(before.saturating_sub(inputs.now)));
-                    self.config.backend.execute(VipCommand::OpenGuard { until: self.origin + until });
-                }
-                Action::Close if drains => self.extend_drain(),
-                Action::Close => self.config.backend.execute(VipCommand::CloseGuard),
-                Action::Address => self.config.backend.execute(VipCommand::AddAddresses),
-                Action::Remove if drains => {}
-                Action::Remove => self.config.backend.execute(VipCommand::RemoveAddresses),
-                Action::Announce => self.config.backend.execute(VipCommand::Announce),
-                Action::Acquired(term) => self.on_acquired(LeaseTerm { node: status.node, term }),
-                Action::Released(term, reason) => {
-                    let cause = ready.map(|ready| ready.request.cause).filter(|_| leaves);
-                    let lease = LeaseTerm { node: status.node, term };
-                    self.on_released(lease, reason, cause);
-                    // The replicated state accepts one acquisition per term, so a recorded release is
-                    // final. Do not record one that this node may still reverse in the same term.
-                    let is_temporary = matches!(reason, Reason::Lapsed | Reason::Unguarded)
-                        && (status.role, status.term) == (Role::Leader, term);
-                    if !is_temporary {
-                        self.propose_in_background(Decision::Released(lease));
-                    }
-                    if leaves {
-                        self.start_drain(term, drains);
-                    }
-                }
-                Action::Transfer => {
-                    let successor = ready.and_then(|ready| ready.request.successor);
-                    (self.transfer, self.step_down) = (Some(Transfer::new(status.term, successor)), None);
-                }
-            }
-        }
-    }
-
-    fn count_renewal(&self, margin: Duration) {
-        self.config.counts.margin.observe(margin);
-        if margin * 2 < Lease::new(self.config.election).length() {
-            self.config.counts.narrow.inc();
-        }
-    }
-
     /// Publishes this node's current state (Raft status, quorum, VIP holder) to the other nodes and to
     /// local status readers.
     fn publish(&mut self, status: &Status) {
@@ -344,41 +260,6 @@ impl Driver {
             self.config.events.tell(Severity::Warning, text.to_owned());
         }
         backend
-    }
-
-    fn on_acquired(&mut self, lease: LeaseTerm) {
-        self.config.counts.acquired.inc();
-        let text = format!("this node holds {}, term {}.", self.config.addresses, lease.term);
-        self.config.events.tell(Severity::Notice, text);
-        self.notify(true, lease.term);
-        self.propose_in_background(Decision::Acquired(lease));
-    }
-
-    fn on_released(&mut self, lease: LeaseTerm, reason: Reason, cause: Option<Cause>) {
-        self.config.counts.released.inc();
-        let (addresses, term) = (&self.config.addresses, lease.term);
-        let (severity, why) = match (reason, cause) {
-            (Reason::Lapsed, _) => (Severity::Warning, "the lease expired"),
-            (Reason::Unguarded, _) => (Severity::Warning, "the nftables guard was lost"),
-            (Reason::Unfit, _) | (_, Some(Cause::Unhealthy)) => (Severity::Warning, "this node is unhealthy"),
-            (_, Some(Cause::Maintenance)) => (Severity::Notice, "this node is in maintenance"),
-            (Reason::Leaving, _) => (Severity::Notice, "planned handover"),
-        };
-        let text = format!("this node released {addresses} held in term {term}: {why}.");
-        if cause == Some(Cause::Preferred) {
-            let text = format!("a preferred node is healthy and stable: handing over {addresses}.");
-            self.config.events.tell(Severity::Notice, text);
-            self.propose_in_background(Decision::Yielded(lease));
-        }
-        self.config.events.tell(severity, text);
-        self.notify(false, term);
-    }
-
-    fn notify(&mut self, acquired: bool, term: u64) {
-        if let Some(sender) = &self.config.notify {
-            sender.tell(Notice { acquired, term });
-            self.standing.await_notify(acquired.then_some(term));
-        }
     }
 
     /// Proposes `decision` to Raft without waiting for the result. Waiting is unnecessary, because the log
