@@ -15,8 +15,9 @@ impl Default for RiseFall {
 }
 
 impl RiseFall {
-    /// Records a result and returns true if the state changed.
-    pub(super) fn record(&mut self, succeeded: bool, (rise, fall): (u32, u32)) -> bool {
+    /// Records a result and returns true if the state changed. A change requires `rise` consecutive
+    /// successes or `fall` consecutive failures.
+    pub(super) fn record(&mut self, succeeded: bool, rise: u32, fall: u32) -> bool {
         if succeeded == self.passing {
             self.streak = 0;
             return false;
@@ -38,7 +39,7 @@ mod tests {
     fn state_changes_after_rise_or_fall_consecutive_results() {
         let mut count = RiseFall::default();
         let mut note = |succeeded| {
-            count.record(succeeded, (2, 3));
+            count.record(succeeded, 2, 3);
             count.passing
         };
         assert_eq!(

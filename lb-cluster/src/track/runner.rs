@@ -106,7 +106,7 @@ fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>) {
     while !is_disconnected(watch) {
         let begun = Instant::now();
         let Some(result) = run_once(script, watch) else { return };
-        if count.record(result.is_ok(), (script.rise, script.fall)) {
+        if count.record(result.is_ok(), script.rise, script.fall) {
             let name = script.words.join(" ");
             let (severity, text) = match &result {
                 Ok(()) => (Severity::Notice, format!("cluster: track-script '{name}' succeeds again.")),

@@ -7,9 +7,9 @@
 
 use super::netlink::{Message, MessageBuffer};
 use super::nftables::{
-    ACCEPT, ACKNOWLEDGE, CREATE, DROP, ICMPV6, IPV4, IPV6, IpFamily, NETWORK_HEADER, PROTOCOL, REGISTER, Set,
-    TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, batch, changes_table, differs, equals, lookup,
-    map_lookup, match_packet_too_big, meta, msg_type, payload, verdict, write_ipv6_source,
+    ACCEPT, ACKNOWLEDGE, CREATE, DROP, ElementChange, ICMPV6, IPV4, IPV6, IpFamily, NETWORK_HEADER, PROTOCOL,
+    REGISTER, Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, batch, changes_table, differs, equals,
+    lookup, map_lookup, match_packet_too_big, meta, msg_type, payload, verdict, write_ipv6_source,
 };
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
@@ -130,7 +130,7 @@ impl Guard {
         let entries = sources.iter().map(|(vip, own)| (vip.octets().to_vec(), Some(own.octets().to_vec())));
         batch(|batch| {
             table.flush_set(batch, SOLICITATION_SOURCES);
-            table.entries(batch, (msg_type::NEW_ELEMENT, CREATE), SOLICITATION_SOURCES, entries, None);
+            table.entries(batch, ElementChange::Add, SOLICITATION_SOURCES, entries, None);
             table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
     }
@@ -150,15 +150,15 @@ impl Guard {
     fn renew(&self, batch: &mut MessageBuffer, kind: IpFamily, set: &str, time: Duration) {
         let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let table = self.table();
-        let elements = |batch: &mut MessageBuffer, message, flags, millis| {
-            table.elements(batch, (message, flags), set, self.keys(kind), millis);
+        let elements = |batch: &mut MessageBuffer, change, millis| {
+            table.elements(batch, change, set, self.keys(kind), millis);
         };
         // Re-adding an element does not reset its timeout, so delete it first. The initial add
         // ensures that the delete succeeds.
-        elements(batch, msg_type::NEW_ELEMENT, CREATE, Some(millis.max(1)));
-        elements(batch, msg_type::DELETE_ELEMENT, 0, None);
+        elements(batch, ElementChange::Add, Some(millis.max(1)));
+        elements(batch, ElementChange::Delete, None);
         if millis > 0 {
-            elements(batch, msg_type::NEW_ELEMENT, CREATE, Some(millis));
+            elements(batch, ElementChange::Add, Some(millis));
         }
     }
 
@@ -194,7 +194,7 @@ impl Guard {
                 let key = (kind.data_type(), kind.length());
                 table.set(batch, Set { name, id, flags: *flags, key, value: None, size: 0, lifetime: None });
             }
-            table.elements(batch, (msg_type::NEW_ELEMENT, CREATE), &addresses(kind), self.keys(kind), None);
+            table.elements(batch, ElementChange::Add, &addresses(kind), self.keys(kind), None);
         }
         let (name, address) = (SOLICITATION_SOURCES, (IpFamily::V6.data_type(), IpFamily::V6.length()));
         table.set(

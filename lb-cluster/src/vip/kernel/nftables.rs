@@ -115,6 +115,13 @@ pub(super) struct Set<'a> {
     pub(super) lifetime: Option<u64>,
 }
 
+/// Operation on the elements of a set or map.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ElementChange {
+    Add,
+    Delete,
+}
+
 /// Name of an nftables table, with methods that append messages for it to a batch.
 pub(super) struct Table<'a> {
     pub(super) name: &'a str,
@@ -153,12 +160,12 @@ impl Table<'_> {
     pub(super) fn elements(
         &self,
         batch: &mut MessageBuffer,
-        (kind, flags): (u16, u16),
+        change: ElementChange,
         set: &str,
         keys: impl Iterator<Item = Vec<u8>>,
         millis: Option<u64>,
     ) {
-        self.entries(batch, (kind, flags), set, keys.map(|key| (key, None)), millis);
+        self.entries(batch, change, set, keys.map(|key| (key, None)), millis);
     }
 
     /// Appends a message that deletes all elements of a set.
@@ -172,11 +179,15 @@ impl Table<'_> {
     pub(super) fn entries(
         &self,
         batch: &mut MessageBuffer,
-        (kind, flags): (u16, u16),
+        change: ElementChange,
         set: &str,
         entries: impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)>,
         millis: Option<u64>,
     ) {
+        let (kind, flags) = match change {
+            ElementChange::Add => (msg_type::NEW_ELEMENT, CREATE),
+            ElementChange::Delete => (msg_type::DELETE_ELEMENT, 0),
+        };
         request(batch, kind, flags, |body| {
             body.text(1, self.name).text(2, set).nest(3, |list| {
                 for (key, value) in entries {

@@ -12,10 +12,10 @@ use super::frames::Mac;
 use super::guard::GUARD_PRIORITY;
 use super::netlink::MessageBuffer;
 use super::nftables::{
-    ACCEPT, ACKNOWLEDGE, CREATE, DYNAMIC, FIRST_WORD_REGISTER, IpFamily, NETWORK_HEADER, PROTOCOL, REGISTER,
-    Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, VALUE_REGISTER, add_to_set, batch, equals,
-    forward, load, lookup, map_lookup, mask, match_packet_too_big, meta, msg_type, payload, verdict,
-    write_link,
+    ACCEPT, ACKNOWLEDGE, CREATE, DYNAMIC, ElementChange, FIRST_WORD_REGISTER, IpFamily, NETWORK_HEADER,
+    PROTOCOL, REGISTER, Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, VALUE_REGISTER, add_to_set,
+    batch, equals, forward, load, lookup, map_lookup, mask, match_packet_too_big, meta, msg_type, payload,
+    verdict, write_link,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
@@ -108,24 +108,19 @@ impl Relay {
         let own: Vec<_> =
             own.into_iter().filter(|connection| !self.relayed.contains_key(connection)).collect();
         let table = Table { name: &self.table };
-        let new = (msg_type::NEW_ELEMENT, CREATE);
         batches.extend(own.chunks(ELEMENTS_PER_MESSAGE).map(|own| {
             acknowledged(&table, |batch| {
                 for kind in FAMILIES {
                     let keys: Vec<_> = own.iter().filter_map(|connection| key(kind, connection)).collect();
                     if !keys.is_empty() {
-                        table.elements(batch, new, &own_set(kind), keys.into_iter(), None);
+                        table.elements(batch, ElementChange::Add, &own_set(kind), keys.into_iter(), None);
                     }
                 }
             })
         }));
         self.local = own.into_iter().collect();
         batches.push(acknowledged(&table, |batch| {
-            self.settling(
-                batch,
-                (msg_type::NEW_ELEMENT, CREATE),
-                u64::try_from(CONNECTION_LIST_TIMEOUT.as_millis()).ok(),
-            );
+            self.settling(batch, ElementChange::Add, u64::try_from(CONNECTION_LIST_TIMEOUT.as_millis()).ok());
         }));
         batches
     }
@@ -144,7 +139,7 @@ impl Relay {
                 named.push((*connection, place.mac));
             }
         }
-        self.change(&named, msg_type::NEW_ELEMENT)
+        self.change(&named, ElementChange::Add)
     }
 
     pub(super) fn table(&self) -> &str {
@@ -173,7 +168,7 @@ impl Relay {
         }
         let install = (!std::mem::replace(&mut self.installed, true)).then(|| self.build(interfaces));
         let changes =
-            [self.change(&replaced, msg_type::DELETE_ELEMENT), self.change(&added, msg_type::NEW_ELEMENT)];
+            [self.change(&replaced, ElementChange::Delete), self.change(&added, ElementChange::Add)];
         install.into_iter().chain(changes.into_iter().flatten()).collect()
     }
 
@@ -185,7 +180,7 @@ impl Relay {
                 ended.extend(self.relayed.remove_entry(connection));
             }
         }
-        self.change(&ended, msg_type::DELETE_ELEMENT)
+        self.change(&ended, ElementChange::Delete)
     }
 
     /// Restores the nftables table and its entries for relayed connections after another process has
@@ -195,7 +190,7 @@ impl Relay {
             return Vec::new();
         }
         let relayed: Vec<_> = self.relayed.iter().map(|(connection, mac)| (*connection, *mac)).collect();
-        [vec![self.build(interfaces)], self.change(&relayed, msg_type::NEW_ELEMENT)].concat()
+        [vec![self.build(interfaces)], self.change(&relayed, ElementChange::Add)].concat()
     }
 
     /// Stops relaying packets of unlisted connections to the previous VIP holder. Called once that node has
@@ -206,8 +201,8 @@ impl Relay {
         acknowledged(&Table { name: &self.table }, |batch| {
             // Deleting a map element that has already expired would fail, so add the elements again before
             // deleting them.
-            self.settling(batch, (msg_type::NEW_ELEMENT, CREATE), Some(1));
-            self.settling(batch, (msg_type::DELETE_ELEMENT, 0), None);
+            self.settling(batch, ElementChange::Add, Some(1));
+            self.settling(batch, ElementChange::Delete, None);
         })
     }
 
@@ -217,7 +212,7 @@ impl Relay {
         let is_there = |mac: &Mac| places.iter().any(|place| place.mac == *mac);
         let ended: Vec<_> = self.relayed.extract_if(|_, mac| is_there(mac)).collect();
         let is_done = self.relayed.is_empty() && !self.awaiting_list;
-        if is_done { vec![self.uninstall()] } else { self.change(&ended, msg_type::DELETE_ELEMENT) }
+        if is_done { vec![self.uninstall()] } else { self.change(&ended, ElementChange::Delete) }
     }
 
     /// Returns a batch that deletes the table, including one left by a previous run.
@@ -230,9 +225,8 @@ impl Relay {
         })
     }
 
-    fn change(&self, connections: &[(Connection, Mac)], kind_of_change: u16) -> Vec<Vec<u8>> {
+    fn change(&self, connections: &[(Connection, Mac)], change: ElementChange) -> Vec<Vec<u8>> {
         let table = Table { name: &self.table };
-        let flags = if kind_of_change == msg_type::NEW_ELEMENT { CREATE } else { 0 };
         let some = connections.chunks(ELEMENTS_PER_MESSAGE).map(|some| {
             acknowledged(&table, |batch| {
                 for kind in FAMILIES {
@@ -241,13 +235,7 @@ impl Relay {
                     };
                     let entries: Vec<_> = some.iter().filter_map(entry).collect();
                     if !entries.is_empty() {
-                        table.entries(
-                            batch,
-                            (kind_of_change, flags),
-                            &others(kind),
-                            entries.into_iter(),
-                            None,
-                        );
+                        table.entries(batch, change, &others(kind), entries.into_iter(), None);
                     }
                 }
             })
@@ -257,7 +245,7 @@ impl Relay {
 
     /// Appends an nftables message that adds the VIPs to, or deletes them from, the map of VIPs whose
     /// previous holder has not yet listed all its connections.
-    fn settling(&self, batch: &mut MessageBuffer, message: (u16, u16), millis: Option<u64>) {
+    fn settling(&self, batch: &mut MessageBuffer, change: ElementChange, millis: Option<u64>) {
         let table = Table { name: &self.table };
         for kind in FAMILIES {
             let entries = || {
@@ -265,7 +253,7 @@ impl Relay {
                 of_kind.map(|place| (octets(place.ip), Some(place.mac.to_vec())))
             };
             if entries().next().is_some() {
-                table.entries(batch, message, &settling(kind), entries(), millis);
+                table.entries(batch, change, &settling(kind), entries(), millis);
             }
         }
     }
