@@ -8,14 +8,13 @@
 //! A draining node registers its connections with every other node, so any later holder forwards
 //! straight to it. Nodes of version 0.2 register only with their successor, which passes the list on.
 
+mod rules;
+
 use super::frames::Mac;
 use super::guard::GUARD_PRIORITY;
 use super::netlink::MessageBuffer;
 use super::nftables::{
-    ACCEPT, ACKNOWLEDGE, CREATE, DYNAMIC, ElementChange, FIRST_WORD_REGISTER, IpFamily, NETWORK_HEADER,
-    PROTOCOL, REGISTER, Set, TCP, TIMEOUT, TRANSPORT, TRANSPORT_HEADER, Table, VALUE_REGISTER, add_to_set,
-    batch, equals, forward, load, lookup, map_lookup, mask, match_packet_too_big, meta, msg_type, payload,
-    verdict, write_link,
+    ACKNOWLEDGE, CREATE, DYNAMIC, ElementChange, IpFamily, Set, TIMEOUT, Table, batch, msg_type,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
@@ -27,9 +26,6 @@ const CONNECTION_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time in milliseconds for which a connection stays marked as served by this node, so that it is not
 /// relayed. Comfortably longer than `CONNECTION_LIST_TIMEOUT`.
 const LOCAL_TTL_MS: u64 = 30_000;
-/// Time in milliseconds for which a new connection to this node is exempt from relaying if it reuses the
-/// addresses and ports of a connection that is relayed to a previous VIP holder.
-const REUSED_PORT_TTL_MS: u64 = 24 * 3600 * 1000;
 /// Maximum number of relayed connections, and of local connections tracked during a handover.
 pub const MAX_RELAYED_CONNECTIONS: usize = 1 << 18;
 /// Maximum number of set elements per message, because attribute lengths are 16-bit.
@@ -37,9 +33,6 @@ const ELEMENTS_PER_MESSAGE: usize = 500;
 
 /// `nft(8)` data type ID and byte length of an Ethernet address.
 const MAC: (u32, u32) = (9, 6);
-const FLAGS: u32 = 13;
-const SYN: u8 = 2;
-const ACK: u8 = 16;
 
 /// Endpoints of a TCP connection to a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -288,7 +281,7 @@ impl Relay {
                 // This priority makes the relay chain run directly after the chain that blocks VIP traffic
                 // while this node has no lease.
                 table.chain(batch, &chain, 0, GUARD_PRIORITY + 1, &way.interface);
-                FAMILIES.iter().for_each(|kind| write(&table, batch, &chain, *kind, way));
+                FAMILIES.iter().for_each(|kind| rules::append(&table, batch, &chain, *kind, way));
             }
             table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
@@ -303,103 +296,6 @@ fn acknowledged(table: &Table<'_>, fill: impl FnOnce(&mut MessageBuffer)) -> Vec
         fill(batch);
         table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
     })
-}
-
-fn write(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, kind: IpFamily, way: &RelayInterface) {
-    let rule = |batch: &mut MessageBuffer, fill: &dyn Fn(&mut MessageBuffer)| {
-        table.rule(batch, chain, |list| {
-            meta(list, PROTOCOL);
-            equals(list, &kind.protocol().to_be_bytes());
-            meta(list, TRANSPORT);
-            equals(list, &[TCP]);
-            fill(list);
-        });
-    };
-    let begins = |list: &mut MessageBuffer| {
-        payload(list, REGISTER, TRANSPORT_HEADER, FLAGS, 1);
-        mask(list, SYN | ACK);
-        equals(list, &[SYN]);
-    };
-    let load_address = |list: &mut MessageBuffer| {
-        payload(list, REGISTER, NETWORK_HEADER, kind.destination_offset(), kind.length());
-    };
-    // Forward the packet to the MAC address returned by the map lookup.
-    let relay = |list: &mut MessageBuffer| {
-        write_link(list, VALUE_REGISTER, 0, MAC.1);
-        load(list, &way.mac);
-        write_link(list, REGISTER, MAC.1, MAC.1);
-        load(list, &way.index.to_ne_bytes());
-        forward(list);
-    };
-    rule(batch, &|list| {
-        begins(list);
-        load_address(list);
-        map_lookup(list, REGISTER, &settling(kind));
-        load_key(list, kind);
-        add_to_set(list, &own_set(kind), LOCAL_TTL_MS);
-    });
-    // A SYN with the addresses and ports of a relayed connection starts a new connection to this node. Mark
-    // it as local, so that its later packets are not relayed.
-    rule(batch, &|list| {
-        begins(list);
-        load_key(list, kind);
-        map_lookup(list, FIRST_WORD_REGISTER, &others(kind));
-        add_to_set(list, &own_set(kind), REUSED_PORT_TTL_MS);
-    });
-    rule(batch, &|list| {
-        begins(list);
-        verdict(list, ACCEPT);
-    });
-    // Relay ICMP "packet too big" errors as well: they must reach the node that sent the oversized packet.
-    for is_icmp in [false, true] {
-        let rule = |batch: &mut MessageBuffer, fill: &dyn Fn(&mut MessageBuffer)| match is_icmp {
-            false => rule(batch, fill),
-            true => table.rule(batch, chain, |list| {
-                match_packet_too_big(list, kind);
-                fill(list);
-            }),
-        };
-        let load_key = if is_icmp { load_quoted_key } else { load_key };
-        rule(batch, &|list| {
-            load_key(list, kind);
-            lookup(list, FIRST_WORD_REGISTER, &own_set(kind), true);
-            verdict(list, ACCEPT);
-        });
-        rule(batch, &|list| {
-            load_key(list, kind);
-            map_lookup(list, FIRST_WORD_REGISTER, &others(kind));
-            relay(list);
-        });
-        rule(batch, &|list| {
-            load_address(list);
-            map_lookup(list, REGISTER, &settling(kind));
-            relay(list);
-        });
-    }
-}
-
-/// Appends expressions that load the packet's addresses and ports into registers, in the layout of [`key`].
-/// Each port is padded to its own 4-byte register.
-fn load_key(list: &mut MessageBuffer, kind: IpFamily) {
-    let (from, to) = if kind == IpFamily::V4 { (12, 16) } else { (8, 24) };
-    let words = kind.length() / 4;
-    payload(list, FIRST_WORD_REGISTER, NETWORK_HEADER, from, kind.length());
-    payload(list, FIRST_WORD_REGISTER + words, TRANSPORT_HEADER, 0, 2);
-    payload(list, FIRST_WORD_REGISTER + words + 1, NETWORK_HEADER, to, kind.length());
-    payload(list, FIRST_WORD_REGISTER + 2 * words + 1, TRANSPORT_HEADER, 2, 2);
-}
-
-/// Like [`load_key`], but loads the addresses and ports of the outgoing packet that an ICMP error quotes.
-/// Linux sends TCP without IP options or extension headers, so the offsets are fixed.
-fn load_quoted_key(list: &mut MessageBuffer, kind: IpFamily) {
-    const ICMP_HEADER: u32 = 8;
-    let (length, words) = (kind.length(), kind.length() / 4);
-    let destination = ICMP_HEADER + kind.destination_offset();
-    let ports = destination + length;
-    payload(list, FIRST_WORD_REGISTER, TRANSPORT_HEADER, destination, length);
-    payload(list, FIRST_WORD_REGISTER + words, TRANSPORT_HEADER, ports + 2, 2);
-    payload(list, FIRST_WORD_REGISTER + words + 1, TRANSPORT_HEADER, destination - length, length);
-    payload(list, FIRST_WORD_REGISTER + 2 * words + 1, TRANSPORT_HEADER, ports, 2);
 }
 
 /// Encodes a connection as a set key, or returns `None` if it is not of family `kind`.
