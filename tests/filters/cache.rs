@@ -1,12 +1,14 @@
 //! The cache's optional features: collapsing, stale responses, revalidation, ranges, early hints and purges.
 
 use super::{connect, round_trip};
+use crate::rfc9113::frame::{END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, fields, frame};
 use crate::shared::trio::{ALL, Trio, socket_command};
 use crate::support::client::{Connection, get};
 use crate::support::message::{Message, response};
 use crate::support::origin::Origin;
 use crate::support::site::Site;
 use crate::support::wait_until;
+use std::io::{Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, RwLock};
 
@@ -126,6 +128,94 @@ fn waiting_ends_at_the_timeout_and_rules_apply_first() {
 }
 
 #[test]
+fn request_with_a_body_does_not_make_others_wait() {
+    let origin = Counting::with_headers(FRESH);
+    let site = Site::threaded(&origin.config(COLLAPSE, ""));
+    let gate = origin.gate.write().unwrap();
+    let mut clients = Vec::new();
+    for rest in
+        ["content-length: 1\r\n\r\nx", "transfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", "\r\n"]
+    {
+        let mut client = connect(site.at[0]);
+        client.get_mut().write_all(format!("GET / HTTP/1.1\r\nhost: a\r\n{rest}").as_bytes()).unwrap();
+        clients.push(client);
+        // The origin has not responded to any of the earlier requests.
+        wait_until("the request", || origin.count() == clients.len() || metric(&site, "collapsed_total") > 0);
+        assert_eq!(metric(&site, "collapsed_total"), 0, "{rest:?}");
+    }
+    drop(gate);
+    assert!(clients.iter_mut().all(|client| Message::read(client, false).unwrap().status == 200));
+}
+
+#[test]
+fn incoming_bodies_count_towards_the_size() {
+    // Two bodies of this size fit into the cache, and one into the half that incoming bodies may use.
+    const SIZE: usize = 400_000;
+    let origin = Origin::start(|request| {
+        let mut bytes = response(200, FRESH, &"x".repeat(SIZE));
+        if request.target == "/unfinished" {
+            bytes.pop();
+        }
+        bytes
+    });
+    let site = Site::running(&format!(
+        "cache c\n total-max-size 1\n max-object-size {SIZE}\n max-age 600\nlisten l\n bind <0>\n \
+         timeout server 10m\n http-request use-service prometheus-exporter if {{ path /metrics }}\n \
+         http-request cache-use c if !{{ path /metrics }}\n http-response cache-store c\n server s {}",
+        origin.address
+    ));
+    // Returns the number of requests for `target` that have reached the origin.
+    let fetch = |target: &str| {
+        assert_eq!(get(site.at[0], target, &[]).body.len(), SIZE);
+        origin.requests(target).len()
+    };
+    assert_eq!(["/a", "/b", "/a", "/b"].map(fetch), [1; 4]);
+
+    // The cache processes body data before the client receives it.
+    let mut client = connect(site.at[0]);
+    client.get_mut().write_all(b"GET /unfinished HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    assert_eq!(Message::read(&mut client, true).unwrap().status, 200);
+    client.read_exact(&mut vec![0; SIZE - 1]).unwrap();
+    assert_eq!(metric(&site, "objects"), 1, "the incoming body must evict an object");
+    assert_eq!(["/b", "/c", "/c"].map(fetch), [1, 1, 2], "a second incoming body must not be stored");
+
+    site.cli("shutdown sessions server l/s");
+    wait_until("a hit after the space was released", || {
+        let requests = fetch("/c");
+        fetch("/c") == requests
+    });
+}
+
+#[test]
+fn timeout_client_ends_a_hit_that_an_http2_client_stops_reading() {
+    const SIZE: usize = 1_000_000;
+    let origin = Counting::start(|_, _| response(200, FRESH, &"x".repeat(SIZE)));
+    let config = origin.config("max-object-size 2000000", "");
+    let site = Site::threaded(&format!(
+        "{config}\nfrontend short\n bind <1>\n timeout client 300ms\n default_backend b"
+    ));
+    assert_eq!(get(site.at[0], "/", &[]).body.len(), SIZE);
+
+    // The client sends no WINDOW_UPDATE, so the response stalls after the initial window of 64 KB.
+    let head =
+        fields(&[(":method", "GET"), (":scheme", "https"), (":path", "/"), (":authority", "site.test")]);
+    let request =
+        [PREFACE, &frame(SETTINGS, 0, 0, &[]), &frame(HEADERS, END_STREAM | END_HEADERS, 1, &head)].concat();
+    // On a busy machine the timeout can expire before the request is sent, which needs another attempt.
+    wait_until("a cache hit", || {
+        let (mut client, mut received) = (connect(site.at[1]), Vec::new());
+        let _ = client.get_mut().write_all(&request);
+        if let Err(error) = client.read_to_end(&mut received) {
+            assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "lb must close the connection");
+        }
+        assert!(received.len() < SIZE);
+        site.stat("b", "BACKEND", "cache_hits") != "0"
+    });
+    wait_until("the end of the session", || site.stat("short", "FRONTEND", "scur") == "0");
+    assert_eq!(origin.count(), 1);
+}
+
+#[test]
 fn stale_response_is_served_during_one_background_refresh() {
     let origin = Counting::start(|number, _| {
         response(200, if number == 1 { SHORT } else { FRESH }, &number.to_string())
@@ -219,6 +309,26 @@ fn renewal_keeps_neither_a_cookie_nor_an_outdated_version() {
     assert_eq!(["/same", "/changed"].map(fetch), ["1 -", "2 -"]);
     wait_until("the expiry", || site.cli("show cache").matches("expire:-").count() == 2);
     assert_eq!(["/same", "/same", "/changed", "/changed"].map(fetch), ["1 id=1", "1 -", "2 id=1", "5 -"]);
+}
+
+#[test]
+fn revalidation_with_another_etag_removes_the_object_and_keeps_collapsing() {
+    let origin = Counting::start(|number, request| match (number, request.header("if-none-match")) {
+        (1, _) => response(200, "cache-control: max-age=1\netag: \"v1\"\n", "old"),
+        (_, Some(_)) => {
+            b"HTTP/1.1 304 Not Modified\r\ncache-control: max-age=600\r\netag: \"v2\"\r\n\r\n".to_vec()
+        }
+        (_, None) => response(200, &format!("{FRESH}etag: \"v2\"\n"), "new"),
+    });
+    let site = Site::threaded(&origin.config(&format!("revalidate on\n {COLLAPSE}"), ""));
+    wait_until("the revalidation", || {
+        assert_eq!(get(site.at[0], "/", &[]).text(), "old");
+        origin.count() == 2
+    });
+    assert_eq!(metric(&site, "objects"), 0);
+    // The 304 must not mark the URL as uncacheable, which would send each of these requests to the origin.
+    assert!(concurrent(&site, &origin, 3).iter().all(|response| response.text() == "new"));
+    assert_eq!(origin.count(), 3);
 }
 
 #[test]

@@ -1,10 +1,11 @@
-//! Request bodies that were only partly forwarded must never be read as further requests.
+//! Request bodies that were only partly forwarded must never be read as further requests, or appear complete.
 
 use super::{connect, round_trip};
+use crate::support::TIMEOUT;
 use crate::support::message::{Message, response};
 use crate::support::origin::Origin;
 use crate::support::site::Site;
-use lb_harness::loopback;
+use lb_harness::{End, Received, Script, Server, Step, framing, loopback};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
@@ -44,4 +45,35 @@ fn body_is_discarded_when_a_retry_finds_no_server() {
     assert_eq!(origin.requests("/").len(), 1);
     let next = round_trip(&mut client, b"DELETE / HTTP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(next.map(|response| response.status), Some(503));
+}
+
+#[test]
+fn aborted_upload_stays_incomplete_after_a_filter() {
+    const COMPRESS: &str = "compression direction request\n compression algo-req gzip";
+    const LIMIT: &str =
+        "filter bwlim-in up default-limit 1m default-period 1s\n http-request set-bandwidth-limit up";
+    for filter in [COMPRESS, LIMIT] {
+        let server = Server::start(Script::steps(vec![Step::End])).unwrap();
+        let site = Site::running(&format!("listen l\n bind <0>\n {filter}\n server s {}", server.addr()));
+        let uploads = ["content-length: 8\r\n\r\nabcd", "transfer-encoding: chunked\r\n\r\n4\r\nabcd\r\n"];
+        for (index, upload) in uploads.into_iter().enumerate() {
+            let wait_for = |condition: fn(&Received) -> bool| {
+                let is_met = server.wait_for(|all| all.get(index).is_some_and(condition), TIMEOUT);
+                assert!(is_met, "{filter}: {upload:?}: {:?}", server.received());
+            };
+            let mut client = connect(site.at[0]);
+            let request = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-type: text/plain\r\n{upload}");
+            client.get_mut().write_all(request.as_bytes()).unwrap();
+            wait_for(|received| {
+                framing::head_len(&received.bytes).is_some_and(|head| received.bytes.len() > head)
+            });
+            drop(client);
+            wait_for(|received| received.end != End::Open);
+
+            let bytes = server.received().swap_remove(index).bytes;
+            let text = String::from_utf8_lossy(&bytes);
+            assert_eq!(text.contains("content-encoding: gzip"), filter == COMPRESS, "{text:?}");
+            assert_eq!(framing::request_len(&bytes), None, "{text:?}");
+        }
+    }
 }

@@ -3,7 +3,7 @@
 
 mod client;
 mod floods;
-mod frame;
+pub(crate) mod frame;
 mod responses;
 mod rules;
 
