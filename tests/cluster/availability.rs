@@ -2,6 +2,7 @@
 //! stalled disks and the removal of members.
 
 use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, skip};
 use nix::sys::signal::Signal;
 use std::path::{Path, PathBuf};
@@ -75,10 +76,24 @@ fn followers_report_a_holder_whose_lease_expired_briefly() {
         followers.iter().for_each(|index| site.signal(*index, Signal::SIGCONT));
         // The command is replicated, so every earlier log entry is committed when it returns.
         let commit = || site.command(site.holder(), "set maxconn frontend site 77") == "\n";
-        assert!(eventually(TIMEOUT, commit), "{}", site.command(site.holder(), "set maxconn frontend site 77"));
+        assert!(
+            eventually(TIMEOUT, commit),
+            "{}",
+            site.command(site.holder(), "set maxconn frontend site 77")
+        );
         site.wait_for_agreement();
     }
 }
+
+/// The programs that create, mount and freeze a [`Disk`].
+const DISK_TOOLS: [Tool; 6] = [
+    Tool { program: "mkfs.ext4", package: "e2fsprogs" },
+    Tool { program: "mount", package: "mount" },
+    Tool { program: "umount", package: "mount" },
+    Tool { program: "mountpoint", package: "util-linux" },
+    Tool { program: "fsfreeze", package: "util-linux" },
+    Tool { program: "setsid", package: "util-linux" },
+];
 
 /// A file system on a loop device, which can be frozen to stall all writes.
 struct Disk(PathBuf);
@@ -86,9 +101,11 @@ struct Disk(PathBuf);
 impl Disk {
     /// Mounts a new file system at `dir`, or skips the test.
     fn mount(dir: &Path) -> Option<Self> {
+        debian::require_all(DISK_TOOLS)?;
         let disk = skip::unless_root().then(|| Self(dir.to_owned()))?;
         let script = "mkdir $0 && truncate -s 64M $0.img && mkfs.ext4 -q $0.img && mount -o loop $0.img $0";
         if !disk.run(script) {
+            // The programs are installed, so the kernel or the container does not permit the mount.
             skip::because("cannot mount an ext4 file system on a loop device");
             return None;
         }
