@@ -79,7 +79,8 @@ impl Peer {
     pub(crate) fn new(
         name: String,
         address: Option<ServerAddress>,
-        (way, sni): (TransportOptions, Option<String>),
+        way: TransportOptions,
+        sni: Option<String>,
         shard: i32,
     ) -> Self {
         let state =

@@ -135,7 +135,7 @@ impl Announcer {
             _ => (LEVEL_NOTICE, Some(LEVEL_NOTICE)),
         };
         self.emit(level, mail, &text);
-        self.update_availability(moved.before);
+        self.update_availability(moved.before != (0, 0));
     }
 
     /// Formats the message suffix with the remaining server counts and the requeued requests.
@@ -156,10 +156,10 @@ impl Announcer {
     }
 
     /// Updates the statistics when the backend loses its last server or regains one, and logs the
-    /// loss.
-    pub(crate) fn update_availability(&self, before: (u32, u32)) {
-        let (had, has) = (before != (0, 0), self.in_use() != (0, 0));
-        if had && !has {
+    /// loss. `was_available` means that the backend had a usable server before the change.
+    pub(crate) fn update_availability(&self, was_available: bool) {
+        let is_available = self.in_use() != (0, 0);
+        if was_available && !is_available {
             self.stats.changed.store(clock::millis(), Relaxed);
             self.stats.downs.fetch_add(1, Relaxed);
             process::report(
@@ -172,7 +172,7 @@ impl Announcer {
                     format!("{} {} has no server available!", self.kind, self.name).as_bytes(),
                 );
             }
-        } else if !had && has {
+        } else if !was_available && is_available {
             self.stats.downtime.fetch_add(clock::since(&self.stats.changed), Relaxed);
             self.stats.changed.store(clock::millis(), Relaxed);
         }

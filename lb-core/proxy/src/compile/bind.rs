@@ -266,7 +266,7 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
             let listener = Listener {
                 connections: registry::listener_connections(side.previous, &name, &shown, maxconn),
                 stats: side.stats_threads.map(|threads| {
-                    registry::listener_stats(side.previous, (side.proxy, &name, &shown), threads)
+                    registry::listener_stats(side.previous, side.proxy, &name, &shown, threads)
                 }),
                 guid: guids.next(),
                 name,

@@ -72,7 +72,7 @@ pub(crate) fn check_server(
     name: &str,
     words: &[String],
 ) -> Result<(), String> {
-    build_server(plan, backend, (name, words), false, &mut NamesInUse::of(backend)).map(drop)
+    build_server(plan, backend, name, words, false, &mut NamesInUse::of(backend)).map(drop)
 }
 
 /// Builds a server at run time from its name and `server` line arguments. It starts in maintenance with its
@@ -80,7 +80,8 @@ pub(crate) fn check_server(
 fn build_server(
     plan: &Plan,
     backend: &Backend,
-    (name, words): (&str, &[String]),
+    name: &str,
+    words: &[String],
     discovered: bool,
     taken: &mut NamesInUse,
 ) -> Result<PendingServer, String> {
@@ -141,7 +142,7 @@ pub(crate) fn add_server(plan: &Plan, backend: &Backend, name: &str, words: &[St
     insert_servers(
         plan,
         backend,
-        vec![build_server(plan, backend, (name, words), false, &mut NamesInUse::of(backend))?],
+        vec![build_server(plan, backend, name, words, false, &mut NamesInUse::of(backend))?],
     )
 }
 
@@ -159,7 +160,7 @@ pub fn add_discovered(
     let (mut taken, mut pending_servers, mut added) = (NamesInUse::of(backend), Vec::new(), Vec::new());
     let prepare = |found: &&DiscoveredServer| {
         let pending =
-            build_server(plan, backend, (&found.name, &words(line, found.address)), true, &mut taken)?;
+            build_server(plan, backend, &found.name, &words(line, found.address), true, &mut taken)?;
         added.push((Arc::clone(&pending.server), found.weight));
         pending_servers.push(pending);
         Ok(())
@@ -190,7 +191,7 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
         for line in &backend.discoveries {
             let words = words(line, SocketAddr::from(([127, 0, 0, 1], 1)));
             if let Err(why) =
-                build_server(plan, backend, ("discovered", &words), true, &mut NamesInUse::of(backend))
+                build_server(plan, backend, "discovered", &words, true, &mut NamesInUse::of(backend))
                 && why != DUPLICATE_NAME
             {
                 let message = format!("'discover' in backend '{}' : {why}", backend.name);

@@ -138,7 +138,7 @@ pub fn compile(
         let id = compiler.ids.assign(proxy.id);
         if !proxy.disabled {
             let reach = reach.get(proxy.name.as_str()).copied().unwrap_or_default();
-            compiler.proxy(config, proxy, (id, reach), original);
+            compiler.proxy(config, proxy, id, reach, original);
         }
     }
     if compiler.unresolved {
@@ -430,13 +430,7 @@ impl Compiler {
 
     /// Compiles one proxy. `reach` is the maximum number of connections that frontends can send to
     /// it.
-    fn proxy(
-        &mut self,
-        config: &Config,
-        proxy: &model::Proxy,
-        (id, reach): (u32, u64),
-        options: &Options<'_>,
-    ) {
+    fn proxy(&mut self, config: &Config, proxy: &model::Proxy, id: u32, reach: u64, options: &Options<'_>) {
         // As in HAProxy, `default-path` does not apply to state files.
         let state_files = options.world;
         let world = default_path::Rebased::new(options.world, config, &proxy.place);

@@ -75,14 +75,14 @@ fn peer(
     };
     let address = address.map(|address| server_address(address, context)).transpose();
     let found = address.and_then(|address| {
-        let way: (TransportOptions, Option<String>) = transport::static_transport(&line.server, context)?;
-        Ok(Peer::new(line.name.clone(), address, way, shard))
+        let (way, sni) = transport::static_transport(&line.server, context)?;
+        Ok(Peer::new(line.name.clone(), address, way, sni, shard))
     });
     match found {
         Ok(peer) => Some(peer),
         // Ignore an address error for the local peer: its `bind` address may be a file descriptor, which is
         // valid for listening but cannot be connected to.
-        Err(_) if is_own => Some(Peer::new(line.name.clone(), None, (TransportOptions::default(), None), 0)),
+        Err(_) if is_own => Some(Peer::new(line.name.clone(), None, TransportOptions::default(), None, 0)),
         Err(reason) => {
             context.error(&line.place, format!("'peer {}' : {reason}.", line.name));
             None

@@ -71,7 +71,8 @@ pub(crate) async fn serve(
     io: Io,
     received: &[u8],
     attachment: Attachment,
-    (timeout, tenure): (Option<Duration>, Option<LeaseTerm>),
+    timeout: Option<Duration>,
+    tenure: Option<LeaseTerm>,
 ) {
     let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let connection = Shared::from_server(attachment.server.way.speech.limits, io);

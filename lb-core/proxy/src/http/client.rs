@@ -107,7 +107,8 @@ impl InheritedState {
     /// Copies the state of `exchange` for a background request whose first filter state is `state`.
     pub(super) fn of_fork(
         exchange: &Exchange,
-        (id, state): (FilterId, Box<dyn FilterState>),
+        id: FilterId,
+        state: Box<dyn FilterState>,
         skipped: Skipped,
     ) -> Self {
         let mut filters = Box::<Chain>::default();
@@ -249,7 +250,7 @@ impl Client {
         // Spawn a separate task so that the connection is no longer counted as a client.
         tokio::spawn(async move {
             let received = received.as_ref().map_or(&b""[..], |received| received.bytes.filled());
-            reversed::serve(io, received, attachment, (timeout, tenure)).await;
+            reversed::serve(io, received, attachment, timeout, tenure).await;
         });
     }
 

@@ -59,9 +59,7 @@ impl Outlet {
             let Some(ring) = rings.iter().find(|ring| ring.name == section.name) else { continue };
             for line in &section.servers {
                 let name = format!("{}/{}", section.name, line.name);
-                let way = compile_transport(line, context);
-                let new = |way| Self::new(name.clone(), ring, section, line, way, previous, context);
-                match way.and_then(new) {
+                match Self::new(name.clone(), ring, section, line, previous, compile_transport, context) {
                     Ok(outlet) => {
                         let same = previous.iter().find(|known| known.has_same_settings(&outlet));
                         all.push(same.map_or_else(|| Arc::new(outlet), Arc::clone));
@@ -78,10 +76,11 @@ impl Outlet {
         ring: &Arc<Ring>,
         section: &model::Ring,
         line: &model::ServerLine,
-        (way, sni): (TransportOptions, Option<String>),
         previous: &[Arc<Self>],
-        context: &Context<'_>,
+        compile_transport: TransportCompiler<'_>,
+        context: &mut Context<'_>,
     ) -> Result<Self, String> {
+        let (way, sni) = compile_transport(line, context)?;
         let protocol = line.others.iter().find(|(name, _)| *name == "log-proto");
         let octet_count = match protocol.and_then(|(_, words)| words.first()).map(String::as_str) {
             None | Some("legacy") => false,

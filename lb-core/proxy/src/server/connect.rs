@@ -152,7 +152,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             waiter.exchange().times.connected = Some(now);
             server.counters.mine().reuse.inc();
             backend.stats.counters.mine().reuse.inc();
-            return Ok((upstream(waiter.exchange(), &server, (io, true), in_use, slot), 0));
+            return Ok((upstream(waiter.exchange(), &server, io, true, in_use, slot), 0));
         }
         if server.connects_itself() {
             // With reverse HTTP, the server connects to lb and lb cannot connect to it. No idle connection
@@ -192,7 +192,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 server.observe(Event::Connected);
                 let io = waiter.wrap_connection(backend, &server, io);
                 let exchange = waiter.exchange();
-                return Ok((upstream(exchange, &server, (io, false), in_use, slot), sent));
+                return Ok((upstream(exchange, &server, io, false, in_use, slot), sent));
             }
             Err(failure) => {
                 waiter.exchange().server_connection.unopened = Some(Arc::new(ConnectFailure::of(&failure)));
@@ -234,7 +234,8 @@ fn set_stage(waiter: &impl Waiter, stage: Stage) {
 fn upstream<P: ServerConnection>(
     exchange: &mut Exchange,
     server: &Arc<Server>,
-    (io, reused): (P, bool),
+    io: P,
+    reused: bool,
     in_use: pool::InUse,
     slot: Slot,
 ) -> Box<Upstream<P>> {

@@ -113,7 +113,7 @@ impl Server {
             self.farm.changed();
             self.farm.dispatch(self);
             if let Some(announcer) = announcer {
-                announcer.update_availability(before);
+                announcer.update_availability(before != (0, 0));
             }
         }
     }

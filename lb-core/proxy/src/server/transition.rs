@@ -204,7 +204,7 @@ impl Server {
             }
         }
         if let Some(announcer) = announcer {
-            announcer.update_availability(before);
+            announcer.update_availability(before != (0, 0));
         }
     }
 

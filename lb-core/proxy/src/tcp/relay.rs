@@ -147,7 +147,7 @@ impl Relay {
         exchange: &mut Exchange,
     ) {
         poll_fn(|cx| {
-            let polled = self.poll(cx, (client, server), deadline, exchange);
+            let polled = self.poll(cx, client, server, deadline, exchange);
             if polled.is_pending() {
                 self.meter.update(exchange, self.up.flow.total, self.down.flow.total);
                 exchange.poll_filters(cx, self.up.write.since.max(self.down.write.since));
@@ -160,7 +160,8 @@ impl Relay {
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        (client, server): (&mut Io, &mut Io),
+        client: &mut Io,
+        server: &mut Io,
         deadline: &mut Deadline,
         exchange: &mut Exchange,
     ) -> Poll<()> {

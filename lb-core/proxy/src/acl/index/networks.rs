@@ -65,8 +65,8 @@ impl<T: Clone> Networks<T> {
 
     pub(super) fn remove(&mut self, text: &str, id: u64) {
         match network_key(text) {
-            Some(NetworkKey::V4(low, bits)) => self.v4.remove((low, bits), id),
-            Some(NetworkKey::V6(low, bits)) => self.v6.remove((low, bits), id),
+            Some(NetworkKey::V4(low, bits)) => self.v4.remove(low, bits, id),
+            Some(NetworkKey::V6(low, bits)) => self.v6.remove(low, bits, id),
             Some(NetworkKey::NonContiguous(..)) => drop(self.non_contiguous.remove(&id)),
             None => {}
         }
@@ -125,11 +125,11 @@ impl<T: Clone> Family<T> {
         }
     }
 
-    fn remove(&mut self, key: (u128, u32), id: u64) {
-        if let Some(held) = self.0.get_mut(&key) {
+    fn remove(&mut self, low: u128, bits: u32, id: u64) {
+        if let Some(held) = self.0.get_mut(&(low, bits)) {
             held.remove(id);
             if held.is_empty() {
-                self.0.remove(&key);
+                self.0.remove(&(low, bits));
             }
         }
     }

@@ -74,7 +74,9 @@ pub(super) fn listener_connections(
 /// and address.
 pub(super) fn listener_stats(
     previous: Option<&Plan>,
-    (proxy, name, address): (&str, &str, &str),
+    proxy: &str,
+    name: &str,
+    address: &str,
     threads: usize,
 ) -> Arc<ProxyStats> {
     let mut known = previous.into_iter().flat_map(|plan| &plan.binds).filter(|spec| spec.proxy == proxy);

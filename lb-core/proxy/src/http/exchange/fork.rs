@@ -34,7 +34,7 @@ pub(crate) struct Resumption {
 impl Run<'_> {
     /// Starts a background copy of the request. Does nothing if no file descriptors are available.
     #[cold]
-    pub(super) fn start_fork(&self, Fork { mut request, state, max_bytes, timeout }: Fork) {
+    pub(super) fn start_fork(&self, Fork { mut request, state: (id, state), max_bytes, timeout }: Fork) {
         let Ok((near, far)) = UnixStream::pair() else { return };
         request.framing = Framing::None;
         for name in [HeaderId::ContentLength, HeaderId::TransferEncoding, HeaderId::Expect, HeaderId::Upgrade]
@@ -46,7 +46,8 @@ impl Run<'_> {
         (session.tracked, session.shared) = (None, None);
         (session.accepted, session.accepted_at) = (clock::now(), SystemTime::now());
         let resumption = Resumption { backend: self.exchange.backend.clone(), limits: self.exchange.limits };
-        let inherited = InheritedState::of_fork(&self.exchange, state, Skipped::Fork(Box::new(resumption)));
+        let inherited =
+            InheritedState::of_fork(&self.exchange, id, state, Skipped::Fork(Box::new(resumption)));
         let plan = Arc::clone(&self.client.plan);
 
         let exchange: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async move {

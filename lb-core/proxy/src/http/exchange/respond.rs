@@ -274,14 +274,14 @@ impl Run<'_> {
         poll_fn(|cx| {
             work.ensure_buffers(bufsize);
             if !download_over {
-                match download.relay(cx, exchange, (&mut upstream.io, &mut work.server), &mut client.link) {
+                match download.relay(cx, exchange, &mut upstream.io, &mut work.server, &mut client.link) {
                     Poll::Ready(Ok(())) => download_over = true,
                     Poll::Ready(Err(stop)) => return Poll::Ready(Err(Abort::Stopped(stop))),
                     Poll::Pending => {}
                 }
             }
             while !upload_over {
-                match upload.relay(cx, exchange, (&mut client.link, &mut work.client), &mut upstream.io) {
+                match upload.relay(cx, exchange, &mut client.link, &mut work.client, &mut upstream.io) {
                     Poll::Ready(Ok(())) => upload_over = true,
                     // The server stopped reading the request body. Read and discard the rest, so that the
                     // client can finish sending it.

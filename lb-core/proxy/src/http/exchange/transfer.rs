@@ -224,7 +224,7 @@ impl Run<'_> {
                     }
                 }
                 if is_head_sent && sent_at.is_none() {
-                    match upload.relay(cx, exchange, (&mut client.link, &mut work.client), server) {
+                    match upload.relay(cx, exchange, &mut client.link, &mut work.client, server) {
                         Poll::Ready(Ok(())) => sent_at = Some(clock::now()),
                         // Treat a failed write as the end of the request: the server may have sent a
                         // response before it stopped reading.

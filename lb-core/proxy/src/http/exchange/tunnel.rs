@@ -40,7 +40,7 @@ impl Run<'_> {
             work.ensure_buffers(bufsize);
             if !up_over
                 && let Poll::Ready(result) =
-                    up.relay(cx, exchange, (&mut client.link, &mut work.client), &mut upstream.io)
+                    up.relay(cx, exchange, &mut client.link, &mut work.client, &mut upstream.io)
             {
                 if matches!(result, Err(PumpError::Aborted)) {
                     return Poll::Ready(Some(Cause::Proxy));
@@ -53,7 +53,7 @@ impl Run<'_> {
             }
             if !down_over
                 && let Poll::Ready(result) =
-                    down.relay(cx, exchange, (&mut upstream.io, &mut work.server), &mut client.link)
+                    down.relay(cx, exchange, &mut upstream.io, &mut work.server, &mut client.link)
             {
                 if matches!(result, Err(PumpError::Aborted)) {
                     return Poll::Ready(Some(Cause::Proxy));

@@ -108,7 +108,7 @@ impl Run<'_> {
             }
             let read = poll_fn(|cx| {
                 while !upload_over {
-                    match upload.relay(cx, exchange, (&mut client.link, &mut work.client), &mut upstream.io) {
+                    match upload.relay(cx, exchange, &mut client.link, &mut work.client, &mut upstream.io) {
                         Poll::Ready(Err(PumpError::WriteFailed)) => upload.discard(),
                         // An error in sending the request body can be ignored here, because it is detected
                         // again when the response is forwarded.

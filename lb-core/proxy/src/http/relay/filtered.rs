@@ -223,12 +223,13 @@ impl Pump {
         &mut self,
         cx: &mut Context<'_>,
         exchange: &mut Exchange,
-        (from, buffer): (&mut Link, &mut Buffer),
+        from: &mut Link,
+        buffer: &mut Buffer,
         to: &mut Link,
     ) -> Poll<Result<(), PumpError>> {
         match self.filters {
             None => self.poll(cx, from, buffer, to),
-            Some(_) => self.poll_filtered(cx, exchange, (from, buffer), to),
+            Some(_) => self.poll_filtered(cx, exchange, from, buffer, to),
         }
     }
 
@@ -237,7 +238,8 @@ impl Pump {
         &mut self,
         cx: &mut Context<'_>,
         exchange: &mut Exchange,
-        (link, buffer): (&mut Link, &mut Buffer),
+        link: &mut Link,
+        buffer: &mut Buffer,
         to: &mut Link,
     ) -> Poll<Result<(), PumpError>> {
         let was_throttled = self.is_throttled();

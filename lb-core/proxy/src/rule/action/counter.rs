@@ -14,14 +14,14 @@ const TRACKING: &[Kind] =
 
 pub(super) const ROWS: &[ActionSpec] = &[
     action("track-sc", TRACKING, track),
-    action("sc-inc-gpc", ALL, |build| increment(build, (Data::Gpc, Data::GpcRate), true)),
-    action("sc-inc-gpc0", ALL, |build| increment(build, (Data::Gpc0, Data::Gpc0Rate), false)),
-    action("sc-inc-gpc1", ALL, |build| increment(build, (Data::Gpc1, Data::Gpc1Rate), false)),
+    action("sc-inc-gpc", ALL, |build| increment(build, Data::Gpc, Data::GpcRate, true)),
+    action("sc-inc-gpc0", ALL, |build| increment(build, Data::Gpc0, Data::Gpc0Rate, false)),
+    action("sc-inc-gpc1", ALL, |build| increment(build, Data::Gpc1, Data::Gpc1Rate, false)),
     action("sc-add-gpc", ALL, |build| {
         let (cell, value) = (cell(build, true)?, Value::new(build, 2)?);
         act((cell, value), |(cell, value): &(CounterElement, Value), exchange: &mut Exchange| {
             if let Some(amount) = value.get(exchange) {
-                cell.add((Data::Gpc, Data::GpcRate), amount, exchange);
+                cell.add(Data::Gpc, Data::GpcRate, amount, exchange);
             }
             Verdict::Continue
         })
@@ -54,7 +54,7 @@ fn cell(build: &ActionBuilder<'_, '_>, is_array: bool) -> Result<CounterElement,
 }
 
 impl CounterElement {
-    fn add(self, (count, rate): (Data, Data), amount: u64, exchange: &Exchange) {
+    fn add(self, count: Data, rate: Data, amount: u64, exchange: &Exchange) {
         if let Some(Tracker { table, entry }) = exchange.tracker(self.counter) {
             table.add(entry, rate, self.index, amount);
             table.add(entry, count, self.index, amount);
@@ -63,14 +63,12 @@ impl CounterElement {
     }
 }
 
-fn increment(build: &mut ActionBuilder<'_, '_>, data: (Data, Data), is_array: bool) -> BuildResult {
-    act(
-        (cell(build, is_array)?, data),
-        |(cell, data): &(CounterElement, (Data, Data)), exchange: &mut Exchange| {
-            cell.add(*data, 1, exchange);
-            Verdict::Continue
-        },
-    )
+fn increment(build: &mut ActionBuilder<'_, '_>, count: Data, rate: Data, is_array: bool) -> BuildResult {
+    let data = (cell(build, is_array)?, count, rate);
+    act(data, |(cell, count, rate): &(CounterElement, Data, Data), exchange: &mut Exchange| {
+        cell.add(*count, *rate, 1, exchange);
+        Verdict::Continue
+    })
 }
 
 fn set(build: &mut ActionBuilder<'_, '_>, data: Data, is_array: bool) -> BuildResult {

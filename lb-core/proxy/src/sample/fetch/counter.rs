@@ -72,9 +72,9 @@ macro_rules! rows {
     ($($name:literal $ask:expr),+ $(,)?) => {
         &[$(
             fetch(concat!("sc_", $name), Type::Int, Nothing, |args, context| counter(args, context, 0, $ask)),
-            fetch(concat!("sc0_", $name), Type::Int, Nothing, |args, context| tracked(args, context, (0, 0, 0), $ask)),
-            fetch(concat!("sc1_", $name), Type::Int, Nothing, |args, context| tracked(args, context, (1, 0, 0), $ask)),
-            fetch(concat!("sc2_", $name), Type::Int, Nothing, |args, context| tracked(args, context, (2, 0, 0), $ask)),
+            fetch(concat!("sc0_", $name), Type::Int, Nothing, |args, context| numbered(args, context, 0, $ask)),
+            fetch(concat!("sc1_", $name), Type::Int, Nothing, |args, context| numbered(args, context, 1, $ask)),
+            fetch(concat!("sc2_", $name), Type::Int, Nothing, |args, context| numbered(args, context, 2, $ask)),
             fetch(concat!("src_", $name), Type::Int, Nothing, |args, context| source(args, context, false, $ask)),
         )+]
     };
@@ -130,28 +130,20 @@ pub(super) const ARRAYS: &[FetchSpec] = arrays![
 pub(super) const OTHERS: &[FetchSpec] = &[
     // HAProxy has `sc1_clr_gpc` but no `sc0_` or `sc2_` equivalent.
     fetch("sc1_clr_gpc", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (1, element(args)?, 1), EntryOp::Clear(Data::Gpc))
+        tracked(args, context, 1, element(args)?, 1, EntryOp::Clear(Data::Gpc))
     }),
     fetch("sc_key", Type::Any, Nothing, |args, _| key(number(args, 0)?)),
     fetch("sc0_key", Type::Any, Nothing, |_, _| key(0)),
     fetch("sc1_key", Type::Any, Nothing, |_, _| key(1)),
     fetch("sc2_key", Type::Any, Nothing, |_, _| key(2)),
-    fetch("sc_tracked", Type::Bool, Nothing, |args, context| {
-        is_tracked(args, context, (number(args, 0)?, 1))
-    }),
-    fetch("sc0_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, (0, 0))),
-    fetch("sc1_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, (1, 0))),
-    fetch("sc2_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, (2, 0))),
+    fetch("sc_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, number(args, 0)?, 1)),
+    fetch("sc0_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, 0, 0)),
+    fetch("sc1_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, 1, 0)),
+    fetch("sc2_tracked", Type::Bool, Nothing, |args, context| is_tracked(args, context, 2, 0)),
     fetch("sc_trackers", Type::Int, Nothing, |args, context| counter(args, context, 0, EntryOp::Trackers)),
-    fetch("sc0_trackers", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (0, 0, 0), EntryOp::Trackers)
-    }),
-    fetch("sc1_trackers", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (1, 0, 0), EntryOp::Trackers)
-    }),
-    fetch("sc2_trackers", Type::Int, Nothing, |args, context| {
-        tracked(args, context, (2, 0, 0), EntryOp::Trackers)
-    }),
+    fetch("sc0_trackers", Type::Int, Nothing, |args, context| numbered(args, context, 0, EntryOp::Trackers)),
+    fetch("sc1_trackers", Type::Int, Nothing, |args, context| numbered(args, context, 1, EntryOp::Trackers)),
+    fetch("sc2_trackers", Type::Int, Nothing, |args, context| numbered(args, context, 2, EntryOp::Trackers)),
     fetch("table_cnt", Type::Int, Nothing, |args, context| {
         of_table(args, context, |table| i64::try_from(table.used()).unwrap_or(i64::MAX))
     }),
@@ -200,7 +192,12 @@ pub(in crate::sample) fn table(
 /// the position of the `counter` argument: 1 if an array index (`element`) precedes it, otherwise 0.
 fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, op: EntryOp) -> Built {
     let index = if at == 0 { 0 } else { element(args)? };
-    tracked(args, context, (number(args, at)?, index, at + 1), op)
+    tracked(args, context, number(args, at)?, index, at + 1, op)
+}
+
+/// Compiles a sample fetch of the form `scN_NAME([table])`, where N is `number`.
+fn numbered(args: &Args<'_>, context: &mut Context<'_>, number: usize, op: EntryOp) -> Built {
+    tracked(args, context, number, 0, 0, op)
 }
 
 /// Compiles a fetch on the entry that sticky counter `number` tracks. If the argument at position `named`
@@ -209,7 +206,9 @@ fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, op: EntryOp) -
 fn tracked(
     args: &Args<'_>,
     context: &mut Context<'_>,
-    (number, index, named): (usize, u32, usize),
+    number: usize,
+    index: u32,
+    named: usize,
     op: EntryOp,
 ) -> Built {
     let table = table(args, named, context)?;
@@ -260,7 +259,7 @@ fn key(number: usize) -> Built {
     })
 }
 
-fn is_tracked(args: &Args<'_>, context: &mut Context<'_>, (number, named): (usize, usize)) -> Built {
+fn is_tracked(args: &Args<'_>, context: &mut Context<'_>, number: usize, named: usize) -> Built {
     let table = table(args, named, context)?;
     with((table, number), |(table, number), exchange| {
         let there = exchange.tracker(*number).is_some_and(|tracker| match table {
