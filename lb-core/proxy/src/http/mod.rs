@@ -10,6 +10,7 @@ mod relay;
 pub mod work;
 
 pub use case::Cases;
+pub(crate) use lb_wire::http::link::PeerState;
 pub(crate) use lb_wire::http::reason;
 pub(crate) use lb_wire::http::{End, Link};
 pub use lb_wire::http::{

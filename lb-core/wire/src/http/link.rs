@@ -1,8 +1,9 @@
 //! Transport for one side of an exchange: a dedicated HTTP/1 connection or one HTTP/2 stream.
 //! Bodies use the same interface on both; heads are text in HTTP/1 and header fields in HTTP/2.
 
-use super::h2::Stream;
-use super::message::Framing;
+use super::h1::{Body, Connection, FramingHeader};
+use super::h2::{Shared, Stream, Unanswered};
+use super::message::{Framing, Request, Response};
 use crate::net::{Buffer, Deadline, Fail, Io, Marking, read_once, write_all_with};
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
@@ -14,6 +15,18 @@ pub enum Link {
     Own(Io),
     /// An HTTP/2 stream, which carries a single exchange.
     Stream(Stream),
+}
+
+/// State of the remote end of a link, as returned by [`Link::watch_peer`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerState {
+    /// The peer is still connected.
+    Connected,
+    /// The peer has closed its sending side.
+    Ended,
+    /// The transport failed.
+    Failed,
 }
 
 /// Endpoint that bodies are read from and written to.
@@ -153,6 +166,91 @@ impl Link {
     #[inline]
     pub fn read_framing(&self, framing: Framing) -> Framing {
         if self.is_multiplexed() && framing != Framing::None { Framing::UntilClose } else { framing }
+    }
+
+    /// Returns a handle to the HTTP/2 connection that carries this stream, or `None` for HTTP/1.
+    #[doc(hidden)]
+    #[inline]
+    pub fn shared_connection(&self) -> Option<Shared> {
+        self.stream().map(|stream| stream.shared().clone())
+    }
+
+    /// Sends a request head on an HTTP/2 stream. Returns `false` if the server cannot accept the request over
+    /// HTTP/2. Does nothing for HTTP/1, whose head is written together with the body.
+    #[doc(hidden)]
+    #[inline]
+    pub fn poll_send_head(&self, cx: &mut Context<'_>, request: &Request) -> Poll<bool> {
+        let Self::Stream(stream) = self else { return Poll::Ready(true) };
+        let ready = stream.poll_ready(cx, request);
+        ready.map(|()| stream.send_request(request, Body::new(request.framing).is_done()))
+    }
+
+    /// Polls for a response head. HTTP/2 decodes the head into `response` and returns its connection flags.
+    /// HTTP/1 appends the received bytes to `buffer` for the caller to parse, and returns `None`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn poll_response(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut Buffer,
+        response: &mut Response,
+    ) -> Poll<Result<Option<Connection>, Unanswered>> {
+        let io = match self {
+            Self::Own(io) => io,
+            Self::Stream(stream) => return stream.poll_answer(cx, response).map_ok(Some),
+        };
+        match io.poll_read_first(cx, buffer.space()) {
+            Poll::Ready(Ok(0) | Err(_)) => Poll::Ready(Err(Unanswered::Lost)),
+            Poll::Ready(Ok(n)) => {
+                buffer.advance(n);
+                Poll::Ready(Ok(None))
+            }
+            Poll::Pending => {
+                if !buffer.is_empty() {
+                    io.acknowledge();
+                }
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Sends `100 Continue` on an HTTP/2 stream. For HTTP/1, appends it to `out` for the caller to write.
+    #[doc(hidden)]
+    pub fn put_continue(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Own(_) => out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n"),
+            Self::Stream(stream) => {
+                let mut response = Response::default();
+                response.set_status(100, b"");
+                stream.send_head(&response, FramingHeader::Silent, false);
+            }
+        }
+    }
+
+    /// Checks whether the peer has closed its side after a complete message, and records this in `ended`.
+    /// Data that arrives meanwhile is appended to `buffer`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn watch_peer(&mut self, cx: &mut Context<'_>, buffer: &mut Buffer, ended: &mut bool) -> PeerState {
+        match self {
+            Self::Own(io) => {
+                while !*ended && !buffer.is_full() {
+                    match io.poll_read(cx, buffer.space()) {
+                        Poll::Ready(Ok(0)) => *ended = true,
+                        Poll::Ready(Ok(n)) => buffer.advance(n),
+                        Poll::Ready(Err(_)) => {
+                            *ended = true;
+                            return PeerState::Failed;
+                        }
+                        Poll::Pending => break,
+                    }
+                }
+            }
+            // An HTTP/2 peer half-closes its stream after every message, so only a reset stream or a lost
+            // connection counts as an abort.
+            Self::Stream(stream) => *ended |= stream.poll_gone(cx).is_ready(),
+        }
+        if *ended { PeerState::Ended } else { PeerState::Connected }
     }
 
     /// Calls `act` with the underlying connection. Returns `None` for a stream of a client's HTTP/2

@@ -3,11 +3,9 @@
 
 use super::Run;
 use crate::clock;
-use crate::http::h1::{
-    Body, BodyError, FramingHeader, Progress, chunk_header, message_weight, write_trailers,
-};
+use crate::http::HeaderId;
+use crate::http::h1::{Body, BodyError, Progress, chunk_header, message_weight, write_trailers};
 use crate::http::message::Framing;
-use crate::http::{HeaderId, Response};
 use crate::net::{Buffer, Fail};
 use std::time::Duration;
 
@@ -62,13 +60,7 @@ impl Run<'_> {
         self.connection.expect_continue = false;
         self.exchange.request.headers.remove_of(HeaderId::Expect);
         self.work.out.clear();
-        if let Some(stream) = self.client.link.stream() {
-            let mut response = Response::default();
-            response.set_status(100, b"");
-            stream.send_head(&response, FramingHeader::Silent, false);
-        } else {
-            self.work.out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
-        }
+        self.client.link.put_continue(&mut self.work.out);
         self.exchange.bytes_out += message_weight(3, "Continue".len());
         self.send_out().await
     }

@@ -6,10 +6,10 @@ use crate::connect::pool::{self, Wanted};
 use crate::connect::reuse_key;
 use crate::connect::shared;
 use crate::exchange::{Cause, Exchange, Phase};
-use crate::http::Link;
 use crate::http::h1::{ConnectionHeader, write_request};
 use crate::http::message::Version;
-use crate::net::{Buffer, Io};
+use crate::http::{Link, PeerState};
+use crate::net::Io;
 use crate::proxy::Backend;
 use crate::server::{Attempts, NoConnection, Server, Waiter, connect_to_server, persistence};
 use crate::sessions::Entry;
@@ -17,7 +17,7 @@ use haproxy_cfg_parser::model::{HttpReuse, KeepAlive};
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::Poll;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Conditions for retrying a request.
@@ -81,8 +81,7 @@ impl Run<'_> {
             self.exchange.server_ends =
                 upstream.io.with_io(|io| log.server_addresses(io)).unwrap_or_default();
             self.exchange.server_connection.reused = upstream.reused;
-            self.exchange.server_connection.shared =
-                upstream.io.stream().map(|stream| stream.shared().clone());
+            self.exchange.server_connection.shared = upstream.io.shared_connection();
             let may_retry = Retry { left: attempts.left > 0, repeatable };
             match self.transfer(&backend, upstream, sent, may_retry).await {
                 Attempt::Done(after) => return after,
@@ -211,7 +210,7 @@ impl Waiter for Run<'_> {
             if deadline.poll(cx) {
                 return Poll::Ready(Ok(None));
             }
-            if watches && watch_client(link, &mut work.client, ended, cx) != ClientState::Connected {
+            if watches && link.watch_peer(cx, &mut work.client, ended) != PeerState::Connected {
                 return Poll::Ready(Err(NoConnection::Aborted(phase)));
             }
             work.release_idle_buffers(bufsize);
@@ -286,45 +285,4 @@ pub(super) fn unix_seconds(time: SystemTime) -> u64 {
 /// in HTTP mode).
 pub(super) fn aborts_on_close(backend: &Backend) -> bool {
     backend.options.abortonclose.unwrap_or(true)
-}
-
-/// State of the client connection found by `watch_client`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ClientState {
-    /// The client is still connected.
-    Connected,
-    /// The client has closed its sending side.
-    Ended,
-    /// The transport failed.
-    Failed,
-}
-
-/// Checks whether the client has closed its side, buffering any data that it sent meanwhile.
-pub(super) fn watch_client(
-    link: &mut Link,
-    buffer: &mut Buffer,
-    ended: &mut bool,
-    cx: &mut Context<'_>,
-) -> ClientState {
-    let io = match link {
-        Link::Own(io) => io,
-        // An HTTP/2 client half-closes its stream after every request, so only a reset stream or a lost
-        // connection counts as an abort.
-        Link::Stream(stream) => {
-            *ended |= stream.poll_gone(cx).is_ready();
-            return if *ended { ClientState::Ended } else { ClientState::Connected };
-        }
-    };
-    while !*ended && !buffer.is_full() {
-        match io.poll_read(cx, buffer.space()) {
-            Poll::Ready(Ok(0)) => *ended = true,
-            Poll::Ready(Ok(n)) => buffer.advance(n),
-            Poll::Ready(Err(_)) => {
-                *ended = true;
-                return ClientState::Failed;
-            }
-            Poll::Pending => break,
-        }
-    }
-    if *ended { ClientState::Ended } else { ClientState::Connected }
 }

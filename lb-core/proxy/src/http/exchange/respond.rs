@@ -2,17 +2,17 @@
 //! both connections.
 
 use super::buffering::drain_buffered;
-use super::forward::{ClientState, aborts_on_close, unix_seconds, watch_client};
+use super::forward::{aborts_on_close, unix_seconds};
 use super::wait_for_body::Interrupted;
 use super::{After, Run};
 use crate::clock;
 use crate::connect::{Private, Upstream, pool, shared};
 use crate::exchange::{Cause, Phase};
 use crate::filter::{Event, Pipeline, ServerOutcome};
-use crate::http::Link;
 use crate::http::h1::{Body, Connection};
 use crate::http::message::{Framing, Method, Response, Version};
 use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
+use crate::http::{Link, PeerState};
 use crate::proxy::Backend;
 use crate::rule::{Room, Verdict};
 use crate::server::persistence;
@@ -302,8 +302,7 @@ impl Run<'_> {
             if abort
                 && upload_over
                 && download.waiting == Waiting::Read
-                && watch_client(&mut client.link, &mut work.client, client_ended, cx)
-                    != ClientState::Connected
+                && client.link.watch_peer(cx, &mut work.client, client_ended) != PeerState::Connected
             {
                 return Poll::Ready(Err(Abort::ClientClosed));
             }

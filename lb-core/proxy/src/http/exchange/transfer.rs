@@ -1,12 +1,13 @@
 //! Sends the request to the server and receives the response head.
 
 use super::buffering::scan_body;
-use super::forward::{Attempt, ClientState, Retry, aborts_on_close, watch_client};
+use super::forward::{Attempt, Retry, aborts_on_close};
 use super::{After, RequestBody, Run};
 use crate::check::Event;
 use crate::clock;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Phase};
+use crate::http::PeerState;
 use crate::http::h1::{
     Body, Connection, ConnectionHeader, FramingHeader, Lenience, Parsed, add_accept, is_accepted,
     parse_response_with,
@@ -14,7 +15,6 @@ use crate::http::h1::{
 use crate::http::h2::Unanswered;
 use crate::http::message::Framing;
 use crate::http::relay::{Pump, PumpError, Waiting};
-use crate::http::{End, Link};
 use crate::net::Fail;
 use crate::proxy::{Backend, Capture};
 use crate::sessions::Stage;
@@ -44,16 +44,6 @@ enum NoResponse {
     Aborted,
     /// The session was terminated from outside its own task, for example by `shutdown session`.
     Killed,
-}
-
-impl From<Unanswered> for NoResponse {
-    fn from(why: Unanswered) -> Self {
-        match why {
-            Unanswered::Lost => Self::Empty,
-            Unanswered::Refused => Self::Refused,
-            Unanswered::Malformed => Self::Invalid,
-        }
-    }
 }
 
 impl NoResponse {
@@ -214,12 +204,9 @@ impl Run<'_> {
             let bufsize = client.plan.bufsize;
             stream_head = poll_fn(|cx| {
                 work.ensure_buffers(bufsize);
-                if let (false, Link::Stream(stream)) = (is_head_sent, &*server)
-                    && stream.poll_ready(cx, &exchange.request).is_ready()
-                {
+                if !is_head_sent && let Poll::Ready(is_valid) = server.poll_send_head(cx, &exchange.request) {
                     is_head_sent = true;
-                    let request = &exchange.request;
-                    if !stream.send_request(request, Body::new(request.framing).is_done()) {
+                    if !is_valid {
                         return Poll::Ready(Err(NoResponse::Invalid));
                     }
                 }
@@ -233,27 +220,14 @@ impl Run<'_> {
                         Poll::Pending => {}
                     }
                 }
-                if let Link::Stream(stream) = server {
-                    if let Poll::Ready(stream_head) = stream.poll_answer(cx, &mut exchange.response) {
-                        return Poll::Ready(stream_head.map(Some).map_err(NoResponse::from));
-                    }
-                } else {
-                    match server.poll_read_first(cx, work.server.space()) {
-                        Poll::Ready(Ok(0)) if work.server.is_empty() => {
-                            return Poll::Ready(Err(NoResponse::Empty));
-                        }
-                        Poll::Ready(Ok(0)) => return Poll::Ready(Err(NoResponse::Truncated)),
-                        Poll::Ready(Ok(n)) => {
-                            work.server.advance(n);
-                            return Poll::Ready(Ok(None));
-                        }
-                        Poll::Ready(Err(_)) if work.server.is_empty() => {
-                            return Poll::Ready(Err(NoResponse::Empty));
-                        }
-                        Poll::Ready(Err(_)) => return Poll::Ready(Err(NoResponse::Truncated)),
-                        Poll::Pending if !work.server.is_empty() => server.acknowledge(),
-                        Poll::Pending => {}
-                    }
+                if let Poll::Ready(head) = server.poll_response(cx, &mut work.server, &mut exchange.response)
+                {
+                    return Poll::Ready(head.map_err(|why| match why {
+                        Unanswered::Lost if work.server.is_empty() => NoResponse::Empty,
+                        Unanswered::Lost => NoResponse::Truncated,
+                        Unanswered::Refused => NoResponse::Refused,
+                        Unanswered::Malformed => NoResponse::Invalid,
+                    }));
                 }
                 let by_client = is_head_sent && sent_at.is_none() && upload.waiting == Waiting::Read;
                 let timeout = match by_client {
@@ -269,9 +243,9 @@ impl Run<'_> {
                     }));
                 }
                 if sent_at.is_some() {
-                    match watch_client(&mut client.link, &mut work.client, ended, cx) {
-                        ClientState::Failed if abort => return Poll::Ready(Err(NoResponse::Reset)),
-                        ClientState::Ended if abort => return Poll::Ready(Err(NoResponse::Aborted)),
+                    match client.link.watch_peer(cx, &mut work.client, ended) {
+                        PeerState::Failed if abort => return Poll::Ready(Err(NoResponse::Reset)),
+                        PeerState::Ended if abort => return Poll::Ready(Err(NoResponse::Aborted)),
                         _ => {}
                     }
                 }

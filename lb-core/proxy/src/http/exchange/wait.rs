@@ -1,9 +1,9 @@
 //! Suspension of rules: delays, asynchronous actions and waiting for the request body.
 
-use super::forward::{ClientState, watch_client};
 use super::{After, Run};
 use crate::clock;
 use crate::exchange::Phase;
+use crate::http::PeerState;
 use crate::rule::{Verdict, Wait};
 use std::future::poll_fn;
 use std::task::Poll;
@@ -54,10 +54,10 @@ impl Run<'_> {
             }
             // Read from the client only if that cannot disturb a request body that is being forwarded.
             if exchange.server.is_none() {
-                match watch_client(&mut client.link, &mut work.client, ended, cx) {
-                    ClientState::Failed => return Poll::Ready(None),
-                    ClientState::Ended if aborts_on_close => return Poll::Ready(None),
-                    ClientState::Ended | ClientState::Connected => {}
+                match client.link.watch_peer(cx, &mut work.client, ended) {
+                    PeerState::Failed => return Poll::Ready(None),
+                    PeerState::Ended if aborts_on_close => return Poll::Ready(None),
+                    PeerState::Ended | PeerState::Connected => {}
                 }
             }
             exchange.poll_filters(cx, since);
