@@ -8,7 +8,7 @@ use super::h1;
 use super::h2::Shared;
 use super::private::PrivatePool;
 use super::work::{self, Work, give_large, take_large};
-use crate::exchange::{Cause, Exchange, Peeked, Phase as Stage, Session, Times};
+use crate::exchange::{Cause, Exchange, Peeked, Phase, Session, Times};
 use crate::lease::LeaseTerm;
 use crate::log;
 use crate::net::{Buffer, Deadline, Io};
@@ -16,7 +16,7 @@ use crate::plan::Plan;
 use crate::plan::current::{self, on_plan};
 use crate::proxy::Listener;
 use crate::table::Event;
-use crate::thread::{Phase, PhaseWatch, phase, watch_phase};
+use crate::thread::{self, PhaseWatch, phase, watch_phase};
 use haproxy_cfg_parser::model::Timeouts;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -137,7 +137,7 @@ impl H2Client {
             poll_fn(|cx| {
                 let mut connection = shared.lock();
                 connection.drive(cx.waker());
-                if connection.is_idle() || phase() == Phase::Stopped {
+                if connection.is_idle() || phase() == thread::Phase::Stopped {
                     Poll::Ready(())
                 } else {
                     Poll::Pending
@@ -166,12 +166,13 @@ impl H2Client {
             if connection.vanishes.is_some() || (connection.is_over() && is_written) {
                 return Poll::Ready(());
             }
-            if phase() == Phase::Stopped {
+            if phase() == thread::Phase::Stopped {
                 return Poll::Ready(());
             }
             let is_handing_over = || self.tenure.as_ref().is_some_and(|tenure| tenure.parts());
-            let is_leaving =
-                || phase() >= Phase::Draining || self.session.listener.is_closing() || is_handing_over();
+            let is_leaving = || {
+                phase() >= thread::Phase::Draining || self.session.listener.is_closing() || is_handing_over()
+            };
             if !connection.is_left() && is_leaving() {
                 connection.leave();
                 continue;
@@ -288,7 +289,7 @@ impl H2Client {
             let Some(frontend) = Listener::serving(&mut self.session.listener) else { return };
             let times = Times::begin(self.session.accepted, self.session.accepted_at);
             let mut exchange = Exchange::new(self.session.clone(), frontend, times);
-            (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Stage::Request);
+            (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
             exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
             // The `peeked` field holds raw bytes for TCP content rules. Setting it, even to an empty
             // buffer, marks the exchange as having no valid HTTP request.

@@ -1,0 +1,115 @@
+//! Timestamps of an exchange, and the durations that statistics derive from them.
+
+use crate::proxy::{ProxyCounters, latency};
+use std::time::{Duration, Instant, SystemTime};
+
+/// Window size of the moving averages of times, like HAProxy's `TIME_STATS_SAMPLES`.
+const TIME_SAMPLES: u64 = 512;
+
+/// Timestamps of an exchange; `None` for stages not reached. Logs print the differences (manual 8.4
+/// "Timing events").
+#[derive(Clone, Copy, Debug)]
+pub struct Times {
+    /// Wall-clock start of the exchange: the accept for the first one on a connection, otherwise
+    /// the end of the previous one.
+    pub began_at: SystemTime,
+    /// Monotonic start time of the exchange.
+    pub began: Instant,
+    /// Idle time before the first byte (`%Ti`).
+    pub idle: Duration,
+    /// Time at which the first byte of the request arrived.
+    pub first_byte: Instant,
+    /// Time at which the request head was complete.
+    pub request: Option<Instant>,
+    /// Time at which the request left the queue.
+    pub dequeued: Option<Instant>,
+    /// Time at which the server connection was established.
+    pub connected: Option<Instant>,
+    /// Time at which the response head was complete.
+    pub response: Option<Instant>,
+}
+
+impl Times {
+    /// Creates the timestamps for an exchange that starts at `now`.
+    pub fn begin(now: Instant, wall: SystemTime) -> Self {
+        Self {
+            began_at: wall,
+            began: now,
+            idle: Duration::ZERO,
+            first_byte: now,
+            request: None,
+            dequeued: None,
+            connected: None,
+            response: None,
+        }
+    }
+
+    /// Computes the duration of each stage for an exchange that ends at `now`.
+    pub(crate) fn stage_times(&self, now: Instant) -> StageTimes {
+        let stage = |from: Option<Instant>, to: Option<Instant>| match (from, to) {
+            // Fast path: most stages take no measurable time.
+            (Some(from), Some(to)) if from == to => StageTime::default(),
+            (Some(from), Some(to)) => StageTime::new(to.saturating_duration_since(from)),
+            _ => StageTime { is_reached: false, ..StageTime::default() },
+        };
+        StageTimes([
+            stage(self.request, self.dequeued),
+            stage(self.dequeued, self.connected),
+            stage(self.connected, self.response),
+            stage(Some(self.first_byte), Some(now)),
+        ])
+    }
+}
+
+/// Queue, connect, response and total time of an exchange.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StageTimes([StageTime; 4]);
+
+/// Duration of one stage, precomputed in the forms that the counters need.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StageTime {
+    /// Whether the request reached this timed stage (queue, connect, response or total).
+    pub(crate) is_reached: bool,
+    /// Index of the latency histogram bucket for this duration.
+    pub(crate) bucket: usize,
+    pub(crate) micros: u64,
+    millis: u64,
+}
+
+impl Default for StageTime {
+    /// Returns a stage that was reached and took no time.
+    fn default() -> Self {
+        Self { is_reached: true, bucket: 0, micros: 0, millis: 0 }
+    }
+}
+
+impl StageTime {
+    fn new(time: Duration) -> Self {
+        let micros = time.as_secs().saturating_mul(1_000_000) + u64::from(time.subsec_micros());
+        Self { is_reached: true, bucket: latency::bucket(micros), micros, millis: micros / 1000 }
+    }
+}
+
+impl StageTimes {
+    /// Returns the queue, connect, response and total stages, in that order.
+    pub(crate) fn stages(&self) -> &[StageTime; 4] {
+        &self.0
+    }
+
+    /// Adds this request's timers to the proxy's latency histograms. If a server connection was
+    /// established, also updates each timer's moving average and maximum.
+    pub(crate) fn count(&self, counters: &ProxyCounters) {
+        counters.latency.get_or_init(Box::default).add(self);
+        if !self.0[1].is_reached {
+            return;
+        }
+        for (place, stage) in self.0.iter().enumerate() {
+            let (time, value) = (&counters.times[place], stage.millis);
+            let sum = time.get();
+            if sum | value != 0 {
+                time.set(sum + value - sum.div_ceil(TIME_SAMPLES));
+                counters.times_max[place].raise(value);
+            }
+        }
+    }
+}
