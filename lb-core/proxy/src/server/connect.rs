@@ -133,20 +133,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             return Err(NoConnection::Refused(Refusal::NoServer));
         };
         let now = clock::now();
-        let moved = attempts.count(backend, &server, clock::at(now));
-        waiter.on_server_selected(&server);
-        let exchange = waiter.exchange();
-        // Set the dequeue time only on the first attempt or after a change of server, so that retries on
-        // the same server do not count as queue time.
-        if moved || exchange.times.dequeued.is_none() {
-            exchange.times.dequeued = Some(now);
-        }
-        exchange.redispatched |= moved;
-        exchange.server = Some(Arc::clone(&server));
-        let retries = exchange.retries;
-        if let Some(entry) = waiter.entry() {
-            entry.at_server(&server, retries);
-        }
+        record_attempt(waiter, backend, &server, attempts, now);
         let in_use = pool::begin(&server);
         if let Some(io) = waiter.reuse(backend, &server) {
             waiter.exchange().times.connected = Some(now);
@@ -191,8 +178,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 exchange.server_connection.unopened = None;
                 server.observe(Event::Connected);
                 let io = waiter.wrap_connection(backend, &server, io);
-                let exchange = waiter.exchange();
-                return Ok((upstream(exchange, &server, io, false, in_use, slot), sent));
+                return Ok((upstream(waiter.exchange(), &server, io, false, in_use, slot), sent));
             }
             Err(failure) => {
                 waiter.exchange().server_connection.unopened = Some(Arc::new(ConnectFailure::of(&failure)));
@@ -219,6 +205,31 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         if !at_once && pauses && !pause.is_zero() {
             waiter.wait_watching_client(backend, Phase::Connect, Some(pause), pending::<()>()).await?;
         }
+    }
+}
+
+/// Records the start of an attempt on `server` in the counters, the exchange and the session table.
+#[inline]
+fn record_attempt(
+    waiter: &mut impl Waiter,
+    backend: &Backend,
+    server: &Arc<Server>,
+    attempts: &Attempts,
+    now: Instant,
+) {
+    let moved = attempts.count(backend, server, clock::at(now));
+    waiter.on_server_selected(server);
+    let exchange = waiter.exchange();
+    // Set the dequeue time only on the first attempt or after a change of server, so that retries on the same
+    // server do not count as queue time.
+    if moved || exchange.times.dequeued.is_none() {
+        exchange.times.dequeued = Some(now);
+    }
+    exchange.redispatched |= moved;
+    exchange.server = Some(Arc::clone(server));
+    let retries = exchange.retries;
+    if let Some(entry) = waiter.entry() {
+        entry.at_server(server, retries);
     }
 }
 

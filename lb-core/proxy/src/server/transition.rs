@@ -121,13 +121,15 @@ impl Server {
                 announcer.log_admin_change(self, words, alert, moved);
             }
         };
+        let note = |words: &str| report(words, false, None);
+        let cleared = from & !to;
         self.admin.store(to, Relaxed);
         match (maint(from), maint(to)) {
             (false, true) => {
                 self.pause_checks();
                 if state == Operational::Stopped {
                     self.farm.changed();
-                    report(&format!("was DOWN and now enters maintenance{cause}{via}"), false, None);
+                    note(&format!("was DOWN and now enters maintenance{cause}{via}"));
                 } else {
                     let requests = self.enter_state(state, Operational::Stopped);
                     self.downs.fetch_add(1, Relaxed);
@@ -135,48 +137,18 @@ impl Server {
                     report(&format!("is going DOWN for maintenance{cause}{via}"), !was_stopping, moved);
                 }
             }
-            (true, false) => {
-                self.resume_checks();
-                let allowed = [&self.check, &self.agent].into_iter().flatten().all(|probe| probe.allows_up());
-                match self.tracked().map(|tracked| tracked.state()) {
-                    Some(Operational::Stopped) => self.farm.changed(),
-                    _ if !allowed => self.farm.changed(),
-                    Some(Operational::Stopping) => drop(self.enter_state(state, Operational::Stopping)),
-                    _ => drop(self.enter_state(state, self.with_slow_start(Operational::Running))),
-                }
-                let up = if self.state() == Operational::Stopped { "DOWN" } else { "UP" };
-                let ready = if drain(to) { "DRAIN" } else { "READY" };
-                let (name, how) = match from & !to {
-                    gone if gone & admin::FORCED_MAINT != 0 => (String::new(), "leaving forced maintenance"),
-                    gone if gone & admin::RESOLUTION_MAINT != 0 => (self.quoted_hostname(), "resolves again"),
-                    _ => (String::new(), "leaving maintenance"),
-                };
-                report(&format!("{name}is {up}/{ready} ({how})"), false, None);
-                if to & admin::FORCED_DRAIN != 0 {
-                    report("remains in forced drain mode", false, None);
-                }
+            (true, false) => self.leave_maintenance(state, from, to, note),
+            (true, true) if cleared & admin::FORCED_MAINT != 0 => {
+                note(&format!("is leaving forced maintenance but remains in maintenance{via}"));
             }
-            (true, true) if from & !to & admin::FORCED_MAINT != 0 => {
-                report(
-                    &format!("is leaving forced maintenance but remains in maintenance{via}"),
-                    false,
-                    None,
-                );
-            }
-            (true, true) if from & !to & admin::INHERITED_MAINT != 0 => {
-                report("remains in forced maintenance", false, None);
-            }
-            (true, true) if from & !to & admin::RESOLUTION_MAINT != 0 => {
-                report(
-                    &format!("{}resolves again but remains in maintenance", self.quoted_hostname()),
-                    false,
-                    None,
-                );
+            (true, true) if cleared & admin::INHERITED_MAINT != 0 => note("remains in forced maintenance"),
+            (true, true) if cleared & admin::RESOLUTION_MAINT != 0 => {
+                note(&format!("{}resolves again but remains in maintenance", self.quoted_hostname()));
             }
             _ => {}
         }
         if !maint(to) {
-            let forced = from & !to & admin::FORCED_DRAIN != 0;
+            let forced = cleared & admin::FORCED_DRAIN != 0;
             match (drain(from), drain(to)) {
                 (false, true) => {
                     let requests = self.update_queues();
@@ -185,27 +157,50 @@ impl Server {
                 }
                 (true, false) => {
                     self.update_queues();
-                    let up = if self.state() == Operational::Stopped { "DOWN" } else { "UP" };
-                    let how = if forced {
-                        "leaving forced drain".to_owned()
-                    } else {
-                        format!("leaving drain){via}")
-                    };
-                    let close = if forced { ")" } else { "" };
-                    report(&format!("is {up} ({how}{close}"), false, None);
+                    let up = self.up_or_down();
+                    match forced {
+                        true => note(&format!("is {up} (leaving forced drain)")),
+                        false => note(&format!("is {up} (leaving drain){via}")),
+                    }
                 }
                 (true, true) if forced => {
-                    report(&format!("is leaving forced drain but remains in drain mode{via}"), false, None);
+                    note(&format!("is leaving forced drain but remains in drain mode{via}"));
                 }
-                (true, true) if from & !to & admin::INHERITED_DRAIN != 0 => {
-                    report("remains in forced drain mode", false, None);
-                }
+                (true, true) if cleared & admin::INHERITED_DRAIN != 0 => note("remains in forced drain mode"),
                 _ => {}
             }
         }
         if let Some(announcer) = announcer {
             announcer.update_availability(before != (0, 0));
         }
+    }
+
+    /// Resumes the checks and brings the server up, unless a check or the tracked server prevents it. `from`
+    /// and `to` are the old and new [`admin`] bits.
+    fn leave_maintenance(self: &Arc<Self>, state: Operational, from: u8, to: u8, log: impl Fn(&str)) {
+        self.resume_checks();
+        let allowed = [&self.check, &self.agent].into_iter().flatten().all(|probe| probe.allows_up());
+        match self.tracked().map(|tracked| tracked.state()) {
+            Some(Operational::Stopped) => self.farm.changed(),
+            _ if !allowed => self.farm.changed(),
+            Some(Operational::Stopping) => drop(self.enter_state(state, Operational::Stopping)),
+            _ => drop(self.enter_state(state, self.with_slow_start(Operational::Running))),
+        }
+        let up = self.up_or_down();
+        let ready = if to & admin::DRAIN != 0 { "DRAIN" } else { "READY" };
+        let (name, how) = match from & !to {
+            gone if gone & admin::FORCED_MAINT != 0 => (String::new(), "leaving forced maintenance"),
+            gone if gone & admin::RESOLUTION_MAINT != 0 => (self.quoted_hostname(), "resolves again"),
+            _ => (String::new(), "leaving maintenance"),
+        };
+        log(&format!("{name}is {up}/{ready} ({how})"));
+        if to & admin::FORCED_DRAIN != 0 {
+            log("remains in forced drain mode");
+        }
+    }
+
+    fn up_or_down(&self) -> &'static str {
+        if self.state() == Operational::Stopped { "DOWN" } else { "UP" }
     }
 
     /// Formats the host name for log messages, as in `('a.test') `.
