@@ -153,22 +153,7 @@ fn servers(
     let mut ids = IdAllocator::new(proxy.servers.iter().filter_map(|line| line.id), 1);
     let lines = implicit_server(proxy, context).map_or_else(|| proxy.servers.clone(), |line| vec![line]);
     for line in &lines {
-        // Clone the `server` line only if it has to be modified; otherwise share it with the
-        // configuration.
-        let line = match (&line.source, &proxy.source) {
-            (None, Some(source)) => {
-                Arc::new(model::ServerLine { source: Some(source.clone()), ..(**line).clone() })
-            }
-            _ => Arc::clone(line),
-        };
-        let line = match dynamic_key(proxy).filter(|_| line.cookie.is_none()) {
-            Some(key) => {
-                let mut line = model::ServerLine::clone(&line);
-                line.others.push((persistence::KEY, key.clone()));
-                Arc::new(line)
-            }
-            None => line,
-        };
+        let line = with_proxy_settings(line, proxy);
         if let Err(reason) = transport_options(&line, context) {
             context.error(&line.place, format!("'server {}' : {reason}", line.name));
             continue;
@@ -193,15 +178,7 @@ fn servers(
         for (nth, name) in line.names().into_iter().enumerate() {
             // Only the first server of a template gets the configured `id`.
             let id = ids.assign(line.id.filter(|_| nth == 0));
-            let config = match name == line.name {
-                true => Arc::clone(&line),
-                false => {
-                    let mut one = model::ServerLine { name: name.clone(), ..(*line).clone() };
-                    // Only the first server of a template keeps the `guid`, which must be unique.
-                    one.others.retain(|(name, _)| *name != "guid" || nth == 0);
-                    Arc::new(one)
-                }
-            };
+            let config = line_of_server(&line, &name, nth);
             let (known, kept) = (known.get(&*name), keeps(&name));
             if let Some(known) = known
                 && same_checks
@@ -253,6 +230,30 @@ fn servers(
         }
     }
     servers
+}
+
+/// Adds the proxy's `source` and dynamic cookie key to a `server` line that does not override them. An
+/// unchanged line is shared with the configuration.
+fn with_proxy_settings(line: &Arc<model::ServerLine>, proxy: &model::Proxy) -> Arc<model::ServerLine> {
+    let mut line = Arc::clone(line);
+    if line.source.is_none() && proxy.source.is_some() {
+        Arc::make_mut(&mut line).source.clone_from(&proxy.source);
+    }
+    if let Some(key) = dynamic_key(proxy).filter(|_| line.cookie.is_none()) {
+        Arc::make_mut(&mut line).others.push((persistence::KEY, key.clone()));
+    }
+    line
+}
+
+/// Returns the settings of the `nth` server that `line` defines. Only a `server-template` defines several.
+fn line_of_server(line: &Arc<model::ServerLine>, name: &str, nth: usize) -> Arc<model::ServerLine> {
+    if name == line.name {
+        return Arc::clone(line);
+    }
+    let mut one = model::ServerLine { name: name.to_owned(), ..(**line).clone() };
+    // Only the first server of a template keeps the `guid`, which must be unique.
+    one.others.retain(|(name, _)| *name != "guid" || nth == 0);
+    Arc::new(one)
 }
 
 /// Synthesises the `server` line for `dispatch` or `option transparent`. As in HAProxy, both only

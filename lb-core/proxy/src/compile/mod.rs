@@ -13,6 +13,7 @@ mod grants;
 mod http_client;
 mod http_version;
 mod ids;
+mod link;
 mod modules;
 mod page;
 mod peers;
@@ -60,7 +61,7 @@ use crate::log::{Outlet, Ring};
 use crate::module;
 use crate::peers::Section;
 use crate::plan::{TrackingPairs, guid, server_address};
-use crate::proxy::{Backend, Backends, Frontend, Listener, SwitchTarget};
+use crate::proxy::{Backend, Backends, Frontend, Listener};
 use crate::resolve::Resolvers;
 use crate::sample::Place;
 use crate::server::Server;
@@ -108,49 +109,12 @@ pub fn compile(
     let original = options;
     let world = default_path::Rebased::new(options.world, config, &default_path::shared_place(config));
     let options = &Options { world: &world, ..*options };
-    let mut compiler = Compiler {
-        findings: supported::check(config),
-        binds: bind::stats_sockets(&config.global, options.previous),
-        resolvers: registry::resolvers(config, options.previous),
-        tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
-        rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
-        permits: registry::permits(options.previous, config),
-        // Proxy IDs start at 2 if there is a `stats socket`, because HAProxy gives ID 1 to its internal
-        // proxy for that socket.
-        ids: IdAllocator::new(
-            config.proxies.iter().filter_map(|proxy| proxy.id),
-            if config.global.stats_sockets.is_empty() { 1 } else { 2 },
-        ),
-        ..Compiler::default()
-    };
-    compiler.findings.extend(vip::check(config, options));
-    compiler.findings.extend(bind::check_misplaced_keywords(config));
-    compiler.findings.extend(bind::check_address_families(config));
-    compiler.findings.extend(guid::check(config));
-    compiler.findings.extend(default_path::check(config, original.world));
-    compiler.store = tls::store(config, options, &mut compiler.findings);
+    let mut compiler = Compiler::new(config, options, original.world);
     compiler.modules(config, options);
     let outlets = compiler.outlets(config, options);
     let peers = compiler.peers(config, options);
     compiler.cases = compiler.cases(config, options);
-    let reach = fullconn::incoming_maxconn(config, options);
-    for proxy in &config.proxies {
-        let id = compiler.ids.assign(proxy.id);
-        if !proxy.disabled {
-            let reach = reach.get(proxy.name.as_str()).copied().unwrap_or_default();
-            compiler.proxy(config, proxy, id, reach, original);
-        }
-    }
-    if compiler.unresolved {
-        let message = "Failed to initialize server(s) addr.".to_owned();
-        compiler.findings.push(Diagnostic {
-            severity: Severity::Alert,
-            place: None,
-            span: None,
-            message,
-            help: None,
-        });
-    }
+    compiler.proxies(config, original);
     compiler.findings.extend(tls::store_diagnostics(&compiler.store));
     compiler.store.plan_updates();
     let http_client = compiler.http_client(config, options);
@@ -166,26 +130,9 @@ pub fn compile(
         });
         return Err(compiler.findings);
     }
-    compiler.referred.extend(referred_by_acls(config));
+    compiler.referred.extend(link::referred_by_acls(config));
     let (pinned, referenced_backends) = (compiler.pinned(&tracking), compiler.referenced_backends());
-    let Compiler {
-        findings: mut diagnostics,
-        binds,
-        frontends,
-        backends,
-        directory,
-        resolvers,
-        rings,
-        caches,
-        modules,
-        tables,
-        references,
-        store,
-        permits,
-        saved,
-        ..
-    } = compiler;
-    let permit = permits.all().next().cloned().unwrap_or_default();
+    let permit = compiler.permits.all().next().cloned().unwrap_or_default();
     let maxconn = u32::try_from(options.maxconn).unwrap_or(u32::MAX);
     let tune = &config.global.tune;
     let limits = &config.global.limits;
@@ -209,51 +156,45 @@ pub fn compile(
         tls_rate: registry::rate_limit(options, limits.tls, |plan| &plan.tls_rate),
         tls_keys: [0, 1].map(|side| registry::rate_limit(options, None, |plan| &plan.tls_keys[side])),
         maxconn,
-        binds,
-        frontends,
-        backends: Arc::new(Backends::new(backends)),
-        references: references.finish(),
-        store,
-        modules,
+        binds: compiler.binds,
+        frontends: compiler.frontends,
+        backends: Arc::new(Backends::new(compiler.backends)),
+        references: compiler.references.finish(),
+        store: compiler.store,
+        modules: compiler.modules,
         acmes: config.acmes.iter().cloned().map(Arc::new).collect(),
         http_client,
-        resolvers,
-        rings,
-        caches,
-        tables,
+        resolvers: compiler.resolvers,
+        rings: compiler.rings,
+        caches: compiler.caches,
+        tables: compiler.tables,
         peers,
         outlets,
         checks: check::settings(config, options),
         tracking,
         config: Arc::clone(config),
-        saved: Mutex::new(saved),
+        saved: Mutex::new(compiler.saved),
         pinned,
         referenced_backends,
-        directory,
+        directory: compiler.directory,
         revised: tokio::sync::watch::Sender::new(()),
         frontend_changes: tokio::sync::watch::Sender::new(()),
         permit,
-        permits,
+        permits: compiler.permits,
         variables,
         generation: options.previous.map_or(0, |plan| plan.generation + 1),
         hard_stop_after: config.global.hard_stop_after,
     };
-    plan.directory.fill(&plan.frontends, &plan.backends);
-    for frontend in &plan.frontends {
-        let _ = frontend.backends.set(Arc::clone(&plan.backends));
-        for listener in frontend.listeners.iter().filter_map(Weak::upgrade) {
-            listener.frontend.store(Some(Arc::clone(frontend)));
-        }
-    }
+    link::attach_frontends(&plan);
     let wrong = dynamic::check_discoveries(&plan);
     if !wrong.is_empty() {
-        diagnostics.extend(wrong);
-        return Err(diagnostics);
+        compiler.findings.extend(wrong);
+        return Err(compiler.findings);
     }
     if options.previous.is_none() {
         registry::initialise(&plan);
     }
-    Ok((plan, diagnostics))
+    Ok((plan, compiler.findings))
 }
 
 /// Returns the buffer size and the space reserved for header rewrites. The reserve is capped at
@@ -281,24 +222,6 @@ pub(super) fn http2(global: &model::Global, side: &str) -> h2::Limits {
         headers: global.tune.http_maxhdr.unwrap_or(MAX_HEADERS),
         glitches: setting("glitches-threshold").unwrap_or(0),
     }
-}
-
-/// Returns the servers referenced by `acl` lines, whether or not a rule uses the ACL.
-fn referred_by_acls(config: &Config) -> Vec<(String, String)> {
-    let named = |proxy: &model::Proxy| {
-        let calls = proxy.acls.iter().map(|acl| acl.test.expr.fetch.clone());
-        let servers =
-            calls.filter(|call| call.name.starts_with("srv_")).filter_map(|call| match call.args.first() {
-                Some(model::Arg::Str(text)) => Some(text.clone()),
-                _ => None,
-            });
-        let pair = |text: String| match text.split_once('/') {
-            Some((backend, server)) => (backend.to_owned(), server.to_owned()),
-            None => (proxy.name.clone(), text),
-        };
-        servers.map(pair).collect::<Vec<_>>()
-    };
-    config.proxies.iter().flat_map(named).collect()
 }
 
 /// Returns the maximum number of pipes for splicing.
@@ -352,11 +275,45 @@ struct Compiler {
 }
 
 impl Compiler {
+    /// Checks the configuration as a whole and builds the state that proxies share. `files` is the file
+    /// system without `default-path` applied.
+    fn new(config: &Config, options: &Options<'_>, files: &dyn World) -> Self {
+        let mut compiler = Self {
+            findings: supported::check(config),
+            binds: bind::stats_sockets(&config.global, options.previous),
+            resolvers: registry::resolvers(config, options.previous),
+            tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
+            rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
+            permits: registry::permits(options.previous, config),
+            // Proxy IDs start at 2 if there is a `stats socket`, because HAProxy gives ID 1 to its internal
+            // proxy for that socket.
+            ids: IdAllocator::new(
+                config.proxies.iter().filter_map(|proxy| proxy.id),
+                if config.global.stats_sockets.is_empty() { 1 } else { 2 },
+            ),
+            ..Self::default()
+        };
+        compiler.findings.extend(vip::check(config, options));
+        compiler.findings.extend(bind::check_misplaced_keywords(config));
+        compiler.findings.extend(bind::check_address_families(config));
+        compiler.findings.extend(guid::check(config));
+        compiler.findings.extend(default_path::check(config, files));
+        compiler.store = tls::store(config, options, &mut compiler.findings);
+        compiler
+    }
+
+    fn context<'a>(
+        &self,
+        config: &'a Config,
+        proxy: Option<&'a model::Proxy>,
+        world: &'a dyn World,
+    ) -> Context<'a> {
+        Context { read: Some(world), store: Arc::clone(&self.store), ..Context::new(config, proxy) }
+    }
+
     /// Builds the state of each module.
     fn modules(&mut self, config: &Config, options: &Options<'_>) {
-        let mut context = Context::new(config, None);
-        context.read = Some(options.world);
-        context.store = Arc::clone(&self.store);
+        let mut context = self.context(config, None, options.world);
         context.tables = Arc::clone(&self.tables);
         self.modules = modules::states(options, &mut context);
         self.caches = context.caches;
@@ -365,9 +322,7 @@ impl Compiler {
 
     /// Compiles the settings of lb's internal HTTP client.
     fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
-        let mut context = Context::new(config, None);
-        context.read = Some(options.world);
-        context.store = Arc::clone(&self.store);
+        let mut context = self.context(config, None, options.world);
         let settings = http_client::settings(&self.resolvers, self.store.updates.uses_https(), &mut context);
         self.findings.append(&mut context.diagnostics);
         Arc::new(settings)
@@ -375,9 +330,7 @@ impl Compiler {
 
     /// Compiles the `server` lines of `ring` sections.
     fn outlets(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<Outlet>> {
-        let mut context = Context::new(config, None);
-        context.read = Some(options.world);
-        context.store = Arc::clone(&self.store);
+        let mut context = self.context(config, None, options.world);
         let previous = options.previous.map_or(&[][..], |plan| &plan.outlets);
         let outlets =
             Outlet::all(&config.rings, &self.rings, previous, &transport::static_transport, &mut context);
@@ -407,9 +360,7 @@ impl Compiler {
 
     /// Compiles the `peers` sections.
     fn peers(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<Section>> {
-        let mut context = Context::new(config, None);
-        context.read = Some(options.world);
-        context.store = Arc::clone(&self.store);
+        let mut context = self.context(config, None, options.world);
         if let Err(text) = self.tables.link_write_to() {
             context.alert(text);
         }
@@ -428,6 +379,28 @@ impl Compiler {
         sections.into_iter().map(|(section, _)| section).collect()
     }
 
+    /// Compiles all enabled proxies. Disabled proxies still take an ID.
+    fn proxies(&mut self, config: &Config, options: &Options<'_>) {
+        let reach = fullconn::incoming_maxconn(config, options);
+        for proxy in &config.proxies {
+            let id = self.ids.assign(proxy.id);
+            if !proxy.disabled {
+                let reach = reach.get(proxy.name.as_str()).copied().unwrap_or_default();
+                self.proxy(config, proxy, id, reach, options);
+            }
+        }
+        if self.unresolved {
+            let message = "Failed to initialize server(s) addr.".to_owned();
+            self.findings.push(Diagnostic {
+                severity: Severity::Alert,
+                place: None,
+                span: None,
+                message,
+                help: None,
+            });
+        }
+    }
+
     /// Compiles one proxy. `reach` is the maximum number of connections that frontends can send to
     /// it.
     fn proxy(&mut self, config: &Config, proxy: &model::Proxy, id: u32, reach: u64, options: &Options<'_>) {
@@ -435,9 +408,7 @@ impl Compiler {
         let state_files = options.world;
         let world = default_path::Rebased::new(options.world, config, &proxy.place);
         let options = &Options { world: &world, ..*options };
-        let mut context = Context::new(config, Some(proxy));
-        context.read = Some(options.world);
-        context.store = Arc::clone(&self.store);
+        let mut context = self.context(config, Some(proxy), options.world);
         context.reach = reach;
         context.directory = Arc::clone(&self.directory);
         context.resolvers.clone_from(&self.resolvers);
@@ -492,68 +463,5 @@ impl Compiler {
         self.findings.append(&mut context.diagnostics);
         self.referred.append(&mut context.referred);
         self.saved.append(&mut context.saved);
-    }
-
-    /// Returns the UIDs of servers that the configuration references, which therefore cannot be
-    /// deleted.
-    fn pinned(&self, follows: &TrackingPairs) -> HashSet<usize> {
-        let mut pinned: HashSet<usize> = follows.iter().map(|(_, leader)| leader.uid).collect();
-        for backend in &self.backends {
-            pinned.extend(
-                backend.use_server.iter().filter_map(|rule| rule.target.as_ref().ok()).map(|one| one.uid),
-            );
-            let named = self.referred.iter().filter(|(name, _)| *name == backend.name);
-            pinned.extend(named.filter_map(|(_, server)| backend.servers.find(server)).map(|one| one.uid));
-        }
-        pinned
-    }
-
-    /// Returns the names of backends that the configuration references.
-    fn referenced_backends(&self) -> HashSet<String> {
-        let fixed = |frontend: &Arc<Frontend>| {
-            let rules = frontend.switching.iter().filter_map(|switch| match &switch.target {
-                SwitchTarget::Fixed(_, name) => Some(name.clone()),
-                SwitchTarget::Computed(_) => None,
-            });
-            let default = frontend.default_backend.get().map(|backend| backend.name.clone());
-            rules.chain(default).collect::<Vec<_>>()
-        };
-        let referred = self.referred.iter().map(|(backend, _)| backend.clone());
-        self.frontends.iter().flat_map(fixed).chain(referred).collect()
-    }
-
-    /// Links frontends to their backends. Returns the `track` relations between servers.
-    fn link(&mut self, config: &Config) -> TrackingPairs {
-        self.backends.iter().for_each(|backend| check::enable_session_shutdown(backend));
-        let (follows, errors) = check::resolve_tracking(config, &self.backends);
-        for (place, text) in errors {
-            self.findings.push(Diagnostic {
-                severity: Severity::Alert,
-                message: format!("config : parsing [{place}] : {text}"),
-                place: Some(place),
-                span: None,
-                help: None,
-            });
-        }
-        let by_name: HashMap<&str, &Arc<Backend>> =
-            self.backends.iter().map(|backend| (backend.name.as_str(), backend)).collect();
-        for frontend in &self.frontends {
-            let proxy =
-                config.proxies.iter().find(|proxy| proxy.kind.is_frontend() && proxy.name == frontend.name);
-            let named = proxy.and_then(|proxy| proxy.default_backend.as_ref()).map(|(name, _)| name.as_str());
-            // Without `default_backend`, a `listen` section is its own backend.
-            let default = named.unwrap_or(&frontend.name);
-            if let Some(backend) = by_name.get(default) {
-                let _ = frontend.default_backend.set(Arc::clone(backend));
-            }
-            for switch in &frontend.switching {
-                if let SwitchTarget::Fixed(target, name) = &switch.target
-                    && let Some(backend) = by_name.get(name.as_str())
-                {
-                    let _ = target.set(Arc::clone(backend));
-                }
-            }
-        }
-        follows
     }
 }
