@@ -133,26 +133,13 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             return Err(NoConnection::Refused(Refusal::NoServer));
         };
         let now = clock::now();
-        let moved = attempts.count(backend, &server, clock::at(now));
-        waiter.on_server_selected(&server);
-        let exchange = waiter.exchange();
-        // Set the dequeue time only on the first attempt or after a change of server, so that retries on
-        // the same server do not count as queue time.
-        if moved || exchange.times.dequeued.is_none() {
-            exchange.times.dequeued = Some(now);
-        }
-        exchange.redispatched |= moved;
-        exchange.server = Some(Arc::clone(&server));
-        let retries = exchange.retries;
-        if let Some(entry) = waiter.entry() {
-            entry.at_server(&server, retries);
-        }
+        record_attempt(waiter, backend, &server, attempts, now);
         let in_use = pool::begin(&server);
         if let Some(io) = waiter.reuse(backend, &server) {
             waiter.exchange().times.connected = Some(now);
             server.counters.mine().reuse.inc();
             backend.stats.counters.mine().reuse.inc();
-            return Ok((upstream(waiter.exchange(), &server, (io, true), in_use, slot), 0));
+            return Ok((upstream(waiter.exchange(), &server, io, true, in_use, slot), 0));
         }
         if server.connects_itself() {
             // With reverse HTTP, the server connects to lb and lb cannot connect to it. No idle connection
@@ -191,8 +178,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 exchange.server_connection.unopened = None;
                 server.observe(Event::Connected);
                 let io = waiter.wrap_connection(backend, &server, io);
-                let exchange = waiter.exchange();
-                return Ok((upstream(exchange, &server, (io, false), in_use, slot), sent));
+                return Ok((upstream(waiter.exchange(), &server, io, false, in_use, slot), sent));
             }
             Err(failure) => {
                 waiter.exchange().server_connection.unopened = Some(Arc::new(ConnectFailure::of(&failure)));
@@ -222,6 +208,31 @@ pub(crate) async fn connect_to_server<W: Waiter>(
     }
 }
 
+/// Records the start of an attempt on `server` in the counters, the exchange and the session table.
+#[inline]
+fn record_attempt(
+    waiter: &mut impl Waiter,
+    backend: &Backend,
+    server: &Arc<Server>,
+    attempts: &Attempts,
+    now: Instant,
+) {
+    let moved = attempts.count(backend, server, clock::at(now));
+    waiter.on_server_selected(server);
+    let exchange = waiter.exchange();
+    // Set the dequeue time only on the first attempt or after a change of server, so that retries on the same
+    // server do not count as queue time.
+    if moved || exchange.times.dequeued.is_none() {
+        exchange.times.dequeued = Some(now);
+    }
+    exchange.redispatched |= moved;
+    exchange.server = Some(Arc::clone(server));
+    let retries = exchange.retries;
+    if let Some(entry) = waiter.entry() {
+        entry.at_server(server, retries);
+    }
+}
+
 /// Records the request's current processing stage in the table of live sessions.
 fn set_stage(waiter: &impl Waiter, stage: Stage) {
     if let Some(entry) = waiter.entry() {
@@ -234,7 +245,8 @@ fn set_stage(waiter: &impl Waiter, stage: Stage) {
 fn upstream<P: ServerConnection>(
     exchange: &mut Exchange,
     server: &Arc<Server>,
-    (io, reused): (P, bool),
+    io: P,
+    reused: bool,
     in_use: pool::InUse,
     slot: Slot,
 ) -> Box<Upstream<P>> {

@@ -2,17 +2,17 @@
 //! both connections.
 
 use super::buffering::drain_buffered;
-use super::forward::{ClientState, aborts_on_close, unix_seconds, watch_client};
+use super::forward::{aborts_on_close, unix_seconds};
 use super::wait_for_body::Interrupted;
 use super::{After, Run};
 use crate::clock;
 use crate::connect::{Private, Upstream, pool, shared};
 use crate::exchange::{Cause, Phase};
 use crate::filter::{Event, Pipeline, ServerOutcome};
-use crate::http::Link;
 use crate::http::h1::{Body, Connection};
 use crate::http::message::{Framing, Method, Response, Version};
 use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
+use crate::http::{Link, PeerState};
 use crate::proxy::Backend;
 use crate::rule::{Room, Verdict};
 use crate::server::persistence;
@@ -274,14 +274,14 @@ impl Run<'_> {
         poll_fn(|cx| {
             work.ensure_buffers(bufsize);
             if !download_over {
-                match download.relay(cx, exchange, (&mut upstream.io, &mut work.server), &mut client.link) {
+                match download.relay(cx, exchange, &mut upstream.io, &mut work.server, &mut client.link) {
                     Poll::Ready(Ok(())) => download_over = true,
                     Poll::Ready(Err(stop)) => return Poll::Ready(Err(Abort::Stopped(stop))),
                     Poll::Pending => {}
                 }
             }
             while !upload_over {
-                match upload.relay(cx, exchange, (&mut client.link, &mut work.client), &mut upstream.io) {
+                match upload.relay(cx, exchange, &mut client.link, &mut work.client, &mut upstream.io) {
                     Poll::Ready(Ok(())) => upload_over = true,
                     // The server stopped reading the request body. Read and discard the rest, so that the
                     // client can finish sending it.
@@ -302,8 +302,7 @@ impl Run<'_> {
             if abort
                 && upload_over
                 && download.waiting == Waiting::Read
-                && watch_client(&mut client.link, &mut work.client, client_ended, cx)
-                    != ClientState::Connected
+                && client.link.watch_peer(cx, &mut work.client, client_ended) != PeerState::Connected
             {
                 return Poll::Ready(Err(Abort::ClientClosed));
             }
