@@ -216,6 +216,31 @@ fn timeout_client_ends_a_hit_that_an_http2_client_stops_reading() {
 }
 
 #[test]
+fn timeout_client_closes_an_http2_connection_whose_socket_is_full() {
+    let origin = Counting::start(|_, _| response(200, FRESH, &"x".repeat(1_000_000)));
+    let config = origin.config("max-object-size 2000000", "");
+    let site = Site::threaded(&format!(
+        "{config}\nfrontend short\n bind <1>\n timeout client 300ms\n default_backend b"
+    ));
+    get(site.at[0], "/", &[]);
+
+    // Open the flow-control windows fully and request more than the socket buffers can hold.
+    let head =
+        fields(&[(":method", "GET"), (":scheme", "https"), (":path", "/"), (":authority", "site.test")]);
+    let (settings, increment) = ([0, 4, 0x7f, 0, 0, 0], [0x7f, 0, 0, 0]);
+    let mut request = [PREFACE, &frame(SETTINGS, 0, 0, &settings), &frame(8, 0, 0, &increment)].concat();
+    (0..40).for_each(|index| request.extend(frame(HEADERS, END_STREAM | END_HEADERS, 2 * index + 1, &head)));
+    let mut clients = Vec::new();
+    wait_until("a cache hit", || {
+        let mut client = connect(site.at[1]);
+        let _ = client.get_mut().write_all(&request);
+        clients.push(client);
+        site.stat("b", "BACKEND", "cache_hits") != "0"
+    });
+    wait_until("the end of the session", || site.stat("short", "FRONTEND", "scur") == "0");
+}
+
+#[test]
 fn stale_response_is_served_during_one_background_refresh() {
     let origin = Counting::start(|number, _| {
         response(200, if number == 1 { SHORT } else { FRESH }, &number.to_string())

@@ -44,6 +44,8 @@ struct H2Client {
     last_request_at: Instant,
     /// Time since which no stream has been active.
     idle: Option<Instant>,
+    /// Time since which the socket has accepted none of the pending output.
+    stalled: Option<Instant>,
     /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
     /// or stops.
     _woken: PhaseWatch,
@@ -105,6 +107,7 @@ fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
         tenure: tenure.map(Arc::new),
         last_request_at: session.accepted,
         idle: Some(Instant::now()),
+        stalled: None,
         session,
         plan,
         _woken: woken,
@@ -213,7 +216,10 @@ impl H2Client {
         let mut connection = self.shared.lock();
         while !connection.pending().is_empty() {
             match self.io.poll_write(cx, connection.pending()) {
-                Poll::Ready(Ok(length @ 1..)) => connection.sent(length),
+                Poll::Ready(Ok(length @ 1..)) => {
+                    connection.sent(length);
+                    self.stalled = None;
+                }
                 Poll::Ready(_) => return Poll::Ready(false),
                 Poll::Pending => {
                     connection.offered();
@@ -230,7 +236,7 @@ impl H2Client {
         let timeouts = Listener::look(&mut self.session.listener, |frontend| frontend.timeouts);
         let Timeouts { client, http_keep_alive, http_request, .. } = timeouts.unwrap_or_default();
         match self.idle {
-            _ if !is_written => self.deadline.after(Instant::now(), client),
+            _ if !is_written => self.deadline.after(*self.stalled.get_or_insert_with(Instant::now), client),
             // A reverse HTTP connection opened by lb has no idle timeout.
             Some(_) if self.session.listener.reverse_http.is_some() => self.deadline.set(None),
             Some(since) if self.session.requests == 1 => self.deadline.after(since, http_request.or(client)),
