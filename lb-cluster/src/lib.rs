@@ -32,6 +32,7 @@ mod events;
 pub mod files;
 pub mod health;
 pub mod notify;
+mod peer_tasks;
 pub mod raft;
 mod runtime;
 mod secret_replication;

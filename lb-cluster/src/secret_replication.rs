@@ -13,19 +13,19 @@ mod records;
 pub use records::SyncMessage;
 
 use crate::control::View;
+use crate::peer_tasks::PeerTasks;
 use crate::raft::{Line, Node, Role};
-use crate::runtime::{Tasks, now, since, sleep, sleep_coarse, wall_millis};
-use crate::state::{Member, NodeId};
+use crate::runtime::{now, since, sleep, sleep_coarse, wall_millis};
+use crate::state::NodeId;
 use lb_core::admin::ActivePlan;
 use lb_core::process::{self, Severity};
 use lb_core::tls::{FileCopy, Seeds};
 use records::{Body, Record, Records};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 /// Interval between membership polls, and delay before retrying an unreachable peer.
 const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -251,8 +251,7 @@ fn apply_pending(inner: &Inner, stage: &ActivePlan) {
 
 /// Synchronises TLS records with all peers until the future is dropped.
 pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::Receiver<Option<View>>) {
-    let mut talks = Tasks::new();
-    let mut peers: BTreeMap<NodeId, (Member, oneshot::Sender<Infallible>)> = BTreeMap::new();
+    let mut peer_tasks: PeerTasks = PeerTasks::new();
     let mut led: Option<Instant> = None;
     let mut is_member = false;
     loop {
@@ -263,32 +262,17 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
             let leads = status.role == Role::Leader;
             mirror.0.is_leader.store(leads, Ordering::Relaxed);
             led = led.filter(|_| leads).or_else(|| leads.then(now));
-            let seats = status.seats.into_iter();
-            let seats = seats.filter(|seat| seat.voter && !seat.member.witness && seat.node != me);
-            let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member)).collect();
-            peers.retain(|id, (member, _)| others.get(id) == Some(member));
+            let others = status.proxy_peers();
             lock(&mirror.0.synced_peers).retain(|id| others.contains_key(id));
-            for (id, member) in others {
-                peers.entry(id).or_insert_with(|| {
-                    let (stays, gone) = oneshot::channel();
-                    let talk = sync_peer(node.line(id, member.clone()), mirror.clone());
-                    talks.spawn(async move {
-                        tokio::select! {
-                            biased;
-                            _ = gone => {}
-                            () = talk => {}
-                        }
-                    });
-                    (member, stays)
-                });
-            }
+            peer_tasks
+                .update(&others, |id, member| ((), sync_peer(node.line(id, member.clone()), mirror.clone())));
         }
         if let Some(led) = led {
             mirror.rotate(since(led));
         }
         tokio::select! {
             biased;
-            Some(_) = talks.join_next() => {}
+            Some(_) = peer_tasks.join_next() => {}
             () = sleep_coarse(PEER_POLL_INTERVAL), if is_member => {}
             () = sleep(JOIN_POLL_INTERVAL), if !is_member => {}
         }

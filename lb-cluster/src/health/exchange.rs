@@ -4,16 +4,15 @@
 use super::policy::{Census, Health};
 use crate::control::View;
 use crate::counts::Counts;
+use crate::peer_tasks::PeerTasks;
 use crate::raft::{Line, Node, Role};
-use crate::runtime::{Tasks, interval, now, since, sleep, sleep_coarse};
-use crate::state::{Decision, Finding, Member, NodeId, Outcome};
+use crate::runtime::{interval, now, since, sleep, sleep_coarse};
+use crate::state::{Decision, Finding, Outcome};
 use futures_util::future::{FutureExt, pending};
-use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 /// Tick interval of the shared health check loop while any server is failing checks or the nodes have not
 /// agreed that it is up.
@@ -45,8 +44,7 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
     }
     let mut tick = interval(ACTIVE_TICK);
     let mut work_signal = health.work_signal();
-    let mut peer_tasks = Tasks::new();
-    let mut peers: BTreeMap<NodeId, (Member, oneshot::Sender<Infallible>)> = BTreeMap::new();
+    let mut peer_tasks: PeerTasks = PeerTasks::new();
     let mut revision = None;
     let mut quorum: Option<Instant> = None;
     let mut proposal: Option<(Proposal, Instant)> = None;
@@ -78,27 +76,9 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
             Ok(()) = work_signal.changed() => {}
         }
         let Some(view) = view.borrow().clone() else { continue };
-        let seats = view
-            .status
-            .seats
-            .iter()
-            .filter(|seat| seat.voter && !seat.member.witness && seat.node != view.status.node);
-        let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member.clone())).collect();
-        peers.retain(|id, (member, _)| others.get(id) == Some(member));
-        for (id, member) in &others {
-            peers.entry(*id).or_insert_with(|| {
-                let (stays, gone) = oneshot::channel();
-                let talk = sync_peer(node.line(*id, member.clone()), health.clone());
-                peer_tasks.spawn(async move {
-                    tokio::select! {
-                        biased;
-                        _ = gone => {}
-                        () = talk => {}
-                    }
-                });
-                (member.clone(), stays)
-            });
-        }
+        let others = view.status.proxy_peers();
+        peer_tasks
+            .update(&others, |id, member| ((), sync_peer(node.line(id, member.clone()), health.clone())));
         if view.quorum {
             quorum = Some(now());
         }

@@ -65,6 +65,12 @@ pub struct Status {
 }
 
 impl Status {
+    /// Returns the other voters that run a proxy, which excludes witnesses.
+    pub(crate) fn proxy_peers(&self) -> BTreeMap<NodeId, Member> {
+        let voters = self.seats.iter().filter(|seat| seat.voter && !seat.member.witness);
+        voters.filter(|seat| seat.node != self.node).map(|seat| (seat.node, seat.member.clone())).collect()
+    }
+
     /// Returns the name of `node`, or its ID if it is not a member.
     pub fn name(&self, node: NodeId) -> String {
         let seat = self.seats.iter().find(|seat| seat.node == node);

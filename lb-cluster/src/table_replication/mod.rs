@@ -14,8 +14,9 @@ pub use crate::compat::table_replication::*;
 use crate::control::View;
 use crate::events::Events;
 use crate::files::Files;
+use crate::peer_tasks::PeerTasks;
 use crate::raft::{Line, Node};
-use crate::runtime::{Tasks, incarnation_id, now, since, sleep};
+use crate::runtime::{incarnation_id, now, since, sleep};
 use crate::secret_replication::SecretReplicator;
 use crate::state::{Member, NodeId};
 use lb_core::admin::ActivePlan;
@@ -24,10 +25,9 @@ use lb_core::table::{FullSync, MOST_NODES, Tables};
 use outbox::{Outbox, Progress};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 
 /// Delay for batching table updates.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
@@ -302,11 +302,11 @@ impl Inner {
 
     /// Returns the number of the last batch of this node's updates that all peers have acknowledged. An
     /// unresponsive peer is excluded after `PEER_TIMEOUT`, but only while this node has a quorum.
-    fn acked_by_all(&self, peers: &BTreeMap<NodeId, PeerTask>, quorum: bool, made: u64) -> u64 {
+    fn acked_by_all(&self, peers: &PeerTasks<PeerSender>, quorum: bool, made: u64) -> u64 {
         let nodes = lock(&self.nodes);
-        let heard = |(id, talk): (&NodeId, &PeerTask)| {
-            let known = nodes.iter().flatten().find(|known| known.node == *id);
-            let silent = since(known.map_or(talk.started, |known| known.last_received));
+        let heard = |(id, sender): (NodeId, &PeerSender)| {
+            let known = nodes.iter().flatten().find(|known| known.node == id);
+            let silent = since(known.map_or(sender.started, |known| known.last_received));
             match known {
                 _ if quorum && silent > PEER_TIMEOUT => None,
                 Some(known) => known.acked_batch,
@@ -358,20 +358,17 @@ impl Inner {
     }
 }
 
-/// Handle to the task that sends updates to one peer. Dropping it stops the task.
-struct PeerTask {
-    member: Member,
+/// State of the task that sends updates to one peer.
+struct PeerSender {
     /// Time at which the task was started.
     started: Instant,
     outbox: Arc<Outbox>,
-    _cancel: oneshot::Sender<Infallible>,
 }
 
 /// Replicates stick tables until the future is dropped.
 pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::Receiver<Option<View>>) {
     let Some(inner) = &shares.0 else { return };
-    let mut peer_tasks = Tasks::new();
-    let mut peers: BTreeMap<NodeId, PeerTask> = BTreeMap::new();
+    let mut peers: PeerTasks<PeerSender> = PeerTasks::new();
     let mut last_poll: Option<Instant> = None;
     let (mut last_quorum, mut isolated, mut is_member) = (now(), false, false);
     loop {
@@ -394,10 +391,7 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 }
                 let me = view.status.node;
                 let is_in = view.status.seats.iter().any(|seat| seat.node == me);
-                let seats = view.status.seats.into_iter();
-                let seats = seats.filter(|seat| seat.voter && !seat.member.witness && seat.node != me);
-                let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member)).collect();
-                peers.retain(|id, talk| others.get(id) == Some(&talk.member));
+                let others = view.status.proxy_peers();
                 if is_in {
                     inner.expire_peers(&tables, me, &others);
                 }
@@ -407,22 +401,12 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                     is_member = true;
                     tables.heard.expect(others.len());
                 }
-                for (id, member) in others {
-                    peers.entry(id).or_insert_with(|| {
-                        let (stays, gone) = oneshot::channel();
-                        let outbox = Arc::<Outbox>::default();
-                        let line = node.line(id, member.clone());
-                        let talk = sync_peer(line, me, Arc::clone(inner), Arc::clone(&outbox));
-                        peer_tasks.spawn(async move {
-                            tokio::select! {
-                                biased;
-                                _ = gone => {}
-                                () = talk => {}
-                            }
-                        });
-                        PeerTask { member, started: now(), outbox, _cancel: stays }
-                    });
-                }
+                peers.update(&others, |id, member| {
+                    let outbox = Arc::<Outbox>::default();
+                    let line = node.line(id, member.clone());
+                    let task = sync_peer(line, me, Arc::clone(inner), Arc::clone(&outbox));
+                    (PeerSender { started: now(), outbox }, task)
+                });
             }
         }
         // Read the batch numbers to acknowledge first, and only then collect the local updates. This order
@@ -431,9 +415,9 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
         let received = inner.received_batches();
         let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
         let sent = tables.heard.made();
-        for (id, talk) in &peers {
-            talk.outbox
-                .put(&updates, Progress { sent, received: received.get(id).copied().unwrap_or_default() });
+        for (id, sender) in peers.iter() {
+            let progress = Progress { sent, received: received.get(&id).copied().unwrap_or_default() };
+            sender.outbox.put(&updates, progress);
         }
         if is_member {
             tables.heard.settle(inner.acked_by_all(&peers, !isolated, sent));
@@ -447,7 +431,7 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
             biased;
             () = inner.peer_progress.notified() => {}
             Ok(()) = counted.changed() => sleep(BATCH_DELAY).await,
-            Some(_) = peer_tasks.join_next() => {}
+            Some(_) = peers.join_next() => {}
             () = sleep(pace) => {}
         }
     }
