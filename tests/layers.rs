@@ -29,7 +29,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "status",
             // The Raft node passes requests from other nodes to the services that are built on it.
             "raft control command_replication secret_replication table_replication files health vip",
-            "peer_tasks",
+            "messages peer_tasks",
             "state store transport track notify counts events",
             "runtime urgency sys",
         ],

@@ -13,6 +13,7 @@
 //! - [`store`]: durable storage of one node. Stores opaque bytes and is independent of Raft.
 //! - [`transport`]: authenticated connections between nodes. Also carries opaque bytes.
 //! - [`raft`]: the lifecycle of a Raft node. The only module that uses the Raft library.
+//! - `messages`: messages that the following services exchange outside the Raft log.
 //! - [`command_replication`]: replication of runtime API commands.
 //! - [`notify`]: the command that runs when the VIPs move.
 //! - [`status`]: status for operators: commands, metrics and a section of the statistics page.
@@ -31,6 +32,7 @@ pub mod counts;
 mod events;
 pub mod files;
 pub mod health;
+mod messages;
 pub mod notify;
 mod peer_tasks;
 pub mod raft;

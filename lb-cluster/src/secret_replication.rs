@@ -10,9 +10,8 @@
 
 mod records;
 
-pub use records::SyncMessage;
-
 use crate::control::View;
+use crate::messages::secrets::{Body, Record, SyncMessage};
 use crate::peer_tasks::PeerTasks;
 use crate::raft::{Line, Node, Role};
 use crate::runtime::{now, since, sleep, sleep_coarse, wall_millis};
@@ -20,7 +19,7 @@ use crate::state::NodeId;
 use lb_core::admin::ActivePlan;
 use lb_core::process::{self, Severity};
 use lb_core::tls::{FileCopy, Seeds};
-use records::{Body, Record, Records};
+use records::Records;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};

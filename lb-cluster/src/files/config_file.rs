@@ -3,10 +3,10 @@
 //! directory.
 
 use super::MAX_TEXT;
-use super::register::Digest;
 use super::step::{Mark, Standing};
 #[doc(hidden)]
 pub use crate::compat::files_config_file::*;
+use crate::messages::config::Digest;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};

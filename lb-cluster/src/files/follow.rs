@@ -1,12 +1,12 @@
 //! Task that runs on every node: validates pushed configurations, and installs or rolls back
 //! versions as committed.
 
-use super::messages::{CheckResult, ConfigRequest, ConfigResponse};
-use super::register::{Digest, Register, Version};
+use super::register::{Register, Version};
 use super::staging::{Candidate, Text};
 use super::step::{self, Standing, Step};
 use super::writer::{Order, Report};
 use super::{Files, MAX_TEXT};
+use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse, Digest};
 use crate::raft::{Node, Replica};
 use crate::runtime::{now, sleep};
 use lb_core::process::Severity;

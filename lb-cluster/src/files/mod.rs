@@ -22,7 +22,6 @@
 mod availability;
 pub mod config_file;
 mod follow;
-mod messages;
 mod push;
 mod register;
 mod staging;
@@ -32,19 +31,19 @@ pub mod writer;
 
 #[doc(hidden)]
 pub use crate::compat::files::*;
-pub(crate) use messages::{ConfigRequest, ConfigResponse};
+pub use crate::messages::config::Digest;
 pub(crate) use push::PushRequest;
 pub use push::{DONE, MIN_UP, WATCH};
-pub use register::{Digest, Register};
+pub use register::Register;
 pub use step::{Mark, Standing};
 
 use crate::control::View;
 use crate::events::Events;
+use crate::messages::config::{CHUNK_SIZE, ConfigRequest, ConfigResponse, TrialStatus};
 use crate::raft::{Node, Replica};
 use crate::runtime::now;
 use availability::Availability;
 use lb_core::admin::ActivePlan;
-use messages::{CHUNK_SIZE, TrialStatus};
 use staging::{Candidate, StagingArea, Text};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::{Notify, mpsc, oneshot, watch};

@@ -1,12 +1,12 @@
 //! Coordinates a configuration push on the initiating node. On the leader, supervises the trial: the period
 //! after which a pushed version is kept or rolled back.
 
-use super::messages::{CheckResult, ConfigRequest, ConfigResponse, PushId};
-use super::register::{Digest, Register, Trial, Version};
+use super::register::{Register, Trial, Version};
 use super::staging::Text;
 use super::trial::{TrialMonitor, Verdict};
 use super::{Files, MAX_TEXT};
 use crate::control::View;
+use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse, Digest, PushId};
 use crate::raft::{Line, Node, Role, Undecided};
 use crate::runtime::{Tasks, incarnation_id, now, since, sleep, wall_millis};
 use crate::transport;

@@ -10,11 +10,10 @@
 //! To avoid overwriting a node's fingerprints, the register uses node IDs that no real node has. The log
 //! and snapshot formats thus remain those of lb 0.1, and a node of that version can rejoin.
 
+use crate::messages::config::Digest;
 use crate::state::{Decision, NodeId, Sections, State};
-use openssl::sha::sha256;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt::{self, Write};
 
 /// Number of slots in which successive revisions of the configuration version register are stored in
 /// rotation. A Raft log entry that is applied again, late, overwrites only its own slot, so it can displace
@@ -23,27 +22,6 @@ const REVISION_SLOTS: u64 = 8;
 /// Maximum length of a rollback reason in bytes, so that the replicated record of configuration versions,
 /// which includes the reason, fits in one Raft log entry.
 const MAX_REASON_LENGTH: usize = 8 << 10;
-
-/// SHA-256 digest of a configuration.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Digest(String);
-
-impl Digest {
-    /// Computes the digest of `text`.
-    pub fn of(text: &[u8]) -> Self {
-        let mut hex = String::with_capacity(64);
-        for byte in sha256(text) {
-            let _ = write!(hex, "{byte:02x}");
-        }
-        Self(hex)
-    }
-}
-
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0.get(..12).unwrap_or(&self.0))
-    }
-}
 
 /// Metadata of one pushed configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

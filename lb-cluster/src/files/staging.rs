@@ -2,8 +2,7 @@
 //! cannot change the nodes concurrently.
 
 use super::availability::Availability;
-use super::messages::{CheckResult, ConfigResponse, PushId};
-use super::register::Digest;
+use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,8 @@
 //! Derives a node's next action on its configuration file from the replicated record of configuration
 //! versions and the state on disk. No I/O.
 
-use super::register::{Digest, Register, Version};
+use super::register::{Register, Version};
+use crate::messages::config::Digest;
 use serde::{Deserialize, Serialize};
 
 /// On-disk record of the last configuration version that this node installed.

@@ -1,8 +1,8 @@
 //! Decides whether a newly pushed configuration version is kept or rolled back after its trial period. This
 //! runs on the leader, so that a push survives the loss of the initiating node.
 
-use super::messages::TrialStatus;
 use super::register::Trial;
+use crate::messages::config::TrialStatus;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

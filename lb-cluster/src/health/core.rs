@@ -8,7 +8,7 @@ use super::assignment::{ProbeGroup, order};
 use super::round_robin::RoundRobinSet;
 use super::target::{Outputs, Target};
 use super::trust::Trust;
-use super::view::{Standing, View};
+use crate::messages::health::{Standing, View};
 use crate::state::{Finding, Found, NodeId, Ruling, TargetId, Verdict, Verdicts};
 use lb_core::check::Wake;
 use peers::Peer;

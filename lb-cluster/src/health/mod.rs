@@ -3,7 +3,7 @@
 //! contradict that decision uses its own result.
 //!
 //! - [`assignment`]: assignment of servers to probers.
-//! - [`view`]: messages between nodes, and vote counting.
+//! - [`votes`]: vote counting.
 //! - [`target`]: state of one server on one node.
 //! - [`flapping`]: flap detection.
 //! - [`trust`]: detection of a node on which the checks of many servers fail at once.
@@ -28,11 +28,11 @@ mod policy;
 mod round_robin;
 mod target;
 mod trust;
-mod view;
+mod votes;
 
+pub use crate::messages::health::{Frame, Note, Standing, View};
 pub use exchange::run;
 pub use policy::{Census, Health, Seen, Shown};
-pub use view::{Frame, Note, Standing, View};
 
 #[cfg(test)]
 mod tests;

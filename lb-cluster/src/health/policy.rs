@@ -11,9 +11,9 @@ mod snapshot;
 pub use snapshot::{Seen, Shown};
 
 use super::core::Core;
-use super::view::Frame;
 use crate::counts::Counts;
 use crate::events::Events;
+use crate::messages::health::Frame;
 use crate::runtime::{now, since, wall_millis};
 use crate::state::{Finding, MAX_VERDICTS, NodeId, TargetId, Verdicts};
 use lb_core::server::Server;

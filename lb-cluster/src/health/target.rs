@@ -6,7 +6,7 @@ mod confirmation;
 
 use super::assignment::ProbeGroup;
 use super::flapping::FlapDetector;
-use super::view::{Note, Standing, View};
+use crate::messages::health::{Note, Standing, View};
 use crate::state::{Found, NodeId, Ruling, TargetId};
 use lb_core::check::Wake;
 use std::collections::{BTreeMap, BTreeSet};

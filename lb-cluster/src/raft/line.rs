@@ -4,11 +4,11 @@
 use super::network::{Request, Response, send_request};
 use super::relay_inbox::HandoverMessage;
 use super::{Error, Rank, SelfReport};
-use crate::files::{ConfigRequest, ConfigResponse};
-use crate::health::Frame;
-use crate::secret_replication::SyncMessage;
+use crate::messages::config::{ConfigRequest, ConfigResponse};
+use crate::messages::health::Frame;
+use crate::messages::secrets::SyncMessage;
+use crate::messages::tables::TableUpdatesWithAck;
 use crate::state::NodeId;
-use crate::table_replication::TableUpdatesWithAck;
 use crate::transport::{self, Link};
 use std::time::Duration;
 

@@ -1,10 +1,8 @@
 //! Last-writer-wins map of named records, replicated outside the Raft log. No I/O.
 
+use crate::messages::secrets::{Body, Record, SyncMessage, Version};
 use crate::state::NodeId;
-use lb_core::tls::{FileCopy, Seeds};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// Maximum number of records. This and the size limits ensure that a sync message, which may list the name
 /// and version of every record and carry one batch of records, fits in one transport frame.
@@ -19,40 +17,6 @@ const MAX_NAME_LENGTH: usize = 255;
 /// that crosses it is still included.
 const BATCH_SIZE: usize = 128 << 10;
 
-/// Version of a record. The higher node ID breaks ties, so that all nodes pick the same winner.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Version {
-    count: u64,
-    node: NodeId,
-}
-
-/// Content of a record. Variant order is part of the wire format: only append.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Body {
-    /// TLS file changed by a runtime API command.
-    File(FileCopy),
-    /// Secrets from which ticket keys are derived, and their creation time in seconds since the
-    /// Unix epoch.
-    Seeds(Seeds, i64),
-}
-
-/// Omits all secret material.
-impl fmt::Debug for Body {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(copy) => write!(f, "File({:?})", copy.key()),
-            Self::Seeds(_, made) => write!(f, "Seeds({made})"),
-        }
-    }
-}
-
-/// Replicated record with its version.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
-    pub version: Version,
-    pub body: Body,
-}
-
 /// All replicated records on one node.
 #[derive(Debug, Default)]
 pub struct Records {
@@ -60,18 +24,6 @@ pub struct Records {
     size: usize,
     /// Digest of all names and versions, equal on nodes that are in sync.
     digest: u64,
-}
-
-/// Sync request or response between two nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncMessage {
-    /// Digest of the sender's record names and versions.
-    pub digest: u64,
-    /// Names and versions of the sender's records. Included only if the two nodes' digests of their records
-    /// differ, so that the receiver can determine which records the sender lacks.
-    pub index: Option<Vec<(String, Version)>>,
-    /// Records that the receiver lacks.
-    pub notes: Vec<(String, Record)>,
 }
 
 /// Hashes a record's name and version for inclusion in the digest.

@@ -14,6 +14,7 @@ pub use crate::compat::table_replication::*;
 use crate::control::View;
 use crate::events::Events;
 use crate::files::Files;
+pub use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
 use crate::peer_tasks::PeerTasks;
 use crate::raft::{Line, Node};
 use crate::runtime::{incarnation_id, now, since, sleep};
@@ -23,7 +24,6 @@ use lb_core::admin::ActivePlan;
 use lb_core::process::Severity;
 use lb_core::table::{FullSync, MOST_NODES, Tables};
 use outbox::{Outbox, Progress};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -44,34 +44,6 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 /// brief loss of quorum during a leader change. It is shorter than [`PEER_TIMEOUT`], so that an isolated
 /// node detects its own isolation before it would treat its peers as dead.
 const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_millis(2500);
-
-/// Batch of stick table updates sent to a peer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TableUpdates {
-    /// ID of the sender.
-    pub from: NodeId,
-    /// Incarnation of the sender. It changes on every restart, when the sender's tables start
-    /// empty.
-    pub life: u64,
-    /// Set during a full sync: whether this is its first batch, and whether it is its last.
-    pub lesson: Option<(bool, bool)>,
-    /// Encoded table updates.
-    pub messages: Vec<Vec<u8>>,
-}
-
-/// Batch of stick table updates together with acknowledgements.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TableUpdatesWithAck {
-    /// The table updates.
-    pub parcel: TableUpdates,
-    /// Sequence number of the latest batch of stick table updates that the sender has sent in full,
-    /// counting this message, or 0 if unknown.
-    pub told: u64,
-    /// Acknowledgement of the receiver's stick table updates: the receiver's incarnation ID (which changes
-    /// on restart) and the number of the last batch received from it. By acknowledging a batch, the sender
-    /// also confirms that it has sent all of its own updates from before that batch arrived.
-    pub heard: (u64, u64),
-}
 
 /// Shared handle to this node's stick table replication. It also owns the state for replicating
 /// certificates and configuration files.

@@ -2,7 +2,7 @@
 
 use super::{Core, MAX_TARGETS, digest};
 use crate::health::target::{Outputs, Target};
-use crate::health::view::{Frame, Note};
+use crate::messages::health::{Frame, Note};
 use crate::state::{NodeId, Ruling, TargetId};
 use lb_core::check::Wake;
 use std::collections::{BTreeSet, VecDeque};

@@ -2,7 +2,7 @@
 //! cluster's nodes can share their results.
 
 use super::{Health, LockedState};
-use crate::health::view::{Standing, View};
+use crate::messages::health::{Standing, View};
 use crate::state::{Found, TargetId};
 use lb_core::check::{CheckContext, Outcome, ProbePolicy, Report, Status};
 use lb_core::server::{Operational, Server};

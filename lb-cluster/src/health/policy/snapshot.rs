@@ -3,7 +3,7 @@
 use super::Health;
 use super::probes::standing;
 use crate::health::target::Target;
-use crate::health::view::{Standing, View};
+use crate::messages::health::{Standing, View};
 use crate::state::{Found, NodeId, Ruling, TargetId, Verdict};
 use std::collections::BTreeMap;
 use std::sync::Weak;

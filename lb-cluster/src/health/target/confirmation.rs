@@ -4,7 +4,8 @@
 use super::{CHECK_GRACE, CONFIRMING_PEERS, Outputs, PeerResult, Target, request_confirmation};
 use crate::health::assignment::ProbeGroup;
 use crate::health::flapping::FlapDetector;
-use crate::health::view::{Standing, tally};
+use crate::health::votes::tally;
+use crate::messages::health::Standing;
 use crate::state::{NodeId, Ruling};
 use std::time::Duration;
 

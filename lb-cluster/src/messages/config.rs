@@ -1,14 +1,36 @@
 //! Messages that nodes exchange during a configuration push.
 
-use super::register::Digest;
 use crate::state::NodeId;
+use openssl::sha::sha256;
 use serde::{Deserialize, Serialize};
+use std::fmt::{self, Write};
 
 /// Cluster-wide identifier of a push: the initiating node and a number unique on that node.
 pub type PushId = (NodeId, u64);
 
 /// Maximum number of configuration bytes per response.
 pub const CHUNK_SIZE: usize = 512 << 10;
+
+/// SHA-256 digest of a configuration.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Digest(String);
+
+impl Digest {
+    /// Computes the digest of `text`.
+    pub fn of(text: &[u8]) -> Self {
+        let mut hex = String::with_capacity(64);
+        for byte in sha256(text) {
+            let _ = write!(hex, "{byte:02x}");
+        }
+        Self(hex)
+    }
+}
+
+impl fmt::Debug for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.get(..12).unwrap_or(&self.0))
+    }
+}
 
 /// Request to another node during a configuration push. Variant order is part of the wire format: only
 /// append.

@@ -1,0 +1,42 @@
+//! Vote counting that turns the nodes' check results into one cluster-wide decision (ruling) per server.
+
+use crate::state::Ruling;
+
+/// Decides a server's cluster-wide health from the numbers of passing, failing and outstanding check
+/// results, or returns `None` if more results are needed. `whole` means that all peers have been queried.
+pub fn tally(good: usize, bad: usize, pending: usize, whole: bool) -> Option<Ruling> {
+    match (good, bad, pending) {
+        (0, 0, _) => None,
+        // Only some peers have been queried so far, and they can declare the server down only unanimously.
+        // A mix of passing and failing results therefore means that the nodes disagree (`Disputed`).
+        (1.., 1.., _) if !whole => Some(Ruling::Disputed),
+        // Even if all outstanding checks fail, failures cannot reach a majority, so the server's health is
+        // disputed.
+        (1.., 1.., pending) if bad + pending <= good => Some(Ruling::Disputed),
+        (good, bad, 1..) if bad > good + pending && good > 0 => Some(Ruling::Down),
+        (_, _, 1..) => None,
+        (_, 0, 0) => Some(Ruling::Up),
+        (good, bad, 0) if bad > good => Some(Ruling::Down),
+        _ => Some(Ruling::Disputed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_decides_and_a_split_is_disputed() {
+        assert_eq!(tally(0, 3, 0, false), Some(Ruling::Down));
+        assert_eq!(tally(0, 1, 2, false), None);
+        assert_eq!(tally(1, 1, 1, false), Some(Ruling::Disputed), "disputed while more nodes are queried");
+        assert_eq!(tally(1, 2, 0, true), Some(Ruling::Down));
+        assert_eq!(tally(1, 1, 0, true), Some(Ruling::Disputed));
+        assert_eq!(tally(3, 2, 0, true), Some(Ruling::Disputed));
+        assert_eq!(tally(3, 1, 1, true), Some(Ruling::Disputed), "the last vote cannot change the result");
+        assert_eq!(tally(1, 1, 1, true), None);
+        assert_eq!(tally(1, 3, 1, true), Some(Ruling::Down));
+        assert_eq!(tally(3, 0, 0, true), Some(Ruling::Up));
+        assert_eq!(tally(0, 0, 0, true), None);
+    }
+}
