@@ -8,42 +8,27 @@
 //! timeout, but only if it has a quorum.
 
 mod outbox;
+mod sender;
 
 #[doc(hidden)]
 pub use crate::compat::table_replication::*;
-use crate::control::View;
 use crate::events::Events;
 use crate::files::Files;
 pub use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
-use crate::peer_tasks::PeerTasks;
-use crate::raft::{Line, Node};
-use crate::runtime::{incarnation_id, now, since, sleep};
+use crate::runtime::{incarnation_id, now, since};
 use crate::secret_replication::SecretReplicator;
 use crate::state::{Member, NodeId};
 use lb_core::admin::ActivePlan;
-use lb_core::process::Severity;
-use lb_core::table::{FullSync, MOST_NODES, Tables};
-use outbox::{Outbox, Progress};
+use lb_core::table::{MOST_NODES, Tables};
+pub(crate) use sender::run;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
-/// Delay for batching table updates.
-const BATCH_DELAY: Duration = Duration::from_millis(2);
-/// Interval of membership polls and keepalives, and delay before retrying an unreachable peer.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between membership polls until this node has joined a cluster.
-const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Timeout for a peer's response.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without contact after which a peer's connection counts and its share of the limits are
 /// dropped.
 const PEER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time without a quorum after which this node considers itself isolated. It is long enough to ignore the
-/// brief loss of quorum during a leader change. It is shorter than [`PEER_TIMEOUT`], so that an isolated
-/// node detects its own isolation before it would treat its peers as dead.
-const QUORUM_LOSS_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Shared handle to this node's stick table replication. It also owns the state for replicating
 /// certificates and configuration files.
@@ -272,34 +257,6 @@ impl Inner {
         nodes.iter().flatten().map(|known| (known.node, (known.incarnation, known.received_batch))).collect()
     }
 
-    /// Returns the number of the last batch of this node's updates that all peers have acknowledged. An
-    /// unresponsive peer is excluded after `PEER_TIMEOUT`, but only while this node has a quorum.
-    fn acked_by_all(&self, peers: &PeerTasks<PeerSender>, quorum: bool, made: u64) -> u64 {
-        let nodes = lock(&self.nodes);
-        let heard = |(id, sender): (NodeId, &PeerSender)| {
-            let known = nodes.iter().flatten().find(|known| known.node == id);
-            let silent = since(known.map_or(sender.started, |known| known.last_received));
-            match known {
-                _ if quorum && silent > PEER_TIMEOUT => None,
-                Some(known) => known.acked_batch,
-                None => Some(0),
-            }
-        };
-        peers.iter().filter_map(heard).min().unwrap_or(made)
-    }
-
-    /// Logs that stick table limits admit only this node's share because the quorum is lost (`isolated`),
-    /// or that they apply cluster-wide again.
-    fn log_isolation(&self, isolated: bool) {
-        let (severity, text) = match isolated {
-            true => {
-                (Severity::Warning, "no quorum: limits on shared stick tables admit only this node's share.")
-            }
-            false => (Severity::Notice, "limits on shared stick tables apply cluster-wide again."),
-        };
-        self.events.tell(severity, text.to_owned());
-    }
-
     /// Calls `access` with the queued messages that restore the counts that `peer` had before its restart.
     fn with_restore<T>(&self, peer: NodeId, access: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
         lock(&self.nodes)
@@ -325,145 +282,6 @@ impl Inner {
                 tables.forget(number, true);
                 // Request a full sync when the peer returns.
                 known.synced_generation = 0;
-            }
-        }
-    }
-}
-
-/// State of the task that sends updates to one peer.
-struct PeerSender {
-    /// Time at which the task was started.
-    started: Instant,
-    outbox: Arc<Outbox>,
-}
-
-/// Replicates stick tables until the future is dropped.
-pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::Receiver<Option<View>>) {
-    let Some(inner) = &shares.0 else { return };
-    let mut peers: PeerTasks<PeerSender> = PeerTasks::new();
-    let mut last_poll: Option<Instant> = None;
-    let (mut last_quorum, mut isolated, mut is_member) = (now(), false, false);
-    loop {
-        let Some(tables) = inner.tables() else {
-            peers.clear();
-            sleep(KEEPALIVE_INTERVAL).await;
-            continue;
-        };
-        let mut counted = tables.counted();
-        let pace = if is_member { KEEPALIVE_INTERVAL } else { JOIN_POLL_INTERVAL };
-        if last_poll.is_none_or(|at| since(at) >= pace) {
-            last_poll = Some(now());
-            let view = view.borrow().clone();
-            if let Some(view) = view {
-                if view.quorum {
-                    last_quorum = now();
-                }
-                if std::mem::replace(&mut isolated, since(last_quorum) > QUORUM_LOSS_TIMEOUT) != isolated {
-                    inner.log_isolation(isolated);
-                }
-                let me = view.status.node;
-                let is_in = view.status.seats.iter().any(|seat| seat.node == me);
-                let others = view.status.proxy_peers();
-                if is_in {
-                    inner.expire_peers(&tables, me, &others);
-                }
-                // Cluster-wide limits are divided among the nodes. Until this node is a member, it divides
-                // them by the node count in the configuration instead of the actual membership.
-                if is_in {
-                    is_member = true;
-                    tables.heard.expect(others.len());
-                }
-                peers.update(&others, |id, member| {
-                    let outbox = Arc::<Outbox>::default();
-                    let line = node.line(id, member.clone());
-                    let task = sync_peer(line, me, Arc::clone(inner), Arc::clone(&outbox));
-                    (PeerSender { started: now(), outbox }, task)
-                });
-            }
-        }
-        // Read the batch numbers to acknowledge first, and only then collect the local updates. This order
-        // guarantees that a peer which receives an acknowledgement has also been sent every update that
-        // this node made before the acknowledged batch arrived.
-        let received = inner.received_batches();
-        let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
-        let sent = tables.heard.made();
-        for (id, sender) in peers.iter() {
-            let progress = Progress { sent, received: received.get(&id).copied().unwrap_or_default() };
-            sender.outbox.put(&updates, progress);
-        }
-        if is_member {
-            tables.heard.settle(inner.acked_by_all(&peers, !isolated, sent));
-        }
-        if !updates.is_empty() {
-            // Wait briefly so that simultaneous updates share a batch.
-            sleep(BATCH_DELAY).await;
-            continue;
-        }
-        tokio::select! {
-            biased;
-            () = inner.peer_progress.notified() => {}
-            Ok(()) = counted.changed() => sleep(BATCH_DELAY).await,
-            Some(_) = peers.join_next() => {}
-            () = sleep(pace) => {}
-        }
-    }
-}
-
-/// Sends a full sync to one peer, then incremental updates.
-async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
-    let mut full_sync = Some((true, FullSync::default()));
-    loop {
-        // A restarted peer is sent the counts that it had before its restart. Send each of these messages
-        // in a batch of its own, because older lb versions ignore the rest of a batch after such a message.
-        if let Some(message) = inner.with_restore(line.to(), |queued| queued.last().cloned()).flatten() {
-            let parcel =
-                TableUpdates { from: me, life: inner.life, lesson: None, messages: vec![message.clone()] };
-            let updates = TableUpdatesWithAck { parcel, told: 0, heard: (0, 0) };
-            if line.send_table_updates(updates, REQUEST_TIMEOUT).await.is_ok() {
-                inner.with_restore(line.to(), |queued| queued.pop_if(|last| *last == message));
-            } else {
-                sleep(KEEPALIVE_INTERVAL).await;
-            }
-            continue;
-        }
-        if outbox.take_overflow() {
-            full_sync = Some((true, FullSync::default()));
-        }
-        let (messages, place) = outbox.take();
-        let mut parcel = TableUpdates { from: me, life: inner.life, lesson: None, messages };
-        if parcel.messages.is_empty()
-            && let Some((first, full_sync)) = &mut full_sync
-            && let Some(tables) = inner.tables()
-        {
-            parcel.messages.extend(tables.teach(full_sync));
-            parcel.lesson = Some((std::mem::take(first), parcel.messages.is_empty()));
-        }
-        let ends = parcel.lesson.is_some_and(|(_, last)| last);
-        // Leave the batch number and acknowledgement at zero until the full sync is complete. They would
-        // imply that the peer has all of this node's earlier updates, which is not yet true.
-        let place = place.filter(|_| full_sync.is_none() || ends).unwrap_or_default();
-        let tally = TableUpdatesWithAck { parcel, told: place.sent, heard: place.received };
-        match line.send_table_updates(tally, REQUEST_TIMEOUT).await {
-            Ok(wanted) => {
-                if ends {
-                    full_sync = None;
-                }
-                if wanted && full_sync.is_none() {
-                    full_sync = Some((true, FullSync::default()));
-                }
-            }
-            Err(error) => {
-                tracing::debug!("cluster: {error}");
-                outbox.clear();
-                full_sync = Some((true, FullSync::default()));
-                sleep(KEEPALIVE_INTERVAL).await;
-            }
-        }
-        if full_sync.is_none() && outbox.is_empty() {
-            tokio::select! {
-                biased;
-                () = outbox.filled() => {}
-                () = sleep(KEEPALIVE_INTERVAL) => {}
             }
         }
     }
