@@ -180,7 +180,8 @@ impl Core {
             return false;
         }
         let said = self.verdicts.get(id).map(|verdict| (verdict.ruling, verdict.found.clone()));
-        let target = Target::new(id, truncate_name(name), inter, state, said.unwrap_or_default());
+        let (ruling, found) = said.unwrap_or_default();
+        let target = Target::new(id, truncate_name(name), inter, state, ruling, found);
         if !target.is_settled() {
             self.unsettled.insert(id);
         }

@@ -111,7 +111,8 @@ impl Target {
         name: String,
         inter: Duration,
         state: Standing,
-        (ruling, found): (Ruling, Found),
+        ruling: Ruling,
+        found: Found,
     ) -> Self {
         Self {
             id,

@@ -38,7 +38,8 @@ type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 /// Keeps the list of nodes allowed to connect in sync with the Raft membership, and warns if the membership
 /// differs from the configured nodes.
 pub(super) async fn follow_membership(
-    (metrics, mut changes): (Metrics, WatchReceiverOf<Types, RaftServerMetrics<Types>>),
+    metrics: Metrics,
+    mut changes: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
     roster: Roster,
     listed: Vec<Member>,
     events: Events,

@@ -199,8 +199,13 @@ impl Node {
             election,
         ));
         let events = settings.events.clone();
-        let metrics = (raft.metrics(), raft.server_metrics());
-        tasks.spawn(admission::follow_membership(metrics, roster, listed, events));
+        tasks.spawn(admission::follow_membership(
+            raft.metrics(),
+            raft.server_metrics(),
+            roster,
+            listed,
+            events,
+        ));
         let has_found_cluster = Arc::new(AtomicBool::new(false));
         tasks.spawn(bootstrap::bootstrap_cluster(
             raft.clone(),

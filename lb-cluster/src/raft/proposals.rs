@@ -77,7 +77,8 @@ impl LinkPool {
     async fn request(
         &self,
         caller: &Caller,
-        (node, member): (NodeId, Member),
+        node: NodeId,
+        member: Member,
         request: Request,
         limit: Duration,
     ) -> Result<Response, (Error, bool)> {
@@ -128,10 +129,10 @@ impl Node {
     async fn propose_once(&self, decision: &Decision, deadline: Instant) -> Attempt<(u64, Outcome)> {
         match self.route() {
             Ok(None) => propose(&self.raft, &self.writer, decision.clone()).await,
-            Ok(Some(leader)) => {
+            Ok(Some((leader, member))) => {
                 let limit = deadline.saturating_duration_since(now());
-                match self.links.request(&self.caller, leader, Request::Agree(decision.clone()), limit).await
-                {
+                let request = Request::Agree(decision.clone());
+                match self.links.request(&self.caller, leader, member, request, limit).await {
                     Ok(Response::Agreed(index, outcome)) => Attempt::Done((index, outcome)),
                     Ok(Response::Vain(why)) => Attempt::Retryable(why),
                     // An unexpected response leaves the outcome unknown.
@@ -171,9 +172,9 @@ impl Node {
         }
         match self.route() {
             Ok(None) => read_place(&self.raft).await,
-            Ok(Some(leader)) => {
+            Ok(Some((leader, member))) => {
                 let limit = deadline.saturating_duration_since(now());
-                match self.links.request(&self.caller, leader, Request::ReadPlace, limit).await {
+                match self.links.request(&self.caller, leader, member, Request::ReadPlace, limit).await {
                     Ok(Response::ReadPlace(index)) => Attempt::Done(index),
                     Ok(Response::Vain(why)) => Attempt::Retryable(why),
                     Ok(_) => Attempt::Retryable("unexpected response type".to_owned()),

@@ -158,6 +158,14 @@ pub struct Store {
     database: Database,
 }
 
+/// State of a [`Store`] that is kept while its database file is closed.
+#[derive(Clone)]
+struct ClosedStore {
+    path: PathBuf,
+    /// Upper bound on the size of the next snapshot, in bytes.
+    snapshot_size_bound: u64,
+}
+
 impl Store {
     /// Opens or creates the database in `directory` and verifies its entire contents.
     ///
@@ -178,9 +186,10 @@ impl Store {
     }
 
     /// Reopens a file that this process has already verified.
-    fn reopen((path, growing): (PathBuf, u64)) -> Result<Self, Error> {
+    fn reopen(closed: ClosedStore) -> Result<Self, Error> {
+        let ClosedStore { path, snapshot_size_bound } = closed;
         let store = Self::with_backend(ChecksummedFile::open(&path), path)?;
-        store.snapshot_size_bound.store(growing, Ordering::Relaxed);
+        store.snapshot_size_bound.store(snapshot_size_bound, Ordering::Relaxed);
         Ok(store)
     }
 
@@ -191,10 +200,9 @@ impl Store {
         self.reservation.is_low_on_space()
     }
 
-    /// Closes the database file and returns what `reopen` needs: the path and the upper bound on the
-    /// snapshot size.
-    fn close(self) -> (PathBuf, u64) {
-        (self.path, self.snapshot_size_bound.into_inner())
+    /// Closes the database file and returns the state that `reopen` needs.
+    fn close(self) -> ClosedStore {
+        ClosedStore { path: self.path, snapshot_size_bound: self.snapshot_size_bound.into_inner() }
     }
 
     /// Creates the database under a temporary name and renames it, so that an incomplete file

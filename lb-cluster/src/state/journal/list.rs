@@ -13,6 +13,13 @@ pub(super) struct ListVersions {
     pub(super) next: u32,
 }
 
+/// Edit of a map or ACL, with the version of the map or ACL that it targets.
+#[derive(Clone, Copy)]
+pub(super) struct VersionedEdit<'a> {
+    pub(super) edit: &'a PatternEdit,
+    pub(super) version: u32,
+}
+
 /// Returns whether `edit` affects the entries with this key.
 fn touches(edit: &PatternEdit, key: &str) -> bool {
     match edit {
@@ -109,23 +116,23 @@ impl Journal {
     }
 
     /// Returns whether the map or ACL edit `new` lets compaction drop or shrink the older edit `old` in the
-    /// journal. Each edit is paired with the version that it targets.
+    /// journal.
     pub(super) fn edit_compaction(
         &self,
         at: u64,
-        (new, version): (&PatternEdit, u32),
-        (old, of): (&PatternEdit, u32),
+        new: VersionedEdit<'_>,
+        old: VersionedEdit<'_>,
         list: &str,
     ) -> Compaction {
         use PatternEdit as E;
-        let superseded = match (new, old) {
+        let superseded = match (new.edit, old.edit) {
             // A newer `prepare` or `commit` supersedes an older command of the same kind. Dropping a
             // `prepare` is safe because replaying an edit or commit of a version also prepares that
             // version.
             (E::Prepare { .. }, E::Prepare { .. }) | (E::Commit { .. }, E::Commit { .. }) => true,
             (E::Prepare { .. }, _) | (_, E::Prepare { .. } | E::Commit { .. }) => false,
-            (E::Commit { .. }, _) => of < version,
-            _ if of != version => false,
+            (E::Commit { .. }, _) => old.version < new.version,
+            _ if old.version != new.version => false,
             (E::Clear { .. }, _) => true,
             (E::Delete { key }, E::Add { version, entries }) => {
                 let rest: Vec<_> = entries.iter().filter(|(one, _)| one != key).cloned().collect();
@@ -140,7 +147,7 @@ impl Journal {
             // A `set` supersedes an older `set` of the same key only if no other edit of that key lies
             // between them: an `add` may have created another entry.
             (E::Set { key, .. }, E::Set { key: before, .. }) if key == before => {
-                self.edits_of(list, version, key).next().is_some_and(|(last, _)| last == at)
+                self.edits_of(list, new.version, key).next().is_some_and(|(last, _)| last == at)
             }
             _ => false,
         };

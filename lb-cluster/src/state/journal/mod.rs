@@ -18,7 +18,7 @@ mod server;
 use super::{Outcome, Proposal, RequestId};
 use index::Index;
 use lb_core::admin::{Change, PatternEdit};
-use list::ListVersions;
+use list::{ListVersions, VersionedEdit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -194,7 +194,9 @@ impl Journal {
         let ends = old.ends;
         let superseded = match (&new.change, &old.change) {
             (Change::Patterns { list, edit }, Change::Patterns { edit: before, .. }) => {
-                return self.edit_compaction(at, (edit, new.version), (before, old.version), list);
+                let newer = VersionedEdit { edit, version: new.version };
+                let older = VersionedEdit { edit: before, version: old.version };
+                return self.edit_compaction(at, newer, older, list);
             }
             (Change::FrontendMaxconn { .. }, Change::FrontendMaxconn { .. })
             | (Change::Frontend { .. }, Change::Frontend { .. })
