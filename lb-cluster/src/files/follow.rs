@@ -66,6 +66,7 @@ enum Progress {
     RetryLater,
 }
 
+/// Performs the next step that brings this node's configuration in line with `register`.
 async fn reconcile(
     node: &Node,
     files: &Files,
@@ -118,62 +119,74 @@ async fn reconcile(
             );
             Progress::Done
         }
-        Step::Restore => {
-            let why = register.undone.as_ref().map_or("", |undone| &undone.why);
-            match files.call_writer(Order::Restore).await {
-                Ok(_) => {
-                    files.staging().before = None;
-                    let text = format!("rolled back configuration version {version} on this node: {why}");
-                    log_once(Severity::Warning, text);
-                    Progress::More
-                }
-                Err(error) => {
-                    let text =
-                        format!("cannot roll back configuration version {version} on this node: {error}.");
-                    log_once(Severity::Alert, text);
-                    Progress::Done
-                }
-            }
-        }
-        Step::Install(version) => {
-            let Some(text) = obtain(node, files, &version).await else {
-                let text = format!(
-                    "no reachable node has configuration version {}; this node keeps its current \
-                     configuration.",
-                    version.number
-                );
-                log_once(Severity::Warning, text);
-                return Progress::RetryLater;
-            };
-            let before = files.availability();
-            let installed = files.call_writer(Order::Install(version.number, text.to_vec())).await;
-            let mut staging = files.staging();
-            match installed {
-                Ok(_) => {
-                    (staging.version, staging.before) = (version.number, before);
-                    drop(staging);
-                    log_once(
-                        Severity::Notice,
-                        format!(
-                            "loaded configuration version {}, pushed via {}.",
-                            version.number, version.asked
-                        ),
-                    );
-                }
-                Err(why) => {
-                    staging.failed = Some((version.number, why.clone()));
-                    drop(staging);
-                    let text = format!(
-                        "cannot load configuration version {}, keeping the running configuration: {}",
-                        version.number,
-                        why.trim_end()
-                    );
-                    log_once(Severity::Alert, text);
-                }
-            }
+        Step::Restore => restore(files, register, version, log_once).await,
+        Step::Install(version) => install(node, files, &version, log_once).await,
+    }
+}
+
+/// Restores the previous configuration file, because the cluster has rolled back the installed `version`.
+async fn restore(
+    files: &Files,
+    register: &Register,
+    version: u64,
+    mut log_once: impl FnMut(Severity, String),
+) -> Progress {
+    let why = register.undone.as_ref().map_or("", |undone| &undone.why);
+    match files.call_writer(Order::Restore).await {
+        Ok(_) => {
+            files.staging().before = None;
+            let text = format!("rolled back configuration version {version} on this node: {why}");
+            log_once(Severity::Warning, text);
             Progress::More
         }
+        Err(error) => {
+            let text = format!("cannot roll back configuration version {version} on this node: {error}.");
+            log_once(Severity::Alert, text);
+            Progress::Done
+        }
     }
+}
+
+/// Fetches `version`, writes it to this node's configuration file and loads it.
+async fn install(
+    node: &Node,
+    files: &Files,
+    version: &Version,
+    mut log_once: impl FnMut(Severity, String),
+) -> Progress {
+    let Some(text) = obtain(node, files, version).await else {
+        let text = format!(
+            "no reachable node has configuration version {}; this node keeps its current \
+             configuration.",
+            version.number
+        );
+        log_once(Severity::Warning, text);
+        return Progress::RetryLater;
+    };
+    let before = files.availability();
+    let installed = files.call_writer(Order::Install(version.number, text.to_vec())).await;
+    let mut staging = files.staging();
+    match installed {
+        Ok(_) => {
+            (staging.version, staging.before) = (version.number, before);
+            drop(staging);
+            log_once(
+                Severity::Notice,
+                format!("loaded configuration version {}, pushed via {}.", version.number, version.asked),
+            );
+        }
+        Err(why) => {
+            staging.failed = Some((version.number, why.clone()));
+            drop(staging);
+            let text = format!(
+                "cannot load configuration version {}, keeping the running configuration: {}",
+                version.number,
+                why.trim_end()
+            );
+            log_once(Severity::Alert, text);
+        }
+    }
+    Progress::More
 }
 
 /// Waits until this node has applied everything committed before the call. Returns false on timeout
