@@ -2,7 +2,7 @@
 
 use super::config::ConfigComparison;
 use super::{Observer, Report};
-use crate::counts::{BOUNDS, Histogram};
+use crate::counts::{BOUNDS, Counts, Histogram};
 use lb_core::extension::{Metric, Reading};
 
 pub(super) type Labels = Vec<(&'static str, String)>;
@@ -11,37 +11,20 @@ const ROLES: [&str; 6] = ["silent", "learner", "follower", "candidate", "leader"
 
 /// Collects the node's cluster metrics, except those for shared health checks.
 pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
-    let counts = &observer.counts;
-    let refused = report.transport;
-    let members = |witness: bool| -> u64 {
-        let of_kind = report.nodes.iter().filter(|node| (node.role == "witness") == witness);
-        of_kind.map(|_| 1).sum()
-    };
-    let labelled = |name, values: Vec<(&str, f64)>| -> Vec<(Labels, Reading)> {
-        let one = |(value, number): (&str, f64)| (vec![(name, value.to_owned())], Reading::Number(number));
-        values.into_iter().map(one).collect()
-    };
+    let mut metrics = node_metrics(report);
+    metrics.extend(member_metrics(report));
+    metrics.extend(failover_metrics(report, &observer.counts));
+    metrics.extend(peer_request_metrics(&observer.counts));
+    metrics.extend(change_metrics(observer));
+    metrics.push(config_differences(observer));
+    metrics.extend(log_metrics(report));
+    metrics.extend(transport_metrics(report));
+    metrics
+}
+
+/// Returns this node's identity, Raft role and VIPs.
+fn node_metrics(report: &Report) -> Vec<Metric> {
     let info = vec![("cluster", report.cluster.clone()), ("node", report.node.clone())];
-    let behind = report.last.unwrap_or(0).saturating_sub(report.applied.unwrap_or(0));
-    let heard = report
-        .nodes
-        .iter()
-        .filter_map(|node| Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.heard?)))));
-    let kept = observer.replica.look(|state, _| state.changes().size());
-    let size = |size: usize| number(u64::try_from(size).unwrap_or(u64::MAX));
-    let kept = (size(kept.0), size(kept.1));
-    let agreement = ConfigComparison::of(observer);
-    let differing = agreement
-        .counts()
-        .into_iter()
-        .map(|(node, count)| (vec![("node", node)], Reading::Number(size(count))));
-    let maintenance = report
-        .nodes
-        .iter()
-        .map(|node| (vec![("node", node.name.clone())], Reading::Number(bool_value(node.maintenance))));
-    let pair = |read: fn(super::report::PairStatus) -> bool| {
-        report.pair.map(|pair| one(bool_value(read(pair)))).unwrap_or_default()
-    };
     let roles = ROLES.map(|role| (role, bool_value(report.role == role)));
     vec![
         gauge("lb_cluster_info", "Cluster and node names; always 1", vec![(info, Reading::Number(1.0))]),
@@ -70,6 +53,27 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
                 .map(|one| (vec![("address", one.ip.to_string())], Reading::Number(bool_value(one.holds))))
                 .collect(),
         ),
+    ]
+}
+
+/// Returns the state of the cluster's members, including pair mode.
+fn member_metrics(report: &Report) -> Vec<Metric> {
+    let members = |witness: bool| -> u64 {
+        let of_kind = report.nodes.iter().filter(|node| (node.role == "witness") == witness);
+        of_kind.map(|_| 1).sum()
+    };
+    let heard = report
+        .nodes
+        .iter()
+        .filter_map(|node| Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.heard?)))));
+    let maintenance = report
+        .nodes
+        .iter()
+        .map(|node| (vec![("node", node.name.clone())], Reading::Number(bool_value(node.maintenance))));
+    let pair = |read: fn(super::report::PairStatus) -> bool| {
+        report.pair.map(|pair| one(bool_value(read(pair)))).unwrap_or_default()
+    };
+    vec![
         gauge(
             "lb_cluster_nodes",
             "Number of cluster members, by kind",
@@ -91,6 +95,12 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
             "Whether the tie-breaker of a pair responds to this node",
             pair(|pair| pair.tie_breaker),
         ),
+    ]
+}
+
+/// Returns the metrics of leader changes, VIP moves and lease renewals.
+fn failover_metrics(report: &Report, counts: &Counts) -> Vec<Metric> {
+    vec![
         counter(
             "lb_cluster_leader_changes_total",
             "Total number of leader changes seen by this node",
@@ -127,12 +137,26 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
             "Total number of lease renewals with less than half of the lease left",
             one(number(counts.narrow.get())),
         ),
+    ]
+}
+
+/// Returns the metrics of requests sent to other nodes.
+fn peer_request_metrics(counts: &Counts) -> Vec<Metric> {
+    vec![
         histogram("lb_cluster_answer_seconds", "Response time of other nodes", &counts.answers),
         counter(
             "lb_cluster_unanswered_total",
             "Total number of unanswered requests to other nodes",
             one(number(counts.unanswered.get())),
         ),
+    ]
+}
+
+/// Returns the metrics of replicated runtime API changes.
+fn change_metrics(observer: &Observer) -> Vec<Metric> {
+    let counts = &observer.counts;
+    let kept = observer.replica.look(|state, _| state.changes().size());
+    vec![
         counter(
             "lb_cluster_proposals_total",
             "Total number of runtime API changes proposed by this node, by outcome",
@@ -160,14 +184,28 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
         gauge(
             "lb_cluster_kept_changes",
             "Number of stored runtime API changes that are replayed at startup",
-            one(kept.0),
+            one(size(kept.0)),
         ),
-        gauge("lb_cluster_kept_changes_bytes", "Size of the stored runtime API changes", one(kept.1)),
-        gauge(
-            "lb_cluster_config_differences",
-            "Number of proxy sections that differ between the given node and this node",
-            differing.collect(),
-        ),
+        gauge("lb_cluster_kept_changes_bytes", "Size of the stored runtime API changes", one(size(kept.1))),
+    ]
+}
+
+fn config_differences(observer: &Observer) -> Metric {
+    let agreement = ConfigComparison::of(observer);
+    let differing = agreement
+        .counts()
+        .into_iter()
+        .map(|(node, count)| (vec![("node", node)], Reading::Number(size(count))));
+    gauge(
+        "lb_cluster_config_differences",
+        "Number of proxy sections that differ between the given node and this node",
+        differing.collect(),
+    )
+}
+
+fn log_metrics(report: &Report) -> Vec<Metric> {
+    let behind = report.last.unwrap_or(0).saturating_sub(report.applied.unwrap_or(0));
+    vec![
         gauge(
             "lb_cluster_log_last_index",
             "Index of the last Raft log entry",
@@ -178,6 +216,13 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
             "Number of Raft log entries not yet applied",
             one(number(behind)),
         ),
+    ]
+}
+
+/// Returns the certificate's remaining lifetime and the counters of the cluster port.
+fn transport_metrics(report: &Report) -> Vec<Metric> {
+    let refused = report.transport;
+    vec![
         gauge(
             "lb_cluster_certificate_days",
             "Days until this node's certificate expires",
@@ -209,6 +254,12 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
     ]
 }
 
+/// Returns one sample per entry of `values`, distinguished by the label `name`.
+fn labelled(name: &'static str, values: Vec<(&str, f64)>) -> Vec<(Labels, Reading)> {
+    let sample = |(value, number): (&str, f64)| (vec![(name, value.to_owned())], Reading::Number(number));
+    values.into_iter().map(sample).collect()
+}
+
 pub(super) fn gauge(name: &'static str, doc: &'static str, samples: Vec<(Labels, Reading)>) -> Metric {
     Metric { name, doc, counter: false, samples }
 }
@@ -234,6 +285,10 @@ pub(super) fn bool_value(is: bool) -> f64 {
 #[expect(clippy::cast_precision_loss, reason = "Prometheus values are 64-bit floats")]
 pub(super) fn number(number: u64) -> f64 {
     number as f64
+}
+
+fn size(size: usize) -> f64 {
+    number(u64::try_from(size).unwrap_or(u64::MAX))
 }
 
 fn seconds(millis: u64) -> f64 {
