@@ -1,22 +1,22 @@
 //! A running Raft node with its store and background tasks.
 
-use super::eligibility::{self, Eligibility};
+mod startup;
+
+use super::eligibility::Eligibility;
 use super::encoding::encode;
 use super::handover::Handover;
 use super::heartbeat_schedule::{self, HeartbeatSchedule};
 use super::line::Line;
 use super::membership;
-use super::network::{Network, NodeInfo, Request, Response, send_request};
-use super::prepared::NodeSetup;
+use super::network::{Request, Response, send_request};
 use super::proposals::{DISK_STALLED, LinkPool};
 use super::relay_inbox::RelayInbox;
-use super::service::{LeaderContact, Service};
-use super::{Log, Machine, Prepared, Raft, Rank, Replica, Role, SelfReport, Status, Types};
-use super::{admission, bootstrap, recovery};
-use crate::runtime::{Tasks, now, sleep, timeout};
+use super::service::LeaderContact;
+use super::{Machine, Raft, Rank, Replica, Role, SelfReport, Status, Types};
+use crate::runtime::{Tasks, timeout};
 use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
-use crate::store::{Directory, Fact, Write, Writer};
-use crate::transport::{Caller, Counters, Link, Roster, serve_all};
+use crate::store::{Directory, Writer};
+use crate::transport::{Caller, Counters, Link, Roster};
 use futures_util::FutureExt;
 use openraft::RaftMetrics;
 use openraft::alias::{LogIdOf, WatchReceiverOf};
@@ -26,9 +26,8 @@ use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
 
 /// Maximum encoded size of a log entry's payload, in bytes.
 const MAX_DECISION_SIZE: usize = 64 << 10;
@@ -99,144 +98,6 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts Raft. First waits for the expiry of any VIP lease that a leader may hold because this node
-    /// acknowledged it before restarting.
-    ///
-    /// # Errors
-    /// Fails if the stored data is corrupt or the disk fails.
-    pub async fn start(prepared: Prepared) -> Result<Self, Error> {
-        let replica = prepared.replica();
-        let events = prepared.settings().events.clone();
-        let Prepared { setup, listener, directory, store, doors, .. } = prepared;
-        let listener = TcpListener::from_std(listener)?;
-        let writer = Writer::start(store, events)?;
-        Self::join_with(replica, setup, writer, Some(directory), |door, service| {
-            serve_all(listener, doors, door.caller, door.roster, door.counters, service)
-        })
-        .await
-    }
-
-    /// Starts a node with a caller-supplied log writer and listener.
-    #[cfg(test)]
-    pub(crate) async fn join<F: Future<Output = ()> + Send + 'static>(
-        basis: NodeSetup,
-        writer: Writer,
-        directory: Option<Directory>,
-        open: impl FnOnce(ListenerConfig, Service) -> F,
-    ) -> Result<Self, Error> {
-        let replica = Arc::new(Replica::of(&basis.contents)?);
-        Self::join_with(replica, basis, writer, directory, open).await
-    }
-
-    /// Starts a node on an existing `replica`, which other components may already be reading.
-    pub(super) async fn join_with<F: Future<Output = ()> + Send + 'static>(
-        replica: Arc<Replica>,
-        basis: NodeSetup,
-        writer: Writer,
-        directory: Option<Directory>,
-        open: impl FnOnce(ListenerConfig, Service) -> F,
-    ) -> Result<Self, Error> {
-        let longest = basis.longest_lease()?;
-        let NodeSetup { settings, config, raft_identity, node, contents } = basis;
-        let election = settings.election.1;
-        let log = Log::new(&contents, writer.clone())?;
-        let machine = Machine::with_replica(Arc::clone(&replica), writer.clone());
-        quarantine(longest, &writer, settings.election.1).await?;
-        let fingerprint = encode(&(&raft_identity, settings.election, settings.succession))?;
-        let caller = Caller { identity: settings.identity, me: settings.me, terms: fingerprint };
-        let heartbeat_schedule = HeartbeatSchedule::new(settings.heartbeat, election);
-        let (counts, turns) = (settings.counts, heartbeat_schedule.clone());
-        let network =
-            Network { caller: caller.clone(), schedule: turns, counts, election, idle: Arc::default() };
-        let raft = Raft::new(node, config, network, log, machine.clone()).await.map_err(stopped)?;
-
-        let mut tasks = Tasks::new();
-        let roster = Roster::new(settings.listed.clone());
-        let counters = Arc::new(Counters::default());
-        let census = NodeInfo { node, empty: true, listed: settings.listed.clone() };
-        let handover = Arc::new(Handover::new(settings.election.1));
-        let last_leader_contact = Arc::new(Mutex::new(None));
-        let eligibility = Eligibility::default();
-        let relay_inbox = RelayInbox::default();
-        let (metrics, roles) = (raft.metrics(), raft.server_metrics());
-        tasks.spawn(eligibility::poll_peers(metrics, roles, caller.clone(), eligibility.clone(), election));
-        tasks.spawn(recovery::fence_former_members(
-            raft.clone(),
-            caller.clone(),
-            replica,
-            settings.listed.clone(),
-        ));
-        tasks.spawn(membership::complete_interrupted_changes(raft.clone()));
-        let service = Service {
-            caller: caller.clone(),
-            eligibility: eligibility.clone(),
-            health: settings.health,
-            shares: settings.shares,
-            relay_inbox: relay_inbox.clone(),
-            last_leader_contact: Arc::clone(&last_leader_contact),
-            raft: raft.clone(),
-            writer: writer.clone(),
-            node,
-            listed: settings.listed,
-            handover: Arc::clone(&handover),
-            election,
-            heartbeat_ack: Default::default(),
-            partial_snapshots: Default::default(),
-        };
-        let door = ListenerConfig {
-            caller: caller.clone(),
-            roster: roster.clone(),
-            counters: Arc::clone(&counters),
-        };
-        tasks.spawn(open(door, service));
-        let listed = census.listed.clone();
-        tasks.spawn(admission::discover_members(
-            raft.metrics(),
-            Arc::clone(&last_leader_contact),
-            roster.clone(),
-            caller.clone(),
-            listed.clone(),
-            election,
-        ));
-        let events = settings.events.clone();
-        tasks.spawn(admission::follow_membership(
-            raft.metrics(),
-            raft.server_metrics(),
-            roster,
-            listed,
-            events,
-        ));
-        let has_found_cluster = Arc::new(AtomicBool::new(false));
-        tasks.spawn(bootstrap::bootstrap_cluster(
-            raft.clone(),
-            caller.clone(),
-            census,
-            settings.preferred,
-            settings.events,
-            Arc::clone(&has_found_cluster),
-        ));
-        let metrics = raft.metrics();
-        Ok(Self {
-            raft,
-            machine,
-            metrics,
-            caller,
-            counters,
-            handover,
-            last_leader_contact,
-            eligibility,
-            relay_inbox,
-            heartbeat_schedule,
-            writer,
-            links: LinkPool::default(),
-            election,
-            started: now(),
-            has_found_cluster,
-            tasks,
-            _directory: directory,
-        })
-    }
-
     /// Returns the current Raft status.
     pub fn status(&self) -> Status {
         Status::of(&self.metrics.borrow_watched())
@@ -518,21 +379,6 @@ impl Changes {
 /// transport frame.
 pub(super) fn fits_in_entry(decision: &Decision) -> bool {
     encode(decision).is_ok_and(|bytes| bytes.len() <= MAX_DECISION_SIZE)
-}
-
-/// Waits until every lease that this node may have granted before its restart has expired.
-async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> io::Result<()> {
-    let wait = sleep(longest.mul_f64(1.2));
-    #[cfg(test)]
-    if crate::sim::is_rule_disabled(5) {
-        return Ok(());
-    }
-    // The start-up wait for old VIP leases to expire is derived from the election timeout stored on disk.
-    // Before waiting, store the longer of the previous and current timeouts, so that a crash during the
-    // wait cannot shorten the wait after the next start.
-    writer.flush(vec![Write::Set(Fact::Election, encode(&longest)?)]).await?;
-    wait.await;
-    writer.flush(vec![Write::Set(Fact::Election, encode(&election)?)]).await
 }
 
 fn stopped(error: impl std::fmt::Display) -> Error {

@@ -1,0 +1,194 @@
+//! Start-up of a Raft node and its background tasks.
+
+use super::{Error, ListenerConfig, Node, stopped};
+use crate::raft::eligibility::{self, Eligibility};
+use crate::raft::encoding::encode;
+use crate::raft::handover::Handover;
+use crate::raft::heartbeat_schedule::HeartbeatSchedule;
+use crate::raft::network::{Network, NodeInfo};
+use crate::raft::prepared::NodeSetup;
+use crate::raft::proposals::LinkPool;
+use crate::raft::relay_inbox::RelayInbox;
+use crate::raft::{Log, Machine, Prepared, Raft, Replica, Service, Settings};
+use crate::raft::{admission, bootstrap, membership, recovery};
+use crate::runtime::{Tasks, now, sleep};
+use crate::state::NodeId;
+use crate::store::{Directory, Fact, Write, Writer};
+use crate::transport::{Caller, Counters, Roster, serve_all};
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::net::TcpListener;
+
+impl Node {
+    /// Starts Raft. First waits for the expiry of any VIP lease that a leader may hold because this node
+    /// acknowledged it before restarting.
+    ///
+    /// # Errors
+    /// Fails if the stored data is corrupt or the disk fails.
+    pub async fn start(prepared: Prepared) -> Result<Self, Error> {
+        let replica = prepared.replica();
+        let events = prepared.settings().events.clone();
+        let Prepared { setup, listener, directory, store, doors, .. } = prepared;
+        let listener = TcpListener::from_std(listener)?;
+        let writer = Writer::start(store, events)?;
+        Self::join_with(replica, setup, writer, Some(directory), |door, service| {
+            serve_all(listener, doors, door.caller, door.roster, door.counters, service)
+        })
+        .await
+    }
+
+    /// Starts a node with a caller-supplied log writer and listener.
+    #[cfg(test)]
+    pub(crate) async fn join<F: Future<Output = ()> + Send + 'static>(
+        basis: NodeSetup,
+        writer: Writer,
+        directory: Option<Directory>,
+        open: impl FnOnce(ListenerConfig, Service) -> F,
+    ) -> Result<Self, Error> {
+        let replica = Arc::new(Replica::of(&basis.contents)?);
+        Self::join_with(replica, basis, writer, directory, open).await
+    }
+
+    /// Starts a node on an existing `replica`, which other components may already be reading.
+    pub(in crate::raft) async fn join_with<F: Future<Output = ()> + Send + 'static>(
+        replica: Arc<Replica>,
+        basis: NodeSetup,
+        writer: Writer,
+        directory: Option<Directory>,
+        open: impl FnOnce(ListenerConfig, Service) -> F,
+    ) -> Result<Self, Error> {
+        let longest = basis.longest_lease()?;
+        let NodeSetup { settings, config, raft_identity, node, contents } = basis;
+        let election = settings.election.1;
+        let log = Log::new(&contents, writer.clone())?;
+        let machine = Machine::with_replica(Arc::clone(&replica), writer.clone());
+        quarantine(longest, &writer, settings.election.1).await?;
+        let fingerprint = encode(&(&raft_identity, settings.election, settings.succession))?;
+        let caller =
+            Caller { identity: settings.identity.clone(), me: settings.me.clone(), terms: fingerprint };
+        let heartbeat_schedule = HeartbeatSchedule::new(settings.heartbeat, election);
+        let (counts, schedule) = (Arc::clone(&settings.counts), heartbeat_schedule.clone());
+        let network = Network { caller: caller.clone(), schedule, counts, election, idle: Arc::default() };
+        let raft = Raft::new(node, config, network, log, machine.clone()).await.map_err(stopped)?;
+        let metrics = raft.metrics();
+        let mut this = Self {
+            raft,
+            machine,
+            metrics,
+            caller,
+            counters: Arc::new(Counters::default()),
+            handover: Arc::new(Handover::new(election)),
+            last_leader_contact: Arc::new(Mutex::new(None)),
+            eligibility: Eligibility::default(),
+            relay_inbox: RelayInbox::default(),
+            heartbeat_schedule,
+            writer,
+            links: LinkPool::default(),
+            election,
+            started: now(),
+            has_found_cluster: Arc::new(AtomicBool::new(false)),
+            tasks: Tasks::new(),
+            _directory: directory,
+        };
+        let roster = Roster::new(settings.listed.clone());
+        this.spawn_membership_tasks(replica, &settings);
+        let listener = ListenerConfig {
+            caller: this.caller.clone(),
+            roster: roster.clone(),
+            counters: Arc::clone(&this.counters),
+        };
+        let service = this.new_service(node, &settings);
+        this.tasks.spawn(open(listener, service));
+        this.spawn_admission_tasks(roster, &settings);
+        this.spawn_bootstrap(node, settings);
+        Ok(this)
+    }
+
+    /// Starts the tasks that poll the peers' eligibility, fence former members and complete interrupted
+    /// membership changes.
+    fn spawn_membership_tasks(&mut self, replica: Arc<Replica>, settings: &Settings) {
+        self.tasks.spawn(eligibility::poll_peers(
+            self.raft.metrics(),
+            self.raft.server_metrics(),
+            self.caller.clone(),
+            self.eligibility.clone(),
+            self.election,
+        ));
+        self.tasks.spawn(recovery::fence_former_members(
+            self.raft.clone(),
+            self.caller.clone(),
+            replica,
+            settings.listed.clone(),
+        ));
+        self.tasks.spawn(membership::complete_interrupted_changes(self.raft.clone()));
+    }
+
+    /// Creates the handler for requests from other nodes.
+    fn new_service(&self, node: NodeId, settings: &Settings) -> Service {
+        Service {
+            caller: self.caller.clone(),
+            eligibility: self.eligibility.clone(),
+            health: settings.health.clone(),
+            shares: settings.shares.clone(),
+            relay_inbox: self.relay_inbox.clone(),
+            last_leader_contact: Arc::clone(&self.last_leader_contact),
+            raft: self.raft.clone(),
+            writer: self.writer.clone(),
+            node,
+            listed: settings.listed.clone(),
+            handover: Arc::clone(&self.handover),
+            election: self.election,
+            heartbeat_ack: Default::default(),
+            partial_snapshots: Default::default(),
+        }
+    }
+
+    /// Starts the tasks that maintain `roster`, the nodes allowed to connect.
+    fn spawn_admission_tasks(&mut self, roster: Roster, settings: &Settings) {
+        self.tasks.spawn(admission::discover_members(
+            self.raft.metrics(),
+            Arc::clone(&self.last_leader_contact),
+            roster.clone(),
+            self.caller.clone(),
+            settings.listed.clone(),
+            self.election,
+        ));
+        self.tasks.spawn(admission::follow_membership(
+            self.raft.metrics(),
+            self.raft.server_metrics(),
+            roster,
+            settings.listed.clone(),
+            settings.events.clone(),
+        ));
+    }
+
+    /// Starts the task that forms a new cluster if none exists yet.
+    fn spawn_bootstrap(&mut self, node: NodeId, settings: Settings) {
+        let info = NodeInfo { node, empty: true, listed: settings.listed };
+        self.tasks.spawn(bootstrap::bootstrap_cluster(
+            self.raft.clone(),
+            self.caller.clone(),
+            info,
+            settings.preferred,
+            settings.events,
+            Arc::clone(&self.has_found_cluster),
+        ));
+    }
+}
+
+/// Waits until every lease that this node may have granted before its restart has expired.
+async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> io::Result<()> {
+    let wait = sleep(longest.mul_f64(1.2));
+    #[cfg(test)]
+    if crate::sim::is_rule_disabled(5) {
+        return Ok(());
+    }
+    // The start-up wait for old VIP leases to expire is derived from the election timeout stored on disk.
+    // Before waiting, store the longer of the previous and current timeouts, so that a crash during the
+    // wait cannot shorten the wait after the next start.
+    writer.flush(vec![Write::Set(Fact::Election, encode(&longest)?)]).await?;
+    wait.await;
+    writer.flush(vec![Write::Set(Fact::Election, encode(&election)?)]).await
+}
