@@ -1,0 +1,138 @@
+//! Validation of a pushed configuration by the nodes, and the report of their results to the operator.
+
+use super::endpoint::{Endpoint, REQUEST_TIMEOUT, send_request};
+use super::{POLL_INTERVAL, PUSH_DISABLED_MESSAGE, list};
+use crate::files::Files;
+use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse};
+use crate::runtime::{now, sleep};
+use crate::transport;
+use std::fmt::Write;
+use std::time::Duration;
+
+/// Maximum time for a node to validate a configuration.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Result of requesting validation from one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Validation {
+    Checked(CheckResult),
+    Busy,
+    Disabled,
+    /// The node runs a version of lb that does not support pushes.
+    Unsupported,
+    /// The node is unreachable, for the given reason.
+    Unreachable(String),
+}
+
+/// Polls a node until it has validated the configuration, declined, or timed out.
+pub(super) async fn validate_on(
+    files: &Files,
+    me: &str,
+    endpoint: &mut Endpoint,
+    ask: &ConfigRequest,
+) -> Validation {
+    let deadline = now() + VALIDATION_TIMEOUT;
+    let mut silent = None;
+    loop {
+        match send_request(files, me, endpoint, ask.clone()).await {
+            Ok(ConfigResponse::Checked(checked)) => return Validation::Checked(checked),
+            Ok(ConfigResponse::Busy) => return Validation::Busy,
+            Ok(ConfigResponse::Closed) => return Validation::Disabled,
+            Ok(_) => silent = None,
+            Err(transport::Error::Refused(_)) => return classify_refusal(endpoint).await,
+            // Retry once: the first error may come from a stale connection.
+            Err(error) if silent.replace(now()).is_some() => {
+                return Validation::Unreachable(error.to_string());
+            }
+            Err(_) => {}
+        }
+        if now() >= deadline {
+            return Validation::Unreachable("validation timed out after two minutes".to_owned());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Determines why a node refused a request: it runs an lb version without push support, or it has lost its
+/// data. In the latter case it has a new ID and refuses all requests for the old one until an operator
+/// re-adds it.
+async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
+    if let Endpoint::Remote(line) = endpoint
+        && !line.is_reachable(REQUEST_TIMEOUT).await
+    {
+        return Validation::Unreachable(
+            "its node ID has changed: add it again with 'cluster add-node'".to_owned(),
+        );
+    }
+    Validation::Unsupported
+}
+
+/// Checks that no node objects to the configuration. The error lists each objecting node and its
+/// reason.
+pub(super) fn check_objections(validations: &[(String, Validation)], force: bool) -> Result<(), String> {
+    let mut out = String::new();
+    let refusals = validations.iter().filter_map(|(name, validation)| match validation {
+        Validation::Checked(CheckResult { refused: Some(why), .. }) => Some((name, why.as_str())),
+        _ => None,
+    });
+    for (nodes, why) in group_by_message(refusals) {
+        let _ = writeln!(out, "{} rejected the file:\n{}", list(&nodes), why.trim_end());
+    }
+    for (name, validation) in validations {
+        let _ = match validation {
+            Validation::Checked(CheckResult { edited: Some(path), refused: None, version, .. }) if !force => {
+                writeln!(
+                    out,
+                    "{name}: {path} was edited locally since version {version}; use 'force' to replace it \
+                     (the running configuration is backed up)."
+                )
+            }
+            Validation::Busy => {
+                writeln!(out, "{name} is busy with another push; try again when it has finished.")
+            }
+            Validation::Disabled => writeln!(out, "{name}: {PUSH_DISABLED_MESSAGE}"),
+            Validation::Unsupported => {
+                writeln!(out, "{name} runs a version of lb that does not support pushes; upgrade it first.")
+            }
+            Validation::Checked(_) | Validation::Unreachable(_) => Ok(()),
+        };
+    }
+    if out.is_empty() { Ok(()) } else { Err(out + "Nothing was changed.") }
+}
+
+/// Groups nodes by identical message, ignoring the PID in log prefixes.
+fn group_by_message<'a>(all: impl Iterator<Item = (&'a String, &'a str)>) -> Vec<(Vec<String>, &'a str)> {
+    let plain = |text: &str| -> Vec<String> {
+        let line = |line: &str| match line.split_once(") : ") {
+            Some((_, said)) if line.starts_with('[') => said.to_owned(),
+            _ => line.to_owned(),
+        };
+        text.lines().map(line).collect()
+    };
+    let mut groups: Vec<(Vec<String>, &str)> = Vec::new();
+    for (name, text) in all {
+        match groups.iter_mut().find(|(_, known)| plain(known) == plain(text)) {
+            Some((names, _)) => names.push(name.clone()),
+            None => groups.push((vec![name.clone()], text)),
+        }
+    }
+    groups
+}
+
+/// Formats the unreachable nodes and the validation warnings for the operator.
+pub(super) fn format_warnings(validations: &[(String, Validation)]) -> String {
+    let mut out = String::new();
+    for (name, validation) in validations {
+        if let Validation::Unreachable(why) = validation {
+            let _ = writeln!(out, "{name} is unreachable ({why}); it will install the file when it rejoins.");
+        }
+    }
+    let warnings = validations.iter().filter_map(|(name, validation)| match validation {
+        Validation::Checked(checked) if !checked.said.is_empty() => Some((name, checked.said.as_str())),
+        _ => None,
+    });
+    for (nodes, said) in group_by_message(warnings) {
+        let _ = writeln!(out, "{} reported warnings:\n{}", list(&nodes), said.trim_end());
+    }
+    out
+}
