@@ -8,7 +8,7 @@ use super::assignment::{ProbeGroup, order};
 use super::round_robin::RoundRobinSet;
 use super::target::{Outputs, Target};
 use super::trust::Trust;
-use super::view::{Standing, View};
+use crate::messages::health::{Standing, View};
 use crate::state::{Finding, Found, NodeId, Ruling, TargetId, Verdict, Verdicts};
 use lb_core::check::Wake;
 use peers::Peer;
@@ -180,7 +180,8 @@ impl Core {
             return false;
         }
         let said = self.verdicts.get(id).map(|verdict| (verdict.ruling, verdict.found.clone()));
-        let target = Target::new(id, truncate_name(name), inter, state, said.unwrap_or_default());
+        let (ruling, found) = said.unwrap_or_default();
+        let target = Target::new(id, truncate_name(name), inter, state, ruling, found);
         if !target.is_settled() {
             self.unsettled.insert(id);
         }

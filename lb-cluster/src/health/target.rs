@@ -6,7 +6,7 @@ mod confirmation;
 
 use super::assignment::ProbeGroup;
 use super::flapping::FlapDetector;
-use super::view::{Note, Standing, View};
+use crate::messages::health::{Note, Standing, View};
 use crate::state::{Found, NodeId, Ruling, TargetId};
 use lb_core::check::Wake;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +111,8 @@ impl Target {
         name: String,
         inter: Duration,
         state: Standing,
-        (ruling, found): (Ruling, Found),
+        ruling: Ruling,
+        found: Found,
     ) -> Self {
         Self {
             id,
