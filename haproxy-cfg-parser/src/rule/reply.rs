@@ -35,11 +35,7 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
         match word {
             "status" | "deny_status" if deny || word == "status" => {
                 r.word();
-                let text = r.word().ok_or_else(|| format!("'{word}' expects <status_code> as argument"))?;
-                let code = crate::value::lenient_integer(text);
-                if !(200..=599).contains(&code) {
-                    return Err(format!("Unexpected status code '{code}'"));
-                }
+                let code = status_code(r, word)?;
                 // Without a payload, `deny_status` sends an error page, whereas `status` sends an
                 // empty response.
                 let key = if word == "status" { "status" } else { "deny_status" };
@@ -67,18 +63,7 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
                 let key =
                     ["errorfile", "file", "lf-file"].into_iter().find(|key| *key == word).unwrap_or("file");
                 choose(&mut payload, key)?;
-                let path = r.word().ok_or_else(|| format!("'{word}' expects <file> as argument"))?;
-                let bytes = r.cx.read(path).map_err(|_| {
-                    // HAProxy ends this message with a full stop only for `errorfile`.
-                    let stop = if key == "errorfile" { "." } else { "" };
-                    format!("error opening file '{path}'{stop}")
-                })?;
-                let arg = if key == "lf-file" {
-                    let text = String::from_utf8_lossy(&bytes).into_owned();
-                    ActionArg::Format(r.format_of(&text)?)
-                } else {
-                    ActionArg::File(path.into(), bytes)
-                };
+                let arg = file_payload(r, key)?;
                 is_empty_file =
                     matches!(&arg, ActionArg::File(_, bytes) if key == "file" && bytes.is_empty());
                 args.push(keyed(key, arg));
@@ -104,28 +89,52 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
             _ => break,
         }
     }
-    let body = matches!(payload, Some("file" | "lf-file" | "string" | "lf-string"));
-    match (typed, body) {
-        (None, true) if !is_empty_file => {
-            Err("a content type must be defined when non-empty payload is configured".into())
-        }
-        (Some(text), false) => {
-            let why = match payload {
-                Some(_) => "when used with an erorrfile",
-                None => "because neither errorfile nor payload defined",
-            };
-            let text = format!("content-type '{text}' ignored by the http reply {why}.");
-            r.cx.warn(&crate::context::Args::new(&[]), 0, text);
-            Ok(args)
-        }
-        _ if headers && matches!(payload, Some("errorfile" | "errorfiles")) => {
-            r.cx.warn(
-                &crate::context::Args::new(&[]),
-                0,
-                "hdr parameters ignored by the http reply when used with an erorrfile.",
-            );
-            Ok(args)
-        }
-        _ => Ok(args),
+    let has_body = matches!(payload, Some("file" | "lf-file" | "string" | "lf-string"));
+    if has_body && typed.is_none() && !is_empty_file {
+        return Err("a content type must be defined when non-empty payload is configured".into());
     }
+    if let Some(text) = ignored_argument(typed.filter(|_| !has_body), payload, headers) {
+        r.cx.warn(&crate::context::Args::new(&[]), 0, text);
+    }
+    Ok(args)
+}
+
+/// Parses the status code that follows `keyword`.
+fn status_code(r: &mut Reader<'_, '_, '_>, keyword: &str) -> Result<i64, String> {
+    let text = r.word().ok_or_else(|| format!("'{keyword}' expects <status_code> as argument"))?;
+    let code = crate::value::lenient_integer(text);
+    if !(200..=599).contains(&code) {
+        return Err(format!("Unexpected status code '{code}'"));
+    }
+    Ok(code)
+}
+
+/// Reads the file whose path follows `key`, which is `errorfile`, `file` or `lf-file`.
+fn file_payload(r: &mut Reader<'_, '_, '_>, key: &str) -> Result<ActionArg, String> {
+    let path = r.word().ok_or_else(|| format!("'{key}' expects <file> as argument"))?;
+    let bytes = r.cx.read(path).map_err(|_| {
+        // HAProxy ends this message with a full stop only for `errorfile`.
+        let stop = if key == "errorfile" { "." } else { "" };
+        format!("error opening file '{path}'{stop}")
+    })?;
+    Ok(if key == "lf-file" {
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        ActionArg::Format(r.format_of(&text)?)
+    } else {
+        ActionArg::File(path.into(), bytes)
+    })
+}
+
+/// Returns HAProxy's warning for an argument that has no effect: a content type in a reply without a
+/// body (`unused_type`), or headers added to an error file. `payload` is the payload's keyword.
+fn ignored_argument(unused_type: Option<&str>, payload: Option<&str>, has_headers: bool) -> Option<String> {
+    if let Some(text) = unused_type {
+        let why = match payload {
+            Some(_) => "when used with an erorrfile",
+            None => "because neither errorfile nor payload defined",
+        };
+        return Some(format!("content-type '{text}' ignored by the http reply {why}."));
+    }
+    (has_headers && matches!(payload, Some("errorfile" | "errorfiles")))
+        .then(|| "hdr parameters ignored by the http reply when used with an erorrfile.".to_owned())
 }

@@ -58,35 +58,7 @@ pub(crate) fn cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
                 index += 1;
             }
             "maxidle" | "maxlife" => {
-                let text = args.get(index + 1);
-                let what = if word == "maxidle" { "idletime" } else { "lifetime" };
-                if text.is_empty() {
-                    cx.alert_word(
-                        args,
-                        index,
-                        format!("{here}: '{word}' expects <{what}> in seconds as argument."),
-                    );
-                    return;
-                }
-                let seconds = match value::time(text, "s") {
-                    Ok(time) => time.as_secs(),
-                    Err(TimeError::Unexpected(c)) => {
-                        cx.alert_word(
-                            args,
-                            index + 1,
-                            format!("{here}: unexpected character '{c}' in argument to <{word}>."),
-                        );
-                        return;
-                    }
-                    Err(TimeError::Overflow) => {
-                        cx.alert_word(
-                            args,
-                            index + 1,
-                            format!("{here}: timer overflow in argument <{text}> to <{word}> of cookie."),
-                        );
-                        return;
-                    }
-                };
+                let Some(seconds) = seconds_argument(cx, args, index) else { return };
                 if word == "maxidle" {
                     cookie.maxidle = Some(seconds)
                 } else {
@@ -111,4 +83,27 @@ pub(crate) fn cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         return;
     }
     draft.proxy.cookie = Some(cookie);
+}
+
+/// Parses the duration after the `maxidle` or `maxlife` option at word `index`. Reports an error and
+/// returns `None` if the duration is missing or invalid.
+fn seconds_argument(cx: &mut Cx<'_>, args: &Args<'_>, index: usize) -> Option<u64> {
+    let (word, text) = (args.get(index), args.get(index + 1));
+    let here = cx.location_prefix();
+    if text.is_empty() {
+        let what = if word == "maxidle" { "idletime" } else { "lifetime" };
+        cx.alert_word(args, index, format!("{here}: '{word}' expects <{what}> in seconds as argument."));
+        return None;
+    }
+    let message = match value::time(text, "s") {
+        Ok(time) => return Some(time.as_secs()),
+        Err(TimeError::Unexpected(c)) => {
+            format!("{here}: unexpected character '{c}' in argument to <{word}>.")
+        }
+        Err(TimeError::Overflow) => {
+            format!("{here}: timer overflow in argument <{text}> to <{word}> of cookie.")
+        }
+    };
+    cx.alert_word(args, index + 1, message);
+    None
 }

@@ -88,22 +88,7 @@ pub(crate) fn table(
 ) -> Result<StickTable, WordError> {
     let keyword = args.get(0);
     let wrong = |index: usize, text: String| (index, format!("{keyword}: {text}"));
-    let mut table = StickTable {
-        name: name.to_owned(),
-        key: KeyType::Ip,
-        length: 4,
-        size: 0,
-        expire: None,
-        nopurge: false,
-        recv_only: false,
-        peers: None,
-        write_to: None,
-        cluster: false,
-        by_address: false,
-        brates_factor: 1,
-        store: Vec::new(),
-        place: cx.place.clone(),
-    };
+    let mut table = default_table(cx, name);
     let mut index = at;
     let mut typed = false;
     while args.has(index) {
@@ -127,18 +112,7 @@ pub(crate) fn table(
                 2
             }
             "expire" => {
-                table.expire = match value::time(value, "ms") {
-                    Err(TimeError::Unexpected(c)) => return Err(unexpected(c)),
-                    Ok(time) if time.as_millis() <= i32::MAX as u128 => {
-                        Some(time).filter(|time| !time.is_zero())
-                    }
-                    _ => {
-                        let text = format!(
-                            "timer overflow in argument <{value}> to <expire>, maximum value is 2147483647 ms (~24.8 days)."
-                        );
-                        return Err(wrong(index + 1, text));
-                    }
-                };
+                table.expire = expiry(value).map_err(|text| wrong(index + 1, text))?;
                 2
             }
             "brates-factor" => {
@@ -192,17 +166,50 @@ pub(crate) fn table(
             _ => return Err(wrong(index, format!("unknown argument '{word}'."))),
         };
     }
-    if table.cluster && (table.peers.is_some() || table.write_to.is_some() || name.contains('/')) {
-        return Err(wrong(
-            0,
-            "'cluster' cannot be combined with 'peers' or 'write-to', or used in a 'peers' section."
-                .to_owned(),
-        ));
+    validate(&table, typed).map_err(|text| wrong(0, text.to_owned()))?;
+    Ok(table)
+}
+
+/// Returns a table with the default value of every option.
+fn default_table(cx: &Cx<'_>, name: &str) -> StickTable {
+    StickTable {
+        name: name.to_owned(),
+        key: KeyType::Ip,
+        length: 4,
+        size: 0,
+        expire: None,
+        nopurge: false,
+        recv_only: false,
+        peers: None,
+        write_to: None,
+        cluster: false,
+        by_address: false,
+        brates_factor: 1,
+        store: Vec::new(),
+        place: cx.place.clone(),
     }
-    match (table.size, typed) {
-        (0, _) => Err(wrong(0, "missing size.".to_owned())),
-        (_, false) => Err(wrong(0, "missing type.".to_owned())),
-        _ => Ok(table),
+}
+
+/// Parses the argument of `expire`. Returns `None` for zero, which disables expiry.
+fn expiry(text: &str) -> Result<Option<Duration>, String> {
+    match value::time(text, "ms") {
+        Err(TimeError::Unexpected(c)) => Err(format!("unexpected character '{c}' in argument of 'expire'.")),
+        Ok(time) if time.as_millis() <= i32::MAX as u128 => Ok(Some(time).filter(|time| !time.is_zero())),
+        _ => Err(format!(
+            "timer overflow in argument <{text}> to <expire>, maximum value is 2147483647 ms (~24.8 days)."
+        )),
+    }
+}
+
+/// Checks that a table has all mandatory options and no conflicting ones.
+fn validate(table: &StickTable, has_type: bool) -> Result<(), &'static str> {
+    if table.cluster && (table.peers.is_some() || table.write_to.is_some() || table.name.contains('/')) {
+        return Err("'cluster' cannot be combined with 'peers' or 'write-to', or used in a 'peers' section.");
+    }
+    match (table.size, has_type) {
+        (0, _) => Err("missing size."),
+        (_, false) => Err("missing type."),
+        _ => Ok(()),
     }
 }
 
