@@ -33,6 +33,13 @@ pub(crate) struct Limits {
     pub(crate) ceiling: u64,
 }
 
+/// The soft and hard file descriptor limits of the process (`RLIMIT_NOFILE`).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FdLimit {
+    pub(crate) soft: u64,
+    pub(crate) hard: u64,
+}
+
 /// Error for an insufficient file descriptor limit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FdLimitError {
@@ -91,18 +98,18 @@ fn listening(proxy: &Proxy) -> u64 {
 
 /// Computes the limits. If `maxconn` is `None`, it is derived from the current hard descriptor
 /// limit.
-pub(crate) fn plan(config: &Config, maxconn: Option<u64>, threads: u64, present: (u64, u64)) -> Limits {
+pub(crate) fn plan(config: &Config, maxconn: Option<u64>, threads: u64, present: FdLimit) -> Limits {
     let reserved = reserved(config, threads);
     let ceiling = config.global.fd_hard_limit.unwrap_or(DEFAULT_HARD_LIMIT);
-    let available = present.0.max(present.1).min(ceiling);
+    let available = present.soft.max(present.hard).min(ceiling);
     let maxconn = maxconn.unwrap_or_else(|| (available.saturating_sub(reserved) / 2).max(MIN_AUTO_MAXCONN));
     let descriptors = maxconn.saturating_mul(2).saturating_add(reserved);
     Limits { maxconn, descriptors, wanted: config.global.ulimit_n.unwrap_or(descriptors), ceiling }
 }
 
 /// Returns the current soft and hard descriptor limits.
-pub(crate) fn current() -> nix::Result<(u64, u64)> {
-    getrlimit(Resource::RLIMIT_NOFILE)
+pub(crate) fn current() -> nix::Result<FdLimit> {
+    getrlimit(Resource::RLIMIT_NOFILE).map(|(soft, hard)| FdLimit { soft, hard })
 }
 
 impl Limits {
@@ -110,7 +117,7 @@ impl Limits {
     ///
     /// # Errors
     /// Fails if the requested limit is not allowed, after raising the limit as far as possible.
-    pub(crate) fn raise(&self, (soft, hard): (u64, u64)) -> Result<(), FdLimitError> {
+    pub(crate) fn raise(&self, FdLimit { soft, hard }: FdLimit) -> Result<(), FdLimitError> {
         if soft >= self.wanted {
             return Ok(());
         }
@@ -178,29 +185,49 @@ mod tests {
 
     #[test]
     fn default_maxconn_fills_the_descriptor_limit() {
-        let limits = plan(&config(|_| {}), None, 2, (1024, 20_000));
+        let limits = plan(&config(|_| {}), None, 2, FdLimit { soft: 1024, hard: 20_000 });
         assert_eq!(limits.descriptors, 20_000);
         assert_eq!(limits.maxconn, (20_000 - BASE_FDS - 2 * FDS_PER_THREAD) / 2);
         assert_eq!(
-            plan(&config(|c| c.global.fd_hard_limit = Some(1000)), None, 2, (1024, 20_000)).descriptors,
+            plan(
+                &config(|c| c.global.fd_hard_limit = Some(1000)),
+                None,
+                2,
+                FdLimit { soft: 1024, hard: 20_000 }
+            )
+            .descriptors,
             1000
         );
-        assert_eq!(plan(&config(|_| {}), None, 2, (10, 10)).maxconn, MIN_AUTO_MAXCONN);
+        assert_eq!(plan(&config(|_| {}), None, 2, FdLimit { soft: 10, hard: 10 }).maxconn, MIN_AUTO_MAXCONN);
     }
 
     #[test]
     fn maxconn_decides_how_many_descriptors() {
-        let limits = plan(&config(|_| {}), Some(5000), 1, (1024, 1024));
+        let limits = plan(&config(|_| {}), Some(5000), 1, FdLimit { soft: 1024, hard: 1024 });
         assert_eq!(limits.descriptors, 10_000 + BASE_FDS + FDS_PER_THREAD);
         assert_eq!(limits.wanted, limits.descriptors);
-        assert_eq!(plan(&config(|c| c.global.ulimit_n = Some(99)), Some(5000), 1, (1024, 1024)).wanted, 99);
+        assert_eq!(
+            plan(
+                &config(|c| c.global.ulimit_n = Some(99)),
+                Some(5000),
+                1,
+                FdLimit { soft: 1024, hard: 1024 }
+            )
+            .wanted,
+            99
+        );
     }
 
     #[test]
     fn fd_hard_limit_caps_the_raised_limit() {
-        let limits = plan(&config(|c| c.global.fd_hard_limit = Some(1000)), Some(5000), 1, (500, 1_000_000));
+        let limits = plan(
+            &config(|c| c.global.fd_hard_limit = Some(1000)),
+            Some(5000),
+            1,
+            FdLimit { soft: 500, hard: 1_000_000 },
+        );
         assert_eq!(
-            limits.raise((500, 1_000_000)),
+            limits.raise(FdLimit { soft: 500, hard: 1_000_000 }),
             Err(FdLimitError::CannotRaise { wanted: limits.descriptors, limit: 1000 })
         );
     }

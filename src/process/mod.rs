@@ -215,7 +215,7 @@ fn raise_limits(limits: &Limits, strict: bool, messages: &Messages) -> Result<()
         }
         messages.warning(&in_main(&error.to_string()));
     }
-    if let Err(error) = limits.check_sufficient(present()?.0) {
+    if let Err(error) = limits.check_sufficient(present()?.soft) {
         if strict {
             return Err(error.to_string());
         }
@@ -388,7 +388,7 @@ impl Startup {
             };
             socket.bind.addresses.iter().map(move |(address, text)| (with_family(address, text), level))
         });
-        let files = limits::current().map_or(0, |(soft, _)| soft);
+        let files = limits::current().map_or(0, |limit| limit.soft);
         stats::Process {
             product: "HAProxy".to_owned(),
             version: version::VERSION.to_owned(),

@@ -211,8 +211,9 @@ impl<'w> Cx<'w> {
         self.report(Severity::Alert, None, message);
     }
 
-    pub(crate) fn alert_span(&mut self, span: (u32, u32), message: String) {
-        self.report(Severity::Alert, Some(span), message);
+    /// Reports an error on a byte range of the current line, without adding a location prefix to `message`.
+    pub(crate) fn alert_span(&mut self, span: std::ops::Range<u32>, message: String) {
+        self.report(Severity::Alert, Some((span.start, span.end)), message);
     }
 
     /// Reports an error on word `index`, without adding a location prefix to `message`.

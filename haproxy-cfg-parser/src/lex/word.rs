@@ -9,6 +9,7 @@ use nom::combinator::{opt, verify};
 use nom::error::{ErrorKind, ParseError};
 use nom::multi::many0;
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// Maximum number of words on a line.
 pub(crate) const MAX_WORDS: usize = 64;
@@ -131,7 +132,7 @@ pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, L
                     _ => false,
                 };
                 let known = words.len();
-                resolve(pieces, (start as u32, end as u32), env, &mut words);
+                resolve(pieces, start as u32..end as u32, env, &mut words);
                 match words.iter().skip(known).position(|word| word.text.is_empty()) {
                     None => open = None,
                     Some(0) if skippable => {
@@ -243,7 +244,8 @@ fn variable(input: &str) -> Parsed<'_, Piece<'_>> {
 
 /// Expands the variables in `pieces` and appends the result to `words`. `[*]` splits the value at
 /// whitespace; leading or trailing whitespace yields an empty part.
-fn resolve<'a>(pieces: Vec<Piece<'a>>, span: (u32, u32), env: &Environment, words: &mut Vec<Word<'a>>) {
+fn resolve<'a>(pieces: Vec<Piece<'a>>, range: Range<u32>, env: &Environment, words: &mut Vec<Word<'a>>) {
+    let span = (range.start, range.end);
     if let [Piece::Text(text)] = pieces[..] {
         words.push(Word { text: Cow::Borrowed(text), span });
         return;

@@ -118,7 +118,7 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
             let indent = words.first().map_or(0, |word| word.span.0);
             if let Some(word) = words.get(MAX_WORDS - 1) {
                 cx.alert_span(
-                    word.span,
+                    word.span.0..word.span.1,
                     format!(
                         "{place}: too many words, truncating after word {MAX_WORDS}, position {}: <{}>.",
                         word.span.0 - indent + 1,
@@ -164,7 +164,7 @@ fn lexing_error(cx: &mut Cx<'_>, text: &str, error: LexError) {
     let (shown, column) = excerpt(text, error.position());
     let at = original_offset(text, error.position());
     cx.alert_span(
-        (at as u32, at as u32 + 1),
+        at as u32..at as u32 + 1,
         format!("{here}: {error} at position {}:\n  {shown}\n  {}^", at + 1, " ".repeat(column)),
     );
 }

@@ -9,12 +9,12 @@ pub(crate) fn regex_problem(text: &str) -> Option<(&'static str, usize)> {
 
 /// Checks a regular expression and returns any error in HAProxy's wording.
 pub(crate) fn check_regex(text: &str) -> Result<(), String> {
-    regex_problem(text).map_or(Ok(()), |problem| Err(invalid(text, problem)))
+    regex_problem(text).map_or(Ok(()), |(error, offset)| Err(invalid(text, error, offset)))
 }
 
 /// Formats HAProxy's error message for an invalid regular expression.
-pub(crate) fn invalid(text: &str, (error, at): (&str, usize)) -> String {
-    format!("regex '{text}' is invalid (error={error}, erroffset={at})")
+pub(crate) fn invalid(text: &str, error: &str, offset: usize) -> String {
+    format!("regex '{text}' is invalid (error={error}, erroffset={offset})")
 }
 
 /// Checks an ACL regex pattern, in which unnamed groups do not capture. Returns the error and its

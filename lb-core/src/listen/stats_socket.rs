@@ -28,7 +28,7 @@ pub fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<
             // cluster-wide changes, as `cluster-write` allows on a stats socket.
             let by = Requester { socket: "master CLI".to_owned(), peer: peer(&io, None) };
             let client = ClientInfo { level, shares: true, by };
-            crate::task::spawn(session(io, None, 0, (client, false), admin, buffered));
+            crate::task::spawn(session(io, None, 0, client, false, admin, buffered));
         }
         Err(error) => tracing::error!(%error, "cannot start a master CLI session"),
     }
@@ -52,7 +52,8 @@ async fn session(
     mut io: Io,
     source: Option<SocketAddr>,
     listener: u32,
-    (client, exposes): (ClientInfo, bool),
+    client: ClientInfo,
+    exposes: bool,
     context: Arc<admin::Context>,
     buffered: Vec<u8>,
 ) {
@@ -100,8 +101,15 @@ pub(super) async fn admin_loop(
                 let level = listener.level.unwrap_or_default();
                 let client = ClientInfo { level, shares: listener.shares, by };
                 let context = Arc::clone(&context);
-                let rights = (client, listener.exposes);
-                crate::task::spawn(session(io, source, listener.id, rights, context, Vec::new()));
+                crate::task::spawn(session(
+                    io,
+                    source,
+                    listener.id,
+                    client,
+                    listener.exposes,
+                    context,
+                    Vec::new(),
+                ));
             }
             Err(error) => on_accept_error(&listener, &error).await,
         }

@@ -159,7 +159,8 @@ fn json_row(row: &Row<'_>, style: Style) -> String {
                 row.proxy_id(),
                 row.id()
             );
-            json((&head, PROCESS_NUM), (at, column.name), column.tags, &value, column.doc, style)
+            let extra = ExtraMembers { before_field: &head, after_field: PROCESS_NUM };
+            json(extra, at, column.name, column.tags, &value, column.doc, style)
         })
         .collect();
     format!("[{}]", fields.join(","))
@@ -168,11 +169,18 @@ fn json_row(row: &Row<'_>, style: Style) -> String {
 /// The JSON `processNum` member, which is always 1.
 const PROCESS_NUM: &str = "\"processNum\":1,";
 
-/// Formats one statistics value as a JSON object. `head` and `behind` are extra JSON members, inserted
-/// before and after the object's `"field"` member.
+/// Additional members of a value's JSON object. Each string is empty or ends with a comma.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ExtraMembers<'a> {
+    before_field: &'a str,
+    after_field: &'a str,
+}
+
+/// Formats one statistics value as a JSON object. `at` and `name` make up its `"field"` member.
 pub(super) fn json(
-    (head, behind): (&str, &str),
-    (at, name): (usize, &str),
+    ExtraMembers { before_field, after_field }: ExtraMembers<'_>,
+    at: usize,
+    name: &str,
     tags: Tags,
     value: &Value,
     doc: &str,
@@ -184,7 +192,7 @@ pub(super) fn json(
     };
     let doc = if style.desc { format!(",\"desc\":{}", json_text(doc)) } else { String::new() };
     format!(
-        "{{{head}\"field\":{{\"pos\":{at},\"name\":\"{name}\"}},{behind}\
+        "{{{before_field}\"field\":{{\"pos\":{at},\"name\":\"{name}\"}},{after_field}\
          \"tags\":{{\"origin\":\"{}\",\"nature\":\"{}\",\"scope\":\"{}\"}},\
          \"value\":{{\"type\":\"{}\",\"value\":{content}}}{doc}}}",
         tags.origin(),
@@ -239,7 +247,8 @@ pub fn print_info(plan: &Plan, process: &Process, style: Style) -> String {
     if style.json {
         let fields: Vec<_> = fields()
             .map(|(at, field, value)| {
-                json(("", PROCESS_NUM), (at, field.name), field.tags, &value, field.doc, style)
+                let extra = ExtraMembers { before_field: "", after_field: PROCESS_NUM };
+                json(extra, at, field.name, field.tags, &value, field.doc, style)
             })
             .collect();
         let _ = writeln!(out, "[{}]", fields.join(","));

@@ -1,6 +1,6 @@
 //! Nameserver counters for `show stat domain resolvers` and the Prometheus exporter.
 
-use super::print::{Style, json, typed};
+use super::print::{ExtraMembers, Style, json, typed};
 use super::value::{Tags, Value};
 use crate::plan::Plan;
 use crate::resolve::{Nameserver, Resolvers};
@@ -73,7 +73,7 @@ pub fn print_resolvers(plan: &Plan, style: Style) -> String {
         let rows: Vec<String> = nameservers(plan)
             .map(|(section, server)| {
                 let fields = fields(section, server).into_iter().map(|(at, (name, tags, value, doc))| {
-                    json(("", ""), (at, name), tags, &value, doc, style)
+                    json(ExtraMembers::default(), at, name, tags, &value, doc, style)
                 });
                 format!("[{}]", fields.collect::<Vec<_>>().join(","))
             })

@@ -120,7 +120,8 @@ impl Span {
         }
     }
 
-    pub(super) fn link(&mut self, to: (u128, u64)) {
+    pub(super) fn link(&mut self, trace_id: u128, span_id: u64) {
+        let to = (trace_id, span_id);
         if !self.links.contains(&to) && self.reserve(ITEM_OVERHEAD, 2) {
             self.links.push(to);
         }

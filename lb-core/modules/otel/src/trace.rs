@@ -157,7 +157,7 @@ impl State {
         // An unsampled span is never exported and only propagates its context, so skip its links,
         // attributes and events.
         if span.context.sampled {
-            links.into_iter().for_each(|to| span.link(to));
+            links.into_iter().for_each(|(trace_id, span_id)| span.link(trace_id, span_id));
             for (key, text) in &line.attributes {
                 if let Some(value) = text.value(exchange) {
                     span.attribute(*key, value);

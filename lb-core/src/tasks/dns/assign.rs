@@ -21,7 +21,7 @@ pub(super) fn address(
         if !options.allow_duplicates && !free {
             continue;
         }
-        let preferred = options.networks.iter().any(|network| contains(*network, ip));
+        let preferred = options.networks.iter().any(|&(network, bits)| contains(network, bits, ip));
         let score = (preferred, free, current == Some(ip));
         if best.is_none_or(|(known, _)| score > known) {
             best = Some((score, ip));
@@ -44,8 +44,8 @@ pub(super) fn additional_address(
         .or_else(|| address(of_family(!first), current, &taken, options))
 }
 
-/// Returns whether `ip` is in the network.
-fn contains((network, bits): (IpAddr, u8), ip: IpAddr) -> bool {
+/// Returns whether `ip` is in the network `network`/`bits`.
+fn contains(network: IpAddr, bits: u8, ip: IpAddr) -> bool {
     let (network, ip, width) = match (network, ip) {
         (IpAddr::V4(network), IpAddr::V4(ip)) => {
             (u128::from(network.to_bits()), u128::from(ip.to_bits()), 32)
@@ -157,11 +157,11 @@ mod tests {
 
     #[test]
     fn networks_hold_addresses() {
-        assert!(contains((ip(0), 8), ip(77)));
-        assert!(!contains((ip(0), 30), ip(4)));
-        assert!(contains((ip(0), 0), [9, 9, 9, 9].into()));
-        assert!(contains(("::".parse().unwrap(), 0), "fe80::1".parse().unwrap()));
-        assert!(!contains(("::".parse().unwrap(), 0), ip(1)));
+        assert!(contains(ip(0), 8, ip(77)));
+        assert!(!contains(ip(0), 30, ip(4)));
+        assert!(contains(ip(0), 0, [9, 9, 9, 9].into()));
+        assert!(contains("::".parse().unwrap(), 0, "fe80::1".parse().unwrap()));
+        assert!(!contains("::".parse().unwrap(), 0, ip(1)));
     }
 
     fn record(port: u16) -> Service {

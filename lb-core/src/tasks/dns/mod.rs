@@ -49,14 +49,16 @@ const MAX_QUEUED_RESPONSES: usize = 4096;
 /// dropped.
 pub(crate) fn task(section: &Resolvers) -> Option<impl Future<Output = ()> + 'static> {
     let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-    let settings = (Arc::clone(&section.config), Arc::clone(&section.nameservers), section.families);
-    Some(run(settings, incoming, section.backends.subscribe()))
+    let (config, nameservers) = (Arc::clone(&section.config), Arc::clone(&section.nameservers));
+    Some(run(config, nameservers, section.families, incoming, section.backends.subscribe()))
 }
 
 /// Runs one `resolvers` section until it is dropped. Resolves the host names of the servers in `backends`
 /// that use the section, and the names that rules request.
 async fn run(
-    (config, nameservers, families): (Arc<model::Resolvers>, Arc<[Nameserver]>, Families),
+    config: Arc<model::Resolvers>,
+    nameservers: Arc<[Nameserver]>,
+    families: Families,
     mut requests: mpsc::Receiver<Request>,
     mut backends: watch::Receiver<Vec<Arc<Backend>>>,
 ) {

@@ -29,7 +29,7 @@ fn batch() -> (ExportConfig, Span) {
     span.attribute(names.intern("cached"), Value::Bool(false));
     span.event(names.intern("seen"), names.intern("src"), b"::1".to_vec(), 7);
     span.event(names.intern("seen"), names.intern("dst"), b"::2".to_vec(), 7);
-    span.link((1, 2));
+    span.link(1, 2);
     span.set_status(OtelStatus::Error, b"late".to_vec());
     let file = File { path: "x".into(), is_pattern: false, size: 0, files: 1 };
     let pace = BatchConfig { queue: 1, batch: 1, delay: Duration::ZERO };
@@ -99,7 +99,7 @@ fn span_size_is_bounded() {
     let (outlet, mut span) = batch();
     for index in 0..3000 {
         span.attribute(outlet.names.intern(&format!("key {index}")), Value::Text(vec![b'x'; 100]));
-        span.link((u128::from(index as u32), 1));
+        span.link(u128::from(index as u32), 1);
     }
     assert!(span.attributes.len() < 600 && span.links.len() < 600);
     assert!(span.dropped[0] > 2000 && span.dropped[2] > 2000, "{:?}", span.dropped);

@@ -131,7 +131,7 @@ impl Connection {
             return None;
         }
         self.opened += 1;
-        let mut state = StreamState::new(0, (0, self.limits.window), None, false);
+        let mut state = StreamState::new(0, 0, self.limits.window, None, false);
         state.sent_request = Some(Box::default());
         Some(self.streams.insert(state))
     }
@@ -211,7 +211,7 @@ impl Connection {
         let fits = read.map_err(|_| Code::Compression)? && response.headers.len() <= self.limits.headers;
         let Some(state) = self.streams.get_mut(slot) else { return Ok(()) };
         let Some(asked) = &mut state.sent_request else { return Ok(()) };
-        let follows = scan.finish(&mut response, (&asked.tunnel, asked.is_head), ends);
+        let follows = scan.finish(&mut response, &asked.tunnel, asked.is_head, ends);
         let Some(follows) = follows.filter(|_| fits && asked.heads.len() < MAX_QUEUED_HEADS) else {
             asked.failure = Unanswered::Malformed;
             self.glitch()?;

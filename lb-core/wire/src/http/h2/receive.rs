@@ -350,7 +350,7 @@ impl Connection {
             Framing::Length(length) => Some(length),
             _ => None,
         };
-        let mut state = StreamState::new(id, (self.allowed.window, self.limits.window), length, ends);
+        let mut state = StreamState::new(id, self.allowed.window, self.limits.window, length, ends);
         state.opened_at_poll = self.poll_count;
         if self.streams.capacity() == 0 {
             // Allocate room for just one stream at first, because most clients have only one open at a

@@ -66,7 +66,8 @@ impl ResponseBuilder {
     pub(super) fn finish(
         self,
         response: &mut Response,
-        (tunnel, is_head): (&Tunnel, bool),
+        tunnel: &Tunnel,
+        is_head: bool,
         ends: bool,
     ) -> Option<Follows> {
         if self.malformed {
@@ -121,7 +122,7 @@ mod tests {
             let value = response.headers.store(value.as_bytes());
             scan.on_field(&mut response.headers, name, value);
         }
-        let follows = scan.finish(&mut response, (tunnel, false), ends)?;
+        let follows = scan.finish(&mut response, tunnel, false, ends)?;
         Some((response.status, response.framing, follows))
     }
 

@@ -47,9 +47,14 @@ pub(super) struct StreamState {
 }
 
 impl StreamState {
-    /// Creates the state of a new stream. `windows` holds the send and receive windows, and
-    /// `expected` the announced body length.
-    pub(super) fn new(id: u32, windows: (i64, u32), expected: Option<u64>, remote_ended: bool) -> Self {
+    /// Creates the state of a new stream. `expected` is the announced body length.
+    pub(super) fn new(
+        id: u32,
+        send_window: i64,
+        recv_window: u32,
+        expected: Option<u64>,
+        remote_ended: bool,
+    ) -> Self {
         Self {
             id,
             input: Vec::new(),
@@ -59,10 +64,10 @@ impl StreamState {
             trailers: Vec::new(),
             aborted: false,
             opened_at_poll: 0,
-            send_window: windows.0,
-            recv_window: windows.1.into(),
+            send_window,
+            recv_window: recv_window.into(),
             unannounced: 0,
-            window_size: windows.1,
+            window_size: recv_window,
             is_response_started: false,
             local_ended: false,
             sent_request: None,
