@@ -51,6 +51,18 @@ fn generate_key(kind: &KeyType) -> Result<PKey<Private>, ErrorStack> {
     }
 }
 
+/// The request-specific fields of a JWS protected header (RFC 8555, section 6.2).
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct JwsHeader<'a> {
+    /// URL to which the request is sent.
+    pub url: &'a str,
+    /// Anti-replay nonce issued by the ACME server.
+    pub nonce: &'a str,
+    /// Account URL, once the server has assigned one.
+    pub account: Option<&'a str>,
+}
+
 impl Account {
     /// Generates an account key and returns it with its PEM encoding.
     ///
@@ -103,26 +115,16 @@ impl Account {
         Ok(encode(&digest))
     }
 
-    /// Signs `payload` as a JWS for `url`. `account` is the account URL, once the server has
-    /// assigned one.
+    /// Signs `payload` as a JWS.
     ///
     /// # Errors
     /// Fails if the TLS library runs out of memory.
-    pub fn sign(
-        &self,
-        (url, nonce): (&str, &str),
-        account: Option<&str>,
-        payload: &str,
-    ) -> Result<String, String> {
-        self.signed((url, nonce), account, payload).map_err(|error| library_reason(&error))
+    pub fn sign(&self, header: JwsHeader<'_>, payload: &str) -> Result<String, String> {
+        self.signed(header, payload).map_err(|error| library_reason(&error))
     }
 
-    fn signed(
-        &self,
-        (url, nonce): (&str, &str),
-        account: Option<&str>,
-        payload: &str,
-    ) -> Result<String, ErrorStack> {
+    fn signed(&self, header: JwsHeader<'_>, payload: &str) -> Result<String, ErrorStack> {
+        let JwsHeader { url, nonce, account } = header;
         let is_rsa = self.0.id() == Id::RSA;
         let algorithm = if is_rsa { "RS256" } else { curve(&self.0.ec_key()?).1 };
         let who = match account {
@@ -231,7 +233,8 @@ mod tests {
             let (account, text) = Account::create(&kind).unwrap();
             let again = Account::read(&text).unwrap();
             assert_eq!(account.thumbprint().unwrap(), again.thumbprint().unwrap());
-            let signed = account.sign(("http://a.test/o", "n"), Some("http://a.test/1"), "{}").unwrap();
+            let header = JwsHeader { url: "http://a.test/o", nonce: "n", account: Some("http://a.test/1") };
+            let signed = account.sign(header, "{}").unwrap();
             let signature = signed.rsplit('"').nth(1).unwrap();
             assert_eq!(URL_SAFE_NO_PAD.decode(signature).unwrap().len(), length);
         }

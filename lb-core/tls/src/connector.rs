@@ -117,14 +117,16 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Compiles the TLS settings of a `server` line.
+    /// Compiles the TLS settings of a `server` line. `captures` is set if sample fetches need handshake data.
     ///
     /// # Errors
     /// Returns HAProxy's error message for invalid settings.
     #[doc(hidden)]
     pub fn compile(
         line: &ServerLine,
-        (names, speaks_http, keeps): (SniSources, HttpUse, bool),
+        names: SniSources,
+        speaks_http: HttpUse,
+        captures: bool,
         store: &Store,
         world: &dyn World,
     ) -> Result<Self, String> {
@@ -164,11 +166,11 @@ impl Connector {
             None => Vec::new(),
         };
         let parameters = store.parameters(world)?;
-        let client_context = ready(&settings, &certificates, (&store.files(), &store.defaults), &parameters)?;
+        let client_context = ready(&settings, &certificates, &store.files(), &store.defaults, &parameters)?;
         Ok(Self {
             ready: ArcSwap::from_pointee(client_context),
             certificates,
-            captures: keeps || settings.keeps_secrets,
+            captures: captures || settings.keeps_secrets,
             omits_ip_sni: names.omits_ip_sni,
             reuses,
             name: names.explicit.or_else(|| names.host.filter(|_| settings.asks_host == Some(true))),
@@ -218,7 +220,7 @@ impl Connector {
     /// Fails if the files are incompatible with the server's settings.
     pub(crate) fn rebuild(&self, files: &Files, store: &Store) -> Result<RebuiltContext, String> {
         let parameters = store.parameters(&SystemWorld::default())?;
-        ready(&self.settings, &self.certificates, (files, &store.defaults), &parameters).map(RebuiltContext)
+        ready(&self.settings, &self.certificates, files, &store.defaults, &parameters).map(RebuiltContext)
     }
 
     /// Switches new connections to a rebuilt context.
@@ -248,7 +250,8 @@ impl Connector {
     pub async fn connect(
         &self,
         io: Io,
-        (name, protocols): (Option<&str>, Option<&Protocols>),
+        name: Option<&str>,
+        protocols: Option<&Protocols>,
         early: &[u8],
         deadline: &mut Deadline,
     ) -> Result<(Io, usize), HandshakeError> {
@@ -335,7 +338,8 @@ pub(crate) struct RebuiltContext(ClientContext);
 fn ready(
     settings: &Settings,
     certificates: &[String],
-    (files, defaults): (&Files, &Defaults),
+    files: &Files,
+    defaults: &Defaults,
     parameters: &DhRef<Params>,
 ) -> Result<ClientContext, String> {
     let mut context = new_builder(settings, Role::Client, &Trust::find(settings, defaults, files))?;

@@ -3,7 +3,7 @@
 use super::pair::CertifiedKey;
 use super::settings::{Defaults, Settings, Verify};
 use super::store::Files;
-use super::{ca, capture, verify};
+use super::{ca, capture, verify, versions};
 use crate::sys::{self, library};
 use foreign_types::ForeignTypeRef;
 use haproxy_cfg_parser::World;
@@ -122,8 +122,7 @@ pub(crate) fn new_builder(
     if let Some(list) = &settings.client_sigalgs {
         set(library::set_client_signatures(&mut context, list), "SSL Signature Algorithm list", list)?;
     }
-    finish(&mut context, settings, side, trust, (range.min, range.max))
-        .map_err(|error| unexpected(&error))?;
+    finish(&mut context, settings, side, trust, range).map_err(|error| unexpected(&error))?;
     Ok(context)
 }
 
@@ -133,10 +132,10 @@ fn finish(
     settings: &Settings,
     side: Role,
     trust: &Trust,
-    (min, max): (openssl::ssl::SslVersion, openssl::ssl::SslVersion),
+    range: versions::Range,
 ) -> Result<(), ErrorStack> {
-    context.set_min_proto_version(Some(min))?;
-    context.set_max_proto_version(Some(max))?;
+    context.set_min_proto_version(Some(range.min))?;
+    context.set_max_proto_version(Some(range.max))?;
     let mut options = library::OPTIONS | SslOptions::NO_RENEGOTIATION;
     if !settings.prefer_client {
         options |= library::SERVER_CIPHER_ORDER;
@@ -162,7 +161,7 @@ fn finish(
     if !all.is_empty() {
         library::set_ca_store(context, ca::store(&all, trust.checks_revocation.then_some(&trust.revoked))?)?;
     }
-    let ignored = (settings.crt_ignored, settings.ca_ignored);
+    let ignored = verify::IgnoredErrors { certificate: settings.crt_ignored, ca: settings.ca_ignored };
     context.set_verify_callback(mode(settings, side), move |good, found| {
         verify::verify_callback(good, found, ignored)
     });

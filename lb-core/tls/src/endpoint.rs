@@ -45,6 +45,16 @@ pub struct Endpoint {
     admission_changed: AtomicBool,
 }
 
+/// How the proxy uses the connections of an [`Endpoint`].
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct EndpointUse {
+    /// Whether lb terminates HTTP itself.
+    pub speaks_http: bool,
+    /// Whether sample fetches need data recorded during the handshake.
+    pub captures: bool,
+}
+
 /// The TLS configuration of a `bind` line.
 pub(crate) struct BindLine {
     pub(crate) settings: Arc<Settings>,
@@ -103,14 +113,14 @@ pub(super) const MAX_EARLY_DATA: u32 = 15360;
 const SERVER_NAME: u16 = 0;
 
 impl Endpoint {
-    /// Compiles a `bind` line with `ssl`. `speaks_http` is set if lb terminates HTTP itself.
+    /// Compiles a `bind` line with `ssl`.
     ///
     /// # Errors
     /// Returns HAProxy's error message for invalid settings.
     pub fn compile(
         bind: &Bind,
         proxy: &Proxy,
-        (speaks_http, keeps): (bool, bool),
+        EndpointUse { speaks_http, captures }: EndpointUse,
         store: &Store,
         world: &dyn World,
     ) -> Result<Self, EndpointError> {
@@ -144,7 +154,7 @@ impl Endpoint {
             settings: Arc::new(settings),
             speaks_http,
             sources: Vec::new(),
-            signer: if generates { Some(signer((ca_sign_file, pass), bind, defaults, world)?) } else { None },
+            signer: if generates { Some(signer(ca_sign_file, pass, bind, defaults, world)?) } else { None },
             proxy: proxy.name.clone(),
             title: addresses.join(","),
             place: bind.place.clone(),
@@ -174,8 +184,7 @@ impl Endpoint {
             line.sources.push(load_ssl_f_use(words, &line, store, world).map_err(EndpointError::Keyword)?);
         }
         let parameters = store.parameters(world).map_err(EndpointError::Keyword)?;
-        let table =
-            CertificateTable::build(&line, &store.files(), defaults, (&parameters, &store.generated))?;
+        let table = CertificateTable::build(&line, &store.files(), defaults, &parameters, &store.generated)?;
         let table = Arc::new(ArcSwap::from_pointee(table));
         let context = initial_context(&line, Arc::clone(&table), defaults.capture)?;
         // Identify the `bind` line by its proxy and its index there, so that every process derives the same
@@ -191,7 +200,7 @@ impl Endpoint {
             line,
             tickets,
             admission_changed: AtomicBool::new(false),
-            captures: keeps || defaults.bind.keeps_secrets || defaults.capture > 0,
+            captures: captures || defaults.bind.keeps_secrets || defaults.capture > 0,
         })
     }
 
@@ -222,7 +231,7 @@ impl Endpoint {
         // This reads no file: the DH parameters were cached when the `bind` line was first compiled.
         let parameters = store.parameters(&haproxy_cfg_parser::SystemWorld::default())?;
         let table =
-            CertificateTable::build(&self.line, files, &store.defaults, (&parameters, &store.generated));
+            CertificateTable::build(&self.line, files, &store.defaults, &parameters, &store.generated);
         table.map_err(|wrong| self.describe_error(wrong))
     }
 
@@ -329,7 +338,8 @@ fn choose(session: &mut SslRef, table: &CertificateTable) -> Result<bool, ErrorS
 
 /// Loads the CA for `generate-certificates`.
 fn signer(
-    (file, pass): (Option<&str>, &str),
+    file: Option<&str>,
+    pass: &str,
     bind: &Bind,
     defaults: &Defaults,
     world: &dyn World,

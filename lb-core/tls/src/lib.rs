@@ -46,7 +46,7 @@ pub use connector::Connector;
 #[doc(hidden)]
 pub use connector::{HttpUse, SniExpression, SniSources, is_constant};
 #[doc(hidden)]
-pub use endpoint::{Endpoint, EndpointError};
+pub use endpoint::{Endpoint, EndpointError, EndpointUse};
 pub use failure::LibraryError;
 #[doc(hidden)]
 pub use failure::{Failure, HandshakeError};

@@ -83,7 +83,8 @@ impl CertificateTable {
         line: &BindLine,
         files: &Files,
         defaults: &Defaults,
-        (parameters, cache): (&Arc<Dh<Params>>, &Arc<Cache>),
+        parameters: &Arc<Dh<Params>>,
+        cache: &Arc<Cache>,
     ) -> Result<Self, EndpointError> {
         let certificates = shown(line, files)?;
         let is_strict = line.settings.strict.unwrap_or_default();

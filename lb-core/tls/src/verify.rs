@@ -98,13 +98,18 @@ pub(crate) fn peer(session: &SslRef) -> Option<X509> {
     session.ex_data(ex_index().ok()?)?.peer.get().cloned()
 }
 
+/// The verification errors to ignore, by position in the certificate chain.
+#[derive(Clone, Copy)]
+pub(crate) struct IgnoredErrors {
+    /// Errors in the peer's own certificate (`crt-ignore-err`).
+    pub(crate) certificate: Ignored,
+    /// Errors in the CA certificates above it (`ca-ignore-err`).
+    pub(crate) ca: Ignored,
+}
+
 /// Verification callback: records any error, and accepts the certificate if it is valid or the
 /// error is ignored.
-pub(crate) fn verify_callback(
-    good: bool,
-    found: &X509StoreContextRef,
-    (own, above): (Ignored, Ignored),
-) -> bool {
+pub(crate) fn verify_callback(good: bool, found: &X509StoreContextRef, ignored: IgnoredErrors) -> bool {
     if good {
         return true;
     }
@@ -121,7 +126,7 @@ pub(crate) fn verify_callback(
             blame.depth.store(depth, Relaxed);
         }
     }
-    let is_ignored = if depth == 0 { own.has(error) } else { above.has(error) };
+    let is_ignored = if depth == 0 { ignored.certificate.has(error) } else { ignored.ca.has(error) };
     if is_ignored {
         // Clear the TLS library's per-thread error queue, because leftover entries would fail the next TLS
         // call of any connection on this thread.

@@ -173,7 +173,8 @@ impl AcmeClient<'_> {
             {
                 return Err("the ACME server returned a URL or nonce with invalid characters".into());
             }
-            let message = self.wanted.account.sign((url, &nonce), self.account.as_deref(), payload)?;
+            let header = JwsHeader { url, nonce: &nonce, account: self.account.as_deref() };
+            let message = self.wanted.account.sign(header, payload)?;
             let response = self.wanted.send(Request::post(url, JOSE, message.as_bytes())).await?;
             self.nonce = response.header("replay-nonce").map(str::to_owned);
             if (200..300).contains(&response.status) {

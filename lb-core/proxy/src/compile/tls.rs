@@ -3,7 +3,7 @@
 use super::{Context, Options};
 use crate::sample::{Expr, Place};
 use crate::tls::{
-    Connector, Endpoint, EndpointError, HttpUse, SniExpression, SniSources, Store, needs_capture,
+    Connector, Endpoint, EndpointError, EndpointUse, HttpUse, SniExpression, SniSources, Store, needs_capture,
 };
 use haproxy_cfg_parser::model::{
     self, Arg, Bind, Call, CheckAction, CheckKind, CheckStep, Config, FormatPart, Mode, Proxy, ServerLine,
@@ -53,8 +53,8 @@ pub(super) fn endpoint(
     let speaks_http = proxy.mode == Mode::Http;
     let addresses: Vec<&str> = line.addresses.iter().map(|address| address.1.as_str()).collect();
     let title = addresses.join(",");
-    let keeps = needs_captured_data(context);
-    let compiled = Endpoint::compile(line, proxy, (speaks_http, keeps), &context.store, options.world);
+    let usage = EndpointUse { speaks_http, captures: needs_captured_data(context) };
+    let compiled = Endpoint::compile(line, proxy, usage, &context.store, options.world);
     let mut wrong = |reason: String| {
         context.diagnostics.push(Diagnostic {
             severity: Severity::Alert,
@@ -159,7 +159,7 @@ pub(super) fn build_connector(
     let system = SystemWorld::default();
     let world = context.read.unwrap_or(&system);
     let keeps = needs_captured_data(context);
-    let connector = Connector::compile(line, (names, spoken, keeps), &context.store, world)
+    let connector = Connector::compile(line, names, spoken, keeps, &context.store, world)
         .map_err(|reason| split_cause(&reason, context))?;
     let connector = Arc::new(connector);
     context.store.register_connector(&connector);

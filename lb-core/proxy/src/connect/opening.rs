@@ -155,7 +155,7 @@ impl TlsParams<'_> {
             return Err(crate::tls::Failure::Full.into());
         }
         let (io, sent) =
-            self.connector.connect(io, (self.name.as_deref(), self.protocols), early, deadline).await?;
+            self.connector.connect(io, self.name.as_deref(), self.protocols, early, deadline).await?;
         if let (Some(plan), Io::Tls(tls)) = (plan, &io)
             && !tls.ssl().session_reused()
         {

@@ -21,6 +21,15 @@ use std::sync::Arc;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub String);
 
+/// Options for changing a CA or CRL file in a transaction.
+#[derive(Clone, Copy)]
+struct SetOptions {
+    /// Whether to append to the CA file instead of replacing its contents.
+    adds: bool,
+    /// Whether to make the change. If false, the command is only validated.
+    apply: bool,
+}
+
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "({} bytes)", self.0.len())
@@ -93,7 +102,9 @@ impl Store {
         match edit {
             Edit::New(kind, name) => self.create(*kind, name, apply),
             Edit::Set(Kind::Certificate, name, text, _) => self.set_certificate(name, &text.0, apply),
-            Edit::Set(kind, name, text, adds) => self.set_ca_or_crl(*kind, name, &text.0, (*adds, apply)),
+            Edit::Set(kind, name, text, adds) => {
+                self.set_ca_or_crl(*kind, name, &text.0, SetOptions { adds: *adds, apply })
+            }
             Edit::Commit(kind, name) => {
                 self.commit(*kind, name, apply).map_err(|why| format!("{why}\nCan't commit {name}!"))
             }
@@ -184,7 +195,8 @@ impl Store {
         Ok(format!("Transaction {done} for certificate {name}!"))
     }
 
-    fn set_ca_or_crl(&self, kind: Kind, name: &str, text: &str, (adds, apply): (bool, bool)) -> EditResult {
+    fn set_ca_or_crl(&self, kind: Kind, name: &str, text: &str, options: SetOptions) -> EditResult {
+        let SetOptions { adds, apply } = options;
         let failed = |why: &str| format!("{why}\nCan't update {name}!");
         let mut drafts = lock(&self.transactions);
         let ongoing = drafts.name(kind).map(str::to_owned);
