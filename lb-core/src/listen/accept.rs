@@ -1,11 +1,11 @@
 //! Accepts connections within the limits of the process, the frontend and the `bind` line.
 
+use super::lease_binding::LeaseBinding;
 use super::stats_socket::admin_loop;
 use super::{Arrival, LeaseTerm, ListenLease, Sockets, reverse};
 use crate::admin;
 use crate::clock;
 use crate::http::client;
-use crate::lease::stop_listening;
 use crate::net::{Deadline, Io, TcpAcceptor};
 use crate::plan::{Plan, current};
 use crate::proxy::{Frontend, Listener};
@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 use tokio::net::UnixListener;
 use tokio::task::AbortHandle;
 
-/// Backlog used when listening again after a pause. The kernel caps it at `somaxconn`.
-const RESUMED_BACKLOG: i32 = 4096;
+/// An accepted connection and, unless it is on a Unix socket, the client's address.
+type Accepted = (Io, Option<SocketAddr>);
 
 thread_local! {
     /// This thread's active acceptors, excluding those bound to VIPs.
@@ -152,7 +152,7 @@ impl Acceptor {
         }
     }
 
-    pub(super) fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Io, Option<SocketAddr>)>> {
+    pub(super) fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted>> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, source) = ready!(listener.poll_accept(cx))?;
@@ -180,117 +180,17 @@ async fn resumed(mut is_paused: impl FnMut() -> bool) {
     poll_fn(|_| if is_paused() { Poll::Pending } else { Poll::Ready(()) }).await;
 }
 
-/// Makes a socket that is bound to a VIP listen only while this node holds the lease on that VIP.
-struct LeaseBinding {
-    permit: Option<ListenLease>,
-    /// The listening socket, registered with the VIP lease so that it is shut down when the lease is
-    /// revoked.
-    listening: Option<Arc<Socket>>,
-    /// The bound socket, while the only reason for not listening is that this node lacks the VIP's lease.
-    /// It starts listening as soon as the lease is granted.
-    awaiting_lease: Option<Arc<Socket>>,
-    /// Number of the VIP lease term (one uninterrupted period of holding the lease) in which the socket
-    /// started listening. If it differs from the current term, the lease was lost in between and `listen`
-    /// must be called again.
-    tenure: Option<u64>,
-}
-
-impl LeaseBinding {
-    /// Stops listening on the socket.
-    fn stop_listening(&mut self, socket: &Socket) {
-        match &self.permit {
-            Some(permit) => permit.rest(socket),
-            None => stop_listening(socket),
-        }
-        self.listening = None;
-    }
-
-    /// Registers the socket to start listening as soon as this node obtains the lease on its VIP or, if
-    /// `expects` is false, cancels that registration.
-    fn listen_on_grant(&mut self, socket: &Socket, expects: bool) {
-        match &self.permit {
-            Some(permit) if expects => {
-                // Registering the socket with the VIP lease fails if its descriptor cannot be duplicated.
-                // The socket then starts listening slightly later, when its accept loop is notified that
-                // the lease was granted.
-                self.awaiting_lease = self
-                    .awaiting_lease
-                    .take()
-                    .or_else(|| permit.listen_on_grant(socket, RESUMED_BACKLOG).ok());
-            }
-            _ => self.awaiting_lease = None,
-        }
-    }
-
-    /// Starts listening. Returns false if this node has lost the lease on the socket's VIP in the meantime.
-    fn listen(&mut self, socket: &Socket) -> io::Result<bool> {
-        let Some(permit) = &self.permit else { return socket.listen(RESUMED_BACKLOG).map(|()| true) };
-        self.tenure = permit.tenure();
-        self.listening = permit.listen(socket, RESUMED_BACKLOG)?;
-        self.awaiting_lease = None;
-        Ok(self.listening.is_some())
-    }
-
-    /// Returns true if the socket is not bound to a VIP, or if this node has held the VIP's lease without
-    /// interruption since the socket started listening.
-    fn is_valid(&self) -> bool {
-        self.permit.as_ref().is_none_or(|permit| self.tenure.is_some_and(|tenure| !permit.is_over(tenure)))
-    }
-}
-
 async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let mut acceptor = acceptor.register(&listener);
     // A socket bound to a wildcard address also accepts connections to VIPs. Register the socket with each
     // such VIP's lease, so that new connections to a VIP can be blocked while it is handed over to another
     // node. If registration fails, they are accepted until the VIP is removed from this node.
     let _shared = listener.covered.as_ref().and_then(|covered| covered.share(acceptor.fd()).ok());
-    let mut lease =
-        LeaseBinding { permit: listener.permit.clone(), listening: None, awaiting_lease: None, tenure: None };
+    let mut lease = LeaseBinding::new(listener.permit.clone());
     let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let mut pause = Deadline::default();
     loop {
-        let accepted = poll_fn(|cx| match phase() {
-            Phase::Paused | Phase::Stopped => Poll::Ready(None),
-            // On a soft stop, a listener bound to a VIP has no accept queue to drain, because its queued
-            // connections have already been reset.
-            Phase::Draining if listener.permit.is_some() && !listener.outlasts_draining() => {
-                Poll::Ready(None)
-            }
-            // Serve the connections already in the accept queue, then close the socket.
-            Phase::Draining if !listener.outlasts_draining() => match acceptor.poll_accept(cx) {
-                Poll::Ready(accepted) => Poll::Ready(Some(accepted)),
-                Poll::Pending => Poll::Ready(None),
-            },
-            Phase::Draining | Phase::Running => {
-                let frontend = Listener::current(&mut listener);
-                if listener.is_retired() {
-                    // A reload removed this address: drain the accept queue, then close.
-                    return match acceptor.poll_accept(cx) {
-                        Poll::Ready(accepted) => Poll::Ready(Some(accepted)),
-                        Poll::Pending => Poll::Ready(None),
-                    };
-                }
-                if !lease.is_valid() {
-                    return Poll::Ready(None);
-                }
-                let plan = current::plan();
-                if let Some(plan) = &plan {
-                    ready!(plan.connections.poll_ready(cx));
-                }
-                if let Some(frontend) = &frontend {
-                    if !frontend.gate.is_open() {
-                        return Poll::Ready(None);
-                    }
-                    ready!(frontend.connections.poll_ready(cx));
-                }
-                ready!(listener.connections.poll_ready(cx));
-                if let (Some(plan), Some(frontend)) = (&plan, &frontend) {
-                    ready!(poll_rates(&mut pause, plan, frontend, listener.tls.is_some(), cx));
-                }
-                acceptor.poll_accept(cx).map(Some)
-            }
-        })
-        .await;
+        let accepted = poll_fn(|cx| poll_connection(&mut listener, &acceptor, &lease, &mut pause, cx)).await;
         match accepted {
             None if is_paused(&mut listener) || is_running(&listener) && !lease.is_valid() => {
                 // Take sole ownership of the acceptor in order to pause it. Other references exist only
@@ -307,39 +207,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             }
             None => return,
             Some(Ok((io, source))) => {
-                let frontend = Listener::current(&mut listener);
-                let (Some(frontend), Some(plan)) = (frontend, current::plan()) else { continue };
-                // Find the address that the client connected to. It is the bound address, except on a
-                // wildcard socket, which needs a system call.
-                let reached = listener.bound.or_else(|| source.and_then(|_| io.near()));
-                if is_probe(&listener, source, reached) {
-                    io.abandon();
-                    continue;
-                }
-                let tenure = listener.permit_for(reached).map(LeaseTerm::of);
-                if matches!(tenure, Some(None)) {
-                    // The connection is to a VIP whose lease this node has lost since the connection
-                    // arrived, so reset it.
-                    io.abandon();
-                    continue;
-                }
-                if let Some(probes) = &frontend.probes {
-                    probes.apply(&io);
-                }
-                let mode = frontend.mode;
-                let is_rated = frontend.rate_limit != 0 || plan.session_rate.max() != 0;
-                let arrival = Arrival::new(
-                    plan,
-                    Arc::clone(&listener),
-                    frontend,
-                    io,
-                    (source, reached),
-                    tenure.flatten(),
-                );
-                match mode {
-                    Mode::Http => client::spawn(arrival),
-                    _ => tcp::spawn(arrival),
-                }
+                let is_rated = start_session(&mut listener, io, source);
                 if is_rated {
                     // Yield so that the new session's task runs and is counted against the session rate
                     // limit before the next connection is accepted.
@@ -349,6 +217,90 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             Some(Err(error)) => on_accept_error(&listener, &error).await,
         }
     }
+}
+
+/// Accepts the next connection once the connection and rate limits allow it. Returns `None` if the
+/// listener must pause or close. `pause` is the timer used to wait for the rate limits.
+#[inline]
+fn poll_connection(
+    listener: &mut Arc<Listener>,
+    acceptor: &Acceptor,
+    lease: &LeaseBinding,
+    pause: &mut Deadline,
+    cx: &mut Context<'_>,
+) -> Poll<Option<io::Result<Accepted>>> {
+    match phase() {
+        Phase::Paused | Phase::Stopped => Poll::Ready(None),
+        // On a soft stop, a listener bound to a VIP has no accept queue to drain, because its queued
+        // connections have already been reset.
+        Phase::Draining if listener.permit.is_some() && !listener.outlasts_draining() => Poll::Ready(None),
+        // Serve the connections already in the accept queue, then close the socket.
+        Phase::Draining if !listener.outlasts_draining() => match acceptor.poll_accept(cx) {
+            Poll::Ready(accepted) => Poll::Ready(Some(accepted)),
+            Poll::Pending => Poll::Ready(None),
+        },
+        Phase::Draining | Phase::Running => {
+            let frontend = Listener::current(listener);
+            if listener.is_retired() {
+                // A reload removed this address: drain the accept queue, then close.
+                return match acceptor.poll_accept(cx) {
+                    Poll::Ready(accepted) => Poll::Ready(Some(accepted)),
+                    Poll::Pending => Poll::Ready(None),
+                };
+            }
+            if !lease.is_valid() {
+                return Poll::Ready(None);
+            }
+            let plan = current::plan();
+            if let Some(plan) = &plan {
+                ready!(plan.connections.poll_ready(cx));
+            }
+            if let Some(frontend) = &frontend {
+                if !frontend.gate.is_open() {
+                    return Poll::Ready(None);
+                }
+                ready!(frontend.connections.poll_ready(cx));
+            }
+            ready!(listener.connections.poll_ready(cx));
+            if let (Some(plan), Some(frontend)) = (&plan, &frontend) {
+                ready!(poll_rates(pause, plan, frontend, listener.tls.is_some(), cx));
+            }
+            acceptor.poll_accept(cx).map(Some)
+        }
+    }
+}
+
+/// Spawns the task that serves an accepted connection, or drops a connection that must not be served.
+/// Returns true if a session was started and a session rate limit applies to it.
+#[inline]
+fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr>) -> bool {
+    let frontend = Listener::current(listener);
+    let (Some(frontend), Some(plan)) = (frontend, current::plan()) else { return false };
+    // Find the address that the client connected to. It is the bound address, except on a
+    // wildcard socket, which needs a system call.
+    let reached = listener.bound.or_else(|| source.and_then(|_| io.near()));
+    if is_probe(listener, source, reached) {
+        io.abandon();
+        return false;
+    }
+    let tenure = listener.permit_for(reached).map(LeaseTerm::of);
+    if matches!(tenure, Some(None)) {
+        // The connection is to a VIP whose lease this node has lost since the connection
+        // arrived, so reset it.
+        io.abandon();
+        return false;
+    }
+    if let Some(probes) = &frontend.probes {
+        probes.apply(&io);
+    }
+    let mode = frontend.mode;
+    let is_rated = frontend.rate_limit != 0 || plan.session_rate.max() != 0;
+    let arrival = Arrival::new(plan, Arc::clone(listener), frontend, io, (source, reached), tenure.flatten());
+    match mode {
+        Mode::Http => client::spawn(arrival),
+        _ => tcp::spawn(arrival),
+    }
+    is_rated
 }
 
 /// Accepts connections from stick-table peers and passes them to the task of their `peers` section, which

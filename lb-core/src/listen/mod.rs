@@ -4,6 +4,7 @@ mod accept;
 mod admission;
 mod bind;
 mod handover;
+mod lease_binding;
 mod probe;
 mod reload;
 mod reverse;
