@@ -66,105 +66,152 @@ pub(crate) fn serve(
     if let Some(monitor) = &monitor {
         monitor.send_ready()?;
     }
-    let mut stopping = Stopping::No;
     let mut postponed = PostponedStop::default();
-    let mut ends_by = None;
-    let warn_all = |lines: Vec<String>| lines.iter().for_each(|line| messages.warning(line));
-    let mut reclaimer = PlanReclaimer::new(Arc::clone(&engine));
+    let mut worker = Worker {
+        engine: &engine,
+        messages,
+        cluster: &mut cluster,
+        reloader: &mut reloader,
+        monitor: monitor.as_ref(),
+        clerk: &mut clerk,
+        reclaimer: PlanReclaimer::new(Arc::clone(&engine)),
+        stopping: Stopping::No,
+        ends_by: None,
+    };
     loop {
-        let monitor_fd = monitor.as_ref().map(|channel| channel.as_fd());
-        let clerk_fd = clerk.as_ref().map(|clerk| clerk.as_fd());
+        let monitor_fd = worker.monitor.map(|channel| channel.as_fd());
+        let clerk_fd = worker.clerk.as_ref().map(|clerk| clerk.as_fd());
         let sources = [Some(signals.as_fd()), Some(ended.as_fd()), monitor_fd, clerk_fd];
-        let readable = wait(&sources, postponed.next_check().or(stopping.deadline()))?;
+        let readable = wait(&sources, postponed.next_check().or(worker.stopping.deadline()))?;
         let (finished, monitor_readable) = (readable.get(1) == Some(&true), readable.get(2) == Some(&true));
-        if let Some(monitor) = monitor.as_ref().filter(|_| monitor_readable) {
-            match monitor.receive() {
-                Ok(Some(ChannelMessage::Reload(bundle, sockets, hard))) => {
-                    let outcome = reloader.reload_in_worker(&engine, bundle, sockets, hard);
-                    trace_reload(&outcome);
-                    monitor.send_reload_result(&outcome)?;
-                    reclaimer.reloaded();
-                }
-                Ok(Some(ChannelMessage::Session(Session { socket, level, buffered }))) => {
-                    engine.serve_session(socket, level, buffered);
-                }
-                Ok(Some(ChannelMessage::DescriptorsLost { expects_reply })) => {
-                    let text =
-                        "The worker ran out of file descriptors while receiving from the monitor.".to_owned();
-                    tracing::error!("{text}");
-                    if expects_reply {
-                        monitor.send_reload_result(&Err(text))?;
-                    }
-                }
-                // The monitor has exited or sent an unexpected message.
-                _ => return Ok(1),
-            }
+        if monitor_readable && !worker.serve_monitor()? {
+            return Ok(1);
         }
         if readable.get(3) == Some(&true) {
-            let mut host =
-                InProcessHost { reloader: &mut reloader, engine: &engine, reclaimer: &mut reclaimer };
-            clerk.take_if(|clerk| !clerk.serve(&mut host));
+            worker.serve_config_writer();
         }
-        for signal in postponed.filter(signals.pending(), cluster.as_ref(), &engine) {
-            match signal {
-                // Hand the VIPs over and let their connections drain. A second signal terminates
-                // immediately.
-                Signal::SIGTERM
-                    if cluster.as_ref().is_some_and(Cluster::spares)
-                        && (engine.plan().permits.running() > 0
-                            || cluster.as_ref().is_some_and(Cluster::is_sending))
-                        && stopping.begin(&engine, Some(VIP_DRAIN_TIMEOUT)) =>
-                {
-                    ends_by = Some(signal);
-                    cluster.iter().for_each(Cluster::retire);
-                    warn_all(report::stopped(&engine.plan()));
-                }
-                Signal::SIGINT | Signal::SIGTERM => {
-                    // Dropping the cluster node hands its VIPs over to another node.
-                    drop(cluster.take());
-                    engine.flush();
-                    die_by(signal)
-                }
-                Signal::SIGUSR1 if stopping.begin(&engine, None) => {
-                    tracing::info!("draining");
-                    cluster.iter().for_each(Cluster::retire);
-                    warn_all(report::stopped(&engine.plan()));
-                }
-                Signal::SIGUSR2 if monitor.is_none() => {
-                    let mut host =
-                        InProcessHost { reloader: &mut reloader, engine: &engine, reclaimer: &mut reclaimer };
-                    if host.reload().success {
-                        clerk.iter_mut().for_each(ConfigWriter::loaded);
-                    }
-                }
-                Signal::SIGHUP => warn_all(report::servers(&engine.plan())),
-                Signal::SIGTTOU => {
-                    warn_all(report::paused(&engine.plan()));
-                    engine.pause();
-                }
-                Signal::SIGTTIN => {
-                    warn_all(report::resumed(&engine.plan()));
-                    engine.resume();
-                }
-                _ => {}
-            }
+        for signal in postponed.filter(signals.pending(), worker.cluster.as_ref(), &engine) {
+            worker.on_signal(signal);
         }
-        if finished && matches!(stopping, Stopping::No) {
+        if finished && matches!(worker.stopping, Stopping::No) {
             messages.alert("The traffic threads exited unexpectedly.");
             return Ok(1);
         }
-        if finished || stopping.proceed(&engine, messages) {
-            if let (Some(cluster), Stopping::Soft(deadline)) = (&cluster, stopping) {
-                // Wait for the kernel to finish sending responses on VIP connections, because stopping the
-                // cluster node removes the VIPs and would truncate them.
-                wait_while(|| cluster.is_sending(), &signals, deadline)?;
-            }
-            if let Some(signal) = ends_by {
-                drop(cluster.take());
-                die_by(signal)
-            }
+        if finished || worker.stopping.proceed(&engine, messages) {
+            worker.finish(&signals)?;
             return Ok(0);
         }
+    }
+}
+
+/// State of the event loop in [`serve`].
+struct Worker<'a> {
+    engine: &'a Arc<Engine>,
+    messages: &'a Messages,
+    cluster: &'a mut Option<Cluster>,
+    reloader: &'a mut Reloader,
+    monitor: Option<&'a Channel>,
+    clerk: &'a mut Option<ConfigWriter>,
+    reclaimer: PlanReclaimer,
+    stopping: Stopping,
+    /// The signal with which the process terminates itself after draining.
+    ends_by: Option<Signal>,
+}
+
+impl Worker<'_> {
+    /// Handles one message from the monitor. Returns `false` if the worker must exit.
+    fn serve_monitor(&mut self) -> io::Result<bool> {
+        let Some(monitor) = self.monitor else { return Ok(true) };
+        match monitor.receive() {
+            Ok(Some(ChannelMessage::Reload(bundle, sockets, hard))) => {
+                let outcome = self.reloader.reload_in_worker(self.engine, bundle, sockets, hard);
+                trace_reload(&outcome);
+                monitor.send_reload_result(&outcome)?;
+                self.reclaimer.reloaded();
+            }
+            Ok(Some(ChannelMessage::Session(Session { socket, level, buffered }))) => {
+                self.engine.serve_session(socket, level, buffered);
+            }
+            Ok(Some(ChannelMessage::DescriptorsLost { expects_reply })) => {
+                let text =
+                    "The worker ran out of file descriptors while receiving from the monitor.".to_owned();
+                tracing::error!("{text}");
+                if expects_reply {
+                    monitor.send_reload_result(&Err(text))?;
+                }
+            }
+            // The monitor has exited or sent an unexpected message.
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Handles the cluster node's requests to write configuration files.
+    fn serve_config_writer(&mut self) {
+        let mut host =
+            InProcessHost { reloader: self.reloader, engine: self.engine, reclaimer: &mut self.reclaimer };
+        self.clerk.take_if(|clerk| !clerk.serve(&mut host));
+    }
+
+    fn on_signal(&mut self, signal: Signal) {
+        let (engine, messages) = (self.engine, self.messages);
+        let warn_all = |lines: Vec<String>| lines.iter().for_each(|line| messages.warning(line));
+        match signal {
+            // Hand the VIPs over and let their connections drain. A second signal terminates
+            // immediately.
+            Signal::SIGTERM
+                if self.cluster.as_ref().is_some_and(Cluster::spares)
+                    && (engine.plan().permits.running() > 0
+                        || self.cluster.as_ref().is_some_and(Cluster::is_sending))
+                    && self.stopping.begin(engine, Some(VIP_DRAIN_TIMEOUT)) =>
+            {
+                self.ends_by = Some(signal);
+                self.cluster.iter().for_each(Cluster::retire);
+                warn_all(report::stopped(&engine.plan()));
+            }
+            Signal::SIGINT | Signal::SIGTERM => {
+                // Dropping the cluster node hands its VIPs over to another node.
+                drop(self.cluster.take());
+                engine.flush();
+                die_by(signal)
+            }
+            Signal::SIGUSR1 if self.stopping.begin(engine, None) => {
+                tracing::info!("draining");
+                self.cluster.iter().for_each(Cluster::retire);
+                warn_all(report::stopped(&engine.plan()));
+            }
+            Signal::SIGUSR2 if self.monitor.is_none() => {
+                let mut host =
+                    InProcessHost { reloader: self.reloader, engine, reclaimer: &mut self.reclaimer };
+                if host.reload().success {
+                    self.clerk.iter_mut().for_each(ConfigWriter::loaded);
+                }
+            }
+            Signal::SIGHUP => warn_all(report::servers(&engine.plan())),
+            Signal::SIGTTOU => {
+                warn_all(report::paused(&engine.plan()));
+                engine.pause();
+            }
+            Signal::SIGTTIN => {
+                warn_all(report::resumed(&engine.plan()));
+                engine.resume();
+            }
+            _ => {}
+        }
+    }
+
+    /// Completes the shutdown. Does not return if a terminating signal started it.
+    fn finish(&mut self, signals: &Signals) -> io::Result<()> {
+        if let (Some(cluster), Stopping::Soft(deadline)) = (self.cluster.as_ref(), self.stopping) {
+            // Wait for the kernel to finish sending responses on VIP connections, because stopping the
+            // cluster node removes the VIPs and would truncate them.
+            wait_while(|| cluster.is_sending(), signals, deadline)?;
+        }
+        if let Some(signal) = self.ends_by {
+            drop(self.cluster.take());
+            die_by(signal)
+        }
+        Ok(())
     }
 }
 
