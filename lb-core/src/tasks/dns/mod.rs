@@ -14,6 +14,7 @@ mod cache;
 mod follow;
 mod message;
 mod resolution;
+mod udp;
 
 use crate::process;
 use crate::proxy::Backend;
@@ -27,12 +28,10 @@ use haproxy_cfg_parser::model;
 use message::Reply;
 use resolution::{Failure, QueryKind, Resolution, Step, Timing};
 use slab::Slab;
-use socket2::SockRef;
 use std::collections::hash_map::{Entry, HashMap};
 use std::collections::{BTreeSet, HashSet, hash_map::RandomState};
 use std::hash::BuildHasher;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -77,34 +76,6 @@ async fn run(
             () = tokio::time::sleep_until(due.into()) => {}
         }
         task.tick(Instant::now());
-    }
-}
-
-/// Opens a UDP socket connected to one name server, so that it receives only that server's
-/// datagrams.
-fn open(address: SocketAddr) -> io::Result<UdpSocket> {
-    let any: IpAddr =
-        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = std::net::UdpSocket::bind((any, 0))?;
-    socket.connect(address)?;
-    socket.set_nonblocking(true)?;
-    UdpSocket::from_std(socket)
-}
-
-async fn listen(socket: Arc<UdpSocket>, index: usize, size: usize, sender: mpsc::Sender<(usize, Vec<u8>)>) {
-    let mut buffer = vec![0; size];
-    loop {
-        match socket.recv(&mut buffer).await {
-            Ok(length) => {
-                let bytes = buffer.get(..length).unwrap_or_default().to_vec();
-                if sender.send((index, bytes)).await.is_err() {
-                    return;
-                }
-            }
-            // Ignore ICMP port unreachable and keep receiving, because the name server may start later.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
     }
 }
 
@@ -503,7 +474,7 @@ impl Task {
         };
         let mut answered = Vec::with_capacity(self.sockets.len());
         for (socket, server) in self.sockets.iter().zip(&*self.nameservers) {
-            let sent = socket.as_ref().is_some_and(|socket| send(socket, &bytes));
+            let sent = socket.as_ref().is_some_and(|socket| udp::send(socket, &bytes));
             count(if sent { &server.counters.sent } else { &server.counters.snd_error });
             answered.push(!sent);
         }
@@ -517,11 +488,11 @@ impl Task {
     fn open_sockets(&mut self) {
         for (index, server) in self.nameservers.iter().enumerate() {
             let Some(slot @ None) = self.sockets.get_mut(index) else { continue };
-            match open(server.address) {
+            match udp::open(server.address) {
                 Ok(socket) => {
                     let socket = Arc::new(socket);
                     let size = usize::from(self.config.payload).max(512) + 1;
-                    self.listeners.spawn(crate::task::boxed(listen(
+                    self.listeners.spawn(crate::task::boxed(udp::listen(
                         Arc::clone(&socket),
                         index,
                         size,
@@ -544,14 +515,6 @@ impl Task {
             (!self.ids.contains_key(&id)).then_some(id)
         })
     }
-}
-
-/// Sends a datagram, retrying once because the first error may be left over from an earlier send. Bypasses
-/// tokio, which treats a new socket as unwritable until it has been polled, so the first query would not be
-/// sent until it timed out and was retried.
-fn send(socket: &UdpSocket, bytes: &[u8]) -> bool {
-    let socket = SockRef::from(socket);
-    socket.send(bytes).is_ok() || socket.send(bytes).is_ok()
 }
 
 /// Sends each waiting request the next address in round-robin order.
@@ -584,20 +547,5 @@ fn count_reply(server: &Nameserver, reply: &Reply) {
         Reply::Other => count(&counters.other),
         Reply::Truncated => count(&counters.truncated),
         Reply::Invalid => count(&counters.invalid),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    #[tokio::test]
-    async fn first_query_is_sent_immediately() {
-        let server = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let socket = open(server.local_addr().unwrap()).unwrap();
-        assert!(send(&socket, b"question"));
-        let mut received = [0; 9];
-        assert_eq!(server.recv(&mut received).unwrap(), 8);
     }
 }

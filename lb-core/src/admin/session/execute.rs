@@ -1,0 +1,214 @@
+//! Runs one runtime API command: looks it up, checks the client's privileges and applies its change.
+
+use super::{DENIED, NEEDS_CLUSTER_WRITE, Session};
+use crate::admin::change::{Applied, COMMIT_TIMEOUT, VERSION_CONFLICT};
+use crate::admin::command::{self, Call, Command, Outcome};
+use crate::admin::{Authority, Change, Local, suggest};
+use crate::compile::Plan;
+use crate::extension;
+use crate::module::{CommandOutput, CommandSpec};
+use std::io;
+use std::time::Instant;
+use tokio::io::AsyncWrite;
+
+/// Execution parameters of one command.
+#[derive(Clone, Copy)]
+struct ExecOptions<'a> {
+    /// Whether the command applies to all cluster nodes.
+    shared: bool,
+    /// The reason why this node's state may lag behind the cluster, if any.
+    stale: Option<&'a str>,
+    /// Deadline for committing the change.
+    deadline: Instant,
+}
+
+/// Prefix that restricts a command to this node.
+const LOCAL_PREFIX: &str = "@local";
+/// Maximum number of words in a command.
+const MAX_ARGS: usize = 64;
+/// Maximum attempts of `prepare map` or `prepare acl` to allocate a new version number. An attempt can fail
+/// when another runtime API session prepares a version at the same time.
+const MAX_PREPARE_ATTEMPTS: usize = 8;
+
+impl Session<'_> {
+    /// Runs one command. Returns true if it ends the session.
+    pub(super) async fn execute(
+        &mut self,
+        words: &[String],
+        payload: Option<&str>,
+        out: &mut String,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<bool> {
+        if words.is_empty() {
+            return Ok(false);
+        }
+        if words.len() > MAX_ARGS {
+            let text = format!("Too many arguments. Commands must have at most {MAX_ARGS} arguments.");
+            self.message(3, &text, out);
+            return Ok(false);
+        }
+        let local = words.first().is_some_and(|word| word == LOCAL_PREFIX);
+        let words = if local { words.get(1..).unwrap_or_default() } else { words };
+        let extension = &self.context.extension;
+        // A module cannot replace a working command, only the explanation of an unsupported one.
+        let of_module = CommandSpec::find(words).filter(|_| extension.command(words).is_none());
+        let is_hidden = |command: &command::Command| of_module.is_some() && command::is_unsupported(command);
+        let Some(command) = command::find(words).filter(|command| !is_hidden(command)) else {
+            if let Some((spec, args)) = of_module {
+                let outcome = self.run_module_command(spec, args, words, local).await;
+                return self.print(outcome, out, stream).await;
+            }
+            match extension.command(words) {
+                Some(added) => self.execute_extension(added, local, words, payload, out).await,
+                None => self.message(6, &suggest::unknown(words, extension), out),
+            }
+            return Ok(false);
+        };
+        if command::is_experimental(words) && !self.experimental {
+            self.message(3, "This command is restricted to experimental mode only.", out);
+            return Ok(false);
+        }
+        if command::is_expert(words) && !self.expert {
+            self.message(3, "This command is restricted to expert mode only.", out);
+            return Ok(false);
+        }
+        if command.level > self.level {
+            self.message(3, DENIED, out);
+            return Ok(false);
+        }
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let shared = !local && self.context.authority.is_shared();
+        let stale = if shared && command::is_shared(words) {
+            self.context.authority.catch_up(deadline).await.err()
+        } else {
+            None
+        };
+        let options = ExecOptions { shared, stale: stale.as_deref(), deadline };
+        let mut outcome = self.run_command(command, words, payload, options).await;
+        for _ in 1..MAX_PREPARE_ATTEMPTS {
+            if !matches!(&outcome, Outcome::Error(text) if text == VERSION_CONFLICT) {
+                break;
+            }
+            outcome = self.run_command(command, words, payload, options).await;
+        }
+        let is_over = self.print(outcome, out, stream).await?;
+        if let Some(why) = stale.filter(|_| command::warns_if_stale(words)) {
+            out.push_str(&format!("# this output may be stale: {why}\n"));
+        }
+        Ok(is_over)
+    }
+
+    /// Runs the command `words` of a module, and then on the other nodes if it is a broadcast command.
+    async fn run_module_command(
+        &self,
+        spec: &CommandSpec,
+        args: &[String],
+        words: &[String],
+        local: bool,
+    ) -> Outcome {
+        let authority = &self.context.authority;
+        let is_broadcast = spec.is_broadcast && !local && authority.is_shared();
+        if spec.level > self.level {
+            return Outcome::Error(DENIED.into());
+        }
+        if is_broadcast && !self.cluster_write {
+            return Outcome::Error(format!(
+                "{NEEDS_CLUSTER_WRITE} Prefix a command with '{LOCAL_PREFIX}' to change this node only."
+            ));
+        }
+        let output = (spec.run)(&self.context.stage.plan(), args);
+        let outcome = match output {
+            CommandOutput::Dump(text) => Outcome::Dump(text),
+            CommandOutput::Chunks(pieces) => Outcome::Chunks(pieces),
+            CommandOutput::Info(text) => Outcome::Info(text),
+            CommandOutput::Error(text) => Outcome::Error(text),
+            CommandOutput::Deferred(result) => result.await.map(Outcome::Info).into(),
+            _ => Outcome::Dump(String::new()),
+        };
+        if is_broadcast
+            && !matches!(outcome, Outcome::Error(_))
+            && let Err(text) = authority.broadcast(words, Instant::now() + COMMIT_TIMEOUT).await
+        {
+            return Outcome::Error(text);
+        }
+        outcome
+    }
+
+    /// Runs one command and applies the state change that it returns, if any, on this node or cluster-wide.
+    async fn run_command(
+        &self,
+        command: &Command,
+        words: &[String],
+        payload: Option<&str>,
+        options: ExecOptions<'_>,
+    ) -> Outcome {
+        let shared = options.shared;
+        let plan = self.context.stage.plan();
+        let args = words.get(command.words.len()..).unwrap_or_default();
+        let call = Call { context: self.context, plan: &plan, level: self.level, shared, args, payload };
+        let (change, said) = match (command.run)(&call) {
+            Outcome::Change(change) => (change, Outcome::Dump(String::new())),
+            Outcome::ChangeWithMessage(change, text) => (change, Outcome::Info(text)),
+            outcome => return outcome,
+        };
+        match self.propose(&plan, change, options).await {
+            Ok(()) => said,
+            Err(text) => Outcome::Error(text),
+        }
+    }
+
+    /// Applies a change, either cluster-wide or on this node only.
+    async fn propose(&self, plan: &Plan, change: Change, options: ExecOptions<'_>) -> Applied {
+        let ExecOptions { shared, stale, deadline } = options;
+        let stage = &self.context.stage;
+        if !shared || !change.is_shared() {
+            let edit = match &change {
+                Change::Tls(edit) if shared && self.cluster_write => Some(edit.clone()),
+                _ => None,
+            };
+            Local.propose(stage, change, &self.by, deadline).await?;
+            if let Some(edit) = edit {
+                self.context.authority.spread(stage.plan().store.copies(&edit));
+            }
+            return Ok(());
+        }
+        if !self.cluster_write {
+            return Err(format!(
+                "{NEEDS_CLUSTER_WRITE} Prefix a command with '{LOCAL_PREFIX}' to change this node only."
+            ));
+        }
+        if let Some(why) = stale {
+            return Err(format!("Not committed: {why}. Nothing was changed."));
+        }
+        self.context.authority.propose(stage, change.portable(plan)?, &self.by, deadline).await
+    }
+
+    /// Runs a command added by the embedding program.
+    async fn execute_extension(
+        &self,
+        command: &extension::Command,
+        local: bool,
+        words: &[String],
+        payload: Option<&str>,
+        out: &mut String,
+    ) {
+        if command.level > self.level {
+            return self.message(3, DENIED, out);
+        }
+        if command.writes && local {
+            let text = format!(
+                "'{LOCAL_PREFIX}' cannot be used with '{}', which always changes all nodes.",
+                command.words.join(" ")
+            );
+            return self.message(3, &text, out);
+        }
+        if command.writes && !self.cluster_write {
+            return self.message(3, NEEDS_CLUSTER_WRITE, out);
+        }
+        let args = words.get(command.words.len()..).unwrap_or_default().iter().cloned();
+        match (command.run)(args.chain(payload.map(str::to_owned)).collect()).await {
+            Ok(text) => out.push_str(&text),
+            Err(text) => self.message(3, &text, out),
+        }
+    }
+}

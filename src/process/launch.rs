@@ -1,0 +1,285 @@
+//! The second half of startup: forks the processes, drops privileges and starts the cluster node and the
+//! engine.
+
+use super::channel::Channel;
+use super::daemon::{self, Side, Starter};
+use super::helpers::HelperHandles;
+use super::monitor::{Monitor, MonitorMode};
+use super::notify::Notify;
+use super::pidfile::PidFile;
+use super::reload::Reloader;
+use super::{Startup, affinity, cannot, in_main, limits, predecessors, signals, worker};
+use crate::cli::Options;
+use crate::cluster::{self, Membership};
+use crate::message::Messages;
+use crate::{sys, version};
+use haproxy_cfg_parser::model::{Address, Host, Level};
+use lb_cluster::raft::Prepared;
+use lb_cluster::vip::{DefaultVipBackend, VipBackend};
+use lb_cluster::{Cluster, files, urgency};
+use lb_core::engine::{Engine, Hooks};
+use lb_core::privileged::{self, Broker};
+use lb_core::process::{self, Facts};
+use lb_core::{admin, check, clock, listen, log, stats};
+use nix::sys::prctl;
+use nix::sys::signal::Signal;
+use nix::unistd::{ForkResult, Pid, getppid};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+/// Default for `stats timeout`.
+const DEFAULT_STATS_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Startup {
+    /// Forks the required processes and runs them. Returns the exit code of the calling process.
+    pub(super) fn launch(self, options: &Arc<Options>, messages: &Arc<Messages>) -> Result<u8, String> {
+        log::date::zone(); // load the time zone before the worker can chroot
+        signals::block_all();
+        let mut starter = Starter::default();
+        if self.layout.background {
+            match daemon::detach().map_err(|error| cannot("fork", &error))? {
+                Side::Parent(code) => return Ok(code),
+                Side::Daemon(waiting) => starter = waiting,
+            }
+        }
+        match self.layout.monitor {
+            Some(mode) => self.fork_worker(mode, starter, options, messages),
+            None => self.serve(starter, options, messages),
+        }
+    }
+
+    /// Serves in a single process.
+    fn serve(
+        mut self,
+        mut starter: Starter,
+        options: &Arc<Options>,
+        messages: &Arc<Messages>,
+    ) -> Result<u8, String> {
+        let reloader = self.reloader(options, messages);
+        let (ours, clerk) = self.config_writer.take().unzip();
+        let node = self.prepare_node(ours)?;
+        self.drop_privileges(messages)?;
+        let mut pidfile = self.pidfile.take();
+        let ends = std::mem::take(&mut self.helpers).start_in_process()?;
+        let cluster = self.start_node(node, ends, messages)?;
+        let engine = self.start_engine(cluster.as_ref(), messages)?;
+        let ready = || {
+            if let Some(Err(error)) = pidfile.as_mut().map(PidFile::write) {
+                messages.alert(&in_main(&cannot("write the pidfile", &error)));
+            }
+            predecessors::stop(options.predecessors.as_ref());
+            starter.ready();
+        };
+        worker::serve(engine, cluster, reloader, None, clerk, ready).map_err(|error| cannot("serve", &error))
+    }
+
+    /// Forks into a monitor and a worker process.
+    fn fork_worker(
+        mut self,
+        mode: MonitorMode,
+        mut starter: Starter,
+        options: &Arc<Options>,
+        messages: &Arc<Messages>,
+    ) -> Result<u8, String> {
+        let (ours, theirs) = Channel::pair().map_err(|error| cannot("create a socket pair", &error))?;
+        let (mut broker, to_broker) =
+            Broker::pair().map_err(|error| cannot("create a socket pair", &error))?;
+        let monitor = Pid::this();
+        let mut reloader = self.reloader(options, messages);
+        match sys::fork().map_err(|error| cannot("fork", &error))? {
+            ForkResult::Child => {
+                drop((ours, broker));
+                privileged::connect(to_broker);
+                (self.pidfile, self.master) = (None, None);
+                // The worker keeps only its channels to the privileged helpers.
+                let ends = std::mem::take(&mut self.helpers).into_handles();
+                let (ours, _) = self.config_writer.take().unzip();
+                let node = self.prepare_node(ours)?;
+                self.drop_privileges(messages)?;
+                // Request SIGKILL on the monitor's death only now, because changing user clears that
+                // setting. Then check that the monitor has not already died.
+                let tied = prctl::set_pdeathsig(Signal::SIGKILL);
+                if tied.is_err() || getppid() != monitor {
+                    return Ok(1);
+                }
+                let cluster = self.start_node(node, ends, messages)?;
+                let engine = self.start_engine(cluster.as_ref(), messages)?;
+                worker::serve(engine, cluster, reloader, Some(theirs), None, || starter.detach_worker())
+                    .map_err(|error| cannot("serve", &error))
+            }
+            ForkResult::Parent { child } => {
+                drop((theirs, to_broker));
+                broker
+                    .extend(&lb_core::compile::grants(&self.plan))
+                    .map_err(|error| cannot("start a thread", &error))?;
+                reloader.broker = Some(broker);
+                let Self { mut pidfile, master, sockets, plan, helpers, config_writer, .. } = self;
+                // The cluster node has configuration files written by a privileged process, over a channel.
+                // The monitor is that process, so it keeps the privileged end and closes the node's end.
+                let config_writer = config_writer.map(|(_, config_writer)| config_writer);
+                let addresses = listen::addresses(&plan);
+                drop((sockets, plan)); // otherwise the monitor would keep listeners open after the worker closes them
+                if mode != MonitorMode::Plain {
+                    messages.notice(&format!("Initializing new worker ({child})"));
+                }
+                let notify = Notify { enabled: options.notify };
+                install_message_sink(messages);
+                let helpers = helpers.start_threads()?;
+                let monitor = Monitor {
+                    messages,
+                    mode,
+                    notify,
+                    worker: child,
+                    channel: ours,
+                    master,
+                    starter,
+                    reloader,
+                    addresses,
+                    helpers,
+                    config_writer,
+                };
+                let ready = || {
+                    predecessors::stop(options.predecessors.as_ref());
+                    let written = pidfile.as_mut().map_or(Ok(()), PidFile::write);
+                    written.map_err(|error| cannot("write the pidfile", &error))
+                };
+                monitor.run(ready).map_err(|error| cannot("supervise the worker", &error))
+            }
+        }
+    }
+
+    /// Creates the reloader, which re-reads the configuration.
+    fn reloader(&self, options: &Arc<Options>, messages: &Arc<Messages>) -> Reloader {
+        Reloader {
+            options: Arc::clone(options),
+            messages: Arc::clone(messages),
+            config: Arc::clone(&self.config),
+            threads: self.plan.threads,
+            cluster: self.config.cluster.clone(),
+            cluster_options: self.config.cluster_options.clone(),
+            identity: self.membership.as_ref().map(Membership::identity),
+            broker: None,
+        }
+    }
+
+    /// Prepares the cluster node while the process still has its privileges.
+    fn prepare_node(
+        &mut self,
+        clerk: Option<files::writer::ConfigWriter>,
+    ) -> Result<Option<Prepared>, String> {
+        if self.membership.is_some() {
+            urgency::allow();
+        }
+        let node = self.membership.take().map(Membership::prepare).transpose()?;
+        let files = node.as_ref().and_then(|node| node.settings().shares.files());
+        if let Some((files, clerk)) = files.zip(clerk) {
+            files.employ(clerk);
+        }
+        Ok(node)
+    }
+
+    fn drop_privileges(&self, messages: &Messages) -> Result<(), String> {
+        let may_gain = self.config.uses.first(|word| word.name == "insecure-setuid-wanted").is_some();
+        self.identity.assume(may_gain, |text| messages.warning(&in_main(text)))
+    }
+
+    /// Builds the process information that the runtime API reports.
+    fn process_info(&self, messages: &Messages) -> stats::Process {
+        let global = &self.config.global;
+        let sockets = global.stats_sockets.iter().flat_map(|socket| {
+            let level = match socket.bind.options.level.unwrap_or_default() {
+                Level::User => "user",
+                Level::Operator => "operator",
+                Level::Admin => "admin",
+            };
+            socket.bind.addresses.iter().map(move |(address, text)| (with_family(address, text), level))
+        });
+        let files = limits::current().map_or(0, |limit| limit.soft);
+        stats::Process {
+            product: "HAProxy".to_owned(),
+            version: version::VERSION.to_owned(),
+            release_date: version::DATE.to_owned(),
+            pid: std::process::id(),
+            node: global.node.clone().unwrap_or_else(process::hostname),
+            description: global.description.clone(),
+            started: SystemTime::now(),
+            files: u32::try_from(files).unwrap_or(u32::MAX).into(),
+            hard_maxconn: self.plan.connections.max().into(),
+            warnings: u32::try_from(messages.warnings()).unwrap_or(u32::MAX).into(),
+            startup_logs: String::new(),
+            environment: self.config.environment.clone(),
+            sockets: sockets.collect(),
+        }
+    }
+
+    /// Starts the cluster node, which grants and revokes the engine's listen leases.
+    fn start_node(
+        &self,
+        node: Option<Prepared>,
+        ends: HelperHandles,
+        messages: &Arc<Messages>,
+    ) -> Result<Option<Cluster>, String> {
+        install_message_sink(messages);
+        let addresses = self.config.cluster.as_ref().map(cluster::vip_guards).unwrap_or_default();
+        let watch = ends.watch.map(|watch| Arc::new(Mutex::new(watch)));
+        let backends = self.plan.permits.all().zip(ends.groups).map(|(lease, group)| {
+            let backend = DefaultVipBackend::new(lease.clone(), group.agent).watching_with(watch.clone());
+            (Box::new(backend.with_prober(group.prober)) as Box<dyn VipBackend>, group.notify)
+        });
+        let start = |node| Cluster::start_spread(node, addresses, backends.collect());
+        node.map(start).transpose().map_err(|error| cannot("start the cluster thread", &error))
+    }
+
+    fn start_engine(
+        self,
+        cluster: Option<&Cluster>,
+        messages: &Arc<Messages>,
+    ) -> Result<Arc<Engine>, String> {
+        let config = Arc::clone(&self.config);
+        let for_threads = Arc::clone(messages);
+        let hooks = Hooks {
+            thread_start: Box::new(move |thread| {
+                if let Err(error) = affinity::bind(&config.global.cpu_map, thread) {
+                    for_threads.warning(&format!(
+                        "cpu-map: cannot set the CPU affinity of thread {}: {error}",
+                        thread + 1
+                    ));
+                }
+            }),
+            authority: cluster
+                .map_or_else(|| Arc::new(admin::Local) as Arc<dyn admin::Authority>, Cluster::authority),
+            process: Arc::new(self.process_info(messages)),
+            probes: cluster.map_or_else(|| Arc::new(check::Unconditional) as _, Cluster::probes),
+            admin_timeout: self.config.global.stats_timeout.unwrap_or(DEFAULT_STATS_TIMEOUT),
+            extension: cluster.map(|cluster| cluster.observer().extension()).unwrap_or_default(),
+        };
+        process::set_facts(Facts {
+            pid: std::process::id(),
+            node: self.config.global.node.clone().unwrap_or_else(process::hostname),
+            hostname: process::hostname(),
+            started_at: SystemTime::now(),
+            started: clock::start(),
+            threads: self.plan.threads,
+        });
+        let engine = Engine::start(self.plan, self.sockets, hooks);
+        engine.map(Arc::new).map_err(|error| cannot("start the traffic threads", &error))
+    }
+}
+
+/// Routes operator messages from the library crates to `messages`.
+fn install_message_sink(messages: &Arc<Messages>) {
+    let operator = Arc::clone(messages);
+    process::set_reporter(move |severity, text| operator.emit(severity, text));
+}
+
+/// Formats an address with its family prefix, as `show cli sockets` does.
+fn with_family(address: &Address, text: &str) -> String {
+    let family = match address {
+        Address::Unix(_) => "unix@",
+        Address::Inet { host: Host::Ip(IpAddr::V6(_)) | Host::AnyV6, .. } => "ipv6@",
+        Address::Inet { .. } => "ipv4@",
+        _ => "",
+    };
+    if text.starts_with(family) { text.to_owned() } else { format!("{family}{text}") }
+}
