@@ -119,7 +119,8 @@ impl Startup {
                 // The monitor is that process, so it keeps the privileged end and closes the node's end.
                 let config_writer = config_writer.map(|(_, config_writer)| config_writer);
                 let addresses = listen::addresses(&plan);
-                drop((sockets, plan)); // otherwise the monitor would keep listeners open after the worker closes them
+                // Otherwise the monitor would keep listeners open after the worker closes them.
+                drop((sockets, plan));
                 if mode != MonitorMode::Plain {
                     messages.notice(&format!("Initializing new worker ({child})"));
                 }

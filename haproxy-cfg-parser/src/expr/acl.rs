@@ -165,7 +165,8 @@ fn patterns(cx: &Cx<'_>, test: &AclTest, output: Type) -> Result<(), String> {
     if kind == "reg" {
         let wrong =
             test.patterns.iter().find_map(|pattern| Some((pattern, value::pattern_problem(pattern)?)));
-        return wrong.map_or(Ok(()), |(pattern, problem)| Err(value::invalid_regex(pattern, problem)));
+        return wrong
+            .map_or(Ok(()), |(pattern, (error, offset))| Err(value::invalid_regex(pattern, error, offset)));
     }
     if kind == "bin" {
         if test.patterns.iter().any(|pattern| pattern.len() % 2 == 1) {

@@ -39,7 +39,7 @@ mod versions;
 #[doc(hidden)]
 pub use crate::compat::*;
 #[doc(hidden)]
-pub use account::{Account, KeyType, create_csr, encode};
+pub use account::{Account, JwsHeader, KeyType, create_csr, encode};
 #[doc(hidden)]
 pub use capture::{CapturedData, CapturedHello, needs_capture};
 pub use connector::Connector;

@@ -2,7 +2,7 @@
 
 use super::Binding;
 use lb_proxy::http_client::{Request, Response};
-use lb_tls::{Account, Connector, KeyType, create_csr, encode};
+use lb_tls::{Account, Connector, JwsHeader, KeyType, create_csr, encode};
 use serde_json::{Value, json};
 use std::cell::Cell;
 use std::time::Duration;

@@ -21,15 +21,6 @@ use std::sync::Arc;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub String);
 
-/// Options for changing a CA or CRL file in a transaction.
-#[derive(Clone, Copy)]
-struct SetOptions {
-    /// Whether to append to the CA file instead of replacing its contents.
-    adds: bool,
-    /// Whether to make the change. If false, the command is only validated.
-    apply: bool,
-}
-
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "({} bytes)", self.0.len())
@@ -92,6 +83,15 @@ impl Kind {
 }
 
 pub(super) type EditResult = Result<String, String>;
+
+/// Options for changing a CA or CRL file in a transaction.
+#[derive(Clone, Copy)]
+struct SetOptions {
+    /// Whether to append to the CA file instead of replacing its contents.
+    adds: bool,
+    /// Whether to make the change. If false, the command is only validated.
+    apply: bool,
+}
 
 impl Store {
     /// Applies an edit and returns the response text. With `apply` unset, performs a dry run.
