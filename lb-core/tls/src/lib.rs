@@ -39,14 +39,14 @@ mod versions;
 #[doc(hidden)]
 pub use crate::compat::*;
 #[doc(hidden)]
-pub use account::{Account, KeyType, create_csr, encode};
+pub use account::{Account, JwsHeader, KeyType, create_csr, encode};
 #[doc(hidden)]
 pub use capture::{CapturedData, CapturedHello, needs_capture};
 pub use connector::Connector;
 #[doc(hidden)]
 pub use connector::{HttpUse, SniExpression, SniSources, is_constant};
 #[doc(hidden)]
-pub use endpoint::{Endpoint, EndpointError};
+pub use endpoint::{Endpoint, EndpointError, EndpointUse};
 pub use failure::LibraryError;
 #[doc(hidden)]
 pub use failure::{Failure, HandshakeError};
