@@ -44,8 +44,7 @@ fuzz_target!(|bytes: &[u8]| {
     let sources = [Source::new("fuzz.cfg", bytes)];
     let (mut config, findings) = parse(&sources, &StubWorld);
     let (mut printed, _) = parse(&print(&sources, &StubWorld), &StubWorld);
-    // Diagnostic counts are not part of the configuration's meaning, so exclude them from the
-    // comparison.
+    // `wrong_files` holds diagnostic counts rather than settings, so exclude it from the comparison below.
     config.wrong_files.clear();
     printed.wrong_files.clear();
     assert!(format!("{config:?}") == format!("{printed:?}"), "printed, it says something else");

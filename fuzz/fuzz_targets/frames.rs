@@ -12,8 +12,8 @@ use std::task::{Context, Waker};
 const LIMITS: Limits =
     Limits { streams: 5, total: 0, window: 65_536, table: 4096, head: 16_384, headers: 100, glitches: 0 };
 
-/// Upper bound on pending output, in bytes: the backpressure threshold plus the output that one
-/// more read can generate.
+/// Most bytes that a connection may have queued for sending. Reading pauses once too much is queued, so this
+/// is that threshold plus the frames sent in response to one last read.
 const MAX_PENDING_BYTES: usize = 8 * 65_536;
 
 /// Consumes the pending output and asserts that it consists of complete frames that any client
@@ -32,7 +32,7 @@ fn check_output(shared: &Shared) {
     connection.sent(length);
 }
 
-/// Responds to a request with a body, without a body or not at all, depending on `number`.
+/// Responds to a request. `number` selects a response with a body, one without a body, or no response.
 fn respond(stream: &Stream, number: usize) {
     let mut cx = Context::from_waker(Waker::noop());
     let mut space = [0; 1000];
@@ -47,8 +47,8 @@ fn respond(stream: &Stream, number: usize) {
     stream.finish(if number % 4 == 2 { b"x-sum: 1\r\n" } else { b"" });
 }
 
-/// Expands compact four-byte headers (type, flags, stream, length) into frames, so that most inputs
-/// get past the first frame.
+/// Turns fuzzer input into HTTP/2 frames. Each frame is described by four bytes (type, flags, stream, length)
+/// and its payload. Raw random bytes would rarely get past the first frame.
 fn framed(mut bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     while let [kind, flags, stream, length, rest @ ..] = bytes {

@@ -1,5 +1,5 @@
-//! Fuzzes PROXY protocol headers, TLS `ClientHello` messages and RDP cookies: no panic, and no
-//! header length beyond the input.
+//! Fuzzes the parsers of PROXY protocol headers, TLS `ClientHello` messages and RDP cookies. They must not
+//! panic, and a parsed PROXY header must not be longer than the input.
 #![no_main]
 
 use lb_core::{proxy_protocol, rdp, tls_hello};

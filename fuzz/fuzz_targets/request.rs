@@ -1,5 +1,5 @@
-//! Fuzzes HTTP/1 request heads and chunked bodies: no panic, and a forwarded head parses again with
-//! the same framing.
+//! Fuzzes the parsers of HTTP/1 request heads and chunked bodies, which must not panic. A parsed head is also
+//! serialised and parsed again, and must keep the same body framing.
 #![no_main]
 
 use lb_core::http::Request;

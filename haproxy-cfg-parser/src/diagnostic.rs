@@ -28,9 +28,10 @@ pub struct Diagnostic {
     pub place: Option<Place>,
     /// Byte range of the offending word within the line, if the diagnostic concerns a single word.
     pub span: Option<(u32, u32)>,
-    /// Complete message in HAProxy's wording. Includes the `config : ` prefix if reported during
-    /// parsing, and HAProxy's `parsing [file:line] : ` location.
+    /// Complete message in HAProxy's wording, including any prefixes such as `config : ` and
+    /// `parsing [file:line] : `.
     pub message: String,
-    /// Suggested fix, which HAProxy does not print. Only the caret renderer shows it.
+    /// Suggested fix. Shown only in the rustc-style output of [`crate::render_caret`], not in HAProxy's
+    /// format.
     pub help: Option<String>,
 }

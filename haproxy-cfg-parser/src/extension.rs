@@ -1,15 +1,15 @@
-//! Keywords that a program's modules add to the language.
+//! Configuration keywords added by modules, which are plug-ins compiled into the program.
 //!
-//! The tables of filters, services, actions, fetches and converters include these words unless HAProxy's
-//! language already has them. Their arguments are plain text, which the module validates.
+//! A module can add filters, services, actions, fetches and converters. A keyword that HAProxy already has is
+//! not added. The parser treats the arguments as plain text and leaves their validation to the module.
 
 use crate::language::{Ruleset, Type};
 use std::sync::LazyLock;
 
-/// Description shown for every added keyword.
+/// Description shown for every keyword that a plug-in module adds.
 pub(crate) const DOC: &str = "Provided by a module.";
 
-/// Signature of an added fetch or converter.
+/// Signature of every fetch or converter that a plug-in module adds: up to five optional strings.
 pub(crate) const ARGUMENTS: &str = "[string,string,string,string,string]";
 
 /// A keyword that a module implements.
@@ -22,12 +22,12 @@ pub enum Word {
     Converter { name: &'static str, input: Type, output: Type },
 }
 
-/// Link-time record of a function that lists keywords.
+/// A function that lists the keywords of plug-in modules. Register it with `inventory::submit!`.
 pub struct Provider(pub fn() -> Vec<Word>);
 
 inventory::collect!(Provider);
 
-/// Returns the keywords of all modules in the program.
+/// Returns the keywords added by all plug-in modules that are compiled into the program.
 pub(crate) fn words() -> impl Iterator<Item = Word> {
     static WORDS: LazyLock<Vec<Word>> =
         LazyLock::new(|| inventory::iter::<Provider>().flat_map(|provider| provider.0()).collect());

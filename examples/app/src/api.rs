@@ -32,7 +32,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 pub struct App {
     /// Connection pool for the primary database.
     pub writes: Pool,
-    /// Connection pool for reads; its database must reflect every acknowledged write.
+    /// Connection pool for reads. It may point to a standby, but only one that has every acknowledged write.
     pub reads: Pool,
     /// Set while the process is draining before shutdown.
     pub draining: Draining,

@@ -64,8 +64,8 @@ impl From<deadpool_postgres::PoolError> for Problem {
 }
 
 impl From<tokio_postgres::Error> for Problem {
-    /// Classifies a database error. Transient errors become 503: connection failures (no SQLSTATE),
-    /// classes 08, 53, 57 and 58 (server state), and transaction conflicts.
+    /// Classifies a database error. These errors are transient and become 503: connection failures, lock and
+    /// serialisation conflicts, and SQLSTATE classes 08, 53, 57 and 58 (e.g. disk full or server shutdown).
     fn from(error: tokio_postgres::Error) -> Self {
         let text = error.as_db_error().map_or_else(|| error.to_string(), ToString::to_string);
         let is_transient = |state: &SqlState| {

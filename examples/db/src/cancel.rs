@@ -1,5 +1,5 @@
-//! Query cancellation: a separate connection identifies the target by its process ID and secret
-//! key.
+//! Query cancellation. The client opens a second connection and sends the process ID and secret key of the
+//! connection whose query is to be cancelled.
 
 use async_trait::async_trait;
 use pgwire::api::cancel::CancelHandler;

@@ -9,12 +9,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Maximum size of a client message, in bytes.
 const MAX_MESSAGE_BYTES: usize = 2 << 20;
 
-/// A stream that bounds the size of client messages: it yields at most 2 MiB until its limit is
-/// [reset](Self::allow).
+/// A stream that limits the size of client messages. At most 2 MiB can be read until [`Self::allow`] resets
+/// the limit for the next message.
 ///
-/// The PostgreSQL protocol decoder only reads while the message in its buffer is incomplete. All bytes read
-/// since the last complete message therefore belong to one message, so limiting them limits that message's
-/// size.
+/// This works because the protocol decoder stops reading once it has a complete message.
 #[derive(Debug)]
 pub struct Limited<S> {
     stream: S,

@@ -27,12 +27,13 @@ use tokio_util::codec::Framed;
 
 /// Maximum time from accepting a connection until it is ready for its first query.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum idle time inside a transaction, which blocks all other writers.
+/// Maximum time that a client may stay idle in an open transaction. Such a transaction blocks all other
+/// writers.
 const IDLE_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that open transactions get to finish after shutdown begins.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections accepted beyond the limit only to be refused with "too many clients". Further ones
-/// wait in the listen backlog.
+/// Number of connections accepted beyond `max_connections`, only to send them a "too many clients" error. Any
+/// further connections wait in the listen backlog.
 const MAX_EXCESS_CONNECTIONS: usize = 32;
 
 /// Server settings.
@@ -178,7 +179,7 @@ impl Server {
     }
 }
 
-/// An admitted client, holding a connection slot and a session.
+/// An accepted client and its database session. It counts towards `max_connections` until it is dropped.
 struct Connected {
     queries: QueryHandler,
     ticket: CancelRegistration,
@@ -196,8 +197,8 @@ impl Drop for Connected {
 impl Connected {
     async fn run(&self, socket: &mut Socket, mut stopping: watch::Receiver<bool>) -> io::Result<()> {
         let queries = Arc::new(self.queries.clone());
-        // True between the client's `Parse` and `Sync` messages, while it is waiting for a
-        // response.
+        // True from an extended-protocol message such as `Parse` until the client's next `Sync`. The client
+        // is still waiting for responses, so shutdown must not close the connection yet.
         let mut awaiting_sync = false;
         loop {
             let in_transaction = self.queries.in_transaction();

@@ -48,7 +48,7 @@ pub enum Outcome {
     Done(&'static str),
     /// A transaction was opened.
     Begun,
-    /// The transaction ended with this command tag.
+    /// The transaction ended. Holds the command tag, `COMMIT` or `ROLLBACK`.
     Ended(&'static str),
     /// The statement was empty.
     Nothing,
@@ -59,8 +59,8 @@ pub enum Outcome {
 pub enum Transaction {
     /// No transaction: each statement sees the latest committed data.
     None,
-    /// A transaction that spans one query message, or all messages up to `Sync`. It starts at the
-    /// first statement that writes.
+    /// A transaction opened automatically by the first statement that writes. It is committed at the end of
+    /// the `Query` message or, in the extended protocol, at the next `Sync`.
     Implicit,
     /// An explicit transaction, opened with `BEGIN`.
     Open,
@@ -213,8 +213,7 @@ impl Session {
             }
         }
         if let Err(error) = self.finish() {
-            // The implicit transaction failed to commit. Replace the last statement's result with that
-            // error, because PostgreSQL commits before it responds to the last statement.
+            // The commit failed. PostgreSQL reports that as the result of the last statement, so do the same.
             outcomes.pop();
             outcomes.push(Err(error));
         }
@@ -256,7 +255,8 @@ impl Session {
                     // instead of failing on a conflict later.
                     self.statement(if read_only { "BEGIN DEFERRED" } else { "BEGIN IMMEDIATE" })?;
                 }
-                // Earlier statements of the same message become part of the explicit transaction.
+                // If an implicit transaction is already open, `BEGIN` makes it explicit and keeps its
+                // changes.
                 if self.transaction != Transaction::Open {
                     self.transaction = Transaction::Open;
                     self.set_read_only(read_only)?;
@@ -281,8 +281,8 @@ impl Session {
         }
     }
 
-    /// Starts an implicit transaction for the rest of the message, unless a transaction is already
-    /// open.
+    /// Opens a transaction for statements that the client sent without `BEGIN`. Does nothing if one is
+    /// already open.
     fn begin_implicitly(&mut self) -> PgWireResult<()> {
         if self.transaction == Transaction::None {
             self.statement("BEGIN IMMEDIATE")?;
@@ -317,8 +317,8 @@ impl Session {
             return Err(error("08P01", message));
         }
         for (at, value) in values.iter().enumerate() {
-            // SQLite numbers `$n` parameters in order of first appearance, so look up the index by
-            // name.
+            // Look up `$n` by name. Its SQLite index need not be `n`, because SQLite numbers parameters in
+            // order of first appearance.
             let place = statement.parameter_index(&format!("${}", at + 1)).map_err(sqlite)?;
             statement.raw_bind_parameter(place.unwrap_or(at + 1), value).map_err(sqlite)?;
         }

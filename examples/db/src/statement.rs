@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-/// Class of a SQL statement, with its command tag where the class does not determine it.
+/// Kind of a SQL statement. Variants that cover several commands hold the command tag, e.g. `UPDATE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatementKind {
     /// Returns rows: `SELECT`, `VALUES`.

@@ -13,7 +13,7 @@ use rusqlite::types::{Value, ValueRef};
 pub struct Column {
     /// Column name as given by the statement.
     pub name: String,
-    /// Type derived from the table's column declaration. Expressions are sent as text.
+    /// Type of the column, derived from its declaration in the table. Computed columns have the type `TEXT`.
     pub kind: Type,
 }
 

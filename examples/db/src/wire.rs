@@ -100,7 +100,7 @@ impl QueryHandler {
 }
 
 impl ErrorHandler for QueryHandler {
-    /// Aborts the transaction on protocol-level errors too, which do not pass through the session.
+    /// Aborts the transaction on any error. `Session` does so for SQL errors, but never sees protocol errors.
     fn on_error<C: ClientInfo>(&self, _client: &C, _error: &mut PgWireError) {
         self.session.lock().unwrap_or_else(PoisonError::into_inner).fail();
     }
@@ -128,8 +128,8 @@ impl SimpleQueryHandler for QueryHandler {
                 _ => client.feed(PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await?,
             }
         }
-        // Set the transaction status explicitly. `pgwire` would infer it from the query responses, which do
-        // not reveal every change of status.
+        // Take the transaction status from the session. `pgwire` would guess it from the responses just sent,
+        // and miss some changes.
         client.set_transaction_status(self.status());
         send_ready_for_query(client, self.status()).await
     }
@@ -230,8 +230,8 @@ impl ExtendedQueryHandler for QueryHandler {
         let statement = statement.ok_or_else(|| PgWireError::StatementNotFound(name.to_owned()))?;
         let described = self.do_describe_statement(client, &statement).await?;
         if described.fields().is_empty() {
-            // Send `NoData` here: for a statement with parameters but no columns, `pgwire` would
-            // send an empty row description.
+            // The statement returns no columns, so send `NoData`. This is not left to `pgwire`, which sends
+            // an empty row description if the statement has parameters.
             let kinds = described.parameters.iter().map(Type::oid).collect();
             let parameters = ParameterDescription::new(kinds);
             client.feed(PgWireBackendMessage::ParameterDescription(parameters)).await?;
@@ -264,8 +264,8 @@ impl ExtendedQueryHandler for QueryHandler {
         Ok(())
     }
 
-    /// Commits the implicit transaction that spans all messages since the last `Sync`, unless an
-    /// explicit one is open.
+    /// Handles `Sync`: commits the statements run since the previous `Sync`. A transaction opened with
+    /// `BEGIN` stays open.
     async fn on_sync<C>(&self, client: &mut C, _message: SyncMessage) -> PgWireResult<()>
     where
         C: ClientInfo + Sink<PgWireBackendMessage> + Unpin + Send + Sync,

@@ -33,16 +33,17 @@ impl FromStr for Network {
 /// Host part of a listen address.
 #[derive(Clone, Copy)]
 enum Host {
-    /// The load balancer's address: the VIP, or the `.1` address of the loopback network if there is a
-    /// single load balancer.
+    /// The load balancer's address. This is the VIP in a cluster, and `127.x.y.1` with a single load
+    /// balancer.
     Balancer,
-    /// An address in the demo's loopback /24 network, given by its last byte. Services that do not belong
-    /// to a particular lb node use `.1`.
+    /// The loopback address `127.x.y.N`, given by `N`. Each lb node has its own `N`; all other services use
+    /// 1.
     Node(u8),
 }
 use Host::{Balancer, Node};
 
-/// Address variables of `examples/haproxy.cfg`, with their default ports.
+/// Environment variables from which `examples/haproxy.cfg` takes its addresses, each with its host and
+/// default port.
 const SITE: &[(&str, Host, u16)] = &[
     ("SITE", Balancer, 8080),
     ("HTTPS", Balancer, 8443),
@@ -70,7 +71,8 @@ const CLUSTER: &[(&str, Host, u16)] = &[
 const POSTGRES: &[(&str, Host, u16)] =
     &[("DB2", Node(1), 8434), ("PAGE1", Node(1), 8435), ("PAGE2", Node(1), 8436), ("READS", Balancer, 8431)];
 
-/// Picks a free listen address for each address variable in the demo's configuration.
+/// Picks a free listen address for each service of the demo. Returns each address with the name of the
+/// environment variable that passes it to the configuration.
 ///
 /// # Errors
 /// Fails if no port is free.

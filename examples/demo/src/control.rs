@@ -1,5 +1,5 @@
-//! Control socket in the data directory, through which a second `run` invocation stops or kills a
-//! tier.
+//! The running demo's control socket. The `--stop` and `--kill` commands connect to it to end one of the
+//! demo's processes.
 
 use crate::tier::Tier;
 use nix::sys::signal::Signal;

@@ -24,7 +24,7 @@ usage: run [OPTION...]          build and run db1, app1, app2, web1, web2, lb1, 
 pub enum Command {
     /// Start the whole demo.
     Run,
-    /// Send a request (`kill` or `stop`) for the named tier to the running demo.
+    /// Kill or stop one process of the running demo. Holds `kill` or `stop`, and a name such as `app1`.
     Signal(&'static str, String),
     /// Write the running demo's database to this file (`--backup`), or restore it from the file
     /// (`--restore`).
@@ -37,7 +37,7 @@ pub struct Options {
     pub command: Command,
     /// Directory for the database, sockets and logs.
     pub data: PathBuf,
-    /// Load balancer binary to run as a single instance instead of three lb nodes.
+    /// `--proxy`: a load balancer binary, such as `haproxy`. One instance of it replaces the three lb nodes.
     pub proxy: Option<PathBuf>,
     /// Configuration file of the load balancer.
     pub configuration: PathBuf,

@@ -164,8 +164,8 @@ impl Tier {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Use a separate process group, so that Ctrl-C reaches only the demo, which stops the
-            // tiers in order.
+            // Give the child its own process group, so that Ctrl-C does not reach it. The demo then stops its
+            // children in the right order.
             .process_group(0);
         sys::kill_on_parent_exit(&mut command);
         let child = command.spawn();

@@ -38,7 +38,7 @@ fn run(
     let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not set")?;
     let mut command = Command::new(bin_dir()?.join(program));
     command.args(["-h", &database.ip().to_string(), "-p", &database.port().to_string(), "-U", "app", "-w"]);
-    // Normal requests never hold a table lock for 10 seconds, so fail rather than wait longer.
+    // Give up after waiting 10 seconds for a table lock. The application never holds one that long.
     command.env("PGPASSWORD", password).env("PGOPTIONS", "-c lock_timeout=10s");
     let status = arguments(&mut command).status().map_err(|error| format!("{program}: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("{program} failed ({status})")) }

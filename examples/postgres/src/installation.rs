@@ -19,7 +19,8 @@ const USER: &str = "postgres";
 #[derive(Debug)]
 pub struct Installation {
     bin_dir: PathBuf,
-    /// User to switch to when running as root, which PostgreSQL refuses.
+    /// User and group to run PostgreSQL as. Set only if this process is root, because PostgreSQL refuses to
+    /// run as root.
     user: Option<(Uid, Gid)>,
 }
 

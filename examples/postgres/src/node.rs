@@ -1,5 +1,5 @@
-//! Lifecycle of one server: it runs as primary, or clones the primary, runs as standby and takes
-//! over when eligible.
+//! Supervises one PostgreSQL server, as primary or as standby. A standby starts as a clone of the primary. If
+//! the primary dies, the standby takes over, provided that it is in sync.
 
 use crate::installation::{Installation, Process};
 use crate::page::{HealthPage, Role};
@@ -38,7 +38,7 @@ pub struct Settings {
     pub peer_address: SocketAddr,
     /// Listen address of this server's PostgreSQL.
     pub listen: SocketAddr,
-    /// Directory shared by both servers.
+    /// Directory that the primary and the standby share. It holds the leader lock file.
     pub folder: PathBuf,
     /// Whether this server may initialise the database if none exists.
     pub bootstrap: bool,
@@ -124,8 +124,8 @@ impl Node {
         }
     }
 
-    /// Starts PostgreSQL as primary or standby, if the leader lock and the list of in-sync servers
-    /// currently allow either role.
+    /// Tries to take the leader lock, and starts PostgreSQL as primary or standby depending on the result. If
+    /// neither role is safe yet, PostgreSQL stays stopped.
     async fn try_start(&mut self) -> Outcome {
         match self.roster.claim(&self.settings.name)? {
             Claim::Ours => self.take_over().await,
@@ -135,9 +135,8 @@ impl Node {
                 self.take_over().await
             }
             Claim::New | Claim::Incomplete => Ok(self.roster.release()?),
-            // While this server is listed as in sync, its data is the only copy should the primary die.
-            // Wait until the primary removes it from that list before overwriting the data with a new
-            // clone.
+            // Cloning would erase this server's data. While the server is listed as in sync, that data is
+            // needed for a failover. So wait until the primary removes this server from the list.
             Claim::Taken if self.is_in_sync()? => Ok(()),
             Claim::Taken => {
                 let copied = self.clone_primary().await;
@@ -187,8 +186,8 @@ impl Node {
         self.create_account().await
     }
 
-    /// Runs one step as primary: checks that PostgreSQL responds and updates synchronous
-    /// replication to match the standby's state.
+    /// Runs one iteration of the primary's loop. Queries the standby's replication status, and turns
+    /// synchronous replication on or off accordingly.
     async fn lead(&mut self, mut synchrony: SyncState) -> Outcome {
         let sql = "SELECT sync_state = 'sync', pg_wal_lsn_diff(replay_lsn, '0/0')::int8, \
                    pg_wal_lsn_diff(pg_current_wal_lsn(), '0/0')::int8 \
@@ -213,10 +212,9 @@ impl Node {
                 }
                 SyncAction::List { standby: false } => {
                     self.roster.write(&[&self.settings.name])?;
-                    // The standby has just been removed from the list of in-sync servers. Update the state
-                    // now, because the next action, disabling synchronous replication, may fail. In that
-                    // case commits still wait for the standby, and it is added to the list again if it
-                    // returns.
+                    // The next action turns synchronous replication off, and may fail. So record now that the
+                    // standby is no longer in sync. After such a failure, commits keep waiting for the
+                    // standby, and it can become in sync again when it returns.
                     self.state = NodeState::Primary(SyncState::Settling(self.start.elapsed()));
                     eprintln!(
                         "standby {peer} is unavailable: commits will not wait for it, and it cannot be \
@@ -270,8 +268,8 @@ impl Node {
         self.install_data(&part, copied.success(), "cannot clone the primary yet: pg_basebackup failed")
     }
 
-    /// Replaces the data directory with the newly built directory `part`. If `good` is false, changes
-    /// nothing and fails with the message `otherwise`.
+    /// Moves the new directory `part` into place as the data directory. `good` is whether `part` was built
+    /// successfully. If it was not, returns the error message `otherwise` instead.
     fn install_data(&self, part: &Path, good: bool, otherwise: &'static str) -> Outcome {
         if !good {
             return Err(otherwise.into());

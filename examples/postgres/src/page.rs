@@ -7,7 +7,8 @@ use axum::response::IntoResponse;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Time after which an unconfirmed role expires and the server is reported as stopped.
+/// If the server's role (primary or standby) is not refreshed within this time, health checks report the
+/// server as stopped.
 const ROLE_TTL: Duration = Duration::from_secs(3);
 
 /// The role of a server.

@@ -4,7 +4,8 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The leader lock and the list of in-sync servers, which have every acknowledged transaction.
+/// The leader lock and the list of in-sync servers. A server is in sync if it has every acknowledged
+/// transaction.
 ///
 /// Only the lock holder may change the list, and only a listed server may become primary.
 #[derive(Debug)]
@@ -37,8 +38,8 @@ impl Roster {
         Ok(Self { lock, list: folder.join("complete") })
     }
 
-    /// Duplicates the lock file for a child. The lock stays held until the child and all its
-    /// descendants have exited.
+    /// Duplicates the lock's file descriptor for a child process. The lock then stays held until that process
+    /// and all its descendants have exited.
     ///
     /// # Errors
     /// Returns any I/O error.

@@ -24,7 +24,7 @@ pub struct StandbyStatus {
 pub enum SyncAction {
     /// Rewrite the list of in-sync servers.
     List {
-        /// Whether the list of in-sync servers includes the standby in addition to the primary.
+        /// Whether to list the standby as in sync. The primary is always listed.
         standby: bool,
     },
     /// Makes commits wait for the standby (`true`, synchronous replication) or stop waiting for it
@@ -32,17 +32,18 @@ pub enum SyncAction {
     Await(bool),
 }
 
-/// State of synchronous replication. Starts with the primary alone.
+/// State of synchronous replication, as seen by the primary. Initially there is no standby.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SyncState {
-    /// Commits do not wait for the standby, which must not be promoted.
+    /// Commits do not wait for the standby. It may therefore lack transactions and must not be promoted.
     #[default]
     Alone,
-    /// Synchronous replication was enabled at this time and may not be in effect yet.
+    /// Synchronous replication has been turned on but may not be in effect yet. Holds the time of the change.
     Settling(Duration),
-    /// Commits wait for the standby, which is in sync once it has replayed up to this WAL position.
+    /// Commits wait for the standby, but it may still lack older transactions. Holds the WAL position that it
+    /// must replay to be in sync.
     CatchingUp(i64),
-    /// The standby is in sync and was last seen at this time.
+    /// The standby is in sync. Holds the time at which it was last seen connected.
     InSync(Duration),
 }
 
@@ -61,8 +62,8 @@ impl SyncState {
                 (Self::InSync(now), &[SyncAction::List { standby: true }])
             }
             (Self::InSync(_), Some(_)) => (Self::InSync(now), &[]),
-            // Remove the standby from the list of in-sync servers before the primary acknowledges
-            // transactions that the standby lacks.
+            // The order matters: first remove the standby from the in-sync list, then stop waiting for it.
+            // Otherwise it could be promoted while it lacks acknowledged transactions.
             (Self::InSync(last), None) if now.saturating_sub(last) >= STANDBY_TIMEOUT => {
                 (Self::Alone, &[SyncAction::List { standby: false }, SyncAction::Await(false)])
             }

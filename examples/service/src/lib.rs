@@ -45,8 +45,8 @@ pub struct Service {
     pub name: String,
     /// Header that carries the instance name in every response.
     pub header: HeaderName,
-    /// How long `/health` returns 503 before the listener closes. Must exceed the load balancer's
-    /// detection time.
+    /// How long `/health` returns 503 at shutdown before the listener closes. The load balancer's health
+    /// checks must mark the server down within this time.
     pub drain: Duration,
     /// Set when shutdown begins.
     pub draining: Draining,

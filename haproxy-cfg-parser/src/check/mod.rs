@@ -18,8 +18,8 @@ use crate::section::{acme, cache, fcgi_app, log_forward, mailers, peers, program
 
 /// Runs the whole-configuration checks, after all lines have been parsed.
 pub(crate) fn check(cx: &mut Cx<'_>) {
-    // Cache and ring errors count as parse errors (with the `config : ` prefix), because HAProxy
-    // reports them at the end of the section.
+    // HAProxy reports errors in `cache` and `ring` sections while it is still parsing. Report them before
+    // `parsing` is cleared, so that they get the same `config : ` prefix.
     for diagnostic in cache::check(cx).into_iter().chain(ring::check(cx)) {
         cx.push(diagnostic);
     }

@@ -9,7 +9,8 @@ use crate::{Diagnostic, Severity};
 /// Predicate that returns true if an option is enabled.
 type IsOn = fn(&Options) -> bool;
 
-/// HTTP-only options in HAProxy's order, as (name, frontend/backend mask, predicate).
+/// Options that only work in HTTP mode, in the order in which HAProxy warns about them. Each entry has the
+/// option's name, where it applies (frontend, backend or both), and a function that tests whether it is set.
 const HTTP_OPTIONS: &[(&str, u8, IsOn)] = &[
     ("checkcache", BE, |options| has_untyped_option(options, "option checkcache")),
     ("http-buffer-request", BOTH, |options| options.http_buffer_request),

@@ -117,8 +117,8 @@ pub(super) fn may_upgrade_to_http(proxy: &Proxy, backends: &Backends<'_>) -> boo
         && (may_route_to(proxy, is_http) || switch_mode_rule(proxy).is_some())
 }
 
-/// Returns true if the proxy may route to a backend whose name satisfies the predicate. A dynamic
-/// `use_backend` always counts.
+/// Returns true if the proxy may route to a backend whose name satisfies `predicate`. A `use_backend` name
+/// that is computed at run time could be any backend, so it always matches.
 fn may_route_to(proxy: &Proxy, predicate: impl Fn(&str) -> bool) -> bool {
     proxy.default_backend.as_ref().is_some_and(|(name, _)| predicate(name))
         || proxy
@@ -145,7 +145,8 @@ fn switch_mode_rule(proxy: &Proxy) -> Option<&Rule> {
     proxy.tcp_request_content.iter().filter(own).find(|rule| rule.action.name == "switch-mode")
 }
 
-/// Warns about `switch-mode http` in a proxy that can only route to its own TCP servers.
+/// Warns about `switch-mode http` in a TCP `listen` section that names no backend. The upgraded connections
+/// could only go to the section's own TCP servers, which is not supported.
 fn check_upgrade_without_backend(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let elsewhere = proxy.default_backend.is_some() || !proxy.use_backend.is_empty();
     if proxy.mode != Mode::Tcp || proxy.servers.is_empty() || elsewhere || !proxy.kind.is_frontend() {
@@ -295,7 +296,7 @@ fn word_after<'w>(words: &'w [String], key: &str) -> Option<&'w str> {
     words.get(at + 1).map(String::as_str)
 }
 
-/// Returns the value of the action's named argument `key`.
+/// Returns the value of the rule's argument `key`, e.g. 0 for `id` in `capture ... id 0`.
 fn keyed<'r>(rule: &'r Rule, key: &str) -> Option<&'r ActionArg> {
     rule.action.args.iter().find_map(|arg| arg.keyed(key))
 }

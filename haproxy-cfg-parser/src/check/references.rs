@@ -8,8 +8,8 @@ use crate::model::Proxy;
 use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 
-/// Returns diagnostics for unresolved references, keyed by the name of the proxy that contains them
-/// (empty for `defaults` sections).
+/// Reports fetch and converter arguments that name a missing object, such as an unknown backend. The errors
+/// are grouped by the name of the proxy in which they occur. Errors in `defaults` sections use an empty name.
 pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Diagnostic>> {
     let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
     for proxy in &cx.config.proxies {
@@ -26,8 +26,8 @@ pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Diagnostic>> {
 }
 
 fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Proxy>>) -> Option<Diagnostic> {
-    // A `defaults` section takes its frontend/backend capabilities from the proxies that inherit
-    // from it. An unused one is not checked.
+    // A `defaults` section counts as a frontend or backend if one inherits from it. Skip the section if no
+    // proxy inherits from it.
     let heirs = cx.inheritors.get(&reference.proxy).filter(|_| reference.in_defaults);
     if reference.in_defaults && heirs.is_none() {
         return None;
@@ -87,8 +87,8 @@ fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Prox
     Some(reference_error(reference, format!("unable to find {what}{comma} referenced in arg {number} of")))
 }
 
-/// Builds the error for an implicit reference to the current proxy when that proxy lacks the
-/// required frontend or backend capability.
+/// Builds the error for an omitted argument that defaults to the current proxy, when that proxy is of the
+/// wrong kind. For example, the fetch needs a backend but is used in a frontend.
 fn missing_capability(reference: &Reference, side: &str) -> Diagnostic {
     let Reference { proxy, index, .. } = reference;
     let mut finding =

@@ -25,8 +25,8 @@ fn is_unspecified(address: &Address) -> bool {
     }
 }
 
-/// Reports a health-checked server that has no port on its address, in its check options or on
-/// every `connect` rule.
+/// Reports a server whose health check has no port to connect to. The port can come from the server's
+/// address, from its `port` or `addr` option, or from the check's `connect` rules.
 pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Diagnostic>) {
     let check = &server.check;
     let own = check.port.is_some_and(|port| port != 0) || check.addr.as_ref().is_some_and(has_port);
@@ -59,8 +59,8 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Di
     if connects_first && steps.iter().all(knows_port) {
         return;
     }
-    // The error mentions the `connect` rule only for rule-based checks, which start with an implicit
-    // `connect` if they have no explicit one.
+    // The error also mentions `connect` rules, unless the check uses no rules. Checks such as
+    // `option httpchk` count as using rules, because they start with an implicit `connect`.
     let plain = matches!(proxy.checks.kind, CheckKind::Connect | CheckKind::External);
     let scripted = !plain && (!steps.is_empty() || !matches!(proxy.checks.kind, CheckKind::Tcp));
     let rule = if scripted { " nor tcp_check rule 'connect' with port information" } else { "" };
@@ -105,14 +105,14 @@ pub(super) fn tracking(proxies: &[&Proxy], diagnostics: &mut Vec<Diagnostic>) {
             let Some(track) = &server.check.track else { continue };
             let own = (proxy.name.as_str(), server.name.as_str());
             let target = track.split_once('/').unwrap_or((proxy.name.as_str(), track));
-            // Missing servers are reported by `names::tracked`; template servers are resolved at
-            // run time.
+            // Skip an unknown target. Either it is missing, which `names::tracked` reports, or it comes from
+            // a `server-template` and is resolved at run time.
             let Some(tracked) = servers.get(&target) else { continue };
             let (backend, name) = target;
             let check = &tracked.check;
             let mut end = target;
-            // Follow the `track` chain to see whether it leads back to this server. The step limit ends the
-            // walk if the chain enters a cycle of other servers.
+            // Follow the `track` chain to see whether it leads back to this server. Limit the number of
+            // steps, because the chain could loop among other servers.
             for _ in 0..follows.len() {
                 match follows.get(&end) {
                     Some(next) if end != own => end = *next,
@@ -137,8 +137,8 @@ pub(super) fn tracking(proxies: &[&Proxy], diagnostics: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Checks that `email-alert` is fully configured and that its `mailers` section exists. Incomplete
-/// settings are only reported if the section had no parse errors.
+/// Checks that `email-alert` has all required settings and that its `mailers` section exists. Missing
+/// settings are not reported if the proxy had parse errors.
 pub(super) fn mailers(cx: &Cx<'_>, proxy: &Proxy, parsed_ok: bool, diagnostics: &mut Vec<Diagnostic>) {
     let mail = &proxy.email_alert;
     let (Some((name, place)), true, true) = (&mail.mailers, mail.from.is_some(), mail.to.is_some()) else {

@@ -1,5 +1,4 @@
-//! Checks userlists and the ACLs that reference their groups (manual 3.4; 7.3.6,
-//! `http_auth_group`).
+//! Checks `userlist` sections (manual 3.4) and the groups named in `http_auth_group` ACLs (manual 7.3.6).
 
 use crate::context::Cx;
 use crate::model::{AclTest, Arg, Proxy, Test, Userlist};

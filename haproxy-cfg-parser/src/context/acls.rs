@@ -6,12 +6,13 @@ use std::collections::HashMap;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Acls(HashMap<String, KnownAcl>);
 
-/// Information needed to check that an ACL can match where a condition uses it.
+/// Where an ACL's fetches are available. Used to warn about a rule in which the ACL can never match.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownAcl {
     /// Bit mask of the processing stages in which at least one of the ACL's fetches is available.
     pub(crate) reach: u32,
-    /// Fetch name and stage mask of each of the ACL's lines.
+    /// For each `acl` line with this name: its fetch, and a bit mask of the processing stages in which that
+    /// fetch is available.
     pub(crate) fetches: Vec<(String, u32)>,
 }
 

@@ -23,7 +23,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// Capabilities (frontend, backend) of the proxies that inherit from a `defaults` section.
+/// Whether any frontend, and any backend, inherits from a `defaults` section.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Inheritors {
     pub(crate) frontend: bool,
@@ -51,25 +51,26 @@ pub(crate) struct Cx<'w> {
     /// Whether a Lua file is loaded, in which case any `lua.*` name may be registered by the
     /// script.
     pub(crate) lua: bool,
-    /// Kind and name of each declared object other than proxies and userlists, such as sections and
-    /// stick tables.
+    /// Objects declared so far as (kind, name), e.g. `("mailers", "smtp")` or `("table", "rates")`. Proxies
+    /// and userlists are recorded elsewhere.
     pub(crate) named: HashSet<(&'static str, String)>,
     /// Kinds and locations of the proxies declared so far, by name.
     pub(crate) proxies: HashMap<String, Vec<(ProxyKind, Place)>>,
-    /// Diagnostics deferred until all lines are parsed, as (proxy index, reporting phase,
-    /// diagnostic).
+    /// Warnings and errors to report only after all lines are parsed. Each comes with the index of its proxy
+    /// and a `ReportPhase`, which determines the order of reporting.
     pub(crate) deferred: Vec<(usize, ReportPhase, Diagnostic)>,
-    /// Name of the construct that contains the current line's sample expressions, as error messages print
-    /// it; see [`references::expression_context`].
+    /// Words that error messages use for where the current line's expressions appear, e.g.
+    /// `log-format string`. See [`references::expression_context`].
     pub(crate) expression_context: &'static str,
     /// Name of the proxy being parsed; empty in `defaults` and other sections.
     pub(crate) proxy: String,
     /// Name of the `defaults` section being parsed; empty if it is anonymous.
     pub(crate) defaults: String,
-    /// Capabilities of the proxies that inherit from each `defaults` section, by section name.
-    /// Filled in after the last line.
+    /// For each `defaults` section, by name: whether frontends or backends inherit from it. Filled in after
+    /// the last line is parsed.
     pub(crate) inheritors: HashMap<String, Inheritors>,
-    /// Location of the first declaration of each (kind, name) pair.
+    /// Where each named object was first declared. The key is its kind and name, e.g.
+    /// `("userlist", "admins")`.
     pub(crate) named_at: HashMap<(&'static str, String), Place>,
     /// Name of the section being parsed, if it is not a proxy.
     pub(crate) section_name: String,
@@ -91,7 +92,7 @@ pub(crate) struct Cx<'w> {
     pub(crate) stick_counters: i64,
     /// Whether `ssl-server-verify none` is set.
     pub(crate) server_verify_off: bool,
-    /// Normalised text of each line, collected only for `print`.
+    /// Normalised text of each line. Collected only when [`crate::print()`] is rewriting the configuration.
     pub(crate) words: Option<Vec<(Place, String)>>,
     /// Edits that replace obsolete syntax, applied by `modernise`.
     pub(crate) edits: Vec<(Place, Edit)>,
@@ -156,8 +157,8 @@ impl<'w> Cx<'w> {
         (self.config, self.diagnostics)
     }
 
-    /// Adds `source` to the list of files with errors if the error count has grown beyond `errors_before`,
-    /// the count at the start of that file.
+    /// Finishes the file `source`, and adds it to `wrong_files` if it had errors. `errors_before` is the
+    /// error count from before the file was parsed.
     pub(crate) fn end_of_source(&mut self, source: &Source, errors_before: usize) {
         if self.errors > errors_before {
             self.config.wrong_files.push((source.name.clone(), self.diagnostics.len()));
@@ -169,8 +170,7 @@ impl<'w> Cx<'w> {
         self.diagnostics.len()
     }
 
-    /// Reorders the diagnostics: moves those from index `from` to the end of the list so that they start at
-    /// the earlier index `to`.
+    /// Takes all diagnostics from index `from` onwards and reinserts them at the earlier index `to`.
     pub(crate) fn move_diagnostics(&mut self, from: usize, to: usize) {
         let count = self.diagnostics.len().saturating_sub(from);
         if let Some(findings) = self.diagnostics.get_mut(to..) {
@@ -233,8 +233,8 @@ impl<'w> Cx<'w> {
         self.report(Severity::Warning, args.span(index), message);
     }
 
-    /// Warns about a removed keyword and records an edit that replaces the first `count` words with
-    /// `head`.
+    /// Warns about a removed keyword. Also records the fix for `--modernise`: replace the line's first
+    /// `count` words with `head`.
     pub(crate) fn outdated(&mut self, args: &Args<'_>, count: usize, text: impl AsRef<str>, head: &str) {
         let tail = lex::line(args.rest(count));
         self.outdated_line(args, text, format!("{head} {tail}").trim_end());
@@ -282,8 +282,8 @@ impl<'w> Cx<'w> {
         }
     }
 
-    /// Records the proxy that starts on the current line. Duplicate detection only needs the first
-    /// proxy of each name and kind.
+    /// Records the proxy that starts on the current line, so that duplicates can be detected. Does nothing if
+    /// a proxy with the same name and kind is already recorded.
     pub(crate) fn declare(&mut self, kind: ProxyKind, name: &str) {
         let known = self.proxies.entry(name.to_owned()).or_default();
         if known.iter().all(|(other, _)| *other != kind) {
@@ -301,8 +301,8 @@ impl<'w> Cx<'w> {
         self.too_many_for(args, 1, last)
     }
 
-    /// Reports an error and returns true if the line has words after index `last`. The message
-    /// quotes the first `named` words as the keyword.
+    /// Reports an error and returns true if the line has words after index `last`. `named` is the number of
+    /// words in the keyword, e.g. 2 for `timeout client`; the error quotes them.
     pub(crate) fn too_many_for(&mut self, args: &Args<'_>, named: usize, last: usize) -> bool {
         if !args.has(last + 1) {
             return false;
@@ -359,8 +359,8 @@ impl<'w> Cx<'w> {
         self.world.read(&self.config.global.default_directory(&self.place).join(path))
     }
 
-    /// Records the base directory for relative paths from the current line onwards, as selected by the last
-    /// `default-path` line.
+    /// Applies the last `default-path` setting: records the directory against which relative paths are
+    /// resolved from the current line onwards.
     pub(crate) fn apply_default_path(&mut self) {
         let Some((mode, origin)) = &self.default_path else { return };
         let of_file = std::path::Path::new(&*self.place.file).parent().unwrap_or("".as_ref());

@@ -9,13 +9,16 @@ use crate::model::{Arg, Place};
 #[derive(Clone, Debug)]
 pub(crate) struct Reference {
     pub(crate) param: Param,
-    /// Name of the referenced object; empty for an implicit reference to the current proxy.
+    /// Name of the backend, server or other object. Empty if the argument was omitted and defaults to the
+    /// current proxy.
     pub(crate) name: String,
     pub(crate) index: usize,
     pub(crate) keyword: &'static str,
-    /// For a converter argument, the fetch that starts the expression; `None` for a fetch argument.
+    /// If the argument belongs to a converter: the name of the expression's fetch, e.g. `src` in
+    /// `src,in_table(t)`. `None` if the argument belongs to the fetch itself.
     pub(crate) fetch: Option<&'static str>,
-    /// Context of the expression for error messages, e.g. `log-format string`; empty for an ACL.
+    /// Words that error messages use for where the expression appears, e.g. `log-format string`. Empty for an
+    /// ACL.
     pub(crate) expression_context: &'static str,
     /// Name of the proxy or `defaults` section that contains the reference.
     pub(crate) proxy: String,
@@ -23,8 +26,8 @@ pub(crate) struct Reference {
     pub(crate) place: Place,
 }
 
-/// Returns the phrase by which HAProxy's error messages locate an expression on this line, e.g. `log-format
-/// string`. Empty where HAProxy reports the expression as part of an ACL.
+/// Returns the words that HAProxy's error messages use for where an expression appears, e.g.
+/// `log-format string`. Returns an empty string if HAProxy words the error as it does for an ACL.
 pub(crate) fn expression_context(keyword: &str, args: &Args<'_>) -> &'static str {
     let words = keyword.split(' ').count();
     let action = args.get(words);
@@ -55,8 +58,8 @@ pub(crate) fn expression_context(keyword: &str, args: &Args<'_>) -> &'static str
     }
 }
 
-/// Records the arguments of a call that name other objects. For a converter, `fetch` is the fetch
-/// that starts the expression.
+/// Records the backends, servers and other objects named in the arguments of a fetch or converter, so that
+/// they can be checked later. For a converter, `fetch` is the name of the expression's fetch.
 pub(crate) fn record(
     cx: &mut Cx<'_>,
     expression_context: &'static str,
@@ -69,8 +72,9 @@ pub(crate) fn record(
         expression_context.starts_with("http-re") || expression_context.starts_with("tcp-re")
     };
     let in_defaults = !cx.defaults.is_empty();
-    // Outside a proxy, only record references in the rules of a named `defaults` section. Other `defaults`
-    // settings are resolved in the inheriting proxy, and `global` has no proxy to resolve against.
+    // Outside a proxy, record only the references in rules of a named `defaults` section. Other `defaults`
+    // settings are checked in each proxy that inherits them. References in `global` belong to no proxy, so
+    // they are not checked.
     if cx.proxy.is_empty() && !(in_defaults && is_rule(cx.expression_context)) {
         return;
     }

@@ -1,31 +1,33 @@
-//! Ordering of deferred proxy diagnostics, so that they appear in the same order as in HAProxy.
+//! Some problems in a proxy are found while parsing, but reported only after all lines are read. This module
+//! orders those reports as HAProxy does.
 
-/// Phase of the per-proxy checks in which a diagnostic deferred during parsing is reported.
+/// Kind of a postponed warning or error. It determines when the message is printed, relative to the proxy's
+/// other messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ReportPhase {
-    /// Phase that reports a log option that is incompatible with the proxy's mode.
+    /// A log option does not suit the proxy's mode, e.g. `option httplog` in TCP mode.
     LogOption,
-    /// Phase that reports an invalid `log-format`.
+    /// The `log-format` string is invalid.
     LogFormat,
-    /// Phase that reports an invalid `log-format-sd`.
+    /// The `log-format-sd` string is invalid.
     LogFormatSd,
-    /// Phase that reports an invalid `unique-id-format`.
+    /// The `unique-id-format` string is invalid.
     UniqueId,
-    /// Phase that reports an invalid `error-log-format`.
+    /// The `error-log-format` string is invalid.
     ErrorLogFormat,
-    /// Phase that reports `http-check` rules without `option httpchk`.
+    /// The proxy has `http-check` rules but no `option httpchk`.
     HttpCheck,
-    /// Phase that reports `tcp-check` rules without `option tcp-check`.
+    /// The proxy has `tcp-check` rules but no `option tcp-check`.
     TcpCheck,
-    /// Phase that reports duplicate server names.
+    /// Two servers have the same name.
     Servers,
-    /// Phase that reports a TLS server without a CA to verify its certificate.
+    /// A TLS server has no CA to verify its certificate against.
     Certificates,
-    /// Phase that reports an invalid expression in `option forwarded`.
+    /// An expression in `option forwarded` is invalid.
     Forwarded,
 }
 
-/// A proxy's format strings, in the order in which HAProxy parses them after reading all lines.
+/// Proxy keywords that take a format string, in the order in which HAProxy reports their errors.
 pub(crate) const FORMATS: [(&str, ReportPhase); 4] = [
     ("log-format", ReportPhase::LogFormat),
     ("log-format-sd", ReportPhase::LogFormatSd),

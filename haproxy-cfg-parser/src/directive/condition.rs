@@ -99,8 +99,8 @@ fn all(input: &str, depth: usize) -> Parsed<'_, Tree<'_>> {
     Ok((rest, Tree::All(terms)))
 }
 
-/// Returns the text after a binary operator. If there is none, fails at the position of the
-/// operator.
+/// Returns `after`, the text that follows `&&` or `||`. If it is blank, fails with an error that points at
+/// the operator.
 fn right_side<'a>(
     operator: &'a str,
     after: &'a str,
@@ -195,7 +195,7 @@ impl Tree<'_> {
 }
 
 fn call(name: &str, args: &[&str], closed: bool, context: &EvalContext<'_>) -> Result<bool, ConditionError> {
-    // Error offsets are relative to the first occurrence of the predicate name.
+    // Errors point into the predicate call. Find the call by searching for the first occurrence of its name.
     let at = context.text.find(name).unwrap_or(0);
     let wanted = match name {
         "fips_mode" => 0,
@@ -220,8 +220,8 @@ fn call(name: &str, args: &[&str], closed: bool, context: &EvalContext<'_>) -> R
         let inside = |index: usize| {
             format!("in argument {index} of predicate '{name}' used in conditional expression")
         };
-        // For a wrong argument count, the error position is the closing parenthesis (too few arguments) or
-        // the comma before the first extra one (too many).
+        // With too few arguments, the error points at the closing parenthesis. With too many, it points at
+        // the comma before the first extra argument.
         let length = |count: usize| args.iter().take(count).map(|arg| arg.len() + 1).sum::<usize>();
         let (reason, length) = if given < wanted {
             let text =

@@ -8,8 +8,8 @@ use crate::model::{AclTest, Class};
 use crate::raw;
 use crate::value;
 
-/// Parses the `fetch flags patterns` part of an `acl` line or anonymous `{ }` ACL. Also returns the
-/// mask of stages in which the fetch is available.
+/// Parses the fetch, flags and patterns of an ACL, e.g. `path_beg -i /api`. Also returns a bit mask of the
+/// processing stages in which the fetch is available.
 pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(AclTest, u32), String> {
     let Some((text, rest)) = words.split_first() else {
         return Err("missing fetch method in ACL expression ''".into());
@@ -26,8 +26,8 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
             error => format!("{} in ACL expression '{text}'", error.into_text()),
         }
     })?;
-    // The implicit match method of a keyword such as `path_beg` only applies without converters;
-    // otherwise the output type selects the method.
+    // A keyword such as `path_beg` implies a match method (`beg`). If converters follow the keyword, that
+    // method is ignored and their output type selects the method instead.
     let matcher = keyword.and_then(|row| row.1).filter(|_| typed.expr.converters.is_empty());
     let mut test = AclTest {
         expr: typed.expr,

@@ -1,12 +1,14 @@
-//! Parses fetch and converter arguments: second-level quoting and escaping, then conversion to the
-//! expected types.
+//! Parses the arguments of a fetch or converter, such as `(host,1)` in `req.hdr(host,1)`. Removes quotes and
+//! escapes, then converts each argument to its expected type.
 
 use crate::language::{Param, Signature};
 use crate::model::{Arg, VarName};
 
-/// Splits a leading `(a,b)` off `text` and returns the unquoted arguments and the remaining text.
-/// The arguments are `None` if `text` does not start with a parenthesis. If the closing parenthesis
-/// is missing, the error holds the arguments read so far.
+/// Parses an argument list such as `(a,b)` at the start of `text`. Returns the unquoted arguments, or `None`
+/// if there is no list, and the rest of `text`.
+///
+/// # Errors
+/// Fails if the closing parenthesis is missing. The error holds the arguments read so far.
 pub(super) fn split(text: &str) -> Result<(Option<Vec<String>>, &str), Vec<String>> {
     let Some(inside) = text.strip_prefix('(') else { return Ok((None, text)) };
     let mut args = Vec::new();
@@ -112,8 +114,7 @@ fn parse_arg(param: Param, text: &str, index: usize) -> Result<Arg, String> {
             }
             Arg::Str(text.into())
         }
-        // The caller, `typed`, parses arguments that are variable names; the other kinds here are plain
-        // strings.
+        // These arguments stay plain strings. Variable names have already been handled by the caller.
         Param::Variable
         | Param::NumberOrVariable
         | Param::Str

@@ -5,8 +5,8 @@ use crate::context::{Acls, Cx, KnownAcl};
 use crate::language::reach::Stage;
 use crate::model::{Condition, Term, Test};
 
-/// Parses a condition, starting at its `if` or `unless` word. Warns about ACLs that can never match
-/// in `stages`, the stages in which the rule is evaluated.
+/// Parses a rule's condition, starting at `if` or `unless`. `stages` are the processing stages in which the
+/// rule runs. Warns about ACLs that can never match there.
 pub(crate) fn condition(
     cx: &mut Cx<'_>,
     acls: &Acls,
@@ -19,8 +19,8 @@ pub(crate) fn condition(
     let mut index = 0;
     let mask = stages.iter().fold(0, |mask, stage| mask | stage.bit());
     let place = stages.first().map_or("", |stage| stage.name());
-    // For `tcp-*` rules, the warning about an ACL that can never match also names the rule set, which is
-    // extracted here from the stage's name.
+    // Extract the rule set, e.g. `tcp-request content` from "frontend tcp-request content rule". For `tcp-*`
+    // rules, the "will never match" warning includes it.
     let ruleset =
         place.find("tcp-").and_then(|at| place.get(at..)).and_then(|name| name.strip_suffix(" rule"));
     let within = ruleset.map(|name| format!(" in '{name}'")).unwrap_or_default();

@@ -119,8 +119,9 @@ fn flush(literal: &mut String, parts: &mut Vec<FormatPart>, site: ExprContext) {
     }
 }
 
-/// Splits a custom item name, `name)` or `name:type)`, off `inside`. `text` is the whole format
-/// string, for error messages.
+/// Parses the custom name in `%(name)` or `%(name:type)`. `inside` starts after the opening parenthesis.
+/// Returns the name and the text after the closing one. `text` is the whole format string, for error
+/// messages.
 fn split_custom_name<'a>(inside: &'a str, text: &str) -> Result<(&'a str, &'a str), String> {
     let part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let end = inside.find(|c| !part(c)).unwrap_or(inside.len());
@@ -145,7 +146,7 @@ fn split_custom_name<'a>(inside: &'a str, text: &str) -> Result<(&'a str, &'a st
     }
 }
 
-/// Parses a flag list such as `+Q,-E` into `flags` and returns the entries that are not flags.
+/// Parses a list such as `+Q,-E` into `flags`. Returns the entries that start with neither `+` nor `-`.
 fn read_flags(words: &str, flags: &mut FormatFlags) -> Option<String> {
     let mut others = Vec::new();
     for word in words.split(',') {

@@ -11,11 +11,11 @@ pub(crate) use condition::condition;
 pub(crate) use format::log_format;
 pub(crate) use sample::{ExprError, SET_VAR_CONDITIONS, sample, source_name};
 
-/// Context in which an expression is used: the stages that evaluate it, and how spaces are treated.
+/// Parsing options for an expression or log format, which depend on the directive that contains it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExprContext {
-    /// Bit mask of [`crate::language::reach::Stage`]; the fetch must be available in at least one
-    /// of these stages.
+    /// Processing stages in which the expression is evaluated, one bit per [`crate::language::reach::Stage`].
+    /// Its fetch must be available in at least one of them.
     pub(crate) stages: u32,
     /// Whether consecutive spaces in a format string collapse into one.
     pub(crate) merge_blanks: bool,

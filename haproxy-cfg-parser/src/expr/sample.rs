@@ -26,7 +26,7 @@ pub(crate) enum ExprError {
 }
 
 impl ExprError {
-    /// Returns the error message used for rules. ACLs word some of these errors differently.
+    /// Returns the error message. The ACL parser uses its own wording for some of these errors.
     pub(crate) fn into_text(self) -> String {
         match self {
             Self::Missing => "missing fetch method".into(),
@@ -38,7 +38,7 @@ impl ExprError {
     }
 }
 
-/// A parsed expression with its output type and the mask of stages in which its fetch is available.
+/// A parsed sample expression, with its output type and the processing stages in which it can be evaluated.
 #[derive(Clone, Debug)]
 pub(crate) struct TypedExpr {
     pub(crate) expr: Expr,
@@ -60,9 +60,10 @@ pub(crate) fn sample(cx: &mut Cx<'_>, text: &str) -> Result<TypedExpr, ExprError
     sample_with_alias(cx, text, None, setting)
 }
 
-/// Parses a sample expression. `setting` describes where the expression appears, for error messages (see
-/// [`references::expression_context`]). If `alias` is set, that fetch is used instead of the one named in
-/// `text`.
+/// Parses a sample expression. If `alias` is set, it replaces the fetch name in `text`: for example, the ACL
+/// keyword `path_beg` uses the fetch `path`.
+///
+/// `setting` tells error messages where the expression appears; see [`references::expression_context`].
 pub(super) fn sample_with_alias(
     cx: &mut Cx<'_>,
     text: &str,
@@ -141,8 +142,7 @@ fn converters(
         variable_conditions(&call).map_err(ExprError::Converter)?;
         map_file(cx, &call).map_err(ExprError::Converter)?;
         expr.converters.push(call);
-        // Track the sample's type along the converter chain. `debug` leaves the type unchanged; it is the
-        // only converter known to do so.
+        // The converter's output type is the next converter's input type. `debug` keeps the previous type.
         if row.name != "debug" {
             current = row.output;
         }
@@ -229,8 +229,8 @@ fn call<'t>(name: &'static str, signature: &str, text: &'t str) -> Result<(Call,
     Ok((Call { name, args }, rest))
 }
 
-/// Returns an error if the fetch is available in none of the processing stages in which the expression is
-/// evaluated (`site`).
+/// Checks that the expression's fetch is available in at least one of the processing stages in `site`. For
+/// example, a response header is not available in an `http-request` rule.
 pub(crate) fn check_availability(typed: &TypedExpr, site: ExprContext) -> Result<(), String> {
     if typed.reach & site.stages != 0 {
         return Ok(());
@@ -242,8 +242,8 @@ pub(crate) fn check_availability(typed: &TypedExpr, site: ExprContext) -> Result
     ))
 }
 
-/// Returns HAProxy's name for the data source that a fetch requires, given the bit mask of processing
-/// stages in which the fetch is available.
+/// Returns what a fetch needs, e.g. "HTTP request headers", for error messages. `reach` is the bit mask of
+/// the processing stages in which the fetch is available.
 pub(crate) fn source_name(reach: u32) -> &'static str {
     use crate::language::reach::*;
     match reach {

@@ -1,7 +1,7 @@
 //! ACL keywords, match methods, flags and predefined ACLs (manual 7.1.3).
 
-/// ACL keywords as `(keyword, fetch, match method)`. Without a match method, the fetch's output
-/// type selects one.
+/// ACL keywords as `(keyword, fetch, match method)`. For example, `base_beg` means `base -m beg`. If the
+/// method is `None`, the default method for the fetch's output type applies.
 pub const KEYWORDS: &[(&str, &str, Option<&str>)] = &[
     ("base", "base", Some("str")),
     ("base_beg", "base", Some("beg")),

@@ -1,6 +1,6 @@
 //! Names of the TLS key exchange groups in OpenSSL 3.5 and earlier.
 
-/// Group names, matched case-insensitively.
+/// Names of TLS key exchange groups, matched case-insensitively.
 #[rustfmt::skip]
 const GROUPS: &[&str] = &[
     "X25519", "X448",

@@ -80,10 +80,10 @@ impl Type {
 pub struct Row {
     /// Kind of language element.
     pub class: Class,
-    /// Section in which a keyword is valid (`proxy` covers `defaults`, `frontend`, `backend` and
-    /// `listen`). Empty for other classes.
+    /// Configuration section in which the keyword is valid. `proxy` stands for `defaults`, `frontend`,
+    /// `backend` and `listen`. Empty for fetches, converters and anything else that is not a keyword.
     pub section: &'static str,
-    /// The canonical name, as in [`crate::model::Use`].
+    /// Canonical name of the keyword, fetch or other element. [`crate::model::Use`] records the same name.
     pub name: &'static str,
     /// One-line description.
     pub doc: &'static str,

@@ -1,6 +1,9 @@
-//! Availability of sample fetches: one bit per processing stage, in the column order of `-dKsmp`.
+//! Where each sample fetch can be used. For example, `req.hdr` works in `http-request` rules but not in
+//! `tcp-request connection` rules.
+//!
+//! Each such place is a [`Stage`]. A set of stages is a bit mask, in the column order of `haproxy -dKsmp`.
 
-/// A processing stage in which a sample can be fetched.
+/// A point in request processing where samples are fetched, such as a frontend's `http-request` rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 #[allow(missing_docs)]
@@ -77,35 +80,30 @@ const fn columns(text: &str) -> u32 {
     mask
 }
 
-/// Bitmask of the processing stages in which constants and values fixed at start-up are available.
+/// Constants and values fixed at start-up can be fetched in every processing stage.
 pub const CONSTANT: u32 = columns("YYYYYYYYYYYYYYYYYYYYYY");
-/// Bitmask of the processing stages in which fetches that only need the process's run-time state are
-/// available.
+/// Process-wide values can be fetched in every processing stage except configuration parsing.
 pub const ALWAYS: u32 = columns("YYYYYYYYYYYYYYYYYYYY.Y");
-/// Bitmask of the processing stages in which fetches that need the client connection are available.
+/// Processing stages in which a fetch can read the client connection.
 pub const CONNECTION: u32 = columns("YYYYYYYYYYYYYYYYYYYY..");
-/// Bitmask of the processing stages in which fetches that need the client session are available. The
-/// session starts after the TLS handshake.
+/// Processing stages in which a fetch can read the client's TLS session: from the end of the handshake
+/// through logging.
 pub const CONNECTION_TLS: u32 = columns(".YYYYYYYYYYYYYYYYYY...");
-/// Bitmask of the processing stages in which fetches that need the frontend are available.
+/// Processing stages in which a fetch can read information about the frontend.
 pub const FRONTEND: u32 = columns("YYYYYYYYYYYYYYYYYYY...");
-/// Bitmask of the processing stages in which the request has not been forwarded yet, for fetches that read
-/// it.
+/// Processing stages in which a fetch can read the request. They end when it is forwarded to the server.
 pub const REQUEST: u32 = columns("..YYYYYYYYY...........");
-/// Bitmask of the processing stages in which fetches that need a request or response buffer are available.
+/// Processing stages in which a fetch can read the request buffer or the response buffer.
 pub const BUFFER: u32 = columns("..YYYYYYYYYYYYYYYY.Y..");
-/// Bitmask of the processing stages in which fetches that need a transaction are available: from the
-/// request headers until logging.
+/// Processing stages in which a fetch can read the transaction: from the request headers through logging.
 pub const TRANSACTION: u32 = columns("..YYYYYYYYYYYYYYYYY...");
-/// Bitmask of the processing stages in which fetches that need the backend are available.
+/// Processing stages in which a fetch can read information about the selected backend.
 pub const BACKEND: u32 = columns("......YYYYYYYYYYYYYY..");
-/// Bitmask of the processing stages from server selection until logging, for fetches that are available
-/// only then.
+/// Processing stages from server selection through logging. Fetches such as `bytes_out` work only in these.
 pub const FORWARDED: u32 = columns(".........YYYYYYYYYY...");
-/// Bitmask of the processing stages in which fetches that need the selected server are available.
+/// Processing stages in which a fetch can read information about the selected server.
 pub const SERVER: u32 = columns("..........YYYYYYYYYY..");
-/// Bitmask of the processing stages in which fetches that need the server connection are available.
+/// Processing stages in which a fetch can read the server connection.
 pub const SERVER_SIDE: u32 = columns("...........YYYYYYYYY..");
-/// Bitmask of the processing stages in which the response has not been forwarded yet, for fetches that read
-/// it.
+/// Processing stages in which a fetch can read the response. They end when it is forwarded to the client.
 pub const RESPONSE: u32 = columns("...........YYYYYYY.Y..");

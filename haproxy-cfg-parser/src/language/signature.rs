@@ -1,4 +1,5 @@
-//! Signatures of fetches and converters, in the notation of `-dK`: `integer,string[,table]`.
+//! Parameter lists of fetches and converters, written as `haproxy -dK` prints them, e.g.
+//! `integer,string[,table]`.
 
 /// Type of one parameter of a fetch or converter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +61,7 @@ impl Param {
         }
     }
 
-    /// Returns true if the argument may be omitted, in which case it refers to the current proxy.
+    /// Returns true if an omitted argument of this type defaults to the current proxy.
     pub(crate) fn is_implied(self) -> bool {
         matches!(self, Self::Backend | Self::Frontend | Self::Table | Self::Userlist)
     }

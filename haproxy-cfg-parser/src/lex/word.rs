@@ -63,8 +63,8 @@ enum Piece<'a> {
     Variable { name: &'a str, spread: bool, default: Option<&'a str> },
 }
 
-/// Error type of the nom grammar: the `LexError` constructor, if any, and the length of the
-/// remaining input.
+/// Error type of the nom parsers. Holds the `LexError` variant to report, if known, and the number of input
+/// bytes left at the error.
 struct GrammarError(Option<fn(usize) -> LexError>, usize);
 
 impl ParseError<&str> for GrammarError {
@@ -95,15 +95,14 @@ pub(crate) struct Words<'a> {
     pub(crate) empty: Option<usize>,
 }
 
-/// Splits a line into words, expanding variables from `env`. An unquoted `#` or an empty word ends
-/// the line.
+/// Splits a line into words, expanding variables from `env`. An unquoted `#` or an empty word ends the line.
 ///
-/// A word that is empty because its last variable is unset is skipped instead, provided that
-/// another word follows.
+/// Exception: an empty word that ends in an unset variable is skipped. If `U` is unset, `a "$U" b` yields `a`
+/// and `b`.
 pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, LexError> {
     let mut words = Vec::new();
-    // Offset of the first empty word skipped since the last non-empty word. It is reported as ending the
-    // line if no non-empty word follows.
+    // Offset of the first skipped empty word, such as `"$UNSET"`. A later non-empty word clears it. If it is
+    // still set at the end of the line, it is returned in `Words::empty`.
     let mut open = None;
     let mut rest = line;
     loop {
@@ -190,7 +189,7 @@ fn double_quoted(input: &str) -> Parsed<'_, Vec<Piece<'_>>> {
     }
 }
 
-/// Parses a backslash escape. A backslash before any other character is literal.
+/// Parses a backslash escape such as `\n` or `\x41`. In an unknown escape, the backslash is kept as text.
 fn escape(input: &str) -> Parsed<'_, Piece<'_>> {
     let (rest, _) = tag("\\").parse(input)?;
     let mut chars = rest.chars();
@@ -242,8 +241,10 @@ fn variable(input: &str) -> Parsed<'_, Piece<'_>> {
     }
 }
 
-/// Expands the variables in `pieces` and appends the result to `words`. `[*]` splits the value at
-/// whitespace; leading or trailing whitespace yields an empty part.
+/// Joins `pieces` into a word, expanding variables, and appends it to `words`.
+///
+/// `${NAME[*]}` can yield several words, because its value is split at whitespace. Whitespace at either end
+/// of the value also counts as a separator, which can leave an empty word.
 fn resolve<'a>(pieces: Vec<Piece<'a>>, range: Range<u32>, env: &Environment, words: &mut Vec<Word<'a>>) {
     let span = (range.start, range.end);
     if let [Piece::Text(text)] = pieces[..] {
@@ -363,8 +364,7 @@ mod tests {
             (r#"a "${U-}" b"#, 1, Some(2)),
             (r#"a "${B[*]}" c"#, 1, Some(2)),
             (r#"a "<${B[*]}" c"#, 4, Some(2)),
-            // `U` is unset. An empty word that ends in an unset variable is skipped if a non-empty word
-            // follows.
+            // `U` is unset, so `"$U"` is empty. Such a word is skipped if a non-empty word follows.
             (r#"a "$U" b"#, 2, None),
             (r#"a "$U" "${U[*]}" b"#, 2, None),
             (r#""$U" a"#, 1, None),

@@ -6,10 +6,9 @@ use super::{Expr, Place};
 /// A `balance` line, which selects the load balancing algorithm (manual 4.2).
 #[derive(Clone, Debug)]
 pub struct Balance {
-    /// The algorithm's canonical name: `roundrobin`, `static-rr`, `leastconn`, `first`, `source`, `uri`, `url_param`, `hdr`, `random`, `rdp-cookie`, `hash`.
+    /// Canonical name of the algorithm without its arguments, e.g. `roundrobin` or `hdr`.
     pub algorithm: &'static str,
-    /// Arguments of the algorithm. For `hdr(Host)`, the header name comes first, then the remaining
-    /// words.
+    /// Arguments of the algorithm, e.g. `["Host", "use_domain_only"]` for `hdr(Host) use_domain_only`.
     pub args: Vec<String>,
     /// Sample expression of `balance hash EXPR`.
     pub expr: Option<Expr>,
@@ -77,7 +76,8 @@ pub enum CookieMode {
 pub enum HttpReuse {
     /// `never`: idle connections are not shared.
     Never,
-    /// `safe` (the default): only requests after a client's first one reuse connections.
+    /// `safe` (the default): a client's first request gets a new server connection. Its later requests may
+    /// reuse idle ones.
     #[default]
     Safe,
     /// `aggressive`: first requests may also use connections that have already been reused.

@@ -11,9 +11,10 @@ pub enum CheckKind {
     Connect,
     /// `option tcp-check`: run the `tcp-check` rules.
     Tcp,
-    /// `option httpchk`, with the request given on that line. `None` if the request was merged into
-    /// an `http-check send` rule, or if the option is inherited from `defaults` and the proxy has
-    /// its own rules.
+    /// `option httpchk`, with the request from that line. The request is `None` in two cases:
+    ///
+    /// - It was merged into an `http-check send` rule.
+    /// - The proxy inherits the option from `defaults` but has its own `http-check` rules.
     Http(Option<Box<CheckRequest>>),
     /// `option ssl-hello-chk`: send an SSLv3 ClientHello.
     SslHello,
@@ -74,8 +75,8 @@ pub enum CheckAction {
     Connect(Box<CheckConnect>),
     /// `send` or `send-binary`, with the bytes to send.
     Send(Vec<u8>),
-    /// `send-lf` or `send-binary-lf`. The flag is true if the format produces hexadecimal digits to
-    /// decode.
+    /// `send-lf` or `send-binary-lf`. The flag is true for `send-binary-lf`, whose text is hex-decoded before
+    /// it is sent.
     SendFormat(LogFormat, bool),
     /// `http-check send`: send an HTTP request.
     Request(Box<CheckRequest>),
@@ -276,14 +277,14 @@ pub enum Observe {
 /// State of a server before its first health check (manual 5.2 "init-state").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InitState {
-    /// Up until `fall` consecutive checks fail.
+    /// The server is initially up, and is marked down after `fall` consecutive failed checks.
     FullyUp,
-    /// Up until one check fails.
+    /// The server is initially up, and is marked down after one failed check.
     #[default]
     Up,
-    /// Down until one check passes.
+    /// The server is initially down, and is marked up after one successful check.
     Down,
-    /// Down until `rise` consecutive checks pass.
+    /// The server is initially down, and is marked up after `rise` consecutive successful checks.
     FullyDown,
 }
 

@@ -45,20 +45,19 @@ pub struct Cluster {
     pub shared_config: bool,
 }
 
-/// Settings of the `cluster` section that are kept outside [`Cluster`], because adding fields to that
-/// struct would break programs that construct it.
+/// Further settings of the `cluster` section. They are not in [`Cluster`], because new fields there would
+/// break programs that construct that struct.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterOptions {
-    /// `pair`: two-node mode, in which either node may hold the VIPs without a quorum while its peer is
-    /// unreachable.
+    /// `pair`: two-node mode. If one node is unreachable, the other may hold the VIPs without a quorum.
     pub pair: bool,
-    /// `tie-breaker`: in two-node (`pair`) mode, the host that a node must be able to ping to hold the VIPs
-    /// without its peer. Defaults to the gateway.
+    /// `tie-breaker`: host to ping when the two nodes of a `pair` cluster lose contact. A node may hold the
+    /// VIPs alone only if this host responds. Defaults to the gateway.
     pub tie_breaker: Option<IpAddr>,
-    /// `notify-verify`: command that periodically checks that the `notify` command took effect after a VIP
-    /// move, and the interval between runs.
+    /// `notify-verify`: a command and the interval between its runs. The command checks that the `notify`
+    /// script has really routed the VIPs to this node.
     pub verify: Option<(String, Duration)>,
 }
 
@@ -82,7 +81,7 @@ pub struct VirtualAddress {
     pub ip: IpAddr,
     /// Network prefix length; defaults to the full address length (32 or 128).
     pub prefix: u8,
-    /// Method by which the holder takes over the VIP.
+    /// How a node takes over the VIP: by adding it to an interface, or only by listening on it.
     pub holding: Holding,
     /// `with`: another VIP that always has the same holder as this one.
     pub with: Option<IpAddr>,
@@ -102,11 +101,11 @@ pub struct AddressGroup<'a> {
 }
 
 impl Cluster {
-    /// Returns the groups of VIPs that share a holder, in configuration order.
+    /// Groups the VIPs that are always held by the same node. The groups are in configuration order.
     ///
-    /// Without `spread`, all VIPs form one group. With `spread`, groups that have no `prefer`
-    /// setting are assigned preferred nodes in rotation, so that they are distributed over the
-    /// nodes.
+    /// Without `spread`, all VIPs form one group. With `spread`, the groups are distributed over the nodes:
+    /// by default the first group prefers the first node, the second group the second node, and so on.
+    /// `prefer` overrides this default.
     pub fn groups(&self) -> Vec<AddressGroup<'_>> {
         if !self.spread {
             let all = AddressGroup {
@@ -138,8 +137,8 @@ impl Cluster {
 /// Method by which a node takes over a [`VirtualAddress`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holding {
-    /// `interface NAME`: add the VIP to this network interface and announce it there. The VIP is fenced
-    /// when its lease expires.
+    /// `interface NAME`: add the VIP to this network interface and announce it there. When the node's lease
+    /// on the VIP expires, the node is fenced so that it cannot serve the VIP.
     Interface(String),
     /// `bind-only`: only listen on the VIP, without configuring any interface.
     BindOnly,
@@ -166,8 +165,8 @@ pub enum Guard {
     /// cannot be installed, the node holds no VIP.
     #[default]
     Kernel,
-    /// No nftables rule is used: the VIP is only removed when its kernel address lifetime expires, up to
-    /// 1.6 s after the lease. For kernels that lack the required nftables features.
+    /// For kernels that lack the required nftables features. No rule blocks the VIP when its lease expires.
+    /// Instead, the kernel removes the address up to 1.6 s later, when the address lifetime ends.
     Weak,
 }
 

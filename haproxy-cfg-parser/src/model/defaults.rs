@@ -9,7 +9,7 @@ pub struct NamedDefaults {
     pub name: String,
     /// Location of the section header.
     pub place: Place,
-    /// Settings of the section, stored as a proxy.
+    /// Settings of the `defaults` section. They are the same as a proxy's, so the `Proxy` type is reused.
     pub(crate) base: Box<Proxy>,
     /// Whether any frontend inherits from this section.
     pub(crate) frontend: bool,

@@ -61,8 +61,8 @@ async fn acknowledged_commits_survive_sigkill() {
             assert!(found.contains(&(id * 2)) && found.contains(&(id * 2 + 1)), "{id} is lost");
         }
         assert!(found.iter().all(|half| found.contains(&(half ^ 1))), "half a transaction");
-        // A kill can leave a commit durable but unacknowledged: at most one per writer in each round. Each
-        // commit inserts two rows.
+        // The server may be killed after a commit but before acknowledging it. That can happen once per
+        // writer in each round. `found` has two rows per commit.
         assert!(found.len() / 2 <= acknowledged.len() + (round + 1) * WRITERS);
     }
 }

@@ -1,5 +1,5 @@
-//! Black-box tests of the database binary with a driver, `psql`, HAProxy's health check and
-//! signals.
+//! Black-box tests of the database binary. They connect with a Rust driver, `psql` and HAProxy's health
+//! check, and they send signals to the process.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod backup;

@@ -46,8 +46,8 @@ async fn messages_up_to_sync_are_one_transaction() {
     let client = database.connect().await;
     client.batch_execute("CREATE TABLE n (a BIGINT PRIMARY KEY)").await.unwrap();
     let mut raw = RawClient::connect(database.addr).await;
-    // Message types: `1` `ParseComplete`, `2` `BindComplete`, `C` `CommandComplete`, `E`
-    // `ErrorResponse`, `Z` `ReadyForQuery` followed by its status.
+    // Each character is one response: `1` is `ParseComplete`, `2` is `BindComplete`, `C` is `CommandComplete`
+    // and `E` is `ErrorResponse`. `Z` is `ReadyForQuery`, followed by the transaction status.
     assert_eq!(raw.run(&["INSERT INTO n VALUES (1)", "INSERT INTO n VALUES (2)"]).await, "12C12CZI");
     assert_eq!(raw.run(&["INSERT INTO n VALUES (3)", "INSERT INTO n VALUES (1)"]).await, "12C12EZI");
     assert_eq!(
@@ -63,7 +63,7 @@ async fn messages_up_to_sync_are_one_transaction() {
     assert_eq!(client.query("SELECT a FROM n", &[]).await.unwrap().len(), 2);
 }
 
-/// A client that sends exact message sequences, which drivers do not allow.
+/// A low-level client. Unlike a driver, it lets a test choose exactly which protocol messages are sent.
 struct RawClient(TcpStream);
 
 impl RawClient {

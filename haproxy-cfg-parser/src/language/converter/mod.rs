@@ -19,7 +19,7 @@ use std::sync::LazyLock;
 pub struct Converter {
     /// Name of the converter, e.g. `lower`.
     pub name: &'static str,
-    /// Argument signature, in the notation of `-dKcnv`.
+    /// Argument types as `haproxy -dKcnv` prints them, e.g. `regex,string[,string]`. Brackets mean optional.
     pub args: &'static str,
     /// Type of the input sample.
     pub input: Type,

@@ -17,11 +17,11 @@ use std::sync::LazyLock;
 pub struct Fetch {
     /// Name of the fetch, e.g. `req.hdr`.
     pub name: &'static str,
-    /// Argument signature, in the notation of `-dKsmp`.
+    /// Argument types as `haproxy -dKsmp` prints them, e.g. `[string,integer]`. Brackets mean optional.
     pub args: &'static str,
     /// Type of the sample that the fetch returns.
     pub output: Type,
-    /// Stages in which the fetch is available, as a bit mask of [`super::reach::Stage`].
+    /// Where the fetch can be used, e.g. in `http-request` rules. One bit per [`super::reach::Stage`].
     pub reach: u32,
     /// One-line description.
     pub doc: &'static str,
