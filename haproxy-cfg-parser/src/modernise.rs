@@ -10,8 +10,8 @@ use std::collections::HashMap;
 
 /// Rewrites removed keywords that have an exact modern equivalent.
 ///
-/// Returns the rewritten sources and the diagnostics for the original ones: a warning shows each
-/// replacement line, and an error marks each line that has no exact equivalent.
+/// Returns the rewritten files and diagnostics that refer to the original files. Each rewritten line gets a
+/// warning that shows its replacement. Each line without an exact equivalent gets an error.
 pub fn modernise(sources: &[Source], world: &dyn World) -> (Vec<Source>, Vec<Diagnostic>) {
     let (diagnostics, edits) = parse_with_edits(sources, world);
     let mut of_line: HashMap<&Place, Vec<&Edit>> = HashMap::new();
@@ -26,7 +26,7 @@ pub fn modernise(sources: &[Source], world: &dyn World) -> (Vec<Source>, Vec<Dia
     (written, diagnostics)
 }
 
-/// Returns copies of `sources` in which each line is replaced by the output of `write`. Line
+/// Returns rewritten copies of `sources`. `write` is called for each line and produces its replacement. Line
 /// endings are preserved.
 pub(crate) fn rewrite(sources: &[Source], write: impl Fn(&Place, &[u8], &mut Vec<u8>)) -> Vec<Source> {
     let one = |source: &Source| {

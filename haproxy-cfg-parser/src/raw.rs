@@ -1,13 +1,14 @@
 //! Lossless encoding of arbitrary bytes as UTF-8 strings.
 //!
-//! A configuration may contain any byte, but the parser works on strings. Each byte that is not
-//! part of valid UTF-8 is escaped as one of the last 128 code points of the last private use plane:
-//! U+10FF80 for 0x80, and so on. If the input itself contains such a code point, its bytes are
-//! escaped too, so every byte sequence has exactly one encoding and decodes to the original.
+//! A configuration may contain any byte, but the parser works on strings. Each byte that is not valid UTF-8
+//! is therefore replaced by a private-use character: 0x80 by U+10FF80, and so on up to 0xFF by U+10FFFF. If
+//! the input already contains one of these characters, its four bytes are replaced in the same way. Every
+//! input thus has exactly one encoding, which decodes to the original bytes.
 
 use std::borrow::Cow;
 
-/// Escape code point for byte 0x80. Byte 0xFF maps to U+10FFFF, the highest code point.
+/// The private-use code point that stands for the invalid byte 0x80. Higher bytes follow in order, up to
+/// U+10FFFF for 0xFF.
 const ESCAPE_BASE: u32 = 0x10_FF80;
 
 fn escape_byte(byte: u8) -> char {
@@ -68,8 +69,8 @@ pub fn shown(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns true if `text` contains an escaped byte. As a fast path, first checks for 0xF4, the
-/// leading byte of every escape code point.
+/// Returns true if `text` contains a character that stands for a raw byte. In UTF-8 all such characters start
+/// with 0xF4, so a quick search for that byte rules out most strings.
 fn has_escapes(text: &str) -> bool {
     text.as_bytes().contains(&0xF4) && text.chars().any(|c| byte(c).is_some())
 }
@@ -85,7 +86,7 @@ mod tests {
         assert_eq!(text(b"a\xE0b").chars().count(), 3);
         assert_eq!(text("h\u{e9}".as_bytes()), "h\u{e9}");
         assert_eq!(shown(&text(b"a\xE0b")), "a\u{FFFD}b");
-        // Input that already contains one of the code points used to represent non-UTF-8 bytes must
+        // U+10FF80 normally stands for the invalid byte 0x80. Input that really contains U+10FF80 must
         // round-trip too.
         let own = "x\u{10FF80}y";
         assert_ne!(text(own.as_bytes()), own);

@@ -53,8 +53,7 @@ fn with_carets<'a>(diagnostic: &Diagnostic, line: impl Fn(&Place) -> Option<&'a 
         Severity::Warning => "warning",
         Severity::Alert => "error",
     };
-    // Keep only the first line: further lines may hold the lexer's excerpt of the source line,
-    // which is also printed below.
+    // Keep only the message's first line. The rest may quote the source line, which is printed below anyway.
     let first = diagnostic.message.lines().next().unwrap_or_default();
     let mut text = format!("{kind}: {}", raw::shown(strip_location(first, diagnostic)));
     if let Some(place) = &diagnostic.place {

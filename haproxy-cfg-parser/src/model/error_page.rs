@@ -29,7 +29,7 @@ pub enum ErrorPage {
     Section {
         /// Name of the `http-errors` section.
         name: String,
-        /// Status codes to import; empty imports all.
+        /// Status codes whose pages are imported. If the list is empty, all pages are imported.
         statuses: Vec<u16>,
         /// Location of the `errorfiles` line.
         place: Place,

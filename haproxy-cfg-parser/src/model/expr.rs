@@ -18,10 +18,11 @@ pub struct Expr {
 /// A call to a sample fetch or converter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Canonical name from the fetch or converter table. Direction-dependent names are not
-    /// rewritten: `hdr` in a request rule stays `hdr`.
+    /// Canonical name of the fetch or converter. `hdr` stays `hdr`: it is not resolved to `req.hdr` or
+    /// `res.hdr`.
     pub name: &'static str,
-    /// Arguments, typed according to the signature. Trailing optional arguments may be omitted.
+    /// Arguments, parsed into the types that the fetch or converter expects. Trailing optional arguments may
+    /// be missing.
     pub args: Vec<Arg>,
 }
 
@@ -44,7 +45,7 @@ pub enum Arg {
     Var(VarName),
     /// A regular expression and whether it ignores case.
     Regex(String, bool),
-    /// An omitted argument that is followed by another one.
+    /// An argument left empty, like the second one in `f(1,,3)`.
     Absent,
 }
 
@@ -72,8 +73,8 @@ pub enum Scope {
     Res,
     /// `check`: lives during one health check.
     Check,
-    /// `psess`, `ptxn`, `preq` or `pres`: belongs to the parent stream of an internally generated
-    /// request. Client requests have no parent stream.
+    /// `psess`, `ptxn`, `preq` or `pres`: a variable of the parent stream. Only internally generated requests
+    /// have a parent stream.
     Parent,
 }
 
@@ -136,8 +137,7 @@ pub struct Term {
 /// An ACL used in a condition: named, predefined or anonymous.
 #[derive(Clone, Debug)]
 pub enum Test {
-    /// Name of an ACL declared in the section or, failing that, of a predefined ACL (`TRUE`,
-    /// `METH_GET`, ...).
+    /// Name of an ACL. The section's own ACLs take precedence over predefined ones such as `METH_GET`.
     Named(String),
     /// An anonymous ACL: `{ fetch flags patterns }`.
     Anonymous(AclTest),
@@ -178,7 +178,7 @@ pub struct AclTest {
 /// A log-format string (manual 8.2.6).
 #[derive(Clone, Debug, Default)]
 pub struct LogFormat {
-    /// Parts in order. Literal text is already unescaped, including `%%`.
+    /// Parts of the format, in order. Literal text is already unescaped, e.g. `%%` has become `%`.
     pub parts: Vec<FormatPart>,
     /// Source text of the format.
     pub text: String,
@@ -189,25 +189,26 @@ pub struct LogFormat {
 pub enum FormatPart {
     /// Literal text.
     Text(String),
-    /// An alias with its flags, e.g. `%ci` or `%{+Q}o`.
+    /// A log format alias with its flags, e.g. `%ci` or `%{+Q}r`.
     Alias {
         /// Name of the log format alias without `%`, e.g. `ci`.
         name: String,
         /// Log format flags, such as `+Q`, in effect for this item.
         flags: FormatFlags,
-        /// Custom name from `%(name)`, or else the arguments in braces that are not flags.
+        /// The item's custom name, e.g. `client` in `%(client)ci`. If it has no custom name, this holds any
+        /// words in `%{...}` that are not flags.
         arg: Option<String>,
     },
     /// A sample expression: `%[expr]`.
     Expr {
-        /// Expression inside the brackets.
+        /// The sample expression inside `%[...]`.
         expr: Expr,
         /// Log format flags, such as `+Q`, in effect for this item.
         flags: FormatFlags,
     },
 }
 
-/// Flags of a log-format item (`%{+Q,+X,+E}`), including those inherited from a preceding `%{..}o`.
+/// Flags of a log format item, e.g. `+Q` in `%{+Q}r`. They include the defaults set by an earlier `%o`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormatFlags {
     /// `+Q`: quote strings.
@@ -216,7 +217,7 @@ pub struct FormatFlags {
     pub hex: bool,
     /// `+E`: escape `"`, `\` and `]`, as RFC 5424 requires.
     pub escape: bool,
-    /// `+M`: mandatory output (`-` where empty).
+    /// `+M`: print `-` if the value is empty.
     pub mandatory: bool,
     /// `+json`: encode as JSON.
     pub json: bool,

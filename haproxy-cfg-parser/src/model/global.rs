@@ -26,7 +26,7 @@ pub struct Global {
     pub ulimit_n: Option<u64>,
     /// `fd-hard-limit`: upper bound on the automatically computed file descriptor limit.
     pub fd_hard_limit: Option<u64>,
-    /// `h1-case-adjust`: header names in the letter case in which they are sent.
+    /// `h1-case-adjust`: header names, spelled with the capitalisation to send, e.g. `Content-Length`.
     pub header_cases: Vec<String>,
     /// Path of `h1-case-adjust-file` and the location of that line.
     pub header_case_file: Option<(String, Place)>,
@@ -48,7 +48,7 @@ pub struct Global {
     pub logs: Vec<LogTarget>,
     /// `log-tag`: tag in the syslog header.
     pub log_tag: Option<String>,
-    /// `log-send-hostname`. `Some(None)` uses the system's host name.
+    /// `log-send-hostname`: host name to put in the syslog header. `Some(None)` selects the system's name.
     pub log_send_hostname: Option<Option<String>>,
     /// `hard-stop-after`: maximum duration of a soft stop.
     pub hard_stop_after: Option<Duration>,
@@ -76,7 +76,7 @@ pub struct Global {
     pub spread_checks: Option<u32>,
     /// `max-spread-checks`: maximum delay between the first and last initial health check.
     pub max_spread_checks: Option<Duration>,
-    /// `external-check`, if enabled. The value is true for `preserve-env`.
+    /// `external-check`: `Some` if external checks are allowed, and `Some(true)` with `preserve-env`.
     pub external_check: Option<bool>,
     /// `insecure-fork-wanted`: allow creating processes after start-up.
     pub insecure_fork: bool,
@@ -101,8 +101,8 @@ pub struct Global {
     /// Address families listed by `dns-accept-family`.
     #[doc(hidden)]
     pub dns_families: Vec<String>,
-    /// Base directories for relative paths, set by `default-path`, each with the location from which it
-    /// applies. Once `default-path` is set, every later file also gets an entry at its start.
+    /// Base directories for relative paths, as (first line affected, directory). Each `default-path` line
+    /// adds an entry. So does the start of every file that follows such a line.
     #[doc(hidden)]
     pub default_paths: Vec<(Place, std::path::PathBuf)>,
     /// The options of `unix-bind`, as pairs of name and value.
@@ -143,7 +143,8 @@ pub struct MasterWorker {
 /// A `cpu-map` line, which pins threads `first..=last` (numbered from 1) to `cpus`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CpuMap {
-    /// `auto:` prefix: pin each thread to one CPU, in order, instead of to the whole set.
+    /// `auto:` prefix: pin the first thread to the first CPU, the second to the second, and so on. Otherwise
+    /// each thread may run on any of the CPUs.
     pub auto: bool,
     /// First thread of the range, numbered from 1.
     pub first: u32,
@@ -208,7 +209,8 @@ pub struct LogTarget {
     pub max_len: Option<usize>,
     /// `format`: header format of the messages.
     pub format: Option<LogFraming>,
-    /// `sample`: ranges of message indices to send (starting at 1), and the sample size.
+    /// `sample RANGES:SIZE`, as (ranges, size). For example, `1-3:10` sends the first three of every ten
+    /// messages.
     pub sample: Option<(Vec<(u32, u32)>, u32)>,
     /// `profile`: name of the `log-profile` section that overrides the log format.
     pub profile: Option<String>,

@@ -54,8 +54,8 @@ pub use crate::source::Place;
 /// The parsed content of a set of configuration files.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// Files that contain errors, in order, as (file name, index just past the file's last diagnostic). The
-    /// index determines where the `Error(s) found` line for that file is printed.
+    /// Files that contain errors, in order, as (file name, count). The file's `Error(s) found` line is
+    /// printed after the first `count` diagnostics.
     pub wrong_files: Vec<(Arc<str>, usize)>,
     /// Settings of all `global` sections, merged.
     pub global: Global,
@@ -124,7 +124,7 @@ pub struct User {
     pub name: String,
     /// Password or password hash, as written in the configuration.
     pub password: String,
-    /// True for `insecure-password`: the password is in clear text; false for `password`: a crypt(3) hash.
+    /// True if the password is in clear text (`insecure-password`), false if it is a crypt(3) hash.
     pub insecure: bool,
     /// Groups listed on the `user` line.
     pub groups: Vec<String>,
@@ -144,7 +144,8 @@ pub enum Address {
     },
     /// A UNIX socket: `/path` or `unix@path`.
     Unix(String),
-    /// An abstract namespace socket (manual 2.9): `abns@name`, or `abnsz@name` if the flag is true.
+    /// An abstract namespace socket (manual 2.9). The boolean is false for `abns@name` and true for
+    /// `abnsz@name`.
     Abstract(String, bool),
     /// `fd@N`: an inherited file descriptor.
     Fd(i32),

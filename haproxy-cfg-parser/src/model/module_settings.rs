@@ -1,14 +1,14 @@
-//! Settings of the bandwidth limiter, and those of the cache and of compression that have no field elsewhere.
+//! Settings for bandwidth limits, optional cache features and process-wide compression limits.
 
 use super::{Expr, Place, Proxy};
 use std::time::Duration;
 
-/// Settings that only lb's modules read.
+/// Settings for lb's bandwidth, cache and compression modules.
 #[derive(Clone, Debug, Default)]
 pub struct ModuleSettings {
     /// The `filter bwlim-in` and `filter bwlim-out` lines of all proxies.
     pub bandwidth: Vec<BandwidthFilter>,
-    /// Further settings of the `cache` sections, in the order of `Config::caches`.
+    /// Optional features of each `cache` section, in the same order as `Config::caches`.
     pub caches: Vec<CacheOptions>,
     /// The compression keywords of the `global` section.
     pub compression: CompressionLimits,
@@ -21,7 +21,7 @@ pub struct BandwidthFilter {
     pub place: Place,
     /// The name that `set-bandwidth-limit` refers to.
     pub name: String,
-    /// Bytes per period.
+    /// Bandwidth limit, in bytes per measurement period.
     pub limit: u64,
     /// Smallest number of bytes to forward at a time (`min-size`).
     pub min_size: u64,
@@ -29,16 +29,16 @@ pub struct BandwidthFilter {
     pub scope: BandwidthScope,
 }
 
-/// The streams that share a bandwidth limit.
+/// Whether a bandwidth limit applies to each stream separately or is shared between streams.
 #[derive(Clone, Debug)]
 pub enum BandwidthScope {
-    /// Each stream has its own limit, over this period.
+    /// Each stream has its own limit. The value is the period over which its bandwidth is measured.
     Stream(Duration),
-    /// Streams with the same key share an entry of a stick table, by default that of their proxy.
+    /// Streams with the same key share one limit, which is tracked in a stick table.
     Shared {
-        /// The `key` argument.
+        /// `key`: expression whose result identifies the streams that share a limit, e.g. `src`.
         key: Expr,
-        /// The `table` argument.
+        /// `table`: name of the stick table; `None` selects the proxy's own table.
         table: Option<String>,
     },
 }
@@ -46,17 +46,18 @@ pub enum BandwidthScope {
 /// Optional features of a `cache` section. All are off by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheOptions {
-    /// `collapse-requests`: the longest time for which a request waits for another one to fill the cache.
+    /// `collapse-requests`: how long a request may wait while another request fetches the same object.
     pub collapse: Option<Duration>,
-    /// Period after its expiry in which an object is served while it is being refreshed.
+    /// `stale-while-revalidate`: how long an expired object may still be served while it is refreshed.
     pub stale_while_revalidate: Duration,
-    /// Period after its expiry in which an object replaces a server error.
+    /// `stale-if-error`: how long an expired object may still be served if the server fails.
     pub stale_if_error: Duration,
-    /// Whether expired objects are renewed with conditional requests.
+    /// `revalidate`: whether the cache revalidates expired objects with conditional requests.
     pub revalidate: bool,
     /// Whether `Range` requests get partial responses from cached objects.
     pub range_requests: bool,
-    /// `early-hints`: the percentage of the cache's size that holds hints. 100 means that it holds only hints.
+    /// `early-hints`: percentage of the cache reserved for the `Link` headers of 103 Early Hints. At 100, the
+    /// cache stores no responses.
     pub hints_percent: u8,
 }
 
@@ -65,9 +66,9 @@ pub struct CacheOptions {
 pub struct CompressionLimits {
     /// `maxcomprate`, in bytes per second; 0 means unlimited.
     pub rate: u64,
-    /// `maxcompcpuusage`, in percent.
+    /// `maxcompcpuusage`: CPU usage, in percent, above which compression is suspended.
     pub cpu_usage: Option<u8>,
-    /// `tune.comp.maxlevel`.
+    /// `tune.comp.maxlevel`: maximum compression level.
     pub level: Option<u8>,
 }
 

@@ -3,15 +3,14 @@
 use super::{Acl, Condition, Expr, LogFormat, LogTarget, Place};
 use std::time::Duration;
 
-/// A `filter opentelemetry` line and the part of its configuration file that applies to it.
+/// A `filter opentelemetry` line, with the settings read from the configuration file that it names.
 #[derive(Clone, Debug)]
 pub struct Otel {
     /// `id`: name by which rules reference the filter.
     pub id: String,
     /// Location of the `filter` line.
     pub place: Place,
-    /// YAML file that configures how spans are exported, named by `config` in the `otel-instrumentation`
-    /// section.
+    /// `config`: the YAML file that configures how spans are exported.
     pub setup: OtelSetup,
     /// Log targets of the `otel-instrumentation` section.
     pub logs: Vec<LogTarget>,
@@ -25,12 +24,11 @@ pub struct Otel {
     pub rate_limit: f64,
     /// `acl` lines of the `otel-instrumentation` section.
     pub acls: Vec<Acl>,
-    /// `otel-scope` sections triggered by events, in the order in which the `otel-instrumentation` section
-    /// lists them.
+    /// The `otel-scope` sections that events trigger. They are ordered as in `otel-instrumentation`.
     pub scopes: Vec<OtelScope>,
-    /// Scope groups that `otel-group` rules can run.
+    /// `otel-group` sections. A rule runs one of them with the `otel-group` action.
     pub groups: Vec<OtelGroup>,
-    /// Keywords that HAProxy accepts but that do not contribute to traces, with their locations.
+    /// Keywords that lb does not implement, such as `instrument`, with their locations.
     pub others: Vec<(OtelOther, Place)>,
 }
 
@@ -43,7 +41,7 @@ pub struct OtelSetup {
     pub content: Vec<u8>,
 }
 
-/// A keyword of the filter's configuration file that does not contribute to traces.
+/// A keyword of HAProxy's OpenTelemetry filter that lb parses but does not implement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtelOther {
     /// `debug-level`: debug output of the filter.
@@ -74,7 +72,7 @@ pub struct OtelScope {
     pub place: Place,
     /// `otel-event`: event that triggers the scope.
     pub event: Option<OtelEvent>,
-    /// Condition that must match for the event to trigger the scope.
+    /// The `if` or `unless` condition of the `otel-event` line.
     pub condition: Option<Condition>,
     /// `acl` lines.
     pub acls: Vec<Acl>,
@@ -82,7 +80,7 @@ pub struct OtelScope {
     pub idle: Option<Duration>,
     /// `extract`: prefixes of the headers from which span contexts are read.
     pub contexts: Vec<String>,
-    /// `span` lines, each with the lines that follow it.
+    /// Spans declared by `span` lines.
     pub spans: Vec<OtelSpan>,
     /// `finish`: names of the spans and contexts to end.
     pub finish: Vec<String>,
@@ -133,7 +131,7 @@ pub enum OtelStatus {
     Error,
 }
 
-/// A point in the processing of a stream at which scopes run.
+/// An event that can trigger an `otel-scope` section, e.g. `on-stream-start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 #[allow(missing_docs)] // variants are named after the filter's events
@@ -169,10 +167,10 @@ pub enum OtelEvent {
     ServerSessionEnd,
 }
 
-/// The side of a stream that an event belongs to.
+/// Whether an event concerns the request, the response or the whole stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtelSide {
-    /// The stream as a whole.
+    /// Events that concern the whole stream, such as `on-stream-start`.
     Stream,
     /// The request side: events raised while the request is processed.
     Request,
@@ -180,7 +178,7 @@ pub enum OtelSide {
     Response,
 }
 
-/// Events as (event, name, side, whether that side's headers can be read and modified).
+/// All events, as (event, name, side, whether HTTP headers are accessible during the event).
 #[rustfmt::skip]
 const EVENTS: [(OtelEvent, &str, OtelSide, bool); 29] = {
     use OtelEvent::*;
@@ -237,12 +235,13 @@ impl OtelEvent {
         EVENTS[self as usize].1
     }
 
-    /// Returns the side of the stream that the event belongs to.
+    /// Returns whether the event concerns the request, the response or the whole stream.
     pub fn side(self) -> OtelSide {
         EVENTS[self as usize].2
     }
 
-    /// Returns true if the HTTP headers on the event's side can be read and modified.
+    /// Returns true if HTTP headers can be read and modified during this event. A request event has access to
+    /// the request's headers, and a response event to the response's.
     pub fn has_headers(self) -> bool {
         EVENTS[self as usize].3
     }

@@ -43,9 +43,10 @@ impl Peers {
 pub struct Peer {
     /// Name of the peer. The local peer is the one whose name matches `localpeer`.
     pub name: String,
-    /// Address of the peer; `None` if omitted, as for the local peer in a section with `bind`.
+    /// Address of the peer, if the line has one. The local peer has none if the section has a `bind` line.
     pub address: Option<Address>,
-    /// True for a `peer` line, whose address is also the listen address if this is the local peer.
+    /// True for a `peer` line, false for a `server` line. A `peer` line for the local peer also sets the
+    /// listen address.
     pub listens: bool,
     /// Server options for connections to this peer.
     pub server: ServerLine,

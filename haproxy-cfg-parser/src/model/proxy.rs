@@ -31,8 +31,8 @@ impl ProxyKind {
         }
     }
 
-    /// Returns the term that diagnostics use for this kind: `proxy` for `listen`, otherwise the
-    /// keyword.
+    /// Returns the word that diagnostics use for this kind of section: `frontend`, `backend`, or `proxy` for
+    /// a `listen` section.
     pub(crate) fn title(self) -> &'static str {
         if self == Self::Listen { "proxy" } else { self.name() }
     }
@@ -163,11 +163,10 @@ pub struct Proxy {
     pub unique_id_format: Option<(LogFormat, Place)>,
     /// `unique-id-header`: request header that carries the unique ID.
     pub unique_id_header: Option<String>,
-    /// Request capture slots from `capture request header`, `declare capture request` and
-    /// `http-request capture ... len`, in configuration order. Slots inherited from `defaults` come
-    /// first.
+    /// Slots for captured request data, in configuration order, starting with those from `defaults`. They are
+    /// declared by `capture request header`, `declare capture request` and `http-request capture ... len`.
     pub request_slots: Vec<CaptureSlot>,
-    /// Response capture slots, in configuration order.
+    /// Slots for captured response data, e.g. from `capture response header`, in configuration order.
     pub response_slots: Vec<CaptureSlot>,
     /// Cookie captured by `capture cookie NAME len N`.
     pub capture_cookie: Option<Capture>,
@@ -240,7 +239,7 @@ pub struct Timeouts {
     pub client_hs: Option<Duration>,
 }
 
-/// HTTP connection mode. If several of these options are set, the last one wins.
+/// HTTP connection mode. If a proxy sets several modes, the last one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeepAlive {
     /// `option http-keep-alive`, the default.
@@ -257,7 +256,7 @@ pub enum KeepAlive {
 pub struct Options {
     /// HTTP connection mode: keep-alive, server close or close.
     pub keep_alive: KeepAlive,
-    /// `option httplog`, if set. The value is true for `clf`.
+    /// `option httplog`: `Some` if set, and `Some(true)` for `option httplog clf`.
     pub httplog: Option<bool>,
     /// `option tcplog`: use the TCP log format.
     pub tcplog: bool,
@@ -279,7 +278,8 @@ pub struct Options {
     pub forwardfor: Option<ForwardFor>,
     /// `option originalto`: add an `X-Original-To` header.
     pub originalto: Option<ForwardFor>,
-    /// Interval of `option redispatch`, if set. The default, -1, redispatches on the last retry.
+    /// `option redispatch [INTERVAL]`, if set. The interval defaults to -1, which switches to another server
+    /// on the last retry.
     pub redispatch: Option<i32>,
     /// `option abortonclose`; `None` if not set, because the default depends on the HAProxy
     /// version.
@@ -301,9 +301,9 @@ pub struct Options {
     pub persist: bool,
     /// `option prefer-last-server`: try to reuse the server of the previous request.
     pub prefer_last_server: bool,
-    /// `option accept-invalid-http-request` (`accept-unsafe-violations-in-http-request`).
+    /// `option accept-unsafe-violations-in-http-request`, formerly `accept-invalid-http-request`.
     pub accept_invalid_request: bool,
-    /// `option accept-invalid-http-response` (`accept-unsafe-violations-in-http-response`).
+    /// `option accept-unsafe-violations-in-http-response`, formerly `accept-invalid-http-response`.
     pub accept_invalid_response: bool,
     /// `option h1-case-adjust-bogus-client` and `-server`, as (client, server).
     pub h1_case_adjust: (bool, bool),
@@ -313,7 +313,7 @@ pub struct Options {
     pub nolinger: bool,
     /// `option splice-request`, `splice-response` and `splice-auto`, in that order.
     pub splice: (bool, bool, bool),
-    /// Policy of `option http-restrict-req-hdr-names`.
+    /// `option http-restrict-req-hdr-names`: how to handle header names with unusual characters, such as `_`.
     pub unusual_names: UnusualNames,
     /// Enabled options without a field of their own, such as `option contstats` and
     /// `option checkcache`, as (keyword, arguments).
@@ -352,11 +352,10 @@ pub struct Forwarded {
     pub place: Place,
 }
 
-/// Source of a parameter value in the `Forwarded` header.
+/// How the value of a `Forwarded` header parameter is obtained.
 #[derive(Clone, Debug)]
 pub enum ForwardedValue {
-    /// The `Forwarded` parameter takes its value from the request or its connection, not from an
-    /// expression.
+    /// The parameter's standard value, e.g. the client's address for `for`.
     Own,
     /// The result of a sample expression.
     Expr(Expr),
@@ -385,7 +384,7 @@ pub struct Capture {
 /// A slot that stores one captured header or sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaptureSlot {
-    /// Name of the captured header; `None` if rules fill the slot.
+    /// Name of the captured header; `None` if the value comes from a rule such as `http-request capture`.
     pub name: Option<String>,
     /// Maximum number of bytes captured.
     pub len: u32,

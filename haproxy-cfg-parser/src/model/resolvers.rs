@@ -52,7 +52,7 @@ pub struct Nameserver {
     pub place: Place,
 }
 
-/// `hold` periods: how long the last DNS result is kept, per response status.
+/// `hold` periods: how long the last DNS result is kept after each kind of response, e.g. NXDOMAIN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // fields are named after the statuses of `hold`
 pub struct Hold {

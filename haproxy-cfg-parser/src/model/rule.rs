@@ -48,7 +48,7 @@ pub enum ActionArg {
 }
 
 impl ActionArg {
-    /// Returns the value if this is the named argument `key`.
+    /// Returns this argument's value if its name is `key`. For `code 302`, `keyed("code")` returns the 302.
     pub fn keyed(&self, key: &str) -> Option<&Self> {
         match self {
             Self::Keyed(name, Some(value)) if *name == key => Some(value),
@@ -60,7 +60,7 @@ impl ActionArg {
 /// A `use_backend` line.
 #[derive(Clone, Debug)]
 pub struct UseBackend {
-    /// Name of the backend, as a log format that may be evaluated per request.
+    /// Name of the backend. It is a log format, so it can depend on the request.
     pub target: LogFormat,
     /// Condition under which the rule applies; `None` means always.
     pub condition: Option<Condition>,
@@ -71,7 +71,7 @@ pub struct UseBackend {
 /// A `use-server` line.
 #[derive(Clone, Debug)]
 pub struct UseServer {
-    /// Name of the server, as a log format that may be evaluated per request.
+    /// Name of the server. It is a log format, so it can depend on the request.
     pub target: LogFormat,
     /// Condition under which the rule applies; `None` means always.
     pub condition: Option<Condition>,

@@ -80,7 +80,7 @@ pub struct LogForward {
 /// A `log-profile` section (manual 3.11).
 #[derive(Clone, Debug, Default)]
 pub struct LogProfile {
-    /// Name of the profile.
+    /// Name of the log profile.
     pub name: String,
     /// Location of the section header.
     pub place: Place,
@@ -93,7 +93,7 @@ pub struct LogProfile {
 /// An `on` line of a log profile, which overrides logging at one processing step.
 #[derive(Clone, Debug)]
 pub struct LogStep {
-    /// Name of the step, e.g. `accept` or `any`.
+    /// The processing step at which the log is emitted, e.g. `accept` or `close`. `any` is the fallback.
     pub step: &'static str,
     /// `drop`: log nothing at this step.
     pub drop: bool,
@@ -145,7 +145,7 @@ pub struct FcgiApp {
     pub params: Vec<(String, LogFormat, Option<Condition>)>,
     /// `option get-values`: query the application's limits with `FCGI_GET_VALUES`.
     pub get_values: bool,
-    /// `option keep-conn`: keep connections open between requests. Enabled if `None`.
+    /// `option keep-conn`: keep connections open between requests. `None` means enabled.
     pub keep_conn: Option<bool>,
     /// `option mpxs-conns`: multiplex requests on one connection.
     pub mpxs_conns: bool,

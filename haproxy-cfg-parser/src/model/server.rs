@@ -12,7 +12,7 @@ pub struct ServerLine {
     pub address: Address,
     /// Source text of the address.
     pub address_text: String,
-    /// First and last name suffix, if this is a `server-template` line.
+    /// For a `server-template` line, the range of numbers appended to the name, e.g. `(1, 3)` for `1-3`.
     pub template: Option<(u32, u32)>,
     /// `id`: numeric ID of the server.
     pub id: Option<u32>,
@@ -30,14 +30,14 @@ pub struct ServerLine {
     pub minconn: Option<u32>,
     /// `maxqueue`: maximum number of queued connections.
     pub maxqueue: Option<u32>,
-    /// `shard`: for a peer, the shard whose stick table keys it receives; 0 means all keys.
+    /// `shard`, in a `peers` section: the peer only receives the stick table keys of this shard. With 0 it
+    /// receives all keys.
     pub shard: i32,
     /// `max-reuse`: maximum number of times that a connection is reused.
     pub max_reuse: Option<i64>,
     /// `pool-max-conn`: maximum number of idle connections.
     pub pool_max_conn: Option<i64>,
-    /// `pool-low-conn`: idle connection count below which threads do not take over each other's
-    /// connections.
+    /// `pool-low-conn`: number of idle connections that a thread may keep even when demand is low.
     pub pool_low_conn: Option<u32>,
     /// `pool-purge-delay`: interval at which idle connections are purged.
     pub pool_purge_delay: Option<Duration>,
@@ -55,8 +55,8 @@ pub struct ServerLine {
     pub ssl: bool,
     /// Whether `no-ssl` is set and not overridden by a later `ssl`.
     pub no_ssl: bool,
-    /// Whether `no-ssl` overrode an `ssl`, typically from `default-server`. The runtime API may
-    /// then enable TLS.
+    /// True if the server had `ssl`, typically from `default-server`, and `no-ssl` turned it off. The runtime
+    /// API may then turn TLS back on.
     pub may_use_ssl: bool,
     /// `sni`: expression for the server name sent in the TLS handshake.
     pub sni: Option<Expr>,
@@ -70,7 +70,8 @@ pub struct ServerLine {
     pub socks4: Option<Address>,
     /// `check-via-socks4`: send health checks through the SOCKS4 proxy too.
     pub check_via_socks4: bool,
-    /// `hash-key`: property that positions the server in the consistent hash ring.
+    /// `hash-key`: whether the server's ID or its address determines its position in the consistent hash
+    /// ring.
     pub hash_key: HashKey,
     /// `set-proxy-v2-tlv-fmt` options in order, as (TLV type, value).
     pub tlvs: Vec<(u8, LogFormat)>,

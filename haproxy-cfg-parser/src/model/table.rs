@@ -22,9 +22,9 @@ pub struct StickTable {
     pub nopurge: bool,
     /// `recv-only`: receive updates from peers but do not send any.
     pub recv_only: bool,
-    /// `peers`: name of the section with which the table is replicated.
+    /// `peers`: name of the `peers` section that replicates this table.
     pub peers: Option<String>,
-    /// `write-to`: table that also receives the updates from peers.
+    /// `write-to`: name of a second table into which updates received from peers are also written.
     pub write_to: Option<String>,
     /// `cluster`: aggregate the counters of all cluster nodes. This is an lb extension.
     pub cluster: bool,
@@ -83,7 +83,7 @@ pub struct Stored {
 /// A `stick match`, `stick on` or `stick store-...` line.
 #[derive(Clone, Debug)]
 pub struct StickRule {
-    /// Whether the rule looks up a server, stores one, or both.
+    /// Whether the rule reads the stick table, writes to it, or both.
     pub kind: StickKind,
     /// Expression that produces the table key.
     pub key: Expr,

@@ -1,4 +1,4 @@
-//! Records where each keyword is used, so that the engine can reject keywords it does not
+//! Records where each keyword is used. lb uses this list to reject keywords that it can parse but does not
 //! implement.
 
 use super::Place;
@@ -6,12 +6,12 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// A keyword, qualified by its class and by the kind of section in which it is used.
+/// A keyword and its context, e.g. the `server` option `weight` in a `backend` section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Word {
-    /// Class of the keyword, such as `bind` option or sample fetch.
+    /// Kind of keyword, e.g. a `bind` option or a sample fetch.
     pub class: Class,
-    /// The keyword's canonical name, e.g. `option httplog`, `timeout client`, `http-request set-header`, `weight`, `req.hdr`.
+    /// Canonical name, e.g. `option httplog`, `http-request set-header` or `req.hdr`.
     pub name: &'static str,
     /// Kind of the section in which the keyword is used, e.g. `frontend`.
     pub section: &'static str,
@@ -26,10 +26,10 @@ pub struct Use {
     pub place: Place,
 }
 
-/// Class of a keyword. The names match those of `-dK<class>`.
+/// Kind of keyword, e.g. a `bind` option or a sample fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Class {
-    /// A section keyword, e.g. `resolvers`.
+    /// A keyword that starts a section, e.g. `resolvers`.
     Section,
     /// A keyword at the start of a line.
     Keyword,
@@ -47,15 +47,15 @@ pub enum Class {
     Matcher,
 }
 
-/// All keyword uses, in configuration order.
+/// Every occurrence of a keyword in the configuration, in order.
 ///
-/// A large configuration has few distinct keywords but many uses, so each use is stored as three
-/// integers.
+/// A large configuration repeats a few keywords many times. To save memory, each occurrence is stored as
+/// three integers: keyword index, file index and line number.
 #[derive(Clone, Default)]
 pub struct Uses {
     words: Vec<Word>,
-    /// Index into `words`, keyed by class and by the addresses of the name and section strings,
-    /// which are faster to hash than their content.
+    /// Maps (class, keyword name, section kind) to an index into `words`. The two strings are identified by
+    /// their memory addresses, which are faster to hash than their text.
     numbers: HashMap<(Class, usize, usize), u32>,
     files: Vec<Arc<str>>,
     uses: Vec<PackedUse>,
@@ -69,7 +69,7 @@ struct PackedUse {
 }
 
 impl Uses {
-    /// Records a use. Repeated uses of a keyword on the same line count once.
+    /// Records that a keyword occurs at `place`. Repetitions on the same line count once.
     pub(crate) fn add(&mut self, word: Word, place: &Place) {
         let words = &mut self.words;
         let key = (word.class, word.name.as_ptr() as usize, word.section.as_ptr() as usize);
@@ -91,18 +91,18 @@ impl Uses {
         }
     }
 
-    /// Returns the number of recorded uses.
+    /// Returns the number of recorded keyword occurrences.
     pub(crate) fn len(&self) -> usize {
         self.uses.len()
     }
 
-    /// Discards all uses after the first `count`.
+    /// Keeps the first `count` keyword occurrences and discards the rest.
     pub(crate) fn truncate(&mut self, count: usize) {
         self.uses.truncate(count);
     }
 
-    /// Returns the uses of keywords that satisfy `wanted`, which is called once per keyword rather
-    /// than per use.
+    /// Returns every occurrence of the keywords that `wanted` accepts. `wanted` is called once per distinct
+    /// keyword.
     pub fn of(&self, wanted: impl Fn(&Word) -> bool) -> impl Iterator<Item = Use> {
         let wanted: Vec<bool> = self.words.iter().map(wanted).collect();
         let any = wanted.contains(&true);

@@ -9,8 +9,8 @@ use crate::{Config, Diagnostic, Severity, Source, World, raw};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Maximum size in bytes of one configuration file, and of the total text added by expanding environment
-/// variables.
+/// Maximum size of one configuration file, in bytes. The same limit applies to the total text that
+/// environment variables expand to.
 const MAX_FILE_SIZE: usize = 64 << 20;
 /// Limit on the text that environment variables add to one line.
 const MAX_LINE_EXPANSION: usize = 1 << 20;
@@ -33,7 +33,8 @@ pub(crate) fn parse_with_edits(
     (cx.finish().1, edits)
 }
 
-/// Parses `sources` and returns the normalised text of each line that could be tokenised.
+/// Parses `sources` and returns each line with its variables expanded and its quoting normalised. Lines that
+/// cannot be split into words are omitted.
 pub(crate) fn parse_with_words(sources: &[Source], world: &dyn World) -> Vec<(Place, String)> {
     let mut cx = Cx::new(sources, world);
     cx.words = Some(Vec::new());
@@ -169,14 +170,14 @@ fn lexing_error(cx: &mut Cx<'_>, text: &str, error: LexError) {
     );
 }
 
-/// Converts an offset in `text`, where invalid UTF-8 bytes are escaped (see the `raw` module), to an offset
-/// in the line's original bytes.
+/// Converts an offset in `text` to an offset in the line's original bytes. The two differ if the line has
+/// invalid UTF-8, because `text` stores each invalid byte as a four-byte escape character.
 fn original_offset(text: &str, at: usize) -> usize {
     raw::bytes(text.get(..at).unwrap_or(text)).len()
 }
 
-/// Returns the line without indentation, truncated to 80 columns around offset `at`, and the column
-/// of `at` in that excerpt.
+/// Returns up to 80 characters of the line around offset `at`, without indentation. Also returns the column
+/// of `at` within that excerpt.
 fn excerpt(text: &str, at: usize) -> (String, usize) {
     let stripped = text.trim_start();
     let column = text.get(..at).map_or(0, |before| before.chars().count());

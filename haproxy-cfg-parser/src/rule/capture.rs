@@ -4,8 +4,9 @@ use super::Reader;
 use super::reader::Parsed;
 use crate::model::ActionArg;
 
-/// Parses `EXPR len N` or `EXPR id N` into an [`ActionArg::Expr`] and a `Keyed("len"|"id", Int)`.
-/// For `len`, the section parser later appends the allocated slot as `Keyed("slot", Int)`.
+/// Parses the arguments of `capture`: `EXPR len N` or `EXPR id N`. Returns the expression, followed by the
+/// `len` or `id` argument. With `len`, the section parser later allocates a capture slot and appends its
+/// index as an argument named `slot`.
 pub(crate) fn capture(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let expr = r.expr()?;
     let (key, text) = if r.eat("len") {

@@ -4,8 +4,8 @@ use super::Reader;
 use super::reader::Parsed;
 use crate::model::ActionArg;
 
-/// Parses `track-scN EXPR [table NAME]` into `Int(N)`, `Expr` and an optional
-/// `Keyed("table", Str)`.
+/// Parses `track-scN EXPR [table NAME]`. Returns the counter number `N`, the expression, and the `table`
+/// argument if present.
 pub(crate) fn track(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let digits = r.word.strip_prefix("track-sc").unwrap_or_default();
     let number: i64 = digits.parse().map_err(|_| format!("invalid track-sc number '{digits}'"))?;

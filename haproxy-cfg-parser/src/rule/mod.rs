@@ -45,13 +45,14 @@ pub(crate) struct RuleContext<'a> {
 }
 
 impl RuleContext<'_> {
-    /// Returns the stages in which the rule may be evaluated.
+    /// Returns the points in a stream's processing at which the rule can run, e.g. `FrontendRequest`.
     pub(crate) fn stages(&self) -> Vec<Stage> {
         stages(self.ruleset, self.kind)
     }
 }
 
-/// Returns the stages in which a rule set is evaluated for the given kind of proxy.
+/// Returns the points in a stream's processing at which a rule set runs. For example, `http-request` rules in
+/// a `listen` section run at `FrontendRequest` and `BackendRequest`.
 pub(crate) fn stages(ruleset: Ruleset, kind: ProxyKind) -> Vec<Stage> {
     let (front, back) = match ruleset {
         Ruleset::TcpConnection => (Some(Stage::FrontendConnection), None),

@@ -13,7 +13,7 @@ pub(crate) struct Reader<'a, 'c, 'w> {
     site: ExprContext,
     /// Text in parentheses after the action's name, e.g. `txn.a` in `set-var(txn.a)`.
     pub(crate) paren: Option<&'a str>,
-    /// The whole action word, including any parentheses.
+    /// The action's name as written, with any parentheses, e.g. `set-var(txn.a)`.
     pub(crate) word: &'a str,
 }
 
@@ -55,7 +55,7 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
         Some(word)
     }
 
-    /// Consumes the next word and returns true if it equals `word`.
+    /// If the next word equals `word`, consumes it and returns true.
     pub(crate) fn eat(&mut self, word: &str) -> bool {
         let found = self.words.has(self.next) && self.peek() == word;
         self.next += usize::from(found);
@@ -75,7 +75,7 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
         expr::log_format(self.cx, text, self.site)
     }
 
-    /// Parses a sample expression. Subsequent words that name converters are treated as part of it.
+    /// Parses a sample expression. Converters may follow as separate words: `path lower` means `path,lower`.
     pub(crate) fn expr(&mut self) -> Result<Expr, String> {
         let mut text = self.word().unwrap_or_default().to_owned();
         while self.words.has(self.next) && converter::find(name(self.peek())).is_some() {

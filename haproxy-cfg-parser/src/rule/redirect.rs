@@ -4,10 +4,10 @@ use super::Reader;
 use super::reader::Parsed;
 use crate::model::{ActionArg, FormatPart, LogFormat};
 
-/// Parses `location|prefix|scheme FORMAT [code N] [drop-query] [append-slash] [ignore-empty]
-/// [set-cookie N] [clear-cookie N]`.
+/// Parses `location|prefix|scheme FORMAT [code N] [drop-query] [append-slash] [ignore-empty] [set-cookie N]
+/// [clear-cookie N]`.
 ///
-/// Returns `Keyed("location"|"prefix"|"scheme", Format)` first, followed by the options in their
+/// The `location`, `prefix` or `scheme` argument comes first in the result. The options follow in their
 /// original order.
 pub(crate) fn redirect(r: &mut Reader<'_, '_, '_>) -> Parsed {
     parse(r, |r, text| r.format_of(text))

@@ -14,11 +14,10 @@ pub(crate) fn return_reply(r: &mut Reader<'_, '_, '_>) -> Parsed {
     reply(r, false)
 }
 
-/// Parses an HTTP reply: `[status N] [content-type T] [default-errorfiles | errorfile F |
-/// errorfiles N | file F | lf-file F | string T | lf-string F] [hdr NAME FORMAT]*`.
+/// Parses an HTTP reply: `[status N] [content-type T] [default-errorfiles | errorfile F | errorfiles N | file
+/// F | lf-file F | string T | lf-string F] [hdr NAME FORMAT]*`.
 ///
-/// `status` and `deny_status` are stored under separate keys. Files are read into
-/// [`ActionArg::File`].
+/// If `deny` is true, `deny_status N` is accepted too. Any file that is named is read immediately.
 fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
     let mut args = Vec::new();
     let mut typed = None;
@@ -36,8 +35,8 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
             "status" | "deny_status" if deny || word == "status" => {
                 r.word();
                 let code = status_code(r, word)?;
-                // Without a payload, `deny_status` sends an error page, whereas `status` sends an
-                // empty response.
+                // Record which keyword was used, because they differ when no body is configured:
+                // `deny_status` sends the error page, and `status` sends an empty response.
                 let key = if word == "status" { "status" } else { "deny_status" };
                 args.push(keyed(key, ActionArg::Int(code)));
             }
@@ -125,8 +124,10 @@ fn file_payload(r: &mut Reader<'_, '_, '_>, key: &str) -> Result<ActionArg, Stri
     })
 }
 
-/// Returns HAProxy's warning for an argument that has no effect: a content type in a reply without a
-/// body (`unused_type`), or headers added to an error file. `payload` is the payload's keyword.
+/// Returns HAProxy's warning if the reply's `content-type` or `hdr` arguments have no effect.
+///
+/// `unused_type` is the `content-type` of a reply that defines no body. `payload` is the keyword that
+/// supplies the reply's content, e.g. `string` or `errorfile`.
 fn ignored_argument(unused_type: Option<&str>, payload: Option<&str>, has_headers: bool) -> Option<String> {
     if let Some(text) = unused_type {
         let why = match payload {

@@ -90,7 +90,7 @@ pub(crate) fn cache_use(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// Parses the arguments of an action that a module adds: all words up to the condition.
+/// Collects all words up to `if` or `unless`, unparsed. Used for actions that extension modules define.
 pub(crate) fn words(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(std::iter::from_fn(|| if r.at_end() { None } else { r.word() })
         .map(|word| ActionArg::Str(word.into()))

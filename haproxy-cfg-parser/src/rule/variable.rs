@@ -24,8 +24,8 @@ fn name(r: &Reader<'_, '_, '_>) -> Result<(VarName, Vec<ActionArg>), String> {
     Ok((name, conditions))
 }
 
-/// Parses `set-var(VAR[,CONDITION]) EXPR` into an [`ActionArg::Var`], an [`ActionArg::Expr`] and
-/// the conditions.
+/// Parses `set-var(VAR[,CONDITION]) EXPR`. Returns the variable, the expression, and then any conditions such
+/// as `ifnotset`.
 pub(crate) fn set_var(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let (name, conditions) = name(r)?;
     let mut args = vec![ActionArg::Var(name), ActionArg::Expr(r.expr()?)];
@@ -33,8 +33,8 @@ pub(crate) fn set_var(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// Parses `set-var-fmt(VAR[,CONDITION]) [FORMAT]` into an [`ActionArg::Var`], an
-/// [`ActionArg::Format`] and the conditions.
+/// Parses `set-var-fmt(VAR[,CONDITION]) [FORMAT]`. Returns the variable, the format, and then any conditions
+/// such as `ifnotset`.
 pub(crate) fn set_var_fmt(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let (name, conditions) = name(r)?;
     let text = r.word().unwrap_or_default();

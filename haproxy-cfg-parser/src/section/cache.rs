@@ -10,7 +10,7 @@ use std::time::Duration;
 const COLLAPSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum `timeout` of `collapse-requests`.
 const MAX_COLLAPSE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Default `ratio` of `early-hints`, in percent.
+/// Percentage of the cache that `early-hints on` reserves for hints if no `ratio` is given.
 const HINTS_PERCENT: u8 = 25;
 
 /// Maximum value of `total-max-size`, in megabytes.
@@ -30,7 +30,8 @@ pub(crate) fn option(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// Applies one line to `options`. The error describes the valid arguments.
+/// Applies the keyword `word` to `options`. If `args` are invalid, returns a description of the expected
+/// arguments.
 fn set_option(options: &mut CacheOptions, word: &str, args: &[&str]) -> Result<(), &'static str> {
     let switch = || match args {
         ["on"] => Ok(true),
@@ -102,7 +103,7 @@ pub(crate) fn line(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         }
     };
     let fatal = matches!(word, "total-max-size" | "max-object-size");
-    // HAProxy labels an invalid size as a warning but then exits, so report it as an error.
+    // An invalid size is an error, because HAProxy exits on it, although it labels the message a warning.
     let severity = if fatal { Severity::Alert } else { Severity::Warning };
     cx.report(severity, args.span(1), format!("{here}: {wrong}"));
     if fatal {

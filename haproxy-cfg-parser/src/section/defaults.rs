@@ -9,15 +9,16 @@ use std::collections::HashMap;
 #[derive(Default)]
 pub(crate) struct Defaults {
     all: Vec<DefaultsEntry>,
-    /// Index in `all` of the most recent section, which proxies without `from` inherit from.
+    /// Index in `all` of the latest `defaults` section. A proxy inherits from it unless the proxy has a
+    /// `from` clause.
     latest: Option<usize>,
     named: HashMap<String, usize>,
 }
 
-/// A `defaults` section and a record of how it is inherited.
+/// A `defaults` section, with a record of which kinds of sections inherit from it.
 struct DefaultsEntry {
     draft: Draft,
-    /// Whether a section inherits from this one by name, with `from`.
+    /// True if another section names this one in its `from` clause.
     explicit: bool,
     /// Whether a proxy inherits from this section implicitly, because it was the most recent one.
     implicit: bool,
@@ -29,7 +30,7 @@ struct DefaultsEntry {
 pub(super) struct Inheritor {
     pub(super) kind: ProxyKind,
     pub(super) is_defaults: bool,
-    /// Whether the section names its `defaults` with `from`.
+    /// True if the inheriting section has a `from` clause.
     pub(super) explicit: bool,
 }
 
@@ -49,8 +50,8 @@ impl Defaults {
         });
     }
 
-    /// Returns, for each `defaults` section name, whether frontends and whether backends inherit from that
-    /// section.
+    /// Maps the name of each `defaults` section to the kinds of proxies that inherit from it: frontends,
+    /// backends or both.
     pub(super) fn inheritors(&self) -> HashMap<String, Inheritors> {
         let used = self.all.iter().filter(|base| base.inheritors.frontend || base.inheritors.backend);
         used.map(|base| (base.draft.proxy.name.clone(), base.inheritors)).collect()
@@ -78,13 +79,13 @@ impl Defaults {
         self.named.get(name).copied()
     }
 
-    /// Returns the location of the section at `index` if a `from` clause references it.
+    /// Returns the location of the `defaults` section at `index`, or `None` if no `from` clause names it.
     pub(super) fn referenced(&self, index: usize) -> Option<&Place> {
         self.all.get(index).filter(|base| base.explicit).map(|base| &base.draft.proxy.place)
     }
 
-    /// Records that `inheritor` inherits from the section at `index` and returns that section. Reports a
-    /// diagnostic if the inheritance is ambiguous or not allowed.
+    /// Returns the `defaults` section at `index`, and records that `inheritor` inherits from it. Reports an
+    /// error if that is not allowed. Warns if the section is inherited both with and without `from`.
     pub(super) fn inherit_from(
         &mut self,
         index: usize,
@@ -98,8 +99,8 @@ impl Defaults {
             base.check_inheritance(inheritor, cx, args);
             return Some(&base.draft);
         };
-        // The `defaults` section is inherited both with `from` and implicitly. HAProxy labels that an alert
-        // but still starts, so report it as a warning.
+        // Some sections inherit this `defaults` section with `from`, and others without. This is only a
+        // warning, because HAProxy prints an alert but still starts.
         let text = format!(
             "defaults section '{}' (declared at {}) is explicitly referenced by another proxy and implicitly used here. \
              To avoid any ambiguity don't mix both usage. Add a last defaults section not explicitly used or always use \

@@ -28,7 +28,7 @@ pub(crate) struct Draft {
     pub(crate) server_ids: HashMap<u32, (String, Place)>,
     /// Address and location of the `bind` line that uses each explicit `id`.
     pub(crate) bind_ids: HashMap<u32, (String, Place)>,
-    /// State of the `http-check` and `tcp-check` rules, including whether an option enables them.
+    /// Tracks which `http-check` and `tcp-check` rules and options the section has declared or inherited.
     pub(crate) checks: super::proxy::check::Checks,
 }
 
@@ -47,8 +47,8 @@ impl Draft {
         }
     }
 
-    /// Creates a scratch copy of the section, used to validate lines that must have no effect. The
-    /// ACLs move to the copy, and the caller must move them back.
+    /// Creates a throwaway copy of the section. An ignored line is parsed into the copy, so that its errors
+    /// are still reported. The ACLs move to the copy, and the caller must move them back.
     pub(crate) fn scratch_copy(&mut self, cx: &Cx<'_>) -> Self {
         let mut scratch = Self::new(self.proxy.kind, cx);
         scratch.proxy.name.clone_from(&self.proxy.name);
@@ -153,8 +153,9 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
     Some(draft)
 }
 
-/// Checks a new section's name against earlier sections: overlapping capabilities are an error, and
-/// any other clash is a warning. `kind` is `None` for `defaults`.
+/// Reports a new section whose name is already taken. Two frontends or two backends with the same name are an
+/// error; `listen` counts as both. A clash with a `log-forward` section is also an error. Other clashes are
+/// warnings. `kind` is `None` for a `defaults` section.
 fn check_duplicate_name(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind>, name: &str) {
     let this = kind.map_or("defaults", ProxyKind::title);
     let covers = |other: ProxyKind| {
@@ -189,7 +190,7 @@ fn check_duplicate_name(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind
     }
 }
 
-/// Formats the end of the warning about a duplicate section name.
+/// Formats the part of the duplicate-name warning that follows "has the same name as".
 pub(super) fn duplicate_name_warning(other: &str, name: &str, place: &Place) -> String {
     format!(
         "{other} '{name}' declared at {place}. This is dangerous and will not be supported anymore in version 3.3."

@@ -156,8 +156,8 @@ pub(crate) fn check_app_reference(cx: &Cx<'_>, proxy: &Proxy, diagnostics: &mut 
     }
 }
 
-/// Reports applications without `docroot`, and backends that have a FastCGI application but no
-/// FastCGI server or vice versa.
+/// Reports incomplete FastCGI setups: an `fcgi-app` without `docroot`, and a backend that has only one of
+/// `use-fcgi-app` and a `proto fcgi` server.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     let mut alert = |place, message| {
@@ -181,7 +181,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
                 alert(place.clone(), text);
             }
         } else if proxy.mode != Mode::Http {
-            // `proto fcgi` outside HTTP mode is reported by the mode checks.
+            // `check::modes` already reports a `proto fcgi` server in a backend that is not in HTTP mode.
         } else if let Some(server) = proxy.servers.iter().find(|server| uses_fcgi(server)) {
             let text = format!("proxy '{name}': FCGI server '{}' has no FCGI app configured.", server.name);
             alert(server.place.clone(), text);

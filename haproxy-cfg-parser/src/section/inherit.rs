@@ -5,8 +5,8 @@ use crate::value;
 use std::collections::HashSet;
 
 impl NamedDefaults {
-    /// Creates an empty backend that inherits from this section (management guide 9.3 "add
-    /// backend").
+    /// Creates a backend without servers from this `defaults` section. Used by the runtime API's
+    /// `add backend` command (management guide 9.3).
     ///
     /// # Errors
     /// Returns a message if `name` is invalid or the section has frontend-only rules or captures.
@@ -32,15 +32,15 @@ impl NamedDefaults {
     }
 }
 
-/// Converts a copy of a `defaults` section into the initial state of a section of `kind` declared
-/// at `place`, dropping the settings that are not inherited.
+/// Prepares the settings that a new section inherits. `proxy` is a copy of the `defaults` section. This
+/// function sets its `kind` and `place`, and clears the settings that are not inherited.
 pub(super) fn inherit(proxy: &mut Proxy, kind: ProxyKind, is_defaults: bool, place: Place) {
     proxy.kind = kind;
     proxy.place = place;
     proxy.id = None;
     proxy.description = None;
     if is_defaults {
-        // A `defaults` section does not inherit rules from another.
+        // When one `defaults` section inherits from another, rules and ACLs are not passed on.
         for rules in rulesets(proxy) {
             rules.clear();
         }
@@ -71,8 +71,8 @@ fn rulesets(proxy: &mut Proxy) -> [&mut Vec<Rule>; 7] {
     ]
 }
 
-/// Renames inherited ACLs so that only the inherited rules can reference them. The new names
-/// contain spaces, so they cannot clash with the proxy's own.
+/// Renames the ACLs inherited from `defaults`, so that only rules from `defaults` can reference them. The new
+/// names contain spaces, so they cannot clash with the ACLs that the proxy declares.
 fn namespace_acls(proxy: &mut Proxy) {
     if proxy.acls.is_empty() {
         return;

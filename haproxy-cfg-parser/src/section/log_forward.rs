@@ -16,7 +16,8 @@ const HOST_MODES: [&str; 4] = ["append", "fill", "keep", "replace"];
 const DGRAM_BIND_OPTIONS: [&str; 4] = ["interface", "name", "namespace", "transparent"];
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
-    // Duplicate `log-forward` names are reported by `other::open`.
+    // Check for a proxy or `defaults` section with the same name. Two `log-forward` sections with the same
+    // name are reported separately, by `other::open`.
     if !cx.named_at.contains_key(&("log-forward", name.to_owned())) {
         let start = format!("Parsing [{}]:", cx.place);
         if let Some((kind, place)) = cx.proxies.get(name).and_then(|known| known.first()) {

@@ -54,7 +54,7 @@ enum Current {
 pub(crate) struct Sections {
     current: Current,
     defaults: Defaults,
-    /// Location of the current section's header and the error count at that point.
+    /// Location of the current section's header, and the number of errors reported before the section began.
     started: (Place, usize),
 }
 
@@ -82,7 +82,7 @@ impl Sections {
         }
     }
 
-    /// Opens a new section and returns true if the line is a section header.
+    /// If the line is a section header, opens that section and returns true.
     fn header(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
         let name = args.get(0);
         match name {

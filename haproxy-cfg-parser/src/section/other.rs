@@ -1,5 +1,5 @@
-//! Name checks and keyword dispatch shared by the table-driven sections, such as `cache`, `peers`
-//! and `ring`.
+//! Code shared by auxiliary sections such as `cache`, `peers` and `ring`. It validates the section's name and
+//! passes each line to the parser of its keyword.
 
 use super::modifier::Modifier;
 use crate::context::{Args, Cx};
@@ -89,7 +89,7 @@ pub(super) fn line(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>, modifier
     }
 }
 
-/// Reports `text` as an error and returns false if the keyword has no argument.
+/// Returns true if the keyword has an argument. Otherwise reports `text` as an error.
 pub(super) fn require_argument(cx: &mut Cx<'_>, args: &Args<'_>, text: &str) -> bool {
     let good = !args.get(1).is_empty();
     if !good {

@@ -169,7 +169,8 @@ pub(crate) fn peer(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let mut server = template(cx);
     server.name = name.to_owned();
     server.place = cx.place.clone();
-    // With a `bind` line, the local peer has options but no address.
+    // `at` is the index of the first option. If the section has a `bind` line, the local peer has no address,
+    // so its options start one word earlier.
     let at = if local && bound { 2 } else { 3 };
     let address = if at == 2 { Ok(None) } else { address(cx, args, local) };
     let Ok(address) = address else { return };
@@ -218,13 +219,14 @@ fn address(cx: &mut Cx<'_>, args: &Args<'_>, local: bool) -> Result<Option<Addre
     Err(())
 }
 
-/// Reports sections without a local peer, duplicate peer names, TLS mismatches and ignored shards.
+/// Checks each `peers` section. Reports a missing local peer, duplicate peer names, `shard` options that have
+/// no effect, and `ssl` set on only one of `bind` and the local peer.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let Some(local) = cx.env.get("HAPROXY_LOCALPEER") else { return Vec::new() };
     let mut diagnostics = Vec::new();
     let sections =
         cx.config.peers.iter().filter(|peers| !peers.disabled && !cx.invalid_sections.contains(&peers.place));
-    // HAProxy checks the sections in reverse order.
+    // Check the last section first, so that the messages appear in the same order as HAProxy's.
     for peers in sections.rev() {
         let mut names = HashMap::new();
         let complete = peers.peers.iter().any(|peer| peer.name == local);

@@ -1,5 +1,5 @@
-//! Table of rule actions, with their rule sets and argument parsers (manual 4.3; 4.4 in recent
-//! versions).
+//! Table of rule actions. Each entry has the action's parser and the rule sets that allow it. See manual
+//! section 4.3, or 4.4 in recent HAProxy versions.
 
 mod connection;
 mod http;
@@ -24,7 +24,7 @@ const HTTP: u8 = REQUEST | RESPONSE | AFTER;
 
 type Parse = fn(&mut Reader<'_, '_, '_>) -> Result<Vec<ActionArg>, String>;
 
-/// Table entry for an action, with the mask of the rule sets that allow it.
+/// Table entry for an action. `rulesets` is a bit mask of the rule sets that allow the action.
 struct ActionSpec {
     name: &'static str,
     rulesets: u8,
@@ -45,9 +45,9 @@ const fn action(
     ActionSpec { name, rulesets, usage, parse, doc, example }
 }
 
-/// Description of an action in one particular rule set.
+/// An action as used in one rule set, e.g. `set-header` in `http-request`.
 pub struct Action {
-    /// Rule set and action name, as in [`crate::model::Use`], e.g. `http-request set-header`.
+    /// Rule set and action name, e.g. `http-request set-header`. [`crate::model::Use`] records this name.
     pub full_name: &'static str,
     /// Action name without numeric suffix or parentheses, e.g. `track-sc` or `sc-inc-gpc`.
     pub name: &'static str,

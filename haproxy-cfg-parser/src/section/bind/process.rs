@@ -7,8 +7,8 @@ use crate::model::BindOptions;
 /// Maximum number of threads per process.
 const MAX_THREADS: u32 = 64;
 
-/// Parses the `process` option at word `at` and translates it to `thread`. Each `nbproc` process
-/// maps to a thread; with a single process, the process set is ignored.
+/// Translates the obsolete `process` option at word `at` to `thread`. For example, `process 1/2` becomes
+/// `thread 2`. If `nbproc` is above 1, `process 2` also becomes `thread 2`; otherwise it is dropped.
 pub(crate) fn process(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
@@ -63,8 +63,8 @@ fn check(set: &str, max: u32) -> Result<(), String> {
 fn edit(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, threads: Option<&str>) {
     let before = at.checked_sub(1).and_then(|before| args.span(before));
     let Some(((_, start), (_, end))) = before.zip(args.span(at + 1)) else { return };
-    // An empty span means that the parser generated these words while translating obsolete syntax. Such a
-    // line is rewritten as a whole and needs no edit here.
+    // The span is empty if the parser generated this `bind` line from other obsolete syntax. In that case the
+    // whole line is already being replaced, so no edit is needed.
     if start < end {
         let new = threads.map_or_else(String::new, |threads| format!(" thread {threads}"));
         cx.edits.push((cx.place.clone(), Edit::Replace((start, end), new)));

@@ -79,7 +79,7 @@ pub(crate) fn accept_netscaler(
     value: &str,
 ) -> OptionResult {
     let number = value::lenient_integer(&text(value, name, "value")?);
-    // The argument of `accept-netscaler-cip`, a magic number, is truncated to its low 32 bits.
+    // Only the low 32 bits of the `accept-netscaler-cip` magic number are kept.
     bind.accept_netscaler = match number as u32 {
         _ if number < 0 => return Err(format!("'{name}' : invalid value {number}, must be >= 0")),
         0 => return Err(format!("'{name}' : invalid value 0, must be >= 0")),

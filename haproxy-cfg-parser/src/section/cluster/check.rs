@@ -4,8 +4,8 @@ use crate::model::{Cluster, ClusterOptions, Guard, Holding, Place, VirtualAddres
 use crate::{Diagnostic, Severity};
 use std::time::Duration;
 
-/// Lowest allowed `MAX` in `election-timeout MIN MAX`. The VIP lease lasts 0.8 times `MAX`, minus the time
-/// needed to fence the VIP, and must survive lost heartbeats.
+/// Lowest allowed `MAX` in `election-timeout MIN MAX`. The leader's lease on a VIP lasts slightly less than
+/// 0.8 times `MAX`. With a lower `MAX`, a few lost heartbeats would let the lease expire.
 const MIN_ELECTION_TIMEOUT_UPPER: Duration = Duration::from_millis(300);
 /// Highest allowed `MAX` in `election-timeout MIN MAX`. With a longer timeout, a leaderless cluster would
 /// appear to hang.
@@ -51,8 +51,8 @@ impl ClusterChecker<'_> {
         self.report(Severity::Alert, &place, text, help);
     }
 
-    /// Rejects `track-interface` unless a VIP is placed on an interface, because the component that
-    /// configures those VIPs also monitors the interfaces.
+    /// Rejects `track-interface` if no `virtual-ip` line names an interface. Interfaces are monitored by the
+    /// code that adds VIPs to them, which only runs if there is such a line.
     fn tracked_interfaces(&mut self) {
         let is_placed = |address: &VirtualAddress| address.holding != Holding::BindOnly;
         if !self.cluster.interfaces.is_empty() && !self.cluster.addresses.iter().any(is_placed) {
@@ -184,8 +184,8 @@ impl ClusterChecker<'_> {
             );
             self.error(text, Some("make the maximum greater than the minimum"));
         }
-        // A lease must survive a few lost heartbeats, and a follower must not time out before the
-        // next heartbeat is due.
+        // Heartbeats must be frequent enough that the leader keeps its VIP lease when a few are lost. They
+        // must also arrive before a follower's election timeout expires.
         if heartbeat < Duration::from_millis(1) || heartbeat * 3 > longest || heartbeat * 3 > shortest * 2 {
             let text = format!(
                 "has a 'heartbeat' of {} ms; it must be at least 1 ms, at most a third of the \

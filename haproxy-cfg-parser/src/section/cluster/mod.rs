@@ -13,8 +13,8 @@ use std::time::Duration;
 
 pub(crate) use address::virtual_ip;
 
-/// Default `election-timeout`. In measurements, these values replace a failed leader in about half
-/// a second.
+/// Default `MIN` and `MAX` of `election-timeout`. With these values, electing a new leader after a failure
+/// was measured to take about half a second.
 const DEFAULT_ELECTION_TIMEOUT: (Duration, Duration) =
     (Duration::from_millis(75), Duration::from_millis(300));
 /// Default timeout of the `notify` command.
@@ -104,8 +104,8 @@ fn invalid_cluster_name_char(name: &str) -> Option<char> {
     name.chars().find(|c| !c.is_ascii_alphanumeric() && !"._-".contains(*c))
 }
 
-/// Parses a node's `IP:PORT`. Host names are not allowed: only members may connect, so their
-/// addresses must be known before DNS is available.
+/// Parses a node's `IP:PORT`. Host names are not allowed, because a node checks incoming connections against
+/// the members' addresses, even before DNS is available.
 fn node_address(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|_| {
         format!("'{text}' is not an IP address with a port, such as 192.0.2.1:7000 or [2001:db8::1]:7000.")
@@ -246,7 +246,7 @@ pub(crate) fn heartbeat(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Parses `guard kernel|weak`.
+/// Parses `guard kernel|weak`, which selects how a node is stopped from serving a VIP that it has lost.
 pub(crate) fn guard(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match single_argument(cx, args, "'kernel' or 'weak'") {
         Some("kernel") => draft.cluster.guard = Guard::Kernel,
@@ -266,7 +266,7 @@ pub(crate) fn shared_config(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     draft.cluster.shared_config = on_off(cx, args).unwrap_or(draft.cluster.shared_config);
 }
 
-/// Parses `pair on|off`.
+/// Parses `pair on|off`, which enables failover between two nodes without a quorum.
 pub(crate) fn pair(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.options.pair = on_off(cx, args).unwrap_or(draft.options.pair);
 }

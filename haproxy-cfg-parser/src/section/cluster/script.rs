@@ -1,7 +1,7 @@
 //! Splits the command of a `track-script` line into words.
 
-/// Splits `command` at whitespace outside single quotes. Outside quotes, `\'` is a literal quote. A
-/// command with an unbalanced quote is split as if quotes had no meaning.
+/// Splits `command` into words at whitespace. Single quotes group words, as in a shell, and `\'` outside
+/// quotes is a literal quote. If a quote is never closed, all quotes are treated as ordinary characters.
 pub(super) fn split(command: &str) -> Vec<String> {
     let (mut words, mut word, mut is_quoted) = (Vec::new(), None::<String>, false);
     let mut characters = command.chars().peekable();

@@ -104,7 +104,8 @@ const SINGLE_USE_KEYWORDS: [(&str, Severity); 19] = [
     ("ulimit-n", Severity::Notice),
 ];
 
-/// Reports a repeated single-use keyword and returns true if the line must be ignored.
+/// Returns true if the line repeats a keyword that may appear only once. The repetition is reported, and the
+/// caller must ignore the line.
 fn is_repeated(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let word = args.get(0);
     let Some((name, severity)) = SINGLE_USE_KEYWORDS.iter().find(|(name, _)| *name == word) else {

@@ -141,7 +141,8 @@ pub(crate) fn fd_hard_limit(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 /// this value.
 const MAX_THREADS_PER_GROUP: u32 = 64;
 
-/// Parses a count from 1 to `max` for a keyword that must precede all non-global sections.
+/// Parses a count from 1 to `max`, as in `nbthread 4`. Reports an error if any section other than `global`
+/// precedes the line.
 fn first_section_count(cx: &mut Cx<'_>, args: &Args<'_>, what: &str, max: u32) -> Option<u32> {
     let (word, text) = (args.get(0), args.get(1));
     if cx.after_global {
@@ -388,8 +389,7 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         cx.error(args, 1, text);
         return;
     }
-    // A `cpu-map` range that names only thread groups, without a `/THREADS` part, selects all threads of
-    // those groups.
+    // Without a `/THREADS` part, as in `cpu-map 1 0-3`, the line applies to all threads.
     let (first, last) = if parts.is_some() { (first, last) } else { (1, MAX_THREADS) };
     let place = cx.place.clone();
     cx.config.global.cpu_map.push(CpuMap { auto, first, last, cpus, place });
@@ -400,8 +400,9 @@ const MAX_THREADS: u32 = 64;
 /// Number of CPUs that a CPU set can hold.
 const MAX_CPUS: u32 = 1024;
 
-/// Parses a thread or group range: `N`, `N-M` (in either order), `N-`, `all`, `odd` or `even`. The
-/// error is a hint to append to the message, empty unless a number is out of range.
+/// Parses a range of threads or thread groups: `N`, `N-M`, `N-`, `all`, `odd` or `even`. The bounds may be in
+/// either order. If a number is out of range, the error is a sentence that states the limits. For a syntax
+/// error, it is an empty string.
 fn thread_range(text: &str) -> Result<(u32, u32), String> {
     if matches!(text, "all" | "odd" | "even") {
         return Ok((1, MAX_THREADS));

@@ -1,4 +1,4 @@
-//! Parsers for global stats socket, logging and state file settings.
+//! Parsers for the `global` keywords that configure the stats socket, logging and state files.
 
 use crate::context::{Args, Cx};
 use crate::model::{Bind, BindOptions, StatsSocket};

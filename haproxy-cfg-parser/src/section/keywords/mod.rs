@@ -16,7 +16,7 @@ use crate::context::{Args, Cx};
 use crate::language::Row;
 use crate::model::Class;
 
-/// Proxy capabilities to which a keyword applies: a bit mask of [`FE`] and [`BE`].
+/// Whether a keyword applies to frontends, backends or both: a bit mask of [`FE`] and [`BE`].
 pub(crate) type Sides = u8;
 /// The keyword applies to frontends.
 pub(crate) const FE: Sides = 1;
@@ -61,7 +61,7 @@ impl<T> Keyword<T> {
         self
     }
 
-    /// Makes use of the keyword in the wrong kind of proxy an error instead of a warning.
+    /// Reports an error instead of a warning if the keyword appears in the wrong kind of proxy.
     pub(crate) const fn strict(mut self) -> Self {
         self.strict = true;
         self

@@ -18,15 +18,15 @@ pub(crate) struct ProxyOption {
     pub(crate) example: &'static str,
 }
 
-/// Syntax and parser of a proxy option.
+/// How an `option` line is parsed and stored.
 pub(crate) enum OptionKind {
-    /// A boolean option with its setter; `no` disables it.
+    /// An on/off option. The function stores the value, which is false for `no option ...`.
     Switch(fn(&mut Options, bool)),
     /// A boolean option without a field of its own, stored in `Options::others`.
     Untyped,
     /// An option with its own parser; a `no` prefix is an error.
     Words(fn(&mut Cx<'_>, &mut Draft, &Args<'_>)),
-    /// An option with its own parser, whose last parameter is true for a `no` prefix.
+    /// An option with its own parser. The parser's `bool` argument is true for `no option ...`.
     Negatable(fn(&mut Cx<'_>, &mut Draft, &Args<'_>, bool)),
 }
 

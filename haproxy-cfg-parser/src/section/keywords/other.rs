@@ -11,11 +11,10 @@ use crate::section::{
 pub(crate) struct Section {
     /// Keyword that starts the section.
     pub(crate) name: &'static str,
-    /// Error text, appended to the location, for a header without a name. `None` if the name is
-    /// optional.
+    /// Error message for a section header that lacks a name. It is printed after the file and line. `None` if
+    /// the name is optional.
     pub(crate) missing_name_error: Option<&'static str>,
-    /// Error text, appended to the location, for an unknown keyword. `{}` is replaced with the
-    /// keyword.
+    /// Error message for an unknown keyword, which replaces the `{}`. It is printed after the file and line.
     pub(crate) unknown_keyword_error: &'static str,
     /// Creates a section with the given name.
     pub(crate) open: fn(&mut Cx<'_>, &str),
@@ -39,7 +38,7 @@ const fn row(
     Keyword::new(name, BOTH, parse, doc, example)
 }
 
-/// All table-driven sections.
+/// The auxiliary sections, such as `peers`, `cache` and `ring`, with their keywords.
 #[rustfmt::skip]
 pub(crate) const SECTIONS: &[Section] = &[
     Section { name: "peers", doc: "Instances that replicate stick tables to each other.", missing_name_error: Some(" : missing name for peers section."), unknown_keyword_error: " : unknown keyword '{}' in 'peers' section", open: peers::open, keywords: &[
