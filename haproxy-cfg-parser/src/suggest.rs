@@ -1,11 +1,11 @@
 //! "Did you mean" suggestions, ranked by the letters and letter pairs that two words share.
 
-/// Number of character classes, rounded up: one per letter (ignoring case), one for all digits, and
-/// one for other characters and word boundaries.
+/// Number of character classes used to compare words, rounded up to 32. Each letter is a class, ignoring
+/// case. All digits share one class, and all other characters and word boundaries share another.
 const CLASSES: usize = 32;
 const OTHER: usize = 28;
 
-/// Character class of each byte.
+/// Maps each byte to its class: 1 to 26 for letters, 27 for digits, and `OTHER` for the rest.
 const BYTE_CLASSES: [u8; 256] = {
     let mut kinds = [OTHER as u8; 256];
     let mut letter = 0;
@@ -26,8 +26,9 @@ fn class(byte: u8) -> usize {
     usize::from(BYTE_CLASSES[usize::from(byte)])
 }
 
-/// Returns the fingerprint of a word as indices into a `CLASSES` by `CLASSES` matrix: each distinct
-/// character class once (row 0), then every pair of adjacent classes.
+/// Returns a word's fingerprint: its distinct letters, then its pairs of adjacent letters. For example,
+/// `acl` yields `a`, `c`, `l`, `^a`, `ac`, `cl` and `l$`, where `^` and `$` are word boundaries. Each item
+/// is encoded as a number below `CLASSES * CLASSES`.
 fn fingerprint(word: &str) -> impl Iterator<Item = usize> + '_ {
     let ends = word.bytes().map(class).chain([OTHER]);
     let pairs = ends.scan(OTHER, |from, to| Some(std::mem::replace(from, to) * CLASSES + to));
@@ -57,11 +58,12 @@ impl Words {
         Self::new(words)
     }
 
-    /// Returns the first candidate with the smallest distance to `word`, unless that distance
-    /// exceeds twice the length of the shorter of the two.
+    /// Returns the candidate most similar to `word`, or the first one in a tie. The distance between two
+    /// words is the number of letters and letter pairs that they do not share. Returns `None` if the best
+    /// distance exceeds twice the shorter word's length.
     pub(crate) fn closest(&self, word: &str) -> Option<&'static str> {
-        // Number of occurrences of each letter and letter pair in `word`. Those of a candidate are
-        // subtracted to compute its distance from `word`, then added back.
+        // Count each letter and letter pair in `word`. The loop below subtracts each candidate's counts to
+        // measure the difference, then restores the array for the next candidate.
         let mut left = [0_i32; CLASSES * CLASSES];
         let mut count = 0_usize;
         for part in fingerprint(word) {
@@ -70,7 +72,8 @@ impl Words {
         }
         let mut best: Option<(usize, &str)> = None;
         for (candidate, parts) in &self.0 {
-            // The difference in fingerprint length is a lower bound on the distance.
+            // Skip a candidate that cannot beat the best match. Its distance from `word` is at least the
+            // difference between their numbers of letters and letter pairs.
             if best.is_some_and(|(best, _)| count.abs_diff(parts.len()) >= best) {
                 continue;
             }

@@ -31,18 +31,17 @@ use tokio::task::JoinSet;
 pub struct Cluster {
     observer: Observer,
     sharing: Arc<CommandReplicator>,
-    /// For each VIP group, the status flags that its event loop publishes, such as whether established
-    /// connections would survive a handover.
+    /// Status flags published by each VIP group's event loop.
     flags: Vec<Arc<DriverFlags>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Cluster {
-    /// Starts a node. `view` returns `None` until any VIP lease granted before a restart has expired (the
-    /// start-up quarantine).
+    /// Starts a cluster node. After a restart, [`Self::view`] returns `None` until any earlier VIP lease
+    /// has expired.
     ///
-    /// `addresses` lists the VIPs, each with the name of its guard, the mechanism that blocks its traffic
-    /// without a lease. `notify` receives a notification whenever this node acquires or releases the VIPs.
+    /// `addresses` pairs each VIP with its `guard` setting, which selects how traffic is blocked while this
+    /// node has no lease. `notify` receives a message whenever this node acquires or releases the VIPs.
     ///
     /// # Errors
     /// Fails if the cluster thread cannot be spawned.
@@ -55,8 +54,9 @@ impl Cluster {
         Self::start_spread(prepared, addresses, vec![(hands, notify)])
     }
 
-    /// Starts a node whose VIPs are split into groups that different nodes can hold ([`Prepared::spread`]).
-    /// `hands` contains, in group order, the backend that configures each group's VIPs in the kernel.
+    /// Starts a node whose VIPs are split into groups, so that each group can be held by a different node.
+    /// See [`Prepared::spread`]. `hands` has one entry per group, in order: the backend that configures the
+    /// VIPs in the kernel, and the channel for `notify` messages.
     ///
     /// # Errors
     /// Fails if `hands` is empty or the cluster thread cannot be spawned.
@@ -88,10 +88,9 @@ impl Cluster {
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let (replica, health) = (prepared.replica(), settings.health.clone());
         let runtime = runtime::build()?;
-        // After handing over the VIPs, a node may keep serving its connections, unless a VIP is a loopback
-        // address or uses `guard weak`. Traffic to a loopback VIP reaches every node on the same machine. A
-        // `guard weak` VIP has no packet filter, so nothing would stop this node from responding on it
-        // after the handover.
+        // A node may keep serving clients for a while after a VIP handover. Two kinds of VIP rule that out.
+        // With a loopback VIP, traffic reaches every node on the machine. With `guard weak`, there is no
+        // packet filter to stop the old holder from responding on the VIP.
         let may_linger = about
             .addresses
             .iter()
@@ -170,8 +169,8 @@ impl Cluster {
         Arc::clone(&self.sharing) as Arc<dyn Authority>
     }
 
-    /// Returns the policy that the proxy's health checks use in a cluster. The policy selects the node that
-    /// checks each server and processes the results.
+    /// Returns the policy for sharing health checks across the cluster. It selects which node checks each
+    /// server, and processes the check results.
     pub fn probes(&self) -> Arc<dyn ProbePolicy> {
         Arc::new(self.observer.health.clone())
     }
@@ -182,14 +181,14 @@ impl Cluster {
         self.observer.command_senders().for_each(|orders| _ = orders.try_send(DriverCommand::StepDown));
     }
 
-    /// Releases the VIPs permanently, once their connections have ended or the time allowed for draining
-    /// them has passed. The node gives up Raft leadership but remains a voter.
+    /// Gives up the VIPs and the Raft leadership permanently, allowing established connections a limited
+    /// time to finish. The node remains a voter.
     pub fn retire(&self) {
         self.observer.command_senders().for_each(|orders| _ = orders.try_send(DriverCommand::Retire));
     }
 
-    /// Returns whether [`Self::retire`] would let established connections to the VIPs continue on this
-    /// node. [`Self::stop`] closes them.
+    /// Returns whether established VIP connections would stay open on this node after [`Self::retire`]. In
+    /// contrast, [`Self::stop`] always closes them.
     pub fn spares(&self) -> bool {
         self.flags.iter().any(|flags| flags.keeps_connections.load(Ordering::Relaxed))
     }
@@ -202,8 +201,8 @@ impl Cluster {
         self.spares() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
     }
 
-    /// Returns whether this node must keep serving until the next VIP holder's `notify` command has moved
-    /// the addresses, because clients reach this node until then. [`Self::retire`] starts that move.
+    /// Returns whether this node must keep serving clients after [`Self::retire`] hands over the VIPs.
+    /// Clients still reach this node until the new holder's `notify` command has rerouted the VIPs.
     #[doc(hidden)]
     pub fn lingers(&self) -> bool {
         self.flags.iter().any(|flags| flags.lingers.load(Ordering::Relaxed))
@@ -231,8 +230,8 @@ impl Drop for Cluster {
     }
 }
 
-/// Returns the display name of the VIPs that belong to no additional group. The cluster leader
-/// holds these.
+/// Returns the display name of the first VIP group, which the main cluster's leader holds. It consists of
+/// the `addresses` that are in none of the other groups (`parts`).
 fn first_group_name(addresses: &[(IpAddr, &'static str)], parts: &[PreparedGroup]) -> String {
     let is_others = |ip: &IpAddr| parts.iter().any(|part| part.group.addresses.contains(ip));
     let own = addresses.iter().map(|(ip, _)| *ip).filter(|ip| !is_others(ip)).collect();

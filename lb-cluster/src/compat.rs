@@ -1,8 +1,8 @@
-//! Hidden, deprecated aliases that keep the previously released names of renamed items working.
+//! Deprecated aliases that keep the old names of renamed public items working.
 //!
-//! Each submodule is glob-imported by the module that it is named after, which keeps the old paths valid.
-//! Enums, traits and functions are re-exported, because a type alias cannot replace them in every position.
-//! Using their old names causes no warning, because the compiler ignores deprecation on a re-export.
+//! Each submodule is glob-imported by the module of the same name, so the old paths stay valid. Enums,
+//! traits and functions need a re-export, because a type alias cannot fully replace them. The compiler
+//! ignores `#[deprecated]` on a re-export, so their old names cause no warning.
 
 pub(crate) mod root {
     #[doc(hidden)]

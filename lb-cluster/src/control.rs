@@ -47,7 +47,7 @@ pub(crate) enum DriverCommand {
 /// Channel that receives the result of a command.
 pub(crate) type CommandReply = oneshot::Sender<Result<(), String>>;
 
-/// State that a driver publishes in addition to its [`View`].
+/// Status flags that a VIP group's event loop publishes to other threads.
 #[derive(Debug, Default)]
 pub(crate) struct DriverFlags {
     /// Whether established connections to the VIPs could continue on this node if it handed the VIPs over.
@@ -55,10 +55,11 @@ pub(crate) struct DriverFlags {
     /// Whether this node must keep serving after a handover, because clients still reach it until the next
     /// VIP holder's `notify` command has succeeded.
     pub(crate) lingers: AtomicBool,
-    /// Whether the node has yet to receive the cluster's state after its start.
+    /// Whether this node has just started and is still receiving the Raft log, certificates and stick
+    /// tables.
     pub(crate) catching_up: AtomicBool,
     pub(crate) is_pair: AtomicBool,
-    /// Whether the node holds the VIPs without a quorum, in pair mode.
+    /// Whether this node holds the VIPs without a quorum, which only a two-node cluster allows.
     pub(crate) holds_alone: AtomicBool,
     pub(crate) tie_breaker_down: AtomicBool,
 }

@@ -31,7 +31,7 @@ pub struct Counts {
     /// Number of runtime API changes that were committed to the Raft log but that this node failed to
     /// apply.
     pub unmade: Count,
-    /// Metrics of shared health checks.
+    /// Metrics of the server health checks that the nodes divide among themselves.
     pub health: HealthCounts,
 }
 
@@ -52,15 +52,15 @@ pub struct Proposals {
     pub took: Histogram,
 }
 
-/// Metrics of shared health checks on one node.
+/// This node's metrics for the server health checks that the nodes divide among themselves.
 #[derive(Debug, Default)]
 pub struct HealthCounts {
     /// Health checks run by this node.
     pub made: Count,
     /// Health checks skipped because another node runs them.
     pub saved: Count,
-    /// Number of times the cluster committed a decision on the health of a server whose checks were failing
-    /// on this node.
+    /// Number of times the cluster decided whether a server is up or down after it failed this node's
+    /// checks.
     pub confirmations: Count,
     /// Number of times the nodes began to disagree about a server's health.
     pub disputes: Count,
@@ -105,7 +105,8 @@ impl Histogram {
         self.micros.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// Returns the count per bucket, followed by the overflow count, and the sum of all durations.
+    /// Returns the bucket counts and the sum of all durations. The last bucket counts the durations that
+    /// exceed every bound.
     pub fn read(&self) -> (Vec<u64>, Duration) {
         let sum = Duration::from_micros(self.micros.load(Ordering::Relaxed));
         (self.buckets.iter().map(Count::get).collect(), sum)

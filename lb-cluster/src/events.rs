@@ -29,8 +29,8 @@ pub struct Events {
 }
 
 impl Events {
-    /// Creates an event sink that only logs at debug level and keeps no history. It is for components such
-    /// as additional VIP groups, whose events would duplicate those of the main Raft node.
+    /// Creates a handle that only logs at debug level and keeps no history. The Raft instances of
+    /// additional VIP groups use it, because their events would duplicate those of the main instance.
     pub(crate) fn quiet() -> Self {
         Self { quiet: true, ..Self::default() }
     }

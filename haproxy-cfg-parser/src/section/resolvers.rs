@@ -119,8 +119,8 @@ pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 }
 
 fn address(text: &str, cx: &Cx<'_>) -> Result<SocketAddr, String> {
-    // lb only sends DNS queries over UDP; after a truncated response it retries with another name
-    // server.
+    // lb sends DNS queries only over UDP. If a response is truncated, it tries another name server instead
+    // of falling back to TCP.
     if text.starts_with("tcp") {
         return Err(format!("DNS over TCP is not supported; replace '{text}' with a UDP address."));
     }

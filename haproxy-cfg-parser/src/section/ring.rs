@@ -125,8 +125,9 @@ pub(crate) fn server(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// Returns the maximum message length in a HAProxy ring of `size` bytes, after a fixed overhead and
-/// a length prefix of one to three bytes. Returns `None` if the ring is smaller than that overhead.
+/// Returns the length of the longest message that fits in a HAProxy ring of `size` bytes. The ring has a
+/// fixed overhead, and each message has a length prefix of one to three bytes. Returns `None` if the ring
+/// is too small for these.
 fn max_payload(size: u64) -> Option<u64> {
     let room = size.checked_sub(194)?;
     let length = match room {

@@ -214,7 +214,7 @@ fn argument(param: Param) -> &'static str {
 /// Formats a call with its first `count` arguments.
 fn call(name: &str, signature: &Signature, count: usize) -> String {
     let mut args: Vec<_> = signature.params.iter().take(count).map(|param| argument(*param)).collect();
-    // Map files are read during parsing, so use a virtual map.
+    // A `virt@` map needs no file. A real file name would make the parser try to read it.
     if let (true, Some(file)) = (name == "map" || name.starts_with("map_"), args.first_mut()) {
         *file = "virt@map";
     }
@@ -228,8 +228,8 @@ fn call(name: &str, signature: &Signature, count: usize) -> String {
     if args.is_empty() { name.to_owned() } else { format!("{name}({})", args.join(",")) }
 }
 
-/// Returns calls with the minimum and the maximum number of arguments. `regsub` and `set-var`
-/// always get the minimum, because their optional arguments only accept specific values.
+/// Returns two sample calls of a fetch or converter: one with the fewest arguments and one with the most.
+/// The optional arguments of `regsub` and `set-var` are left out, because they accept only specific values.
 fn calls(name: &str, signature: &Signature) -> Vec<String> {
     let max_args =
         if matches!(name, "regsub" | "set-var") { signature.required } else { signature.params.len() };

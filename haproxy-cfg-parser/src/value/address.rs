@@ -61,7 +61,7 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
     }
 }
 
-/// Prefixes of the reverse HTTP, QUIC and MPTCP stream address families, which are parsed as
+/// Address prefixes for reverse HTTP, QUIC and MPTCP, as in `quic4@`. Such addresses are parsed as
 /// `Address::Other`.
 const OTHER_STREAM_PREFIXES: [&str; 7] = ["rhttp", "rev", "quic4", "quic6", "mptcp", "mptcp4", "mptcp6"];
 

@@ -17,8 +17,8 @@ pub(crate) fn invalid(text: &str, error: &str, offset: usize) -> String {
     format!("regex '{text}' is invalid (error={error}, erroffset={offset})")
 }
 
-/// Checks an ACL regex pattern, in which unnamed groups do not capture. Returns the error and its
-/// offset, if any.
+/// Checks the syntax of an ACL's regex, and returns any error with its offset. In an ACL, a plain `(...)`
+/// group does not capture, so a back-reference to it is an error.
 pub(crate) fn pattern_problem(text: &str) -> Option<(&'static str, usize)> {
     problem(text, false)
 }
@@ -102,8 +102,8 @@ fn problem(text: &str, captures: bool) -> Option<(&'static str, usize)> {
     (highest > groups).then_some(("reference to non-existent subpattern", end))
 }
 
-/// Returns the index after the character class whose content starts at `from`, or an index past the
-/// end if the class is never closed.
+/// Returns the index after the `]` that closes a character class. `from` is the index after its `[`. If the
+/// class is never closed, the result exceeds `bytes.len()`.
 fn class_end(bytes: &[u8], from: usize) -> Option<usize> {
     let mut index = from;
     if bytes.get(index) == Some(&b'^') {

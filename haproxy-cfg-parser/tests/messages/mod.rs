@@ -166,8 +166,8 @@ fn parser_output_matches_the_recording() {
                 None => ("", &case.haproxy),
             };
             let output = by_parser(&case);
-            // Output identical to HAProxy's passes even if the case records a known difference; the next
-            // re-recording then removes that stale entry.
+            // Matching HAProxy's output always passes, even if the case lists a known difference. The next
+            // run with `LB_MESSAGES_RECORD=1` removes that outdated difference.
             let equal = output == *wanted || output == case.haproxy;
             if reason == "?" || !equal {
                 writeln!(wrong, "{}: {}\n{wanted}instead\n{output}", path.display(), case.title).unwrap();

@@ -52,7 +52,7 @@ pub(super) struct Driver {
     holder: Holder,
     standing: Standing,
     outgoing: Outgoing,
-    /// Connections relayed to previous VIP holders, by node name.
+    /// Previous VIP holders to which this node relays the packets of established connections, by node name.
     relays: BTreeMap<String, Relay>,
     pair: Option<PairMode>,
     /// Leadership transfer that is due because this node has given up the VIPs.
@@ -62,14 +62,13 @@ pub(super) struct Driver {
     /// Whether this node must never hold the VIPs, because it is a witness or has given them up
     /// permanently.
     ineligible: bool,
-    /// Time at which this node was told to give up the VIPs permanently. It does so once their connections
-    /// have drained.
+    /// Time at which this node received the command to give up the VIPs permanently.
     retiring_since: Option<Instant>,
     stopping: Option<Instant>,
     next_heartbeat: Instant,
-    /// Two times that control how often an idle follower runs the VIP state machines; to save CPU, it skips
-    /// them on most wake-ups. The first is the time of the next run. The second is the end of the period
-    /// after a health query from the leader, during which no wake-up is skipped.
+    /// To save CPU, an idle follower runs the VIP state machines on only some ticks. The first value is the
+    /// time of the next run. Until the second value, they run on every tick, because the leader has just
+    /// queried this node's health.
     full_step_times: (Instant, Instant),
     /// Time at which this node last started a pre-vote to replace an unreachable leader.
     last_campaign: Option<Instant>,
@@ -86,7 +85,8 @@ pub(super) struct Driver {
     expiry: Expiry,
 }
 
-/// Starts the tasks that replicate commands, health, secrets, files and tables.
+/// Starts the background tasks that replicate runtime API commands, server health, secrets, configuration
+/// files and stick tables.
 fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
     let (mut tasks, node) = (Tasks::new(), || Arc::clone(node));
     if let Some(requests) = config.requests.take() {
@@ -184,10 +184,11 @@ impl Driver {
         }
     }
 
-    /// Returns whether a node that is shutting down may exit. A former leader waits up to
-    /// `STEP_DOWN_TIMEOUT` for a new leader to be elected, because it must still announce the leadership
-    /// transfer to the other voters and vote for its successor. With only two voters, the successor also
-    /// needs this node's acknowledgement to obtain its first VIP lease.
+    /// Returns whether a node that is shutting down may exit.
+    ///
+    /// A former leader first waits for its successor to be elected, for at most `STEP_DOWN_TIMEOUT`. It
+    /// must still announce the leadership transfer and cast its vote. In a two-node cluster, the successor
+    /// also needs its acknowledgement to obtain a VIP lease.
     fn may_exit(&self, status: &Status) -> bool {
         let Some(begun) = self.stopping else { return false };
         let is_replaced = match pair::only_peer(status) {
@@ -232,8 +233,8 @@ impl Driver {
         self.config.flags.lingers.store(lingers, Ordering::Relaxed);
         let quorum = self.has_quorum(status);
         self.report(status, quorum);
-        // Use the replicated state only for other nodes. It misses this node's acquisitions without a
-        // quorum, and its temporary releases.
+        // Determine locally whether this node holds the VIPs. The Raft log is not reliable for that: it
+        // omits acquisitions made without a quorum, and releases that are only temporary.
         let own = self.holder.held_term().map(|term| LeaseTerm { node: status.node, term });
         let holder = own.or_else(|| self.node.holder().filter(|holder| holder.node != status.node));
         let until = self.holder.held_until().map(|until| self.origin + until);
@@ -247,8 +248,8 @@ impl Driver {
         });
     }
 
-    /// Polls the VIP backend's status. Counts each lease renewal that came too late (a fence) and logs
-    /// address conflicts.
+    /// Polls the status of the backend that configures the VIPs in the kernel. Counts late lease renewals
+    /// in the `fenced` metric and logs address conflicts.
     fn poll_backend(&mut self) -> VipStatus {
         let backend = self.config.backend.status();
         let (fenced, claims) =
@@ -262,8 +263,8 @@ impl Driver {
         backend
     }
 
-    /// Proposes `decision` to Raft without waiting for the result. Waiting is unnecessary, because the log
-    /// entry only records that the VIPs have moved; the move does not depend on it.
+    /// Proposes `decision` to Raft without waiting for the result. The log entry only records a VIP move
+    /// that has already happened, so the move does not depend on the commit.
     fn propose_in_background(&mut self, decision: Decision) {
         let node = Arc::clone(&self.node);
         self.tasks.spawn(async move {

@@ -6,15 +6,15 @@ const WARNING_DAYS: [i32; 4] = [0, 1, 7, 30];
 /// Tracks which certificate expiry warnings have been issued.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Expiry {
-    /// Index in `WARNING_DAYS` of the most urgent threshold that the certificate's remaining validity was
-    /// below at the last check, or the array's length if there was none. `None` before the first check.
+    /// Index in `WARNING_DAYS` of the most urgent threshold crossed at the last check. Equals
+    /// `WARNING_DAYS.len()` if no threshold was crossed. `None` before the first check.
     passed: Option<usize>,
 }
 
 impl Expiry {
-    /// Returns a warning if `days`, the certificate's remaining validity, has dropped below one of
-    /// `WARNING_DAYS` since the last call. The first call never warns, because the certificate's expiry is
-    /// already reported at start-up.
+    /// Returns a warning if the certificate has crossed a `WARNING_DAYS` threshold since the last call.
+    /// `days` is its remaining validity. The first call never warns, because start-up already reports the
+    /// expiry date.
     pub(super) fn check(&mut self, days: Option<i32>) -> Option<String> {
         let days = days?;
         let now = WARNING_DAYS.iter().position(|mark| days < *mark).unwrap_or(WARNING_DAYS.len());

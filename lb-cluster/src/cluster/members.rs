@@ -7,19 +7,18 @@ use crate::state::{Member, NodeId};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// Weak reference to the main cluster node, set once that node has started.
+/// Weak reference to this process's Raft node in the main cluster. Empty until that node has started.
 pub(super) type MainNode = Arc<OnceLock<Weak<Node>>>;
 
 /// Interval at which the Raft membership of a VIP group is compared with that of the main cluster.
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which a node that responds in the main cluster but not in the VIP group is suspected of
-/// having lost its disk.
+/// Time without a response in a VIP group's Raft instance after which a node is suspected of having lost
+/// its Raft log.
 const SILENCE_THRESHOLD: Duration = Duration::from_secs(3);
-/// Timeout for checking whether a node that has stopped responding in a VIP group's Raft instance still
-/// responds in the main cluster.
+/// Timeout for testing whether a node is reachable through the main cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Membership change that the VIP group needs.
+/// Change that makes a VIP group's Raft membership match the main cluster's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Change {
     Admit(Member),
@@ -64,8 +63,8 @@ fn change(group: &Status, cluster: &[Seat]) -> Option<Change> {
     admit.or_else(|| remove().map(|seat| Change::Remove(seat.node)))
 }
 
-/// Finds a member that responds in the main cluster but not in this VIP group's Raft instance. Such a node
-/// was re-added to the cluster after losing its disk and must be re-added to the group too.
+/// Finds a node that must be re-added to this VIP group's Raft instance. This happens when a node loses its
+/// disk and rejoins the main cluster: it then responds there, but not in the group.
 async fn find_rejoined(group: &Status, members: &[Seat], cluster: &MainNode) -> Option<Change> {
     let is_silent = |seat: &&Seat| {
         seat.node != group.node && group.acked.get(&seat.node).is_none_or(|at| since(*at) > SILENCE_THRESHOLD)

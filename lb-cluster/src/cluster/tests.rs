@@ -65,7 +65,8 @@ fn members(witness: usize) -> Vec<Member> {
     (0..3).map(member).collect()
 }
 
-/// Waits until exactly one node holds the listen lease, asserting on every poll that two never do.
+/// Waits until a node selected by `among` is the only VIP holder, and returns its index. Panics if two
+/// nodes ever hold the VIPs at once.
 fn holder(peers: &[Peer], among: impl Fn(usize) -> bool) -> usize {
     let begun = Instant::now();
     loop {
@@ -110,8 +111,8 @@ fn vips_move_when_the_leader_steps_down_or_stops() {
     holder(&peers, |index| index != second);
 }
 
-/// Returns whether node `since` has lost the VIPs, which can happen spontaneously on a loaded
-/// machine.
+/// Returns whether the node at index `since` has lost the VIPs. On a busy test machine, that can happen at
+/// any time.
 fn holder_changed(peers: &[Peer], since: usize) -> bool {
     !peers[since].gate.is_granted()
 }

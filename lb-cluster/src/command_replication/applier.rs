@@ -36,8 +36,8 @@ pub struct Applier {
 /// Result of applying one change.
 enum ApplyResult {
     Done(Applied),
-    /// The change was skipped because this node's configuration of the setting differs from that of the
-    /// node that proposed the change.
+    /// The change was skipped, because this node and the proposing node configure the affected setting
+    /// differently.
     Superseded,
     Delayed,
 }
@@ -100,8 +100,8 @@ impl Applier {
             if !reaches {
                 self.remove_unknown(plan);
             }
-            // Skip `del server` changes if the proxy has just started, because it never had the dynamically
-            // added servers that they delete.
+            // A proxy that has just started has no dynamically added servers yet, so skip old `del server`
+            // changes.
             let fresh = made == 0;
             let entries = entries.into_iter().filter(|(_, entry)| !fresh || !is_gone(entry));
             let present_from = self.common.live_after_index.load(Ordering::Acquire);
@@ -110,7 +110,7 @@ impl Applier {
         self.common.applied_index.send_replace(place);
     }
 
-    /// Reapplies the runtime changes that the newly loaded configuration lacks after a reload.
+    /// Reapplies the runtime API changes that were lost in a configuration reload.
     fn replay(&mut self) {
         let made = *self.common.applied_index.borrow();
         let entries = self.common.replica.look(|state, _| state.changes().after(0));
@@ -149,9 +149,10 @@ impl Applier {
         }
     }
 
-    /// Applies changes in order, batching consecutive edits of one pattern list. Each entry's flag is true
-    /// for a change committed while this node was running, and false for a replayed one, which may predate
-    /// the local configuration.
+    /// Applies changes in order. Consecutive edits of the same ACL or map are applied as one batch.
+    ///
+    /// The `bool` is true for a newly committed change and false for a replayed one. A replayed change may
+    /// be older than this node's configuration file.
     fn apply_all(&mut self, plan: &Plan, entries: Vec<(Entry, bool)>) {
         let mut entries = entries.into_iter().peekable();
         while let Some((entry, is_new)) = entries.next() {
@@ -187,8 +188,7 @@ impl Applier {
         }
         let results = admin::settle_patterns(plan, list, edits);
         for ((entry, is_new), result) in counted.into_iter().zip(results) {
-            // Do not report errors when replaying an old edit: one that failed when it was first applied is
-            // expected to fail again.
+            // Ignore errors from replayed edits. An edit that failed originally is expected to fail again.
             let result = if is_new { result } else { Ok(()) };
             self.record_result(entry, ApplyResult::Done(result));
         }
@@ -238,9 +238,9 @@ impl Applier {
     }
 }
 
-/// Returns whether the runtime API change in `entry` applies on this node. It does if the local
-/// configuration gives the changed setting the same value as the proposing node's configuration did, or
-/// does not define the setting.
+/// Returns whether a replayed runtime API change is still valid for this node's configuration file. For
+/// example, `set weight` is valid if the file has the same `weight` as when the change was proposed. A
+/// change is also valid if the file does not define the setting.
 fn base_matches(plan: &Plan, entry: &Entry) -> bool {
     let own = if entry.base == 0 { 0 } else { entry.change.base(plan) };
     own == 0 || own == entry.base

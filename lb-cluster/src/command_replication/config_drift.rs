@@ -31,9 +31,9 @@ impl DriftDetector {
         Self { reported: BTreeSet::new(), sections: common.sections.subscribe(), last_compared: None }
     }
 
-    /// Compares the configurations of all nodes, unless nothing has changed since the last comparison. If
-    /// this node's current fingerprints are not in the replicated state yet, publishes them instead and
-    /// leaves the comparison to the next call.
+    /// Checks whether the nodes' configurations differ, by comparing the fingerprints that they publish
+    /// through Raft. Does nothing if nothing has changed since the last check. If this node's fingerprints
+    /// are not published yet, only publishes them.
     pub(super) async fn check(&mut self, node: &Node, common: &SharedState) {
         let status = node.status();
         let place = common.replica.look(|_, place| place);

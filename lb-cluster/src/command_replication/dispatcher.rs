@@ -26,7 +26,7 @@ pub(crate) enum SessionRequest {
     },
     /// Obtains the leader's read index.
     ReadIndex { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
-    /// Runs a module's command on all other nodes. The response names each node that did not confirm it.
+    /// Runs a runtime API command on all other nodes. `answer` receives the nodes that did not confirm it.
     Broadcast { words: Vec<String>, deadline: Instant, answer: oneshot::Sender<Vec<String>> },
 }
 

@@ -57,16 +57,16 @@ pub(crate) struct SharedState {
     waiting: PendingRequests,
     /// Raft log index up to which runtime API changes have been applied to the running proxy.
     applied_index: watch::Sender<u64>,
-    /// Raft read index obtained at start-up. Log entries after it are new changes; those up to it are
-    /// history that this node replays.
+    /// Raft read index obtained at start-up. Log entries up to this index are replayed history, and later
+    /// entries are new changes.
     live_after_index: AtomicU64,
     /// Names and fingerprints of this node's configuration sections, or `None` until the proxy has started.
     sections: watch::Sender<Option<Vec<(String, u64)>>>,
 }
 
 impl SharedState {
-    /// Records the log index after which entries are new changes rather than replayed history. Only the
-    /// first call has an effect.
+    /// Records the Raft log index at which replayed history ends and new changes begin. Only the first call
+    /// has an effect.
     fn set_live_after(&self, place: u64) {
         let _ = self.live_after_index.compare_exchange(u64::MAX, place, Ordering::AcqRel, Ordering::Acquire);
     }
@@ -78,8 +78,8 @@ pub struct CommandReplicator {
     common: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
     applier_tx: Mutex<Option<mpsc::UnboundedSender<ApplierCommand>>>,
-    /// Replicator of stick tables, secrets and configuration files. It is held here because, like command
-    /// replication, it needs access to the running proxy.
+    /// Replicator of stick tables, secrets and configuration files. It is stored here so that it can be
+    /// attached to the running proxy together with the command replicator.
     shares: TableReplicator,
 }
 
@@ -152,8 +152,8 @@ impl CommandReplicator {
     ) -> Result<(), Failure> {
         let common = &self.common;
         if let Err(why) = change.check(plan) {
-            // A change that no longer passes validation still succeeds if the same change was already
-            // committed through another node.
+            // Validation may have failed only because the same change was already committed through another
+            // node. Report success in that case.
             let holds = common.replica.look(|state, _| state.changes().holds(&change));
             return if holds { Ok(()) } else { Err(Failure::Refused(why)) };
         }
@@ -174,8 +174,8 @@ impl CommandReplicator {
             Undecided::Not(why) => Failure::NotCommitted(why),
             Undecided::Unknown(why) => Failure::Unknown(why),
         })?;
-        // Wait until this node has applied the log entry even if the change was rejected, so that a retry
-        // is checked against the state that caused the rejection.
+        // Wait for this node to apply the log entry, even if the change was rejected. If the client
+        // retries, this node then validates the change against up-to-date state.
         let reached = self.wait_applied(at, deadline + REPLAY_TIMEOUT).await;
         if let Outcome::Refused(why) = outcome {
             return Err(Failure::Refused(why));

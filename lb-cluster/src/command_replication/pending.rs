@@ -27,9 +27,8 @@ impl PendingRequests {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Assigns the next sequence number to a runtime API request and records the request as pending. Both
-    /// steps happen under one lock. Otherwise `floor`, which returns the lowest pending number, could miss
-    /// a request that is numbered but not yet recorded.
+    /// Assigns the next sequence number to a runtime API request and marks the request as pending. Both
+    /// steps happen under one lock, so that `PendingRequest::floor` never misses a pending number.
     pub(super) fn register(&self) -> PendingRequest<'_> {
         let mut requests = self.requests();
         requests.last += 1;
@@ -38,7 +37,7 @@ impl PendingRequests {
         PendingRequest { waiting: self, number }
     }
 
-    /// Stores the result of applying a local request, if its session is still waiting.
+    /// Stores the result of a runtime API request made on this node, if its client is still waiting.
     pub(super) fn complete(&self, id: RequestId, result: &Applied) {
         if let Some(waits) = self.requests().results.get_mut(&id.number) {
             *waits = Some(result.clone());

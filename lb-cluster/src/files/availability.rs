@@ -25,8 +25,9 @@ impl Availability {
         Self(levels.collect())
     }
 
-    /// Returns a message about the first backend whose share of servers that are up is both below `min_up`
-    /// per cent and lower than in `before`. A backend that is missing from `before` is compared with 100%.
+    /// Returns a message about the first backend whose availability has regressed. That means its
+    /// percentage of servers up is below `min_up` and also lower than in `before`. A new backend is
+    /// compared with 100%.
     pub fn find_regression(&self, before: &Self, min_up: u8) -> Option<String> {
         self.0.iter().find_map(|(backend, (up, all))| {
             let (was_up, was) = before.0.get(backend).copied().filter(|(_, all)| *all > 0).unwrap_or((1, 1));
@@ -54,8 +55,8 @@ mod tests {
         let before = levels(&[("a", 4, 4), ("b", 1, 4), ("c", 0, 0)]);
         let fallen = |now: &[(&str, usize, usize)]| levels(now).find_regression(&before, 50);
         assert_eq!(fallen(&[("a", 2, 4), ("b", 1, 4), ("c", 0, 0)]), None);
-        // Backend `b` had one of four servers up before, so one of three is not a regression, although it
-        // is below 50%.
+        // Backend `b` goes from 25% to 33% of its servers up. That is below 50%, but it is not a
+        // regression.
         assert_eq!(fallen(&[("b", 1, 3)]), None);
         let text = "of backend a, 1 of 4 servers are up; before, 4 of 4 were";
         assert_eq!(fallen(&[("a", 1, 4)]).as_deref(), Some(text));

@@ -50,10 +50,11 @@ impl ConfigFile {
         read(&self.path)
     }
 
-    /// Returns the configuration file's digest and the record of which pushed version was installed.
+    /// Returns the configuration file's digest, along with the last pushed version that this node
+    /// installed.
     ///
     /// # Errors
-    /// Fails if the file or the record is unreadable.
+    /// Fails if the file or the record of that version is unreadable.
     pub fn standing(&self) -> Result<Standing, String> {
         let text = self.text().map_err(|error| path_error(&self.path, &error))?;
         Ok(Standing { path: self.path.display().to_string(), digest: Digest::of(&text), mark: self.mark()? })

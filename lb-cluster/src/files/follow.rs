@@ -1,5 +1,5 @@
-//! Task that runs on every node: validates pushed configurations, and installs or rolls back
-//! versions as committed.
+//! Task on every node that validates pushed configurations, and installs or rolls them back as the Raft log
+//! dictates.
 
 use super::register::{Register, Version};
 use super::staging::{Candidate, Text};
@@ -53,20 +53,18 @@ pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
     }
 }
 
-/// Result of one step towards bringing this node's configuration in line with the version that the cluster
-/// has committed.
+/// Result of one attempt to update this node's configuration file to the cluster's version.
 enum Progress {
     /// Nothing more to do until the cluster commits a change to its list of configuration versions.
     Done,
-    /// The local configuration may not match the cluster's yet, and the next step towards it can start
-    /// immediately.
+    /// The configuration file may still be out of date. Check again immediately.
     More,
-    /// The attempt to bring the local configuration in line with the cluster's failed, and should be
-    /// retried after a delay.
+    /// Updating the configuration file failed. Retry after a delay.
     RetryLater,
 }
 
-/// Performs the next step that brings this node's configuration in line with `register`.
+/// Installs or rolls back a configuration version, if needed. `register` is the replicated record of which
+/// version the node must run.
 async fn reconcile(
     node: &Node,
     files: &Files,

@@ -1,23 +1,20 @@
 //! Distribution of one configuration file to all nodes (`lb cluster push`).
 //!
-//! Every node validates the new configuration, then all load it. All roll back if a node fails to
-//! load it or if it causes servers to go down.
+//! Every node validates the new configuration, then all load it for a trial period. All roll back if a node
+//! fails to load it or if it causes servers to go down.
 //!
-//! - [`register`]: the Raft log records the current version by digest. The content is transferred
-//!   directly between nodes and stored in each node's file.
-//! - [`step`]: derives a node's next action from the register and its disk, so that a node catches
-//!   up after downtime.
-//! - [`config_file`] and [`writer`]: the privileged process writes the file and triggers the
-//!   reload.
-//! - [`push`] and [`trial`]: the initiating node coordinates validation and the commit; the leader
-//!   evaluates the trial.
+//! - [`register`] records the digest of the current version in the Raft log.
+//! - [`step`] compares that record with a node's file on disk to choose the node's next action.
+//! - [`config_file`] and [`writer`] write the file and trigger the reload, in the privileged process.
+//! - [`push`] coordinates the validation and the commit, on the node that received the command.
+//! - [`trial`] decides, on the leader, whether to keep the version or roll it back.
 //!
-//! The content stays out of the log because it may exceed the size of an entry and is on every
-//! node's disk anyway. A node's next action never depends on a message, so a crash at any point and
-//! a long absence are handled alike.
+//! The file's content is sent directly between nodes. It may be too large for a Raft log entry, and every
+//! node stores it on disk anyway. A node acts only on the Raft state and its own disk, so it recovers from
+//! a crash or a long downtime in the same way.
 //!
-//! Control of the configuration is a path to the monitor's privileges, so each node must opt in
-//! with `shared-config on`.
+//! Whoever controls the configuration can gain the rights of the privileged process. Each node must
+//! therefore opt in with `shared-config on`.
 
 mod availability;
 pub mod config_file;
@@ -134,9 +131,9 @@ impl Files {
         self.0.stage.get().map(|stage| Availability::read(&stage.plan()))
     }
 
-    /// Sends `order` to the privileged process that writes the configuration file, and waits for the
-    /// response on a dedicated thread. The response may take minutes, and a task in tokio's blocking pool
-    /// would delay shutdown for that long.
+    /// Sends `order` to the privileged process that writes the configuration file, and returns the
+    /// response. That may take minutes, so the wait runs on its own thread. A `spawn_blocking` task would
+    /// delay shutdown.
     async fn call_writer(&self, order: Order) -> Result<Report, String> {
         let Some(writer) = self.0.clerk.get().cloned() else {
             return Err(push::PUSH_DISABLED_MESSAGE.to_owned());

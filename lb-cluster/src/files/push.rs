@@ -34,19 +34,16 @@ pub(super) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disable
 pub(super) const NOT_JOINED_MESSAGE: &str =
     "Not committed: this node has not joined a cluster yet. Nothing was changed.";
 
-/// Timeout for committing, through Raft, a change to the replicated record of configuration versions
-/// (`Register`).
+/// Timeout for committing the start or the outcome of a configuration push to the Raft log.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Extra time, beyond the period in which server health is monitored, within which the cluster must keep or
-/// roll back a pushed configuration. It allows for loading the configuration and for a leader change.
+/// Time to wait for the outcome of a configuration push, in addition to its trial period. It allows for
+/// loading the configuration and for a leader change.
 const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
-/// Interval between polls of the replicated record of configuration versions (`Register`), or of a node
-/// that is validating a pushed configuration.
+/// Polling interval while waiting for a pushed configuration to be validated, committed or rolled back.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum wait for reachable nodes to roll back.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Shorter timeout for the rollback of a pushed configuration, used when the only nodes still awaited are
-/// unreachable.
+/// Maximum wait for unreachable nodes to confirm that they have rolled back a pushed configuration.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An operator's request to push a configuration.
@@ -56,7 +53,7 @@ pub struct PushRequest {
     pub text: String,
     /// Minimum percentage of each backend's servers that must be up; see [`MIN_UP`].
     pub min_up: u8,
-    /// Time for which servers are monitored before the pushed configuration is accepted, in seconds; see
+    /// Length of the trial period in seconds, during which failing servers cause a rollback. The default is
     /// [`WATCH`].
     pub watch: u64,
     /// Whether to replace a node's configuration file even if it has been edited locally.
@@ -146,15 +143,14 @@ async fn push(
 
 /// Outcome of validating a pushed configuration on the nodes, before any of them loads it.
 enum PushStart {
-    /// The nodes accepted the configuration, and the start of its trial (the period after which it is kept
-    /// or rolled back) has been committed through Raft.
+    /// The configuration is valid on all reachable nodes, and its trial period has started.
     Trial(Trial),
     /// All nodes already run this configuration.
     Unchanged(String),
 }
 
-/// Validates the pushed configuration on every reachable node. If all accept it, commits the start of its
-/// trial, the period after which it is kept or rolled back.
+/// Starts the trial period of a pushed configuration by committing it to the Raft log. Fails if
+/// `validations` shows that a node objects to the configuration.
 async fn start_trial(
     node: &Node,
     files: &Files,

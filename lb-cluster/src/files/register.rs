@@ -1,26 +1,25 @@
-//! Replicated register (a single value, shared through Raft) that tracks pushed configuration versions: the
-//! accepted one, the one on trial, and the last one rolled back.
+//! Replicated record of pushed configuration versions (`Register`): the accepted version, the version on
+//! trial, and the last version rolled back.
 //!
-//! The register is stored in the Raft log as a [`Decision::Sections`], the entry type with which a node
-//! publishes fingerprints of its configuration sections. Every lb version can decode that type, so an older
-//! node persists and forwards the register without interpreting it. A duplicate of such an entry may be
-//! applied after newer entries. Each register state therefore has a revision number (`turn`), and the
-//! highest revision wins.
+//! For compatibility with lb 0.1, the record has no Raft entry type of its own. It reuses
+//! [`Decision::Sections`], which normally carries one node's configuration fingerprints. The record is
+//! stored under fake node IDs, so it overwrites no real fingerprints. An older node stores and forwards it
+//! without interpreting it, and can therefore rejoin the cluster.
 //!
-//! To avoid overwriting a node's fingerprints, the register uses node IDs that no real node has. The log
-//! and snapshot formats thus remain those of lb 0.1, and a node of that version can rejoin.
+//! A node may apply a duplicate of an old entry after newer entries. The record therefore has a revision
+//! number (`turn`), and the highest revision wins.
 
 use crate::messages::config::Digest;
 use crate::state::{Decision, NodeId, Sections, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Number of slots in which successive revisions of the configuration version register are stored in
-/// rotation. A Raft log entry that is applied again, late, overwrites only its own slot, so it can displace
-/// the latest revision only if it is eight revisions old.
+/// Number of storage slots for the replicated `Register`. Revision `n` is stored in slot `n % 8`. A late
+/// duplicate of an old Raft entry overwrites only its own slot, so the latest revision survives unless the
+/// duplicate is at least eight revisions old.
 const REVISION_SLOTS: u64 = 8;
-/// Maximum length of a rollback reason in bytes, so that the replicated record of configuration versions,
-/// which includes the reason, fits in one Raft log entry.
+/// Maximum length of a rollback reason in bytes. The limit keeps the `Register`, which contains the reason,
+/// within one Raft log entry.
 const MAX_REASON_LENGTH: usize = 8 << 10;
 
 /// Metadata of one pushed configuration.
@@ -47,8 +46,8 @@ pub struct Version {
 pub struct Trial {
     /// The configuration version that is being tried before it is accepted or rolled back.
     pub version: Version,
-    /// Names of the nodes that validated the version. Other nodes install it only once it is
-    /// accepted.
+    /// Names of the nodes that validated the version and run it during the trial. The other nodes install
+    /// it only after the cluster has accepted it.
     pub nodes: Vec<String>,
     /// Minimum percentage of each backend's servers that must be up for the configuration on trial to be
     /// accepted.
@@ -80,7 +79,7 @@ pub struct Register {
 }
 
 impl Register {
-    /// Reads the latest record of the pushed configuration's version from the replicated `state`.
+    /// Reads the latest revision of this record from the Raft state.
     pub fn read(state: &State) -> Self {
         let turns = (0..REVISION_SLOTS).filter_map(|slot| {
             let (text, _) = state.files().of(slot_node_id(slot))?.sections.first_key_value()?;
@@ -89,12 +88,12 @@ impl Register {
         turns.max_by_key(|register| register.turn).unwrap_or_default()
     }
 
-    /// Returns the revision number.
+    /// Returns the revision number, which increases with every change to this record.
     pub fn turn(&self) -> u64 {
         self.turn
     }
 
-    /// Returns the Raft log entry that replicates this revision of the configuration version register.
+    /// Returns the Raft log entry that replicates this record to all nodes.
     pub fn decision(&self) -> Decision {
         let slot = self.turn % REVISION_SLOTS;
         let text = serde_json::to_string(self).unwrap_or_default();
@@ -110,21 +109,18 @@ impl Register {
         kept.max(trial).max(undone) + 1
     }
 
-    /// Returns the next revision of the register, which records that the configuration version in `trial`
-    /// is now on trial.
+    /// Returns an updated record in which the pushed configuration `trial` has started its trial period.
     pub fn tried(&self, trial: Trial) -> Self {
         Self { turn: self.turn + 1, trial: Some(trial), ..self.clone() }
     }
 
-    /// Returns the next revision of the register, which records that the configuration version on trial was
-    /// accepted.
+    /// Returns an updated record in which the configuration on trial has been accepted.
     pub fn settled(&self) -> Self {
         let kept = self.trial.as_ref().map(|trial| trial.version.clone()).or_else(|| self.kept.clone());
         Self { turn: self.turn + 1, kept, trial: None, undone: self.undone.clone() }
     }
 
-    /// Returns the next revision of the register, which records that the configuration version on trial was
-    /// rolled back.
+    /// Returns an updated record in which the configuration on trial has been rolled back for reason `why`.
     pub fn taken_back(&self, why: &str) -> Self {
         let end = (0..=MAX_REASON_LENGTH.min(why.len())).rev().find(|end| why.is_char_boundary(*end));
         let why = why.get(..end.unwrap_or(0)).unwrap_or_default().to_owned();
@@ -134,9 +130,9 @@ impl Register {
     }
 }
 
-/// Returns the pseudo node ID that is the storage key of slot `slot`. The revisions of the configuration
-/// version register rotate through a few slots. These are entries in the replicated map of per-node
-/// configuration fingerprints, so each uses an ID and a name that no real node has.
+/// Returns the fake node ID under which one revision of the `Register` is stored. Revisions share a
+/// replicated map with the nodes' configuration fingerprints. That map is keyed by node ID, so each storage
+/// slot needs an ID that no real node has.
 fn slot_node_id(slot: u64) -> NodeId {
     NodeId(u64::MAX - slot)
 }
@@ -178,8 +174,8 @@ pub(super) mod tests {
         assert_eq!(undone.kept.as_ref().unwrap().number, 1);
         assert_eq!((undone.undone.as_ref().unwrap().number, undone.next_number()), (2, 3));
         assert!(postcard::to_allocvec(&undone.decision()).unwrap().len() < 64 << 10);
-        // The register's slots are stored among the nodes' configuration fingerprints, but `show cluster
-        // config` must not report them as differences between nodes.
+        // The `Register` is stored as the configuration fingerprints of fake nodes. `show cluster config`
+        // must not report those as configuration differences.
         assert!(state.files().differences(&Sections::default(), |node| node.0 < 100).is_empty());
     }
 }

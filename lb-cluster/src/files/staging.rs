@@ -65,7 +65,7 @@ impl StagingArea {
         }
     }
 
-    /// Returns the pushed configuration that awaits validation, at most once per push.
+    /// Returns the pushed configuration that awaits validation. Each one is returned only once.
     pub fn next(&mut self) -> Option<Candidate> {
         let held = self.reservation.as_mut().filter(|held| !held.started)?;
         held.started = true;
@@ -124,8 +124,8 @@ mod tests {
         assert_eq!(staging.submit(candidate(2), now), ConfigResponse::Busy);
         staging.withdraw((NodeId(1), 1));
         assert_eq!(staging.submit(candidate(2), now), ConfigResponse::Wait);
-        // The node that started the pending push has stopped polling, so its exclusive use of the staging
-        // area expires and another push may start.
+        // Push 2 has been abandoned: its sender has not polled for `RESERVATION_TIMEOUT`. Push 3 may
+        // therefore start.
         assert_eq!(staging.submit(candidate(3), now + RESERVATION_TIMEOUT), ConfigResponse::Wait);
     }
 

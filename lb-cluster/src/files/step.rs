@@ -1,5 +1,5 @@
-//! Derives a node's next action on its configuration file from the replicated record of configuration
-//! versions and the state on disk. No I/O.
+//! Chooses whether a node must install or roll back a pushed configuration, by comparing the cluster's
+//! current version with the node's file. No I/O.
 
 use super::register::{Register, Version};
 use crate::messages::config::Digest;
@@ -14,7 +14,7 @@ pub struct Mark {
     pub digest: Digest,
     /// Digest of the previous configuration, which is kept as a backup.
     pub before: Digest,
-    /// Whether the version was written and loaded successfully.
+    /// Whether this configuration version has been both written to disk and loaded.
     pub done: bool,
     /// Record of the configuration version that was installed before this one.
     pub previous: Option<Box<Mark>>,
@@ -60,14 +60,15 @@ impl Standing {
         }
     }
 
-    /// Returns whether installing content with digest `text` would overwrite a manual edit.
+    /// Returns whether installing a new configuration would discard a manual edit of the file. `text` is
+    /// the new configuration's digest.
     pub fn loses(&self, text: &Digest) -> bool {
         self.version().1 && self.digest != *text
     }
 }
 
-/// Returns the next action of node `me` on its configuration file. `failed` is the configuration version
-/// that the node could not load, if any.
+/// Decides what the node named `me` must do to its configuration file, such as install a new version.
+/// `failed` is the number of a version that the node could not load, if any.
 pub fn next(register: &Register, me: &str, standing: &Standing, failed: Option<u64>) -> Step {
     let trial = register.trial.as_ref().filter(|trial| trial.nodes.iter().any(|node| node == me));
     let trial = trial.map(|trial| &trial.version);
@@ -128,9 +129,8 @@ mod tests {
         let third = second.taken_back("why").tried(trial(version(3, "c"))).settled();
         let before = mark(1, "a", "old");
         let second_mark = Mark { previous: Some(Box::new(before.clone())), ..mark(2, "b", "a") };
-        // The assertions below cover three states of a node. It runs a configuration version that was
-        // rolled back, it runs an outdated version, or it crashed after recording a new version on disk but
-        // before replacing the configuration file.
+        // Three cases follow: a node on a rolled-back version, a node on an outdated version, and a node
+        // that crashed in the middle of installing a version.
         let has = |text: &str, mark: &Mark| standing(text, Some(mark.clone()));
         assert_eq!(next(&second.taken_back("why"), "lb1", &has("b", &second_mark), None), Step::Restore);
         assert_eq!(next(&third, "lb1", &has("b", &second_mark), None), Step::Install(version(3, "c")));
@@ -149,11 +149,10 @@ mod tests {
         let pushed = |force| first.tried(trial(Version { force, ..version(2, "b") }));
         assert!(matches!(next(&pushed(false), "lb1", &edited, None), Step::Edited(_)));
         assert!(matches!(next(&pushed(true), "lb1", &edited, None), Step::Install(_)));
-        // Manually restoring the file's previous content also counts as a manual edit, so the node does not
-        // reinstall the cluster's version.
+        // An operator has put the old content back by hand. That is a manual edit too, so the node does not
+        // overwrite it.
         assert_eq!(next(&first, "lb1", &standing("old", Some(mark(1, "a", "old"))), None), Step::Idle);
-        // Pushing the manually edited content itself loses no edit, so the node installs it without
-        // `force`.
+        // The pushed version equals the manually edited file. No edit is lost, so `force` is not needed.
         let same = first.tried(trial(version(2, "mine")));
         assert_eq!(next(&same, "lb1", &edited, None), Step::Install(version(2, "mine")));
     }

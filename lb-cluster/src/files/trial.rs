@@ -1,5 +1,5 @@
-//! Decides whether a newly pushed configuration version is kept or rolled back after its trial period. This
-//! runs on the leader, so that a push survives the loss of the initiating node.
+//! Decides whether to keep or roll back a pushed configuration after its trial period. The leader makes
+//! this decision, so a push completes even if the node that started it fails.
 
 use super::register::Trial;
 use crate::messages::config::TrialStatus;
@@ -11,9 +11,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// A node that is unreachable for longer than this during a configuration trial may have crashed because of
 /// the new configuration.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// A pushed configuration is watched for a period and rolled back if too few servers are up. A shortage is
-/// tolerated for that period divided by this number, because some servers count as up only after their
-/// first checks.
+/// A pushed configuration is rolled back if too few servers are up for a sixth of its trial period. A
+/// shorter shortage is tolerated, because some servers count as up only after their first health checks.
 const LOW_AVAILABILITY_DIVISOR: u32 = 6;
 
 /// Outcome of a configuration trial.
@@ -41,8 +40,8 @@ impl TrialMonitor {
         Self { begun: now, loaded: None, last_response: BTreeMap::new(), low_since: BTreeMap::new() }
     }
 
-    /// Evaluates each node's report on a newly pushed configuration, where `None` is an unreachable node.
-    /// Returns whether to keep or roll back the configuration, or `None` while that is undecided.
+    /// Decides whether to keep or roll back a pushed configuration, or returns `None` if it is too early.
+    /// `told` holds each node's status report, or `None` for an unreachable node.
     pub fn evaluate(
         &mut self,
         trial: &Trial,
@@ -105,8 +104,8 @@ mod tests {
         Some(TrialStatus { version, ..TrialStatus::default() })
     }
 
-    /// Runs a trial in which the second node reports the status `second` from 10 s onwards. Returns the
-    /// time of the verdict in seconds, and the verdict.
+    /// Simulates the trial of a pushed configuration on two nodes. After 10 s, node `lb2` starts reporting
+    /// the status `second`. Returns the elapsed seconds and the verdict.
     fn after(second: &Option<TrialStatus>) -> (u32, Verdict) {
         let (begun, trial) = (Instant::now(), trial(version(1, "a")));
         let mut bench = TrialMonitor::new(begun);

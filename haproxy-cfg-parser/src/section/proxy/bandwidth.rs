@@ -61,7 +61,8 @@ fn parse(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>) -> Result<BandwidthFil
         }
         let unexpected =
             |c: char| error(&format!("invalid value for option '{word}' (unexpected character '{c}')"));
-        // HAProxy reports the unit of a size that exceeds 32 bits as unexpected.
+        // Match HAProxy's error for a size that exceeds 32 bits: for `5g`, it reports "unexpected character
+        // 'g'".
         let size = || match value::size(text) {
             Ok(size) if size > u64::from(u32::MAX) => {
                 Err(unexpected(text.chars().last().unwrap_or_default()))

@@ -49,8 +49,8 @@ pub(crate) fn discover(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.discover.push(line);
 }
 
-/// Parses the discovery source and returns it with the index of the next word. An error holds the
-/// index of the invalid word and a message.
+/// Parses the `SOURCE` of a `discover` line: the service registry that lists the servers. Also returns the
+/// index of the next word. An error holds the index of the invalid word and a message.
 fn directory(args: &Args<'_>) -> Result<(Directory, usize), (usize, String)> {
     let (one, two) = (args.get(2), args.get(3));
     let pair = |what: &str| {

@@ -26,8 +26,8 @@ pub(crate) fn errorfile(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.error_pages.extend(file(cx, args, "errorfile : ").map(ErrorPage::File));
 }
 
-/// Parses `errorfile CODE FILE` in any section and reads the file. `title` is the prefix of errors
-/// about the argument count.
+/// Parses `errorfile CODE FILE` in any section and reads the file. If the number of arguments is wrong, the
+/// error message starts with `title`.
 pub(crate) fn file(cx: &mut Cx<'_>, args: &Args<'_>, title: &str) -> Option<ErrorFile> {
     let path = args.get(2);
     if path.is_empty() {

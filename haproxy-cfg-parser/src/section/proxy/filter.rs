@@ -7,7 +7,7 @@ use crate::section::draft::Draft;
 use crate::section::keywords::{BOTH, Keyword, proxy};
 use std::sync::LazyLock;
 
-/// Returns the table entries of the filters that modules add.
+/// Returns a `filter NAME` keyword for each filter that an extension module has registered.
 pub(crate) fn added() -> &'static [Keyword<Draft>] {
     static ADDED: LazyLock<Vec<Keyword<Draft>>> = LazyLock::new(|| {
         let names = extension::words().filter_map(|word| match word {

@@ -30,8 +30,8 @@ fn format(
         cx.warn(args, 0, format!("{title} : '{name}' directive is ignored in backends."));
         return;
     }
-    // If a format keyword such as `log-format` is repeated, only the last line takes effect, so drop any
-    // deferred error from an earlier line.
+    // If a keyword such as `log-format` is repeated, only the last line takes effect. Discard any error
+    // that is still waiting to be reported for the earlier line.
     let phase = FORMATS.iter().find(|(format, _)| *format == name).map(|(_, phase)| *phase);
     let number = cx.config.proxies.len();
     let own = cx.deferred.iter().rposition(|(of, ..)| *of != number).map_or(0, |last| last + 1);

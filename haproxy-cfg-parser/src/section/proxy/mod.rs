@@ -140,8 +140,7 @@ fn validate_ignored_line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, ro
     let mut scratch = draft.scratch_copy(cx);
     (row.parse)(cx, &mut scratch, args);
     draft.acls = scratch.acls;
-    // Keep the record of rule order: HAProxy also stores rules that have no effect in this kind of proxy,
-    // so they still count for its warnings about misordered rules.
+    // As in HAProxy, an ignored rule still counts when warning about misordered rules.
     draft.order = scratch.order;
     cx.config.uses.truncate(uses);
     cx.references.truncate(references);
@@ -167,8 +166,8 @@ fn misplaced(
     cx.warn(args, index, format!("'{word}' ignored because {title} has no {side} capability.{hint}"));
 }
 
-/// Reports a two-word keyword whose second word is unknown. Returns false if the first word does
-/// not start a two-word keyword.
+/// Reports an unknown second word in a two-word keyword, such as `timeout foo`. Returns false if no
+/// two-word keyword starts with the line's first word.
 fn report_unknown_second_word(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     let word = args.get(0);
     let second = args.get(1);

@@ -1,4 +1,5 @@
-//! Warns about rules that are evaluated earlier than their position in the section suggests.
+//! Warns about misordered rules, such as an `http-request` rule that is written after `use_backend` but
+//! runs before it.
 
 use crate::context::{Args, Cx};
 use crate::section::draft::Draft;
@@ -31,7 +32,8 @@ const ALL: [(RuleKind, &str); 8] = [
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Order(u8);
 
-/// Records a rule and warns if it follows a rule that is evaluated later.
+/// Records that the section has a rule of this `kind`. Warns if the rule will run before one that is
+/// written above it.
 pub(crate) fn record(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, kind: RuleKind) {
     let seen = draft.order.0;
     let bit = |kind: RuleKind| 1_u8 << kind as u8;

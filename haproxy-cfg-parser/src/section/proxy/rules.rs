@@ -68,8 +68,8 @@ fn warn_if_unreachable(
     }
 }
 
-/// Allocates a slot for a `capture ... len N` rule and appends the slot number to the rule's
-/// arguments.
+/// Allocates a request capture slot for a `capture ... len N` rule, and stores the slot's number in the
+/// rule.
 fn allocate_capture_slot(rule: &mut Rule, proxy: &mut Proxy) {
     let len = rule.action.args.iter().find_map(|arg| match arg {
         ActionArg::Keyed("len", Some(value)) => Some(&**value),

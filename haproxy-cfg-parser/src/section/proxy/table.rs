@@ -231,8 +231,7 @@ fn length(args: &Args<'_>, at: usize, table: &mut StickTable) -> Result<usize, u
     Ok(2)
 }
 
-/// Stick table data types that take no arguments. `RATES` take a period, and `ARRAYS` take an
-/// element count (`gpc_rate` takes both).
+/// Stick table data types that take no arguments, such as `gpc0`.
 const SCALARS: &[&str] = &[
     "server_id",
     "server_key",

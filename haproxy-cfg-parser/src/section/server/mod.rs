@@ -98,8 +98,7 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Maximum number of servers per `server-template` line; `MAX_TOTAL_TEMPLATE_SERVERS` limits the total of all
-/// lines.
+/// Maximum number of servers that one `server-template` line may create.
 const MAX_TEMPLATE_SIZE: u32 = 100_000;
 const MAX_TOTAL_TEMPLATE_SERVERS: u32 = 1_000_000;
 
@@ -276,7 +275,7 @@ pub(crate) fn options(
         cx.record_use(Class::Server, row.name);
         let value = args.get(index + 1);
         let parsed = match row.name {
-            // A missing format yields an empty TLV value.
+            // `set-proxy-v2-tlv-fmt(ID)` without a format sends a TLV with an empty value.
             set::TLV => set::tlv(cx, server, word, value),
             name => (row.parse)(cx, server, name, value),
         };

@@ -327,8 +327,8 @@ pub(crate) fn hash_key(
     value: &str,
 ) -> OptionResult {
     server.hash_key = match value {
-        // HAProxy's `hash-key id32` keeps all 32 bits of the hashed server ID. lb does that for `id` too,
-        // so the two are equivalent.
+        // In HAProxy, `id32` differs from `id` by keeping all 32 bits of the server ID's hash. lb always
+        // keeps all 32 bits, so the two are equivalent.
         "id" | "id32" => HashKey::Id,
         "addr" => HashKey::Addr,
         "addr-port" => HashKey::AddrPort,

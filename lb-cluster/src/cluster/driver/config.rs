@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The main cluster's Raft node and replicated state, for use by the driver of an additional VIP group.
+/// Handles to the main cluster's Raft node and replicated state. With `spread on`, each additional group of
+/// VIPs runs its own Raft instance, and uses these handles to read from the main one.
 #[derive(Clone)]
 pub(in crate::cluster) struct Parent {
     pub(in crate::cluster) node: MainNode,
@@ -28,20 +29,20 @@ pub(crate) struct DriverConfig {
     /// Whether this node is a witness, which votes but never holds the VIPs.
     pub(crate) witness: bool,
     pub(super) name: String,
-    /// Whether this node takes priority in pair mode when both nodes could acquire the VIPs.
+    /// Whether this node wins a tie when both nodes of a two-node cluster could acquire the VIPs.
     pub(super) is_senior: bool,
     /// Maximum election timeout.
     pub(super) election: Duration,
     /// Interval between leader heartbeats.
     pub(super) heartbeat: Duration,
-    /// Delay before a new leader may acquire the VIPs, in case the previous holder keeps responding on them
-    /// after its lease has expired.
+    /// Delay before a new leader may acquire the VIPs. It covers the time for which the previous holder may
+    /// keep responding on them after its lease has expired.
     pub(super) succession: Duration,
     pub(super) identity: Identity,
     pub(super) backend: BackendHandle,
     pub(super) notify: Option<Sender>,
-    /// Whether the node keeps serving after a handover even if no node relays packets to it. Clients reach
-    /// it until the next holder's `notify` command has moved the address.
+    /// Whether this node keeps serving clients after a VIP handover, even without packet relaying. Clients
+    /// still reach this node until the new holder's `notify` command has rerouted the VIPs.
     pub(super) lingers: bool,
     pub(super) preference: Preference,
     pub(super) view_tx: watch::Sender<Option<View>>,
@@ -54,7 +55,7 @@ pub(crate) struct DriverConfig {
     pub(super) flags: Arc<DriverFlags>,
     /// Description of the VIPs for log messages.
     pub(super) addresses: String,
-    /// Set if this driver serves an additional VIP group with its own Raft log.
+    /// The main cluster, if this driver manages an additional VIP group that has its own Raft log.
     pub(super) parent: Option<Parent>,
 }
 
@@ -67,9 +68,9 @@ impl DriverConfig {
         view_tx: watch::Sender<Option<View>>,
     ) -> Self {
         let preference = Preference::new(settings.preferred.clone());
-        // If both nodes of a two-node cluster (pair mode) could take the VIPs, the one whose name sorts
-        // first wins. The `prefer` setting is not used as the tie-breaker, because the nodes can have
-        // different values for it during a configuration change.
+        // In a two-node cluster, the node whose name sorts first wins a tie for the VIPs. The `prefer`
+        // setting cannot break the tie, because it may differ between the nodes during a configuration
+        // change.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
         let mut backend = BackendHandle::new(backend);
         let is_pair = backend.prober().is_some().into();
@@ -107,13 +108,13 @@ impl DriverConfig {
         Self { addresses, ..self }
     }
 
-    /// Marks the driver as serving an additional VIP group of `parent`.
+    /// Makes this driver manage an additional VIP group. `parent` gives access to the main cluster.
     pub(in crate::cluster) fn with_parent(self, events: Events, parent: Parent) -> Self {
         Self { events, parent: Some(parent), ..self }
     }
 
-    /// Makes the node keep serving after it hands over the VIPs, until the next holder's `notify` command
-    /// has moved them. Applies only if `is_allowed` is true and a `notify` command is configured.
+    /// Makes this node keep serving clients after a VIP handover, until the new holder's `notify` command
+    /// has rerouted the VIPs. Has no effect if `is_allowed` is false or there is no `notify` command.
     pub(in crate::cluster) fn with_lingering(self, is_allowed: bool) -> Self {
         Self { lingers: self.notify.is_some() && is_allowed, ..self }
     }
@@ -122,8 +123,8 @@ impl DriverConfig {
         Arc::clone(&self.flags)
     }
 
-    /// Removes packet relay rules and VIPs left over from a previous run, and reinstalls the VIP packet
-    /// filter (the guard) in its blocking state.
+    /// Removes the VIPs and packet relay rules left over from a previous run. Also reinstalls the packet
+    /// filter, set to block all VIP traffic.
     pub(in crate::cluster) fn clean_up(&mut self) {
         self.backend.execute(VipCommand::StopRelay(&[]));
         self.backend.execute(VipCommand::RebuildGuard);

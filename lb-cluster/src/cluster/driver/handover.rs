@@ -15,21 +15,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
-/// Timeout for the intended successor and a quorum to write a log entry, which proves that the successor
-/// can be elected.
+/// Timeout for the test that precedes a VIP handover. In the test, the successor and a quorum must write a
+/// Raft log entry, which proves that the successor can be elected.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after a `cluster step-down` command during which failed preparations are repeated.
+/// Duration for which a `cluster step-down` command is retried if the successor cannot be elected.
 const STEP_DOWN_RETRY_TIME: Duration = Duration::from_secs(10);
 /// Timeout for the successor to confirm that it will relay the packets of this node's established
 /// connections.
 const RELAY_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
-/// Time for which the VIP packet filter keeps passing the packets of draining connections after each call
-/// of `extend_drain`.
+/// Duration for which each call of `extend_drain` keeps the VIP packet filter open for draining
+/// connections.
 const DRAIN_EXTENSION: Duration = Duration::from_secs(1);
 /// Interval at which a former VIP holder polls whether the new holder's `notify` command has succeeded.
 const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// This node's side of a planned VIP move to another node: the state machine and its pending I/O.
+/// State of a planned handover of the VIPs from this node to another one.
 #[derive(Default)]
 pub(super) struct Outgoing {
     pub(super) machine: Handover,
@@ -89,7 +89,8 @@ impl Driver {
     }
 
     fn abandon(&mut self, cause: Cause, successor: &str) {
-        // A disk may be slow only briefly, so an operator's request is tried again.
+        // Keep retrying an operator's step-down for a while. The handover may have failed only because a
+        // disk was briefly slow.
         if self.step_down.is_some_and(|(_, requested)| since(requested) < STEP_DOWN_RETRY_TIME) {
             return;
         }
@@ -115,8 +116,8 @@ impl Driver {
             .is_some_and(|ready| ready.relays || lingers && ready.request.successor.is_some())
     }
 
-    /// Records that this node has deliberately released the VIPs that it held in Raft term `term`. `drains`
-    /// is true if its established connections may still finish.
+    /// Starts the drain after a planned release of the VIPs, which this node held in Raft term `term`.
+    /// `drains` is true if established connections are allowed to finish on this node.
     pub(super) fn start_drain(&mut self, term: u64, drains: bool) {
         self.outgoing.machine.released(since(self.origin), drains);
         let serving = (drains && self.config.lingers).then(|| {
@@ -195,8 +196,8 @@ impl Driver {
             self.config.events.tell(Severity::Notice, text);
         }
         let sender = release.list.get_or_insert_with(watch::Sender::default);
-        // If the kernel reported no connections although proxy sessions are still running, the query must
-        // have failed. Keep the previous list of draining connections in that case.
+        // An empty list while proxy sessions are still running means that the kernel query failed. In that
+        // case, keep the previous list of draining connections.
         if !list.is_empty() || running == 0 {
             sender.send_replace(Arc::new(list));
         }
@@ -209,9 +210,9 @@ impl Driver {
     }
 }
 
-/// Prepares a VIP handover to the peer that `line` connects to. First confirms that the peer can be
-/// elected. Then requests that the peer forward the packets of this node's established connections to the
-/// MAC addresses in `places`.
+/// Prepares a VIP handover to the peer at the other end of `line`. Confirms that the peer can be elected,
+/// then requests that it relay the packets of established connections back to this node. `places` lists
+/// this node's MAC address for each VIP.
 async fn prepare(
     node: Arc<Node>,
     mut line: Line,
@@ -229,8 +230,8 @@ async fn prepare(
     let _ = result.send(if is_electable { Preparation::Confirmed { relays } } else { Preparation::Failed });
 }
 
-/// Signals `serving` once a VIP holder with a Raft term later than `term` reports that its `notify` command
-/// has succeeded.
+/// Waits until the next VIP holder's `notify` command has succeeded, then signals `serving`. `term` is the
+/// Raft term in which this node held the VIPs.
 async fn await_serving(node: Arc<Node>, term: u64, serving: oneshot::Sender<()>) {
     let mut line: Option<Line> = None;
     while !serving.is_closed() {

@@ -74,8 +74,8 @@ impl Driver {
                     let cause = ready.map(|ready| ready.request.cause).filter(|_| leaves);
                     let lease = LeaseTerm { node: status.node, term };
                     self.on_released(lease, reason, cause);
-                    // The replicated state accepts one acquisition per term, so a recorded release is
-                    // final. Do not record one that this node may still reverse in the same term.
+                    // Do not commit a temporary release to the Raft log. The log accepts only one VIP
+                    // acquisition per term, so it could not record that this node has reacquired the VIPs.
                     let is_temporary = matches!(reason, Reason::Lapsed | Reason::Unguarded)
                         && (status.role, status.term) == (Role::Leader, term);
                     if !is_temporary {

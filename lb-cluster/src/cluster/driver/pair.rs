@@ -1,12 +1,13 @@
-//! Connects pair mode (`vip::pair`), the failover of a two-node cluster, to Raft and to the VIP state
-//! machine.
+//! Connects the failover logic for two-node clusters (`vip::pair`) to Raft and to the VIP state machine.
 //!
-//! In pair mode, a node that has lost contact with its peer may hold the VIPs *alone*, without a quorum. It
-//! may still be doing so when the peer becomes the Raft leader. With two voters, a leader therefore queries
-//! the other node before it starts a lease, and proceeds only if that node does not hold the VIPs.
-//! Receiving the query counts as contact with the leader, so the other node cannot start holding the VIPs
-//! alone during that lease. If the other node does hold them, the leader transfers the leadership to it,
-//! and it keeps the VIPs under a Raft lease without a gap.
+//! A node that has lost contact with its peer may hold the VIPs *alone*, without a quorum. It may still
+//! hold them when the peer becomes the Raft leader. A leader therefore queries the other node before it
+//! starts a VIP lease:
+//!
+//! - If the other node does not hold the VIPs, the lease starts. The query counts as contact with the
+//!   leader, so the other node cannot take the VIPs alone during the lease.
+//! - If the other node holds the VIPs, the leader transfers the leadership to that node. The VIPs then stay
+//!   where they are, now under a Raft lease.
 
 use super::{Driver, DriverConfig};
 use crate::raft::{Rank, Status};
@@ -18,8 +19,8 @@ use lb_core::process::Severity;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Interval between renewals of the guard (the VIP packet filter) while a node holds the VIPs without a
-/// quorum.
+/// Interval at which a node that holds the VIPs without a quorum renews the packet filter rule that lets
+/// VIP traffic through.
 const RENEWAL_INTERVAL_MS: u32 = 50;
 
 pub(super) struct PairMode {
@@ -75,18 +76,19 @@ impl Driver {
             }));
         } else {
             pair.holds_alone &= self.holder.held_until().is_some() || !backend.settled;
-            // Hide this node's leadership from the VIP state machine during a leadership transfer, so that
-            // it does not reacquire the VIPs. The state machine's own record of the transfer is not enough,
-            // because `continue_in` clears that record.
+            // During a leadership transfer, the VIP state machine must treat this node as a non-leader.
+            // Otherwise it could reacquire the VIPs, because `Holder::continue_in` erases its record of the
+            // transfer.
             inputs.leads = inputs.leads.filter(|_| !is_transferring);
         }
         self.report_pair(has_lease, inputs.now);
     }
 
-    /// Prevents both nodes of a two-node cluster from holding the VIPs at once. The peer may be holding
-    /// them without a quorum, so a new lease starts no later than the last query to which the peer
-    /// responded that it does not. Returns true if the peer does hold the VIPs, in which case this node
-    /// must transfer the leadership to it.
+    /// Delays a new VIP lease until the peer has confirmed that it does not hold the VIPs. In a two-node
+    /// cluster, the peer may be holding them without a quorum. The lease starts no later than the query
+    /// that the peer confirmed.
+    ///
+    /// Returns true if the peer holds the VIPs. This node must then transfer the leadership to the peer.
     fn await_clearance(&self, status: &Status, holds: bool, inputs: &mut Inputs) -> bool {
         let Some(peer) = only_peer(status).filter(|_| inputs.leads.is_some()) else { return false };
         if holds && self.pair.as_ref().is_none_or(|pair| !pair.holds_alone) {
@@ -115,15 +117,15 @@ impl Driver {
         let acked = status.quorum_acked.filter(|_| inputs.leads.is_some());
         let contact = acked.max(self.node.leader_heard()).max(self.node.eligibility().last_query());
         pair.contact = pair.contact.max(contact.map(|at| at.saturating_duration_since(self.origin)));
-        // A node that has just started allows time for an election before it treats its peer as silent.
+        // Before the first contact with the peer, assume a contact two election timeouts after start-up.
+        // This leaves time for an election before the peer counts as unreachable.
         let contact = pair.contact.unwrap_or(self.config.election * 2);
         while let Some(event) = prober.receive() {
             pair.machine.observe(event, inputs.now);
         }
         let is_pair = match status.seats.iter().filter(|seat| seat.voter).count() {
-            // A node that knows of no voters has not joined a cluster yet. It may serve the VIPs if it
-            // already holds them or has found no existing cluster, but not while it merely waits to be
-            // added to one.
+            // Zero voters means that this node has not joined a cluster yet. If it has found a cluster to
+            // join, it may keep the VIPs but must not acquire them.
             0 => holds || !self.node.has_found_cluster.load(Ordering::Relaxed),
             voters => voters <= 2 && !status.removed,
         };
@@ -138,8 +140,8 @@ impl Driver {
     fn report_pair(&self, has_lease: bool, now: Moment) {
         let Some(pair) = &self.pair else { return };
         let (flags, events, addresses) = (&self.config.flags, &self.config.events, &self.config.addresses);
-        // Report that this node serves without a quorum only once its Raft lease has expired; shorter
-        // losses of contact are not worth a warning.
+        // Warn about serving without a quorum only after the VIP lease has expired. A shorter loss of
+        // contact is not worth a warning.
         let was_alone = flags.holds_alone.load(Ordering::Relaxed);
         let is_alone = pair.holds_alone && (was_alone || !has_lease);
         flags.holds_alone.store(is_alone, Ordering::Relaxed);

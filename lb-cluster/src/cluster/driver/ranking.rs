@@ -18,17 +18,18 @@ use std::time::{Duration, Instant};
 
 /// Duration of a disk write after which the disk counts as stalled.
 const DISK_STALL_LIMIT: Duration = Duration::from_secs(1);
-/// Time allowed for a peer to detect and report a fault that affects all nodes at once. A report obtained
-/// sooner could wrongly make the peer look healthier than this node.
+/// Time that a peer needs to detect and report a fault. When a fault hits all nodes at once, a peer that is
+/// queried too early wrongly appears healthier than this node.
 const FAULT_DETECTION_TIME: Duration = Duration::from_millis(300);
 /// Time for which a new leader that is not healthy delays acquiring the VIPs, while it searches for a
 /// healthier node to transfer the leadership to.
 const SEARCH_TIME: Duration = Duration::from_millis(300);
-/// Time for which a new leader that is in maintenance looks for a better node before it acquires the VIPs.
-/// Longer than `SEARCH_TIME`, so that other nodes can finish starting.
+/// Delay before a new leader in maintenance mode acquires the VIPs. Meanwhile, it searches for a better
+/// node to hold them. The delay is long enough for other nodes to finish starting.
 const MAINTENANCE_SEARCH_TIME: Duration = Duration::from_secs(3);
-/// Time for which an unhealthy leader of a new cluster searches for a healthier node. Longer than
-/// `CATCH_UP_TIMEOUT`, because nodes that have just started report themselves as degraded until then.
+/// Delay before an unhealthy leader of a new cluster acquires the VIPs. Meanwhile, it searches for a
+/// healthier node. Must exceed `CATCH_UP_TIMEOUT`, because a starting node may report itself as degraded
+/// for that long.
 const FIRST_SEARCH_TIME: Duration = Duration::from_secs(5);
 /// Maximum time for which a started node waits for its peers' certificates and stick tables.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,17 +44,18 @@ pub(super) struct Standing {
     /// Time at which this node's rank (its fitness to hold the VIPs) last decreased.
     lowered: Instant,
     is_stalled: bool,
-    /// Term and start of this node's leadership.
+    /// While this node is the leader: its Raft term and the time at which it became the leader.
     leadership: Option<(u64, Instant)>,
     /// Time of the first contact with a leader.
     joined: Option<Instant>,
     /// Local copy of the replicated state, from which the maintenance flags are read.
     replica: Arc<Replica>,
     in_maintenance: bool,
-    /// While this node holds the VIPs: the Raft term of its lease, and the progress of the `notify` command
-    /// run for that acquisition.
+    /// Raft term in which this node acquired the VIPs, and the progress of the resulting `notify` command.
+    /// `None` after the VIPs are released.
     notify: Option<(u64, Progress)>,
-    /// End and duration of the period for which a failing `notify` command lowers this node's rank.
+    /// End time and duration of the penalty for a failed `notify` command. During the penalty, this node
+    /// ranks lower as a candidate for holding the VIPs.
     notify_penalty: Option<(Instant, Duration)>,
 }
 
@@ -193,8 +195,8 @@ impl Driver {
         !self.standing.replica.look(|state, _| state.has_had_holder())
     }
 
-    /// Returns the other voters, except witnesses, that acknowledged this leader recently, each with its
-    /// report of its fitness to hold the VIPs. A missing report counts as `Rank::Unable`.
+    /// Returns the non-witness voters that recently responded to this leader. Each comes with its last
+    /// reported rank, which is its fitness to hold the VIPs. A peer without a report gets `Rank::Unable`.
     pub(super) fn reachable_peers<'a>(
         &'a self,
         status: &'a Status,
@@ -203,9 +205,8 @@ impl Driver {
             let acked = *status.acked.get(&seat.node).filter(|at| since(**at) < self.config.election)?;
             let unknown = PeerReport { report: SelfReport::default(), queried: acked };
             let mut peer = self.node.eligibility().peer(seat.node).unwrap_or(unknown);
-            // The peer's own report may omit its maintenance mode, so check the replicated maintenance flag
-            // too. The peer may not have applied that flag yet, or may run a version that does not support
-            // it.
+            // Check the Raft state for the peer's maintenance flag, because the peer may not report it. The
+            // peer may lag behind in the log, or run an lb version without maintenance mode.
             if self.standing.replica.look(|state, _| state.in_maintenance(&seat.member.name)) {
                 peer.report.rank = peer.report.rank.min(Rank::Maintenance);
             }
@@ -213,8 +214,8 @@ impl Driver {
         })
     }
 
-    /// Returns the best reachable peer that `qualifies`: by rank, then preference, then most recent
-    /// acknowledgement.
+    /// Returns the best VIP holder among the reachable peers for which `qualifies` is true. Compares health
+    /// first, then the `prefer` order, then which peer responded most recently.
     pub(super) fn best_peer(
         &self,
         status: &Status,
@@ -228,8 +229,8 @@ impl Driver {
         best.map(|(seat, _)| seat.node)
     }
 
-    /// Returns the best peer that ranks higher than this node. The peer's report must be recent enough to
-    /// reflect any fault that affects both nodes.
+    /// Returns the best peer that is fitter to hold the VIPs than this node. Ignores peer reports that may
+    /// predate this node's latest fault, because the same fault may have hit the peer too.
     pub(super) fn better_peer(&self, status: &Status) -> Option<NodeId> {
         let Standing { rank, lowered, .. } = self.standing;
         let is_informed =
@@ -237,8 +238,9 @@ impl Driver {
         self.best_peer(status, |peer| peer.report.rank > rank && is_informed(peer))
     }
 
-    /// Returns the cause and successor of a voluntary VIP handover, if this node should start one. The
-    /// causes are shutdown, an operator's request, maintenance, a healthier peer and a preferred peer.
+    /// Decides whether this node should hand over the VIPs, and returns the cause and the successor.
+    /// Possible causes are a shutdown, an operator's request, maintenance, a healthier peer or a preferred
+    /// peer.
     pub(super) fn handover_request(&mut self, status: &Status, leads: Option<u64>) -> Option<Request> {
         let preferred = self.preferred_peer(status);
         let request = |cause, successor| Some(Request { cause, successor, term: status.term });

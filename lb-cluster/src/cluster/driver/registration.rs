@@ -1,8 +1,8 @@
-//! Sends another node the list of connections that still drain on this node after it has released the VIPs.
+//! Reports this node's draining connections to its peers after a VIP handover.
 //!
-//! One such task runs for every node that could hold the VIPs. Whichever of them holds the VIPs can then
-//! relay the listed connections' packets to this node, so the connections survive if the holder changes,
-//! restarts or dies.
+//! Every node that could hold the VIPs receives the list, from a separate task. Any future holder can
+//! therefore relay these connections' packets to this node. The connections survive even if the holder
+//! changes, restarts or dies.
 
 use crate::raft::{ConnectionUpdate, HandoverMessage, Line};
 use crate::runtime::sleep;
@@ -20,8 +20,8 @@ const CONNECTIONS_PER_MESSAGE: usize = 1000;
 
 pub(super) type ConnectionList = Arc<HashSet<Connection>>;
 
-/// Sends this node's `list` of draining connections to one peer, then each change to it, until the sending
-/// half of the `list` channel is dropped.
+/// Sends the list of this node's draining connections to one peer and keeps the peer's copy up to date.
+/// Runs until the sender of the `list` channel is dropped.
 pub(super) async fn register(
     mut line: Line,
     places: Vec<VipLocation>,
@@ -32,9 +32,8 @@ pub(super) async fn register(
         let current = Arc::clone(&list.borrow_and_update());
         match send_changes(&mut line, &places, known.as_deref(), &current).await {
             Ok(is_accepted) => known = is_accepted.then_some(current),
-            // After a failed send, the next iteration resends the changes to the list of draining
-            // connections. A peer that has lost that list rejects the changes and then receives the full
-            // list.
+            // The next iteration retries the update. If the peer has meanwhile lost its copy of the
+            // connection list, it rejects the update, and this node sends the full list.
             Err(error) => tracing::debug!("cluster: cannot register draining connections: {error}"),
         }
         tokio::select! {
@@ -43,13 +42,13 @@ pub(super) async fn register(
             () = sleep(KEEPALIVE_INTERVAL) => {}
         }
     }
-    // Tell the peer that draining has ended. Errors are ignored, because without this message the peer
-    // stops relaying packets after a timeout.
+    // Notify the peer that draining has ended. An error is harmless: the peer then stops relaying packets
+    // after a timeout.
     let _ = line.send_handover(HandoverMessage::Over, MESSAGE_TIMEOUT).await;
 }
 
-/// Sends a peer the changes to this node's list of draining connections, from `known` to `current`, then a
-/// keepalive. Returns false if the peer has no earlier list to apply them to.
+/// Updates a peer's copy of the list of draining connections from `known` to `current`, then sends a
+/// keepalive. Returns false if the peer has lost its copy and needs the full list.
 async fn send_changes(
     line: &mut Line,
     places: &[VipLocation],
@@ -68,8 +67,8 @@ async fn send_changes(
         }
         let update = ConnectionUpdate { places: places.to_vec(), first, added: added.clone(), ended };
         let is_accepted = match line.send_handover(HandoverMessage::Update(update), MESSAGE_TIMEOUT).await {
-            // A peer running lb 0.2 cannot decode `Update`, but accepts a plain connection list from the
-            // node that handed over to it.
+            // A peer running lb 0.2 cannot decode `Update`, so fall back to the older `Runs` message. The
+            // peer accepts that message only if it took over the VIPs directly from this node.
             Err(Error::Refused(_)) => {
                 line.send_handover(HandoverMessage::Runs(added), MESSAGE_TIMEOUT).await?
             }

@@ -10,10 +10,10 @@ use lb_core::process::Severity;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// Time without a keepalive after which relaying to a previous holder stops.
+/// This node stops relaying packets to a previous VIP holder that has sent no keepalive for this long.
 const RELAY_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time allowed for a requested VIP handover to take place and for the previous holder to report the
-/// connections that it still serves.
+/// Timeout from a VIP holder's handover request until it sends the list of connections that it still
+/// serves.
 const RELAY_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// State of packet relaying to one previous VIP holder.
@@ -21,14 +21,14 @@ const RELAY_SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Relay {
     places: Vec<VipLocation>,
     last_message: Instant,
-    /// Whether the previous VIP holder is handing over to this node and has not yet reported which
-    /// connections it still serves.
+    /// Whether this node is taking over the VIPs and still awaits the previous holder's list of established
+    /// connections.
     awaits_list: bool,
-    /// Number of established connections that the previous VIP holder has reported it still serves.
+    /// Number of established connections reported by the previous VIP holder.
     listed: usize,
-    /// Connections still served by a previous VIP holder that runs lb 0.2. That version reports its
-    /// connections only to its direct successor, so this node must forward them to the next holder when it
-    /// hands over the VIPs.
+    /// Connections still served by a previous VIP holder that runs lb 0.2. That version sends its
+    /// connection list only to its direct successor. If the VIPs move again, this node must pass the list
+    /// on.
     passed_on: HashSet<Connection>,
 }
 
@@ -71,9 +71,8 @@ impl Driver {
             self.node.relay_inbox().end(&name);
             self.stop_relay(&name);
         }
-        // Refuse a new request to relay packets while earlier relay updates are still queued. It would wait
-        // behind them, so this node could acquire the VIPs before it is able to relay the previous holder's
-        // connections.
+        // Refuse new relay requests while the VIP backend has a backlog of relay updates. A new relay would
+        // be set up late, possibly after this node has acquired the VIPs.
         let ready =
             !self.holds() && self.config.backend.can_drain() && !self.config.backend.has_relay_backlog();
         self.node.relay_inbox().set_ready(ready, self.predecessor());
@@ -118,8 +117,8 @@ impl Driver {
     }
 
     fn stop_relay(&mut self, name: &str) {
-        // Skip a relay without VIP locations: `StopRelay` treats an empty list as "stop relaying to all
-        // nodes".
+        // `places` lists the VIP and MAC addresses that this relay forwards to. Never pass an empty list to
+        // `StopRelay`, because that would stop relaying to all nodes.
         if let Some(relay) = self.relays.remove(name).filter(|relay| !relay.places.is_empty()) {
             if relay.awaits_list {
                 self.config.backend.execute(VipCommand::CompleteRelayList);

@@ -8,20 +8,21 @@ use crate::vip::Preference;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Allowance for the skew between the times at which the voters' leader leases expire.
+/// Safety margin added before starting an election, because the old leader's lease expires at a slightly
+/// different time on each voter.
 const LEASE_SKEW_MARGIN: Duration = Duration::from_millis(10);
-/// Delay between the times at which successive nodes start an election after losing the leader. It exceeds
-/// the heartbeat interval, because each node counts from the last heartbeat that it received, and the
-/// leader's final heartbeat may have reached only some nodes.
+/// After losing the leader, the nodes take turns to start an election, this far apart. Each node measures
+/// from the last heartbeat that it received. Some nodes may have missed the final heartbeat, so this value
+/// exceeds the heartbeat interval.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(75);
 /// Minimum interval between two campaigns by the same node.
 const CAMPAIGN_RETRY_INTERVAL: Duration = Duration::from_millis(25);
-/// Time without a leader, as a multiple of the maximum election timeout, after which this node stops
-/// starting elections itself and leaves them to Raft's randomised timers.
+/// Number of election timeouts for which the nodes take turns to start an election after losing the leader.
+/// After that, only Raft's randomised timers start elections.
 const CAMPAIGN_WINDOW_TIMEOUTS: u32 = 3;
 
-/// A pending leadership transfer. The request is repeated, because it may be lost or the successor may be
-/// briefly unreachable, and the VIPs have no holder until another node leads.
+/// A pending leadership transfer. The VIPs have no holder until it completes, so the request is retried in
+/// case it was lost or the successor was briefly unreachable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     term: u64,
@@ -38,9 +39,8 @@ impl Transfer {
 }
 
 impl Driver {
-    /// Starts an election once the leader has been silent for long enough that its lease has expired on all
-    /// voters. Nodes take turns, to avoid split votes. Returns true while the leader is silent and this
-    /// node may soon have to start an election.
+    /// Starts an election if the silent leader's lease has expired on all voters and it is this node's
+    /// turn. Taking turns avoids split votes. Returns true if an election is due now or soon.
     pub(super) fn campaign_if_due(&mut self, status: &Status) -> bool {
         let silence = self.node.leader_heard().map(since);
         let Some(silence) = silence.filter(|silence| {
@@ -68,8 +68,8 @@ impl Driver {
         self.transfer.is_some_and(|transfer| transfer.term == status.term)
     }
 
-    /// Sends or repeats the request for a pending leadership transfer. Call only once this node blocks VIP
-    /// traffic, because the new leader takes the VIPs without waiting for this node's lease to expire.
+    /// Sends or resends the pending leadership transfer request. VIP traffic must already be blocked on
+    /// this node, because the new leader takes the VIPs without waiting for the old lease to expire.
     pub(super) fn transfer_if_due(&mut self, status: &Status, leads: Option<u64>) {
         let Some(transfer) = self.transfer.filter(|transfer| Some(transfer.term) == leads) else { return };
         if transfer.last_attempt.is_some_and(|at| since(at) <= self.config.election / 3) {
@@ -78,9 +78,9 @@ impl Driver {
         let prepared = transfer
             .successor
             .filter(|node| self.reachable_peers(status).any(|(seat, _)| seat.node == *node));
-        // A node that has given up the VIPs may not reacquire them in the same Raft term. If no other node
-        // can serve them, transfer the leadership to any voter. That stops this node's heartbeats and
-        // forces a new term, in which this node can acquire the VIPs again.
+        // This node has given up the VIPs and can reacquire them only in a new Raft term. If no other node
+        // can serve them, force a new term by transferring the leadership to any voter. The transfer stops
+        // this node's heartbeats, which triggers an election.
         let needs_new_term = transfer.last_attempt.is_none() && self.standing.rank > Rank::Unable;
         let any_voter =
             || status.seats.iter().find(|seat| needs_new_term && seat.voter && seat.node != status.node);

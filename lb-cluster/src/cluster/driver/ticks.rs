@@ -9,31 +9,31 @@ use std::time::{Duration, Instant};
 
 /// Tick interval while a VIP transition may be in progress.
 pub(super) const ACTIVE_TICK: Duration = Duration::from_millis(4);
-/// Tick interval of a node that neither leads nor holds the VIPs but is not idle: it is draining or
-/// relaying connections after a handover, or has no leader.
+/// Tick interval of a non-leader that holds no VIPs but is not idle. Examples are a node that drains
+/// connections after a handover and a node that has lost its leader.
 const PASSIVE_TICK: Duration = Duration::from_millis(40);
 /// Maximum tick interval of a stable VIP holder. Heartbeat responses, which renew its lease, also
 /// wake it.
 const HOLDER_TICK: Duration = Duration::from_millis(50);
-/// Delay from a received heartbeat to an idle follower's next event loop tick. The tick's timer does not
-/// wake the thread promptly, but fires when the thread next wakes up. The tick therefore normally runs when
-/// the following heartbeat arrives, and costs no extra wake-up.
+/// Minimum delay from a received heartbeat to an idle follower's next tick. Once due, the tick waits
+/// briefly for another event to wake the thread, normally a later heartbeat. This saves a wake-up.
 const IDLE_TICK_DELAY: Duration = Duration::from_millis(75);
-/// Interval at which an idle follower steps its VIP and handover state machines. On the ticks in between,
-/// it only publishes the time of the last leader contact.
+/// Interval at which an idle follower runs its VIP and handover state machines. To save CPU, the ticks in
+/// between only publish the time of the last message from the leader.
 const FULL_STEP_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for which a follower steps the VIP state machine on every tick after the leader has queried whether
-/// it can hold the VIPs.
+/// Duration for which a follower runs its VIP state machine on every tick after a health query from the
+/// leader. An idle follower otherwise skips most ticks.
 const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
 /// Minimum delay before an idle follower's next event loop tick.
 const MIN_TICK_DELAY: Duration = Duration::from_millis(10);
 
 impl Driver {
-    /// Pauses Raft's 100 Hz timer when it is not needed. A leader needs it only for heartbeats,
-    /// which this function sends instead; a follower needs it only after missing its leader for
-    /// half an election timeout.
+    /// Pauses Raft's 100 Hz timer when it is not needed. On a leader the timer is paused, and this function
+    /// sends the heartbeats. On a follower it is paused until the leader has been silent for half an
+    /// election timeout.
     ///
-    /// Returns the time of the last leader contact if this node is a follower with recent contact.
+    /// Returns the time of the leader's last message, if this node is a follower and that message is
+    /// recent.
     pub(super) fn drive_raft_timer(&mut self, status: &Status) -> Option<Instant> {
         let now = now();
         let heard = self.node.leader_heard().filter(|heard| now < *heard + self.config.election / 2);
@@ -41,9 +41,9 @@ impl Driver {
         let leads = status.role == Role::Leader;
         self.node.rest(leads || heard.is_some());
         if leads {
-            // This node is now the leader, so clear the time of its last contact with the previous leader.
-            // If that stale time were kept, this node would see an expired election timeout as soon as it
-            // stepped down, and would campaign against its successor.
+            // Clear the time of the previous leader's last message. Otherwise, when this node steps down,
+            // its election timeout would appear to have expired, and it would campaign against its
+            // successor.
             self.node.forget_leader_contact();
         }
         if leads && now >= self.next_heartbeat {
@@ -53,10 +53,8 @@ impl Driver {
         heard
     }
 
-    /// Handles the leader's query whether this node can hold the VIPs. Requests a fresh status from the
-    /// component that configures the VIPs in the kernel. An idle follower normally steps its VIP state
-    /// machine only on some ticks; for the next `HEALTH_QUERY_WINDOW` it does so on every tick, to read
-    /// that status promptly.
+    /// Handles a health query from the leader by starting a check of whether this node can hold the VIPs.
+    /// To pick up the result promptly, the event loop skips no ticks for `HEALTH_QUERY_WINDOW`.
     pub(super) fn on_health_query(&mut self) {
         self.config.backend.execute(VipCommand::CheckHealth);
         self.full_step_times.1 = now() + HEALTH_QUERY_WINDOW;
@@ -99,8 +97,8 @@ impl Driver {
         }
     }
 
-    /// Returns whether this node has no lease to renew and no VIPs to release. Any event that changes this
-    /// also wakes the event loop.
+    /// Returns whether this node has no lease to renew and no VIPs to release. Such a node can tick slowly,
+    /// because any event that gives it work also wakes the event loop.
     fn is_passive(&self, status: &Status) -> bool {
         let rests = self.stopping.is_none() && (self.retiring_since.is_none() || self.ineligible);
         rests
@@ -120,8 +118,8 @@ impl Driver {
             && self.is_handover_idle()
     }
 
-    /// Returns whether this node of a two-node cluster is probing the VIPs and the `tie-breaker` address
-    /// because its peer has stopped responding.
+    /// Returns whether this node is probing the VIPs and the `tie-breaker` address. In a two-node cluster,
+    /// a node sends these probes when its peer stops responding.
     fn is_probing(&self) -> bool {
         self.pair.as_ref().is_some_and(|pair| pair.machine.is_probing())
     }

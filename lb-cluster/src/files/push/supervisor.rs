@@ -1,4 +1,5 @@
-//! Supervision, on the leader, of the trial: the period after which a pushed version is kept or rolled back.
+//! Leader task that monitors a pushed configuration during its trial period, then keeps it or rolls it
+//! back.
 
 use super::endpoint::{Endpoints, send_request, voter_endpoints};
 use super::{COMMIT_TIMEOUT, POLL_INTERVAL};
@@ -69,8 +70,8 @@ pub(in crate::files) async fn supervise_trials(
             None => None,
         };
         if let Some(next) = next {
-            // If the Raft commit fails, the next iteration reaches the same decision (keep or roll back the
-            // pushed configuration) and retries.
+            // Commit the decision to keep or roll back the configuration. If the commit fails, the next
+            // iteration retries it.
             let _ = node.agree(next.decision(), now() + COMMIT_TIMEOUT).await;
         }
         sleep(TRIAL_POLL_INTERVAL).await;

@@ -53,8 +53,8 @@ pub(super) async fn validate_on(
     }
 }
 
-/// Determines why a node refused a request: it runs an lb version without push support, or it has lost its
-/// data. In the latter case it has a new ID and refuses all requests for the old one until an operator
+/// Determines why a node refused a validation request. Either its lb version does not support pushes, or it
+/// has lost its data and has a new node ID. A node with a new ID refuses all requests until an operator
 /// re-adds it.
 async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
     if let Endpoint::Remote(line) = endpoint

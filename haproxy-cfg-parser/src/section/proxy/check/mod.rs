@@ -30,8 +30,8 @@ pub(crate) struct Checks {
     own_option: bool,
 }
 
-/// Bit mask of the processing stages in which a health check's sample expressions run, used to verify that
-/// their fetches are available.
+/// Processing stages in which health checks evaluate sample expressions, as a bit mask. A check rule may
+/// only use fetches that are available in these stages.
 pub(super) const CHECK_STAGES: u32 = Stage::Check.bit();
 
 impl Checks {
@@ -61,8 +61,8 @@ pub(crate) fn http_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             }
             draft.checks.http_rules = true;
             let step = step(cx, args, &checks.http, true);
-            // HAProxy does not check the order of rules that precede `option httpchk`, as they are
-            // not in use yet.
+            // Like HAProxy, check the order of `http-check` rules only once `option httpchk` has enabled
+            // them.
             let in_use = draft.checks.http_enabled;
             let ordered = |step: &CheckStep| if in_use { request_order(&checks.http, step) } else { Ok(()) };
             match step.and_then(|step| ordered(&step).map(|()| step)) {
@@ -260,8 +260,8 @@ pub(crate) fn external(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Warns about check rules that no option enables, and about an HTTP log option in a non-HTTP
-/// proxy.
+/// Warns about ineffective settings at the end of a proxy section: `http-check` or `tcp-check` rules
+/// without the matching `option`, and `option httplog` or `httpslog` without `mode http`.
 pub(crate) fn end(cx: &mut Cx<'_>, draft: &Draft) {
     let title = draft.title();
     let checks = &draft.checks;

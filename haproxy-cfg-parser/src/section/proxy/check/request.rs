@@ -39,8 +39,8 @@ pub(super) fn send(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckStep, String
     Ok(CheckStep { action: CheckAction::Request(Box::new(request)), comment, place: cx.place.clone() })
 }
 
-/// Adds a header to the request. `Content-Length` and `Transfer-Encoding` are dropped, because the
-/// engine generates them.
+/// Adds a header to a health check request. `Content-Length` and `Transfer-Encoding` are dropped, because
+/// lb generates them when it sends the request.
 fn header(cx: &mut Cx<'_>, request: &mut CheckRequest, name: &str, text: &str) -> Result<(), String> {
     let host = |name: &str| name.eq_ignore_ascii_case("host");
     if host(name)
@@ -55,8 +55,8 @@ fn header(cx: &mut Cx<'_>, request: &mut CheckRequest, name: &str, text: &str) -
     Ok(())
 }
 
-/// Parses `option httpchk [METHOD] URI [VERSION]`, including legacy headers and a body appended to
-/// the version.
+/// Parses `option httpchk [METHOD] URI [VERSION]`. In the legacy syntax, `VERSION` may also contain headers
+/// and a body, as in `HTTP/1.1\r\nHost:...`.
 pub(super) fn of_option(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckRequest, String> {
     let mut request = CheckRequest::default();
     let (first, second) = (args.get(2), args.get(3));

@@ -108,8 +108,8 @@ impl<'a> FilterParser<'a> {
     fn read(&mut self, cx: &mut Cx<'_>, path: &str, bytes: &[u8]) {
         let file: Arc<str> = path.into();
         let lines = Document::new(bytes).lines;
-        // Lines before the first `[ID]` heading apply only if the file has no heading for this
-        // filter.
+        // A filter normally uses the lines under its own `[ID]` heading. If the file has no such heading,
+        // it uses the lines before the first heading.
         self.applies = !lines.iter().any(|line| heading(&raw::text(line.body)) == Some(self.id));
         for (number, line) in (1..).zip(lines) {
             cx.place = Place { file: Arc::clone(&file), line: number };

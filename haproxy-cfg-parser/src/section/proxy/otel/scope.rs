@@ -25,8 +25,8 @@ const KEYWORDS: &[&str] = &[
     "status",
 ];
 
-/// Processing stages against which `otel-event` conditions are validated, chosen so that any sample fetch
-/// is accepted. At run time, a fetch that is unavailable when the event fires returns no sample.
+/// A set of processing stages that together allow every sample fetch, so that an `otel-event` condition may
+/// use any fetch. A fetch that is unavailable when the event fires returns no sample.
 const ANYWHERE: &[Stage] =
     &[Stage::Log, Stage::FrontendRequest, Stage::BackendRequest, Stage::BackendResponse];
 
@@ -44,8 +44,8 @@ pub(super) fn blank(name: String, place: Place) -> OtelScope {
     }
 }
 
-/// Checks that an event-triggered scope has an `otel-event` that is compatible with its other
-/// settings.
+/// Checks that an `otel-scope` has an `otel-event`, and that it sets `idle-timeout` if and only if the
+/// event is `on-idle-timeout`.
 pub(super) fn check(cx: &mut Cx<'_>, scope: &OtelScope) {
     let name = &scope.name;
     let Some(event) = scope.event else {

@@ -135,13 +135,13 @@ fn replace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     true
 }
 
-/// Returns the rule set that replaces a `req*` or `rsp*` keyword.
+/// Returns the modern directive for a removed keyword, e.g. `http-response` for `rspadd`.
 fn ruleset(word: &str) -> &'static str {
     if word.starts_with("rsp") { "http-response" } else { "http-request" }
 }
 
-/// Parses the line with its first `count` words (a removed keyword and its arguments) replaced by the
-/// modern `rule`, and reports a warning that shows the new line.
+/// Replaces the first `count` words of an obsolete line with the modern `rule`, and parses the result. Also
+/// reports a warning that shows the new line.
 fn replace_with_rule(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, count: usize, rule: &[&str]) {
     let text = format!("the '{}' directive is not supported anymore since HAProxy 2.1", args.get(0));
     cx.outdated(args, count, text, &line_of(rule.iter().copied()));
@@ -163,8 +163,8 @@ fn reread(cx: &mut Cx<'_>, draft: &mut Draft, words: &[&str], parse: fn(&mut Cx<
     reread_words(cx, draft, &words, parse);
 }
 
-/// Records the keyword of a translated line and calls `parse` on its words, keeping their source
-/// spans.
+/// Calls `parse` on `words`, the modern translation of an obsolete line, and records its keyword as used.
+/// Each word keeps its position in the original line, for diagnostics.
 fn reread_words(
     cx: &mut Cx<'_>,
     draft: &mut Draft,
@@ -206,8 +206,8 @@ pub(super) fn option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, on: bo
     true
 }
 
-/// Warns about headers appended to the version in `option httpchk METHOD URI VERSION\r\nHost:...`,
-/// which `http-check send` replaces.
+/// Warns about the deprecated trick of appending headers to the HTTP version in `option httpchk`, as in
+/// `HTTP/1.1\r\nHost:...`. The modern way is `http-check send`.
 pub(super) fn httpchk_version(cx: &mut Cx<'_>, args: &Args<'_>) {
     if args.get(4).contains(['\r', '\n']) {
         cx.warn(args, 4, "'option httpchk' : hiding headers or body at the end of the version string is deprecated. Please, consider to use 'http-check send' directive instead.");

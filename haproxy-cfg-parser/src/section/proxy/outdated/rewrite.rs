@@ -29,8 +29,8 @@ fn uri(body: &str, replacement: &str) -> Option<Rewrite> {
         // The regex captures the HTTP version in a separate final group. Drop that group, because
         // `replace-uri` only matches the URI.
         Some(target) => (format!("{target}$"), value.strip_suffix(&format!(" \\{last}"))?.to_owned()),
-        // The regex ends in a `(.*)` that captures the rest of the URI along with the HTTP version, so it
-        // also works on the URI alone.
+        // The regex ends in `(.*)`, which captures the rest of the URI and the HTTP version. It needs no
+        // change for `replace-uri`, where the same group captures only the rest of the URI.
         None if end.ends_with("(.*)") && value.ends_with(&format!("\\{last}")) => (end.to_owned(), value),
         None => return None,
     };
@@ -55,8 +55,8 @@ fn header(body: &str, replacement: &str) -> Option<Rewrite> {
         first.eq_ignore_ascii_case(name).then(|| rest.to_owned())
     };
     let (regex, value) = if grouped && rest.starts_with(')') {
-        // The regex's first capture group holds only the header name, which `replace-header` does not
-        // match. Drop that group and renumber the others.
+        // The regex starts with a group like `(Location:)`, but `replace-header` matches only the header's
+        // value. Drop that group and renumber the others.
         let rest = rest.get(1..)?;
         let value = match replacement.strip_prefix("\\1") {
             Some(value) => value.to_owned(),
@@ -73,8 +73,8 @@ fn header(body: &str, replacement: &str) -> Option<Rewrite> {
     (!value.is_empty()).then(|| Rewrite::Header { name: name.into(), regex, value })
 }
 
-/// Returns the part of a header-line regex that matches the value, without the space after the
-/// colon.
+/// Returns the regex for a header's value. `rest` is the part of a whole-line regex that follows `Name:`;
+/// its leading space is removed.
 fn of_value(rest: &str) -> Option<&str> {
     match rest {
         "" => Some(".*"),
